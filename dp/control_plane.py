@@ -96,8 +96,8 @@ def _integers(value: object) -> Iterator[int]:
     if isinstance(value, int):
         yield value
     elif isinstance(value, Mapping | list):
-        for each in value.values() if isinstance(value, Mapping) else value:
-            yield from _integers(each)
+        for item in value.values() if isinstance(value, Mapping) else value:
+            yield from _integers(item)
 
 
 def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[str, Any]:
@@ -274,9 +274,9 @@ async def fetch_or_cached(options: Options, envoy_version: str, cached: Bootstra
         asyncio.create_task(_request(context, each, options, envoy_version)) for each in options.cp_addresses
     ]
     try:
-        for answer in asyncio.as_completed(asked, timeout=PATIENCE_S):
+        for response in asyncio.as_completed(asked, timeout=PATIENCE_S):
             try:
-                return await answer
+                return await response
             except (_TokenRefused, _Unknown, BootstrapRefused):
                 is_refused = True
             except (Failed, _Retry, _WrongPort, TimeoutError) as error:

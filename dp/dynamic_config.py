@@ -54,7 +54,7 @@ class DynamicConfig:
             self._connection.close()
 
     def _changed(self) -> dict[str, bytes]:
-        found = {}
+        changed = {}
         is_otel_gone = False
         try:
             for path in self._receivers:
@@ -64,11 +64,11 @@ class DynamicConfig:
                 body = response.read(DOCUMENT_BYTES_MAX)
                 if response.status == 200:
                     self._tags[path] = response.headers.get("ETag", "")
-                    found[path] = body
+                    changed[path] = body
                 is_otel_gone |= (path, response.status) == (OTEL_PATH, 404)
         except (OSError, HTTPException) as error:
             is_otel_gone = isinstance(error, ConnectionRefusedError | FileNotFoundError)
             self._connection.close()  # Envoy starts, or has not got this listener yet
         if is_otel_gone and self._tags.pop(OTEL_PATH, None) is not None:
-            found[OTEL_PATH] = b"{}"
-        return found
+            changed[OTEL_PATH] = b"{}"
+        return changed

@@ -190,7 +190,7 @@ def load_resource(text: str, variables: Mapping[str, str], proxy_type: str) -> d
 
 
 def check_resource(document: Mapping[str, Any]) -> None:
-    """Apply the rules of the control plane. Raises BadInput with all faults.
+    """Apply the rules of the control plane. Raises BadInput with all errors.
 
     This imports all kinds, which takes longer than all else that a runner does until Envoy starts.
     """
@@ -218,8 +218,8 @@ def read_limited(path: str, limit: int, what: str) -> bytes:
 def default_work_dir(mesh: str, name: str) -> Path:
     """The private directory of a proxy, for Envoy's admin socket and the bootstrap, which contains the token."""
     base = Path(os.environ.get("XDG_RUNTIME_DIR") or os.environ.get("TMPDIR") or "/tmp")
-    found = base / f"raftmesh-dp-{os.getuid()}-{mesh or 'zone'}-{name}"
-    if len(os.fsencode(found)) <= PATH_BYTES_MAX:
-        return found
+    directory = base / f"raftmesh-dp-{os.getuid()}-{mesh or 'zone'}-{name}"
+    if len(os.fsencode(directory)) <= PATH_BYTES_MAX:
+        return directory
     digest = hashlib.sha256(f"{mesh}/{name}".encode()).hexdigest()
     return base / f"raftmesh-dp-{os.getuid()}-{digest[:16]}"

@@ -35,25 +35,25 @@ def free_ports(count: int) -> list[int]:
     part, parts = map(int, os.environ.get(PART, "0/1").split("/"))
     span = span[len(span) * part // parts : len(span) * (part + 1) // parts]
     start = _next % len(span)
-    found = free_among((*span[start:], *span[:start]), count)
-    _next = span.index(found[-1]) + 1 if found else start
-    return found
+    ports = free_among((*span[start:], *span[:start]), count)
+    _next = span.index(ports[-1]) + 1 if ports else start
+    return ports
 
 
 def free_among(candidates: Iterable[int], count: int) -> list[int]:
     """The first `count` candidates without a listener. All are held open until the end, so none is returned twice."""
-    found: list[int] = []
+    free: list[int] = []
     with contextlib.ExitStack() as held:
         for port in candidates:
-            if len(found) == count:
-                return found
+            if len(free) == count:
+                return free
             probe = held.enter_context(socket.socket())
             with contextlib.suppress(OSError):  # in use
                 probe.bind(("", port))
-                found.append(port)
-    if len(found) < count:
-        raise OSError(f"ports: only {len(found)} of {count} required ones are free")
-    return found
+                free.append(port)
+    if len(free) < count:
+        raise OSError(f"ports: only {len(free)} of {count} required ones are free")
+    return free
 
 
 def free_port() -> int:

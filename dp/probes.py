@@ -78,10 +78,10 @@ class ProbeProxy:
             passed_on["Host"] = settings["host"]
         address = Address(host=self.host, port=port, context=context, source=pass_address(self.host))
         try:
-            found = request(address, "GET", path, headers=passed_on, timeout_s=timeout_s, limit_bytes=0)
+            response = request(address, "GET", path, headers=passed_on, timeout_s=timeout_s, limit_bytes=0)
         except Failed:
             return UNHEALTHY
-        return HEALTHY if 200 <= found.status < 400 else ServerResponse(found.status, UNHEALTHY.body)
+        return HEALTHY if 200 <= response.status < 400 else ServerResponse(response.status, UNHEALTHY.body)
 
 
 def _timeout_s(settings: Mapping[str, str]) -> float:

@@ -51,12 +51,12 @@ class Readiness:
         if self.envoy is None:
             return ServerResponse(503, "NOT_READY: the bootstrap has not been received yet", headers=HEADERS)
         try:
-            found = request(self.envoy, "GET", "/ready", timeout_s=TIMEOUT_S)
-            is_unknown = found.status == 200 and self.problem != ""
+            response = request(self.envoy, "GET", "/ready", timeout_s=TIMEOUT_S)
+            is_unknown = response.status == 200 and self.problem != ""
             if is_unknown and request(self.envoy, "GET", REJECTED, timeout_s=TIMEOUT_S).text.strip():
                 return ServerResponse(
                     503, "NOT_READY: Envoy has not accepted all its configuration", headers=HEADERS
                 )
         except Failed:
             return ServerResponse(503, "envoy not ready", headers=HEADERS)
-        return ServerResponse(found.status, found.body, headers=HEADERS)
+        return ServerResponse(response.status, response.body, headers=HEADERS)

@@ -115,18 +115,20 @@ class Redirection:
     async def _run(self) -> None:
         """Follow the rules, and keep `problem` up to date, until cancelled."""
         clock, checked, due_s = asyncio.get_running_loop().time, None, 0.0
-        found: list[str] = []
+        current_problems: list[str] = []
         while True:
             await asyncio.sleep(CHECK_S if self.options.may_resolve_names else DIAGNOSE_S)
             await self.follow_rules()
             installed = record.read()
             if installed is None:
-                found = [_REMOVED] if checked is not None and self.options.redirection is not None else []
-            elif (installed != checked or found) and clock() >= due_s:
+                current_problems = (
+                    [_REMOVED] if checked is not None and self.options.redirection is not None else []
+                )
+            elif (installed != checked or current_problems) and clock() >= due_s:
                 diagnosed = await asyncio.to_thread(self._diagnose, installed)
                 if diagnosed is not None:
-                    checked, found, due_s = installed, diagnosed, clock() + DIAGNOSE_S
-            problems = [*found, *self._dns_problems(installed)]
+                    checked, current_problems, due_s = installed, diagnosed, clock() + DIAGNOSE_S
+            problems = [*current_problems, *self._dns_problems(installed)]
             if self.problem != (problem := problems[0] if problems else ""):
                 self.problem = problem
                 for each in problems:

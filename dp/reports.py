@@ -190,9 +190,9 @@ class Reports:
             return NotRecorded(f"{address}: {error}", may_succeed=False)
         if response.status == 200:
             with contextlib.suppress(ValueError, KeyError, TypeError):
-                found = json.loads(response.body)
+                document = json.loads(response.body)
                 self._addresses.sort(key=lambda each: each != address)
-                return Recorded(str(found["state"]), list(map(int, found["refusedPorts"])))
+                return Recorded(str(document["state"]), list(map(int, document["refusedPorts"])))
         text = " ".join(response.text.split())[:200]
         if response.status in (404, 405):
             text = _NO_REPORTS

@@ -148,8 +148,8 @@ async def _run_envoy(
         await goodbye(GOODBYE_S)
         raise
     finally:
-        for each in beside:
-            each.cancel()
+        for task in beside:
+            task.cancel()
 
 
 async def _drain_when_told(admin: Admin, told: asyncio.Event, goodbye: Goodbye) -> None:
@@ -203,8 +203,8 @@ async def supervise(
                 )
             log.error("envoy: exited with status %d, restarting it in %.1f s", exited.result(), pause_s)
         finally:
-            for each in beside:
-                each.cancel()
+            for task in beside:
+                task.cancel()
             await envoy.stop()
         await asyncio.wait({stopping}, timeout=pause_s)
         if stopping.done():

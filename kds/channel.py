@@ -142,7 +142,7 @@ def _tls(address: GlobalAddress) -> ssl.SSLContext:
 
 
 def _system_cas() -> bytes | None:
-    """The authorities that this machine trusts; gRPC would use a list of its own."""
+    """The CAs that this machine trusts; gRPC would use a list of its own."""
     file = ssl.get_default_verify_paths().cafile
     return Path(file).read_bytes() if file else None
 

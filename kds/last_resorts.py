@@ -93,10 +93,10 @@ class _Zones:
     def __init__(self, view: View, receiver: str, own: str, known: Mapping[ResourceKey, _Offers]) -> None:
         self._view, self._receiver, self._own = view, receiver, own
         self._ingresses: dict[str, list[Resource]] = defaultdict(list)
-        for each in ZONE_INGRESS.list(view):
-            zone = zone_of_proxy(each) or own
-            if is_serving(each) and each.spec.is_advertised and self._is_enabled(zone):
-                self._ingresses[zone].append(each)
+        for ingress in ZONE_INGRESS.list(view):
+            zone = zone_of_proxy(ingress) or own
+            if is_serving(ingress) and ingress.spec.is_advertised and self._is_enabled(zone):
+                self._ingresses[zone].append(ingress)
         heard = {
             zone: [each for each in found if SILENT not in each.labels]
             for zone, found in self._ingresses.items()
@@ -107,8 +107,8 @@ class _Zones:
             records.get(part.zone, []).append(part)
 
         def offers_in(record: Resource) -> _Offers:
-            found = known.get(record.key)
-            return found if found is not None and found.record is record else _offers_in(record)
+            offers = known.get(record.key)
+            return offers if offers is not None and offers.record is record else _offers_in(record)
 
         self.offers = {zone: list(map(offers_in, found)) for zone, found in records.items()}
 
@@ -184,8 +184,8 @@ class _Zones:
         for mesh_name in {key.mesh for key in silent}:
             for whole in MESH_MULTI_ZONE_SERVICE.list(view, mesh_name):
                 wanted = (whole.spec.selector.mesh_service.match_labels or {}).items()
-                found = [set(view.lookup("by_label", "MeshService", mesh_name, *pair)) for pair in wanted]
-                members = set.intersection(*found) if found else set()
+                matches = [set(view.lookup("by_label", "MeshService", mesh_name, *pair)) for pair in wanted]
+                members = set.intersection(*matches) if matches else set()
                 if members & silent:
                     has_other = any(map(self._is_usable, members - silent))
                     (replaced if has_other else needed).update(members & silent)
@@ -211,8 +211,8 @@ def _tags(tagged: Any) -> Tags:
 
 
 def _offers_in(record: Resource) -> _Offers:
-    found = _Offers(record, {}, {})
+    offers = _Offers(record, {}, {})
     for offer in record.spec.available_services:
-        by_service = found.served if offer.instances else found.unserved
+        by_service = offers.served if offer.instances else offers.unserved
         by_service.setdefault((offer.mesh, offer.service), []).append(_tags(offer))
-    return found
+    return offers

@@ -114,8 +114,8 @@ def why_refused(reader: Reader, zone: str) -> str:
 def as_new(view: View) -> Takeover:
     """The finding for a zone without meshes."""
     if ahead := zones_ahead(view):
-        found = f"is new, and would get CAs and policies that zone {ahead[0]} may have replaced since"
-        return Takeover("unknown", found, restored=True)
+        reason = f"is new, and would get CAs and policies that zone {ahead[0]} may have replaced since"
+        return Takeover("unknown", reason, restored=True)
     return CONFIRMED
 
 
@@ -217,9 +217,9 @@ class Takeovers:
                 or is_current(view, key)
             ):
                 return
-            found = confirm_takeover(view, zone, restored=bool(why) or not _was_served(view, zone))
-            found = msgspec.structs.replace(found, found=why)
-            put, guard = put_of(ZONE_TAKEOVER.resource(found, zone)), guard_unchanged(view, key)
+            takeover = confirm_takeover(view, zone, restored=bool(why) or not _was_served(view, zone))
+            takeover = msgspec.structs.replace(takeover, found=why)
+            put, guard = put_of(ZONE_TAKEOVER.resource(takeover, zone)), guard_unchanged(view, key)
             cause = f"zone {zone} connects to a restored Global"
             await submit_and_wait(
                 Txn((put,), (guard,), actor=self._actor, cause=cause), self._store, self._live

@@ -1,6 +1,6 @@
-"""Faults of resources, and their form in API responses.
+"""Return the validation errors of resources, and their form in API responses.
 
-All faults of a document are collected and reported at once, each with the path of its field.
+All errors of a document are collected and reported at once, each with the path of its field.
 The JSON is Kuma's: RFC 7807 members, `invalid_parameters`, and the same facts in the older
 form (`details`, `causes`), for scripts that were written for older versions.
 """
@@ -14,14 +14,14 @@ INVALID_DETAIL = "Resource is not valid"
 
 
 class FieldError(NamedTuple):
-    """One fault. `field` is a path such as `spec.to[0].targetRef.kind` or `labels["a/b"]`."""
+    """One error. `field` is a path such as `spec.to[0].targetRef.kind` or `labels["a/b"]`."""
 
     field: str
     reason: str
 
 
 class Invalid(Exception):
-    """A resource has one or more faults."""
+    """A resource has one or more errors."""
 
     def __init__(self, errors: Iterable[FieldError]) -> None:
         self.errors: tuple[FieldError, ...] = tuple(errors)

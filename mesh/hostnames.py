@@ -64,10 +64,10 @@ def hostnames(reader: Reader, service: Resource, *, on_global: bool) -> list[Hos
     Raises TemplateError.
     """
     origins = ("zone", "global") if on_global else (service.origin,)
-    found: dict[str, set[str]] = {}
+    by_hostname: dict[str, set[str]] = {}
     for generator in reader.list("HostnameGenerator"):
         for origin in origins:
             if selects(generator, service, {**service.labels, ORIGIN: origin}):
                 name = render(generator, service, service.zone)
-                found.setdefault(name, set()).add(service.zone)
-    return [Hostname(name, tuple(sorted(found[name]))) for name in sorted(found)]
+                by_hostname.setdefault(name, set()).add(service.zone)
+    return [Hostname(name, tuple(sorted(by_hostname[name]))) for name in sorted(by_hostname)]

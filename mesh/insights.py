@@ -111,8 +111,8 @@ def _versions(insight: Resource | None) -> tuple[str, str]:
     """The versions of kuma-dp and Envoy, as reported by the latest connection."""
     subscriptions = insight.spec.subscriptions if insight is not None else ()
     version = subscriptions[-1].version if subscriptions else None
-    found = (version.kuma_dp, version.envoy) if version is not None else (None, None)
-    kuma_dp, envoy = ((part.version if part is not None else "") or UNKNOWN_VERSION for part in found)
+    versions = (version.kuma_dp, version.envoy) if version is not None else (None, None)
+    kuma_dp, envoy = ((part.version if part is not None else "") or UNKNOWN_VERSION for part in versions)
     return kuma_dp, envoy
 
 
@@ -243,9 +243,9 @@ def _added(counted: Iterable[Mapping[str, Stat] | None], reader: Reader) -> Coun
 
 def _zones_json(reader: Reader) -> Json:
     def count(kind: str) -> Json:
-        found = reader.list(kind)
-        online = sum(_is_online(each, insight_of(each, reader)) for each in found)
-        return {"online": online, "total": len(found)}
+        resources = reader.list(kind)
+        online = sum(_is_online(each, insight_of(each, reader)) for each in resources)
+        return {"online": online, "total": len(resources)}
 
     return {
         "controlPlanes": count("Zone"),
@@ -262,11 +262,11 @@ def _is_online(resource: Resource, insight: Resource | None) -> bool:
 def _dataplanes_json(meshes: Iterable[MeshInsight]) -> Json:
     """The states of all proxies, as in Kuma 3.0, and by their type, as in 2.14."""
     by_type = [insight.dataplanes_by_type or DataplanesByType() for insight in meshes]
-    found = (
+    stats = (
         stat for each in by_type for stat in (each.standard, each.gateway_builtin, each.gateway_delegated)
     )
     return {
-        **_sum(found),
+        **_sum(stats),
         "standard": _sum(each.standard for each in by_type),
         "gatewayBuiltin": _sum(each.gateway_builtin for each in by_type),
         "gatewayDelegated": _sum(each.gateway_delegated for each in by_type),
@@ -274,12 +274,12 @@ def _dataplanes_json(meshes: Iterable[MeshInsight]) -> Json:
 
 
 def _sum(stats: Iterable[DataplaneStat | None]) -> Json:
-    found = [stat for stat in stats if stat is not None]
+    present = [stat for stat in stats if stat is not None]
     return {
-        "online": sum(stat.online for stat in found),
-        "offline": sum(stat.offline for stat in found),
-        "partiallyDegraded": sum(stat.partially_degraded for stat in found),
-        "total": sum(stat.total for stat in found),
+        "online": sum(stat.online for stat in present),
+        "offline": sum(stat.offline for stat in present),
+        "partiallyDegraded": sum(stat.partially_degraded for stat in present),
+        "total": sum(stat.total for stat in present),
     }
 
 
@@ -287,12 +287,12 @@ def _services_json(insights: Iterable[ServiceInsight]) -> Json:
     services = [service for insight in insights for service in (insight.services or {}).values()]
 
     def states(kind: ServiceType) -> Json:
-        found = Counter(s.status for s in services if s.service_type == kind)
+        counts = Counter(s.status for s in services if s.service_type == kind)
         return {
-            "online": found["online"],
-            "offline": found["offline"],
-            "partiallyDegraded": found["partially_degraded"],
-            "total": found.total(),
+            "online": counts["online"],
+            "offline": counts["offline"],
+            "partiallyDegraded": counts["partially_degraded"],
+            "total": counts.total(),
         }
 
     return {

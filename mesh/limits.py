@@ -14,10 +14,10 @@ LABEL_VALUE_CHARS_MAX = 63
 HOSTNAME_CHARS_MAX = 253
 # Keys that the control plane generates: 8192 bits would take a minute.
 NEW_RSA_BITS_MAX = 4096
-# A provided authority in a Mesh: a certificate chain, and an RSA key of 8192 bits.
+# A provided CA in a Mesh: a certificate chain, and an RSA key of 8192 bits.
 CERTIFICATES_BYTES_MAX = 64 << 10
 KEY_BYTES_MAX = 8 << 10
-# Faults reported for one document: enough to correct it, few enough to read and to send.
+# Errors reported for one document: enough to correct it, few enough to read and to send.
 ERRORS_MAX = 1000
 # A document is encoded before it is checked; no resource comes near this size.
 DOCUMENT_BYTES_MAX = 4 * 1024 * 1024

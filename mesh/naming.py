@@ -91,8 +91,8 @@ def kri_of(resource: Resource, section: str = "") -> str:
 
 def parse_service_tag(tag: str) -> tuple[str, str, int] | None:
     """(name, namespace, port or 0) in the tag of a Kubernetes service, `<name>_<namespace>_svc_<port>`; else None."""
-    found = _SERVICE_TAG.fullmatch(tag)
-    return None if found is None else (found["name"], found["namespace"], int(found["port"] or 0))
+    match = _SERVICE_TAG.fullmatch(tag)
+    return None if match is None else (match["name"], match["namespace"], int(match["port"] or 0))
 
 
 def short_name(kind: str) -> str:

@@ -51,8 +51,8 @@ def without_keys(text: bytes) -> bytes: ...
 def without_keys(text: str | bytes) -> str | bytes:
     """The text with `(hidden)` in place of private keys (PEM, or base64 of PEM) and of signed tokens."""
     if isinstance(text, str):
-        found = any(sign in text for sign in _SIGNS)
-        return _IN_TEXT.sub(lambda match: _hidden_key(match[0]), text) if found else text
+        has_sign = any(sign in text for sign in _SIGNS)
+        return _IN_TEXT.sub(lambda match: _hidden_key(match[0]), text) if has_sign else text
     if not any(sign in text for sign in _SIGNS_IN_BYTES):
         return text
     return _IN_BYTES.sub(lambda match: _hidden_key(match[0].decode()).encode(), text)
@@ -127,14 +127,14 @@ def _marked(resource: Resource) -> Iterator[tuple[str, str, str]]:
     walk = _walk_of(kind.model)
     if walk is None:
         return
-    found: list[tuple[str, str, str]] = []
+    marked: list[tuple[str, str, str]] = []
 
     def note(declared: str, path: str, text: str) -> str:
-        found.append((declared, path, text))
+        marked.append((declared, path, text))
         return text
 
     walk(plain(resource.spec), "spec" if kind.wrapped else "", note)
-    yield from found
+    yield from marked
 
 
 # --- walks along declared types --------------------------------------------------------------

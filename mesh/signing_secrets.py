@@ -15,12 +15,12 @@ from mesh.redaction import secret_references
 from mesh.resource import Resource
 
 TOKEN_KEY = "dataplane-token-signing-key"
-# Their fields name the key of an authority, which is the purpose of such a Secret.
+# Their fields name the key of a CA, which is the purpose of such a Secret.
 _CAS = ("Mesh", "MeshIdentity")
 
 
 def builtin_key(mesh: str, backend: str) -> str:
-    """The name of the Secret that holds a builtin authority's private key."""
+    """The name of the Secret that holds a builtin CA's private key."""
     return f"{mesh}.ca-builtin-key-{backend}"
 
 
@@ -33,23 +33,23 @@ def signs(reader: Reader, mesh: str, name: str) -> str:
 
 
 def _ca_keys(reader: Reader, mesh: str) -> set[str]:
-    found = {RECORD}
+    names = {RECORD}
     stored = MESH.get(reader, "", mesh)
     for backend in stored.spec.mtls.backends if stored is not None and stored.spec.mtls else ():
         key = (backend.conf or {}).get("key")
-        found.add(str(key.get("secret", "")) if isinstance(key, dict) else "")
+        names.add(str(key.get("secret", "")) if isinstance(key, dict) else "")
     for identity in MESH_IDENTITY.list(reader, mesh):
-        found |= {generated_names(identity.display_name)[1], ca_secret_names(identity)[1]}
-    return found - {""}
+        names |= {generated_names(identity.display_name)[1], ca_secret_names(identity)[1]}
+    return names - {""}
 
 
 def reference_errors(resource: Resource, reader: Reader) -> list[FieldError]:
-    """Faults of references to Secrets that the control plane signs with."""
+    """Return the validation errors of references to Secrets that the control plane signs with."""
     mesh = resource.name if resource.kind == "Mesh" else resource.mesh
-    found = []
+    errors = []
     for path, name in secret_references(resource):
         signed = signs(reader, mesh, name)
         if signed and (resource.kind not in _CAS or name.startswith(TOKEN_KEY)):
             reason = f'the Secret "{name}" holds the key that signs {signed}; use another Secret'
-            found.append(FieldError(path, reason))
-    return found
+            errors.append(FieldError(path, reason))
+    return errors

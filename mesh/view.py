@@ -238,7 +238,7 @@ class View:
         if not real:
             return View(index, self._records, self._kinds, self._entries), _NO_CHANGES
         kinds: dict[tuple[str, str | None], dict[Any, Any]] = {}
-        found: dict[IndexKey, dict[ResourceKey, bool | None]] = {}
+        index_changes: dict[IndexKey, dict[ResourceKey, bool | None]] = {}
         with self._records.mutate() as draft:
             for key, (old, new) in real.items():
                 if new is None:
@@ -247,12 +247,15 @@ class View:
                     draft[key] = new
                 kinds.setdefault((key.kind, key.mesh), {})[key.name] = new
                 kinds.setdefault((key.kind, None), {})[key.mesh, key.name] = new
-                _index_changes(key, old, new, found)
+                _index_changes(key, old, new, index_changes)
             records = draft.finish()
-        lists, indexes = _apply(self._kinds, kinds, _next_list), _apply(self._entries, found, _next_listed)
+        lists, indexes = (
+            _apply(self._kinds, kinds, _next_list),
+            _apply(self._entries, index_changes, _next_listed),
+        )
         view = View(index, records, lists, indexes)
         kind_keys = ((KIND, *bucket) for bucket in kinds)
-        return view, Changes(frozenset(real), frozenset((*kind_keys, *found)))
+        return view, Changes(frozenset(real), frozenset((*kind_keys, *index_changes)))
 
     def _differing(
         self, changes: Iterable[Change]

@@ -247,13 +247,13 @@ def encode_txn(txn: Txn) -> bytes:
 def decode_txn(data: bytes) -> Txn:
     """Raises CodecError naming the invalid field."""
     try:
-        found = _fast_decoder.decode(data)
+        decoded = _fast_decoder.decode(data)
     except ValueError:  # the base of msgspec's errors
         return txn_from_wire(unpack(data, "txn"))
     return Txn(
-        tuple([_write_of(write) for write in found.writes]),
-        tuple([VersionIs(Key(g.kind, g.mesh, g.name), g.version) for g in found.guards]),
-        *(found.actor, found.request_id, found.cause, found.via),
+        tuple([_write_of(write) for write in decoded.writes]),
+        tuple([VersionIs(Key(g.kind, g.mesh, g.name), g.version) for g in decoded.guards]),
+        *(decoded.actor, decoded.request_id, decoded.cause, decoded.via),
     )
 
 
@@ -402,8 +402,8 @@ def item_from_wire(wire: object) -> FeedItem:
         case ("E", index):
             return SnapshotEnd(_int(index, "snapshot.index"))
         case ("C", index, events):
-            found = tuple(event_from_wire(event) for event in _sequence(events, "commit.events"))
-            return Commit(_int(index, "commit.index"), found)
+            decoded = tuple(event_from_wire(event) for event in _sequence(events, "commit.events"))
+            return Commit(_int(index, "commit.index"), decoded)
         case ("B", index):
             return Bookmark(_int(index, "bookmark.index"))
     raise CodecError("feed item: unknown shape")

@@ -102,7 +102,7 @@ RESEND_S = 0.05
 # --- between a replica's processes ---------------------------------------------------------
 # The largest feed item: a commit of a full transaction, or a chunk of a snapshot.
 SOCKET_FRAME_BYTES_MAX = 64 * MIB
-# Per worker connection: requests without an answer.
+# Per worker connection: requests without a response.
 REQUESTS_WAITING_MAX = 20_000
 # Per peer, passed to TLS and not sent yet; further messages wait as references to the log.
 PEER_WINDOW_BYTES = 4 * MIB
@@ -136,7 +136,7 @@ SNAPSHOTS_HELD = 4
 FEED_INBOX_ITEMS = 1_000
 
 # --- queries to all workers (raftstore/replica/queries.py) ---------------------------------
-# A query, or the answers of one replica: 32 ms of a 1 Gbit/s link, which heartbeats share.
+# A query, or the responses of one replica: 32 ms of a 1 Gbit/s link, which heartbeats share.
 QUERY_BYTES_MAX = 4 * MIB
 # A link with more unsent bytes is left to Raft.
 QUERY_BACKLOG_BYTES_MAX = MIB

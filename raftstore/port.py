@@ -93,7 +93,7 @@ class Workers(Protocol):
     """All workers of all replicas, for state that is not in the log. An embedded store has only one, and lacks this."""
 
     async def query_workers(self, query: bytes) -> Mapping[str, Sequence[bytes]]:
-        """For each member, the answers that its workers gave in time, with the caller's own. Raises Unavailable."""
+        """For each member, the responses that its workers gave in time, with the caller's own. Raises Unavailable."""
         ...
 
     async def answer_queries(self, answer: Callable[[bytes], bytes]) -> None:

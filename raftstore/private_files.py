@@ -57,9 +57,9 @@ def write_private(path: Path, content: bytes, *, mode: int = 0o600, durable: boo
 
 def remove_unfinished(path: Path) -> None:
     """Remove what killed writers of `path` have left. The caller must be its only writer. Raises OSError."""
-    for each in path.parent.iterdir():
-        if each.name.startswith(_prefix(path)) and each.suffix == ".tmp":
-            each.unlink(missing_ok=True)
+    for entry in path.parent.iterdir():
+        if entry.name.startswith(_prefix(path)) and entry.suffix == ".tmp":
+            entry.unlink(missing_ok=True)
 
 
 def sync_dir(path: Path) -> None:

@@ -41,10 +41,10 @@ REGEX_MATCHERS = frozenset(
 
 @cache
 def _constraints() -> Mapping[str, Mapping[str, Any]]:
-    found: Mapping[str, Mapping[str, Any]] = json.loads(
+    by_message: Mapping[str, Mapping[str, Any]] = json.loads(
         Path(__file__).with_name("constraints.json").read_text()
     )
-    return found
+    return by_message
 
 
 def violations(message: Message, *, partial: bool = False, path: str = "") -> Iterator[str]:
@@ -73,8 +73,8 @@ def violations(message: Message, *, partial: bool = False, path: str = "") -> It
 
 
 def _regex(matcher: Any, path: str) -> Iterator[str]:
-    if matcher.regex and (fault := regexes.pattern_error(matcher.regex)):
-        yield f"{path}.regex: invalid regular expression ({fault}); {regexes.REMEDY}"
+    if matcher.regex and (error := regexes.pattern_error(matcher.regex)):
+        yield f"{path}.regex: invalid regular expression ({error}); {regexes.REMEDY}"
         return
     for field, limit in matcher.google_re2.ListFields():
         if field.name == "max_program_size" and regexes.check(matcher.regex).instructions > limit.value:

@@ -57,10 +57,10 @@ def create_app(context: Context) -> web.Application:
 
 def _methods(prefix: str, served: Sequence[Route]) -> dict[str, list[str]]:
     """The methods of each path without variable parts."""
-    found: dict[str, list[str]] = {}
+    by_path: dict[str, list[str]] = {}
     for route in served:
-        found.setdefault(prefix + route.path, []).append(route.method)
-    return {path: sorted(methods) for path, methods in found.items() if "{" not in path}
+        by_path.setdefault(prefix + route.path, []).append(route.method)
+    return {path: sorted(methods) for path, methods in by_path.items() if "{" not in path}
 
 
 def _around(

@@ -23,8 +23,8 @@ LABELS: Spec = {"type": "object", "additionalProperties": TEXT}
 
 def obj(required: Mapping[str, Spec] | None = None, optional: Mapping[str, Spec] | None = None) -> Spec:
     """An object with required and optional members."""
-    found: Spec = {"type": "object", "properties": {**(required or {}), **(optional or {})}}
-    return found | {"required": list(required)} if required else found
+    schema: Spec = {"type": "object", "properties": {**(required or {}), **(optional or {})}}
+    return schema | {"required": list(required)} if required else schema
 
 
 def array(items: Spec) -> Spec:
@@ -48,8 +48,8 @@ def page(items: Spec, *, next_always: bool = True) -> Spec:
 
 def describe_json(schema: Spec, description: str = "done", headers: Spec | None = None) -> Spec:
     """A JSON response."""
-    found: Spec = {"description": description, "content": {"application/json": {"schema": schema}}}
-    return found | {"headers": headers} if headers else found
+    response: Spec = {"description": description, "content": {"application/json": {"schema": schema}}}
+    return response | {"headers": headers} if headers else response
 
 
 def describe_media(media: str, description: str, schema: Spec | None = None) -> Spec:

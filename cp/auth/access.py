@@ -215,14 +215,14 @@ class Access:
         return permits(self._static.admin_resources, user)
 
     def _rules_of(self, user: User) -> Rules:
-        found = self._rules.get(user)
-        if found is None:
+        user_rules = self._rules.get(user)
+        if user_rules is None:
             if len(self._rules) >= ACCESS_USERS_MAX:
                 self._rules.clear()
             is_limited = ready_roles.is_limited(user)
-            found = ready_roles.rules_of(user) if is_limited else roles.rules_of(self._live.view, user)
-            self._rules[user] = found
-        return found
+            user_rules = ready_roles.rules_of(user) if is_limited else roles.rules_of(self._live.view, user)
+            self._rules[user] = user_rules
+        return user_rules
 
     def _follow(self, view: View, changes: Changes, commit: Commit | None) -> None:
         """Drop the cached rules when a role or binding has changed."""

@@ -42,8 +42,8 @@ class Description(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def services(self) -> set[str]:
-        found = {tags[SERVICE_TAG] for tags in self.tags if SERVICE_TAG in tags}
-        return found or {self.labels.get(WORKLOAD, "")} - {""}
+        services = {tags[SERVICE_TAG] for tags in self.tags if SERVICE_TAG in tags}
+        return services or {self.labels.get(WORKLOAD, "")} - {""}
 
     @property
     def pairs(self) -> set[Pair]:
@@ -52,9 +52,9 @@ class Description(msgspec.Struct, frozen=True, omit_defaults=True):
 
 def describe(dataplane: Resource[Dataplane], reader: Reader) -> Description:
     """What decides who the proxy of a Dataplane is."""
-    found = dict(claimed_labels(dataplane))
-    labels = found.pop("labels", {})
-    tag_sets = sorted({tuple(sorted(tags.items())) for tags in found.values() if tags})
+    claimed = dict(claimed_labels(dataplane))
+    labels = claimed.pop("labels", {})
+    tag_sets = sorted({tuple(sorted(tags.items())) for tags in claimed.values() if tags})
     types = types_of(dataplane)
     if dataplane.spec.is_builtin_gateway or dataplane.spec.is_delegated_gateway:
         types = types - {SIDECAR} | {GATEWAY if dataplane.spec.is_builtin_gateway else _DELEGATED}
@@ -143,16 +143,16 @@ def check_stored(
         if binding == "claims" and not by_operator and not is_named:
             check_own(claims, binding, stored, reader)
         return
-    bound, found = _description(claims), describe(stored, reader)
+    bound, actual = _description(claims), describe(stored, reader)
     if by_operator and not is_named:
-        _check_equal(msgspec.structs.replace(bound, local=True), found)
-    if not set(found.types) <= set(bound.types):
-        raise InvalidToken(f"the stored Dataplane is of type {' and '.join(found.types)}; {_REMEDY}")
-    _check_services(found.services, bound.services)
+        _check_equal(msgspec.structs.replace(bound, local=True), actual)
+    if not set(actual.types) <= set(bound.types):
+        raise InvalidToken(f"the stored Dataplane is of type {' and '.join(actual.types)}; {_REMEDY}")
+    _check_services(actual.services, bound.services)
     # Without a service, only labels and tags tell whose it is. A name does if an administrator chose it, which is
     # certain only for a token without a service.
-    is_unknown = not found.services and (bound.services or not is_named)
-    is_covered = found.pairs <= bound.pairs and bool(found.pairs) == bool(bound.pairs)
+    is_unknown = not actual.services and (bound.services or not is_named)
+    is_covered = actual.pairs <= bound.pairs and bool(actual.pairs) == bool(bound.pairs)
     if is_unknown and not is_covered:
         raise InvalidToken(
             f"the stored Dataplane {stored.name!r} has no service, and its labels or tags differ from the token's; "

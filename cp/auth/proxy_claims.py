@@ -45,8 +45,10 @@ def check_dataplane(claims: Claims, dataplane: Resource[Dataplane]) -> None:
     types = types_of(dataplane)
     is_gateway = dataplane.spec.is_builtin_gateway or dataplane.spec.is_delegated_gateway
     if wanted != SIDECAR and types != {wanted} and not (wanted == GATEWAY and is_gateway):
-        found = " and ".join(sorted(types))
-        raise InvalidToken(f"the token admits proxies of type {str(wanted)!r}; this proxy is of type {found}")
+        listed_types = " and ".join(sorted(types))
+        raise InvalidToken(
+            f"the token admits proxies of type {str(wanted)!r}; this proxy is of type {listed_types}"
+        )
     tags = claims.get("Tags") or {}
     # Any proxy can set a workload label, also an egress; so the token must name the proxy or its type.
     for_sidecars = tags or (claims.get("Workload") and not claims.get("Name") and wanted == SIDECAR)
@@ -133,8 +135,8 @@ def types_of(dataplane: Resource[Dataplane]) -> set[str]:
     networking = dataplane.spec.networking
     if networking is None:
         return {SIDECAR}
-    found = {TYPE_OF_KIND.get(listener.type or "", SIDECAR) for listener in networking.listeners}
-    return found | ({SIDECAR} if networking.inbound or networking.gateway or not found else set())
+    types = {TYPE_OF_KIND.get(listener.type or "", SIDECAR) for listener in networking.listeners}
+    return types | ({SIDECAR} if networking.inbound or networking.gateway or not types else set())
 
 
 def _check_tags(dataplane: Resource, allowed: Any) -> None:

@@ -3,7 +3,7 @@
 A rule grants an access to resources by kind, name and mesh; with `when`, only if the contents meet one of
 its qualifiers. Everything that is not granted is refused: no rule revokes a right.
 
-Contents are judged in parts. A qualifier with `to` covers only entries of `to`, and one with `from` only entries of
+Contents are evaluated in parts. A qualifier with `to` covers only entries of `to`, and one with `from` only entries of
 `from`; `rules` and `default` need a qualifier with neither. The backends of a route count as entries of `to`. A
 qualifier that names a field which the kind does not have is never met. The semantics follow Kong Mesh's documentation
 of its RBAC, and the narrower reading where that is ambiguous or unsafe (docs/adr/0015, 0061).
@@ -45,13 +45,13 @@ def rules_of(reader: Reader, user: User) -> Rules:
         binding: AccessRoleBinding = each.spec
         if any(_is_subject(subject.type, subject.name, user) for subject in binding.subjects):
             names |= dict.fromkeys(binding.roles)
-    found: list[Rule] = []
+    rules: list[Rule] = []
     for name in names:
         stored = ACCESS_ROLE.get(reader, "", name)
         if stored is not None:
             role: AccessRole = stored.spec
-            found += role.rules
-    return tuple(found)
+            rules += role.rules
+    return tuple(rules)
 
 
 def _is_subject(kind: str, name: str, user: User) -> bool:
@@ -267,8 +267,8 @@ def _matches(pattern: str, text: str) -> bool:
         return False
     at, end = len(first), len(text) - len(last)
     for part in rest:
-        found = text.find(part, at, end)
-        if found < 0:
+        position = text.find(part, at, end)
+        if position < 0:
             return False
-        at = found + len(part)
+        at = position + len(part)
     return True

@@ -64,8 +64,10 @@ def verifier(settings: Validator, path: str) -> Verifier:
 
 def stream_verifier(settings: ProxyToken, path: str) -> Verifier:
     """The same for the tokens of proxies or zones, whose section is at `path`."""
-    found = verifier(settings.validator, f"{path}.validator")
-    return replace(found, closes_on_expiry=settings.close_streams_on_expiry, renews=settings.enable_renewal)
+    validator = verifier(settings.validator, f"{path}.validator")
+    return replace(
+        validator, closes_on_expiry=settings.close_streams_on_expiry, renews=settings.enable_renewal
+    )
 
 
 def _pem(key: PublicKey, where: str) -> bytes:

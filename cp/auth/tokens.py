@@ -93,8 +93,8 @@ class Keys:
         local, shared = max(self.local.serials(reader), default=None), self.shared_serials(reader)
         if local is not None and shared:
             return f"{LOCAL}-{local[0]}-{max(shared)}", local[1]
-        found = max(self.serials(reader), default=None)
-        return None if found is None else (str(found[0]), found[1])
+        serial = max(self.serials(reader), default=None)
+        return None if serial is None else (str(serial[0]), serial[1])
 
     def verifying(self, reader: Reader, kid: str) -> list[bytes]:
         """The PEM of the keys with an id. A zone that was started alone has keys with the same ids as its Global."""
@@ -192,11 +192,11 @@ def issue(reader: Reader, keys: Keys, claims: Mapping[str, Any], now_s: int, val
 
 def signed_with_newest(reader: Reader, keys: Keys, claims: dict[str, Any]) -> str:
     """A token with exactly these claims. Raises NoSigningKey."""
-    found = keys.newest(reader)
-    if found is None:
+    newest = keys.newest(reader)
+    if newest is None:
         where = f" in mesh {keys.mesh!r}" if keys.mesh else ""
         raise NoSigningKey(f"there is no signing key {keys.prefix}-N{where}")
-    kid, pem = found
+    kid, pem = newest
     try:
         return _signed(pem, kid, claims)
     except ValueError as error:

@@ -68,19 +68,19 @@ class Auditor:
             return []
         view, have = source.engine.view, copy_held(snapshot)
         try:
-            found = await asyncio.to_thread(
+            differences = await asyncio.to_thread(
                 audit, view, node, self._zone, have, source.restrict_outbound, source.log_dirs
             )
         except Exception:
             log.exception("cannot audit the configuration of %s", node.id)
             return []
-        if found is None:
+        if differences is None:
             return []
         self._checks.inc()
-        self._differences.inc(len(found))
-        if found:
-            self._log(node, found)
-        return found
+        self._differences.inc(len(differences))
+        if differences:
+            self._log(node, differences)
+        return differences
 
     def _next(self) -> Connection | None:
         """The next connected proxy: the configuration of those that left during the round is not kept up to date."""

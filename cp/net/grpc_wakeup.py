@@ -32,16 +32,16 @@ def unblock() -> None:
 
     Idempotent. Raises Moved.
     """
-    for each in sockets_of(poller()):
-        each.setblocking(False)
+    for sock in sockets_of(poller()):
+        sock.setblocking(False)
 
 
 def poller() -> object:
     """grpc.aio's poller, of which a process has one for all servers and channels. Raises Moved."""
     for thread in threading.enumerate():
-        found: object = getattr(getattr(thread, "_target", None), "__self__", None)
-        if type(found).__name__ == POLLER:
-            return found
+        owner: object = getattr(getattr(thread, "_target", None), "__self__", None)
+        if type(owner).__name__ == POLLER:
+            return owner
     raise Moved(_moved(f"no thread runs a method of {POLLER}"))
 
 

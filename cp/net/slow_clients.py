@@ -54,14 +54,14 @@ class Deadlines(Generic[C]):
 
     def take_overdue(self, now: float) -> list[C]:
         """Remove and return the items whose timeout has expired."""
-        found = []
+        overdue = []
         for item, since in self._since.items():
             if now - since < self.timeout_s:
                 break  # the others started later
-            found.append(item)
-        for item in found:
+            overdue.append(item)
+        for item in overdue:
             del self._since[item]
-        return found
+        return overdue
 
 
 class ClientTimeouts:

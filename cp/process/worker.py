@@ -216,9 +216,9 @@ class Worker:
 
     def _serve_worker_queries(self) -> None:
         if (workers := self.context.workers) is not None:
-            answer = self.unreadable.wrap_query_handler(make_query_handler(self.live, self.traffic.answer))
+            response = self.unreadable.wrap_query_handler(make_query_handler(self.live, self.traffic.answer))
             self.background.keep("unreadable records", self.unreadable.run)
-            self.background.keep("queries of workers", lambda: workers.answer_queries(answer))
+            self.background.keep("queries of workers", lambda: workers.answer_queries(response))
 
     def _check_view(self) -> None:
         self.background.keep("view checks", self.context.view_check.run)

@@ -48,7 +48,7 @@ class Difference(NamedTuple):
 
 def differences(session: Session, snapshot: Snapshot, certificates: Collection[str]) -> list[Difference]:
     """All differences, the gravest types first. certificates: the names of the proxy's own."""
-    found = []
+    result = []
     for type_url in _WORDS:
         changes = session.differences(type_url)
         if changes is None:  # its request may be on the way
@@ -58,8 +58,8 @@ def differences(session: Session, snapshot: Snapshot, certificates: Collection[s
         for name, change in sorted(changes.items()):
             is_own = type_url == SECRET and name in certificates
             if not is_own and (type_url, name) not in _ADMIN:
-                found.append(Difference(type_url, name, change))
-    return found
+                result.append(Difference(type_url, name, change))
+    return result
 
 
 def _is_needed(type_url: str, name: str, snapshot: Snapshot) -> bool:

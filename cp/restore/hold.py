@@ -66,9 +66,9 @@ class RunningProxy:
     def evaluate(self, snapshot: Snapshot, certificates: Collection[str], facts: Facts) -> HeldChanges | None:
         """What is still held; None if nothing is. certificates: the names of the proxy's own."""
         everything = differences(self._session, snapshot, certificates)
-        found = [each for each in everything if each.change != "switched"]
+        changes = [each for each in everything if each.change != "switched"]
         assignments = {name.removesuffix(CHECKED): each for name, each in snapshot.get(ENDPOINT, {}).items()}
-        differing = {each.name.removesuffix(CHECKED) for each in found if each.type_url == ENDPOINT}
+        differing = {each.name.removesuffix(CHECKED) for each in changes if each.type_url == ENDPOINT}
         doubtful = {
             name
             for name in differing
@@ -80,10 +80,10 @@ class RunningProxy:
         passed |= {(ENDPOINT, name + end) for name in differing - doubtful for end in ("", CHECKED)}
         doubtful.intersection_update(assignments)
         held: HeldChanges | None
-        if self._endpoints is None and any(each.type_url != ENDPOINT for each in found):
-            renews = not any(each.type_url == SECRET for each in found)
+        if self._endpoints is None and any(each.type_url != ENDPOINT for each in changes):
+            renews = not any(each.type_url == SECRET for each in changes)
             self._passed = passed if renews else set()
-            held = describe_changes(DIFFERS, found, self._session, renews=renews)
+            held = describe_changes(DIFFERS, changes, self._session, renews=renews)
         elif self._endpoints is None and doubtful and Difference(CLUSTER, SOME, "switched") in everything:
             # A state-of-the-world client would lose the clusters that a response leaves out, and we lack its version.
             self._passed, held = passed, self._described(doubtful)
@@ -108,7 +108,7 @@ class RunningProxy:
 
 class NewProxy:
     """The hold of a proxy without a configuration. before: what was held when it last ran. has_cache: its runner has a
-    configuration of an earlier epoch, with which it starts if it gets no answer."""
+    configuration of an earlier epoch, with which it starts if it gets no response."""
 
     def __init__(self, key: ResourceKey, before: HeldChanges | None, *, has_cache: bool = False) -> None:
         self.key = key

@@ -37,7 +37,7 @@ def held_proxies(view: View) -> Iterator[tuple[ResourceKey, HeldChanges]]:
 
 
 class Witnesses:
-    """Follows the insights of a view, so that a new proxy is judged at no cost unless something is held."""
+    """Follows the insights of a view, so that a new proxy is evaluated at no cost unless something is held."""
 
     def __init__(self, view: View) -> None:
         self._view = view

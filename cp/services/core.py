@@ -109,8 +109,8 @@ class Generators:
     def follow(self, view: View, changes: Changes) -> None:
         """Move to a newer view."""
         self._view = view
-        for each in self._meshes.values():
-            each.engine.begin(view, changes if each.engine.reads_any(changes) else Changes.none())
+        for mesh_state in self._meshes.values():
+            mesh_state.engine.begin(view, changes if mesh_state.engine.reads_any(changes) else Changes.none())
         self.resume()
         for key in changes.keys:
             if key.kind in KINDS:
@@ -126,8 +126,8 @@ class Generators:
 
     def resume(self) -> None:
         """Queue the meshes that have work; also after one was halted."""
-        for mesh, each in self._meshes.items():
-            if each.engine.pending:
+        for mesh, mesh_state in self._meshes.items():
+            if mesh_state.engine.pending:
                 self._turns.add(mesh)
 
     def step(self) -> bool:
@@ -135,15 +135,15 @@ class Generators:
         if not self._turns:
             return False
         mesh = self._turns.take()
-        each = self._of(mesh)
-        before = each.engine.ran
+        mesh_state = self._of(mesh)
+        before = mesh_state.engine.ran
         with self._breakers.running(mesh):
-            for query in each.engine.step(SLICE):
-                each.due.add(_key_of(query))
-        self._turns.charge(mesh, each.engine.ran - before)
-        if each.engine.pending and not each.engine.halted:
+            for query in mesh_state.engine.step(SLICE):
+                mesh_state.due.add(_key_of(query))
+        self._turns.charge(mesh, mesh_state.engine.ran - before)
+        if mesh_state.engine.pending and not mesh_state.engine.halted:
             self._turns.add(mesh)
-        elif not len(each.engine) and not len(each.due):
+        elif not len(mesh_state.engine) and not len(mesh_state.due):
             del self._meshes[mesh]
             self._turns.forget(mesh)
         return bool(self._turns)
@@ -186,11 +186,11 @@ class Generators:
         substitute, or nothing; they are not written.
         """
         due: list[ResourceKey] = []
-        for each in self._meshes.values():
+        for mesh_state in self._meshes.values():
             if not self._is_sliced:
-                due += each.due.take(clock_s)
-            elif not each.engine.pending and not each.engine.halted:
-                due += each.due.take(clock_s, ROUND_KEYS)
+                due += mesh_state.due.take(clock_s)
+            elif not mesh_state.engine.pending and not mesh_state.engine.halted:
+                due += mesh_state.due.take(clock_s, ROUND_KEYS)
         for key in sorted(due):
             self.failures.pop(key, None)
             self._planned.pop(key, None)
@@ -268,29 +268,31 @@ class Generators:
 
     def _wanted(self, key: ResourceKey, stored: Resource | None) -> Resource | None:
         """The desired resource; None if it should not exist."""
-        made = stored
+        resource = stored
         if key.kind == "ZoneServices":
             return self._part(key, stored)
         if key.kind in LABELLED_KINDS:
             if stored is None or not self._is_local(stored):
                 return stored
-            made = replace(
+            resource = replace(
                 stored, labels=serving_labels(stored, serving=self._of(key.mesh).engine.get(is_served, *key))
             )
-            return self._ingress(made) if key.kind == "ZoneIngress" else made
+            return self._ingress(resource) if key.kind == "ZoneIngress" else resource
         if stored is None or self._is_ours(stored):
-            made = self._generated(key, stored)
-        if made is None or stored is None or key.kind not in SELECTORS:
-            return made
-        found = self._of(key.mesh).engine.get(found_of, *key)
+            resource = self._generated(key, stored)
+        if resource is None or stored is None or key.kind not in SELECTORS:
+            return resource
+        status = self._of(key.mesh).engine.get(found_of, *key)
         address = self._addresses.claim(key, address_of(stored))
         self._has_address[key] = address
         is_local = self._is_local(stored)
         if key.kind == "MeshService" and is_local and not self._is_ours(stored):
-            made = replace(made, spec=observe_service(made.spec, found.proxies))
+            resource = replace(resource, spec=observe_service(resource.spec, status.proxies))
         if key.kind == "MeshService" and is_local:
-            made = replace(made, labels=silence_labels(made, LAST_RESORT if found.proxies.silent else ""))
-        return replace(made, status=status_of(stored, found, address, local=is_local))
+            resource = replace(
+                resource, labels=silence_labels(resource, LAST_RESORT if status.proxies.silent else "")
+            )
+        return replace(resource, status=status_of(stored, status, address, local=is_local))
 
     def _ingress(self, stored: Resource) -> Resource:
         if self._is_of_backup(stored.name):
@@ -388,8 +390,8 @@ def _queries_of(key: ResourceKey) -> tuple[Query, ...]:
         return (ingresses.services_of_part.query(mesh, name),) if name in ingresses.PARTS else ()
     if kind == "Workload":
         return (workloads.wanted_workload.query(mesh, name),)
-    found = found_of.query(kind, mesh, name)
-    return (services.wanted_service.query(mesh, name), found) if kind == "MeshService" else (found,)
+    query = found_of.query(kind, mesh, name)
+    return (services.wanted_service.query(mesh, name), query) if kind == "MeshService" else (query,)
 
 
 def _key_of(query: Query) -> ResourceKey:

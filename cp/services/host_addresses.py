@@ -29,7 +29,7 @@ log = logging.getLogger(__name__)
 
 THREADS = 16
 LOOKUP_S_MAX = 5.0
-# Seconds until the next attempt if names without an answer occupied all threads.
+# Seconds until the next attempt if names without a response occupied all threads.
 BUSY_S = 1.0
 # Seconds until a name is looked up again: addresses of load balancers change within minutes.
 AGAIN_S = 30.0
@@ -49,18 +49,18 @@ class _Response(NamedTuple):
 def look_up(name: str) -> list[str]:
     """The addresses of a host, IPv4 first; [] if there are none."""
     try:
-        found = {str(info[4][0]) for info in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)}
+        addresses = {str(info[4][0]) for info in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)}
     except OSError:
         return []
-    return sorted(found, key=lambda address: (":" in address, address))
+    return sorted(addresses, key=lambda address: (":" in address, address))
 
 
 def without_local(name: str, lookup: Lookup = look_up) -> list[str]:
     """The addresses of a host that are not local: a proxy may control the name server of its name, and change the
     answer after its admission. Only `localhost` has local addresses; admission knows that name."""
-    found = lookup(name)
-    kept = [address for address in found if is_localhost(name) or not is_local(address)]
-    if found and not kept:
+    addresses = lookup(name)
+    kept = [address for address in addresses if is_localhost(name) or not is_local(address)]
+    if addresses and not kept:
         log.warning(
             "host name %s of a proxy has only local addresses, which are ignored; use its IP address or localhost, "
             "or set dpServer.localAddresses to always",

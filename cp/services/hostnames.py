@@ -63,7 +63,7 @@ def given_names(ctx: Context, kind: str, mesh: str, name: str) -> tuple[Given, .
     service = ctx.get(kind, mesh, name)
     if service is None:
         return ()
-    found = []
+    names = []
     is_foreign = (
         kind == "MeshService" and service.origin == "global"
     )  # another zone must not take a local name
@@ -82,8 +82,8 @@ def given_names(ctx: Context, kind: str, mesh: str, name: str) -> tuple[Given, .
             generator.name,
             service.created_ms,
         )
-        found.append(Given(generator.name, hostname, problem, precedence))
-    return tuple(found)
+        names.append(Given(generator.name, hostname, problem, precedence))
+    return tuple(names)
 
 
 @derivation

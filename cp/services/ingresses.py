@@ -93,9 +93,9 @@ def all_services(ctx: Context) -> Offers:
     """The services of all meshes, sorted."""
     apart = _meshes_apart(ctx)
     # A mesh stays in the ZoneIngress until its parts are stored.
-    found = {mesh: _of_mesh(ctx, mesh) for mesh in _meshes(ctx) if not _has_parts(ctx, mesh)}
-    inline = [each.services for each in found.values()]
-    failed = tuple(mesh for mesh, each in found.items() if each.has_failed)
+    by_mesh = {mesh: _of_mesh(ctx, mesh) for mesh in _meshes(ctx) if not _has_parts(ctx, mesh)}
+    inline = [each.services for each in by_mesh.values()]
+    failed = tuple(mesh for mesh, each in by_mesh.items() if each.has_failed)
     services = fitting_offers(inline, OFFERS_BYTES_MAX)
     return Offers(services, apart, 0 if apart else sum(map(len, inline)) - len(services), failed)
 
@@ -103,15 +103,15 @@ def all_services(ctx: Context) -> Offers:
 @derivation
 def _meshes_apart(ctx: Context) -> tuple[str, ...]:
     """The meshes that have ZoneServices, and the largest ones of the others if these exceed a ZoneIngress."""
-    found = [mesh for mesh in _meshes(ctx) if _has_parts(ctx, mesh)]
+    meshes = [mesh for mesh in _meshes(ctx) if _has_parts(ctx, mesh)]
     size = 0
     if Feature.ZONE_SERVICES.is_enabled(ctx):
         for own, mesh in sorted(
-            (_of_mesh(ctx, mesh).size, mesh) for mesh in _meshes(ctx) if mesh not in found
+            (_of_mesh(ctx, mesh).size, mesh) for mesh in _meshes(ctx) if mesh not in meshes
         ):
             size += own
-            found += [mesh] if size > INLINE_BYTES_MAX else []
-    return tuple(sorted(found))
+            meshes += [mesh] if size > INLINE_BYTES_MAX else []
+    return tuple(sorted(meshes))
 
 
 @derivation
@@ -134,10 +134,10 @@ def _has_parts(ctx: Context, mesh: str) -> bool:
 
 @derivation
 def _names_by_part(ctx: Context, mesh: str) -> dict[str, tuple[str, ...]]:
-    found: dict[str, list[str]] = {}
+    by_part: dict[str, list[str]] = {}
     for service in services_of(ctx, mesh, False):
-        found.setdefault(PARTS[zlib.crc32(service.encode()) % len(PARTS)], []).append(service)
-    return {part: tuple(names) for part, names in found.items()}
+        by_part.setdefault(PARTS[zlib.crc32(service.encode()) % len(PARTS)], []).append(service)
+    return {part: tuple(names) for part, names in by_part.items()}
 
 
 @derivation
@@ -148,12 +148,12 @@ def _names_of_part(ctx: Context, mesh: str, part: str) -> tuple[str, ...]:
 @derivation
 def _of_mesh(ctx: Context, mesh: str) -> _OfMesh:
     try:
-        found = tuple(
+        services = tuple(
             each for service in services_of(ctx, mesh, False) for each in _offered(ctx, mesh, service)
         )
     except DerivationFailed:
         return _OfMesh((), 0, has_failed=True)
-    return _OfMesh(found, offers_bytes(found))
+    return _OfMesh(services, offers_bytes(services))
 
 
 @derivation
@@ -169,13 +169,13 @@ def _offered(ctx: Context, mesh: str, service: str) -> tuple[AvailableService, .
 def _merged(
     offers: tuple[AvailableService, ...], is_kept: Callable[[tuple[str, str]], bool]
 ) -> tuple[AvailableService, ...]:
-    found: dict[Pairs, int] = {}
-    for each in offers:
-        tags = tuple(filter(is_kept, (each.tags or {}).items()))
-        found[tags] = found.get(tags, 0) + each.instances
+    instances: dict[Pairs, int] = {}
+    for offer in offers:
+        tags = tuple(filter(is_kept, (offer.tags or {}).items()))
+        instances[tags] = instances.get(tags, 0) + offer.instances
     return tuple(
-        AvailableService(tags=dict(tags), instances=found[tags], mesh=offers[0].mesh)
-        for tags in sorted(found)
+        AvailableService(tags=dict(tags), instances=instances[tags], mesh=offers[0].mesh)
+        for tags in sorted(instances)
     )
 
 

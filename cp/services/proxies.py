@@ -46,14 +46,14 @@ class Behind(NamedTuple):
 def proxies_behind(ctx: Context, mesh: str, selector: Selector, ports: Ports = ()) -> Behind:
     """The proxies that a selector matches."""
     names = candidates(ctx, mesh, selector)
-    found = [each for name in names if (each := one_behind(ctx, mesh, name, selector, ports)) is not None]
-    counts = [each.counts for each in found]
+    proxies = [each for name in names if (each := one_behind(ctx, mesh, name, selector, ports)) is not None]
+    counts = [each.counts for each in proxies]
     return Behind(
         Count(sum(each.connected for each in counts), sum(each.healthy for each in counts), len(counts)),
-        any(each.available for each in found),
-        tuple(sorted({name for each in found for name in each.services})),
-        tuple(sorted({name for each in found for name in each.spiffe_ids})),
-        {each.silent for each in found if each.available} == {True},
+        any(each.available for each in proxies),
+        tuple(sorted({name for each in proxies for name in each.services})),
+        tuple(sorted({name for each in proxies for name in each.spiffe_ids})),
+        {each.silent for each in proxies if each.available} == {True},
     )
 
 

@@ -45,7 +45,7 @@ def control_plane_of(config: Config, reader: Reader) -> ControlPlane:
 
 
 def decode_resource(admitted: AdmissionResult, operation: PutOp, *, own: bool) -> Resource:
-    """The decoded resource, which may still have faults. Raises Problem if it is invalid or differs from the URL."""
+    """The decoded resource, which may still have errors. Raises Problem if it is invalid or differs from the URL."""
     resource = admitted.resource
     if resource is None:
         if admitted.refusal:
@@ -53,13 +53,13 @@ def decode_resource(admitted: AdmissionResult, operation: PutOp, *, own: bool) -
         raise not_valid(PROCESS, admitted.faults)
     if not KINDS[resource.kind].path and not own:
         raise bad_request(f'invalid resource type "{resource.kind}"', PROCESS)
-    if faults := list(_differences(operation, resource)):
-        raise not_valid(PROCESS, faults)
+    if errors := list(_differences(operation, resource)):
+        raise not_valid(PROCESS, errors)
     return resource
 
 
 def _differences(operation: PutOp, resource: Resource) -> Iterator[FieldError]:
-    """Faults of fields that differ between the URL and the body."""
+    """Return the validation errors of fields that differ between the URL and the body."""
     pairs = (
         ("name", operation.name, resource.name),
         ("type", operation.kind, resource.kind),

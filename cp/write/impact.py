@@ -78,12 +78,12 @@ class _Followed:
 
     def take(self) -> dict[Name, str | None]:
         """name -> version of each changed resource; None if it is gone."""
-        found: dict[Name, str | None] = {}
+        versions: dict[Name, str | None] = {}
         for delta in self.deltas:
-            found |= {(delta.type_url, each.name): each.version for each in delta.upserts}
-            found |= dict.fromkeys(((delta.type_url, name) for name in delta.removed), None)
+            versions |= {(delta.type_url, each.name): each.version for each in delta.upserts}
+            versions |= dict.fromkeys(((delta.type_url, name) for name in delta.removed), None)
         self.deltas = []
-        return found
+        return versions
 
 
 class Derivation:
@@ -119,12 +119,12 @@ class Derivation:
         added = self._added(after, changes)
         paths = self._paths() if with_paths and forward else None
         self._move(base, back)
-        found = _compared(forward, self._take_all())
+        differences = _compared(forward, self._take_all())
         gone = [
             ProxyChange(key, "remove", ()) for key, new in changes if new is None and key in self._followed
         ]
         return Impact(
-            tuple(sorted([*found, *added, *gone])), left_out, (self._paths(), paths) if paths else None
+            tuple(sorted([*differences, *added, *gone])), left_out, (self._paths(), paths) if paths else None
         )
 
     def paths(self, meshes: Iterable[str]) -> Paths:
@@ -165,7 +165,7 @@ class Derivation:
 
     def _added(self, view: View, changes: Sequence[Change]) -> list[ProxyChange]:
         """Proxies that the transaction itself adds, with all resources that they would have."""
-        found = []
+        added = []
         for key, new in changes:
             if new is None or key.kind not in TYPE_OF_KIND or key in self._followed:
                 continue
@@ -176,8 +176,8 @@ class Derivation:
                 ResourceChange(url, name, "add") for url in sorted(names) for name in sorted(names[url])
             ]
             followed.stream.close()
-            found.append(ProxyChange(key, "add", tuple(resources)))
-        return found
+            added.append(ProxyChange(key, "add", tuple(resources)))
+        return added
 
     def _take_all(self) -> dict[ResourceKey, dict[Name, str | None]]:
         changed = ((key, followed.take()) for key, followed in self._followed.items())
@@ -196,7 +196,7 @@ def _compared(
     forward: Mapping[ResourceKey, Mapping[Name, str | None]],
     back: Mapping[ResourceKey, Mapping[Name, str | None]],
 ) -> list[ProxyChange]:
-    found = []
+    differences = []
     for key, names in forward.items():
         before = back.get(key, {})
         resources = [
@@ -205,8 +205,8 @@ def _compared(
             if before.get(name) != version
         ]
         if resources:
-            found.append(ProxyChange(key, "change", tuple(resources)))
-    return found
+            differences.append(ProxyChange(key, "change", tuple(resources)))
+    return differences
 
 
 def _op(before: str | None, after: str | None) -> ResourceOp:
@@ -215,15 +215,15 @@ def _op(before: str | None, after: str | None) -> ResourceOp:
 
 def meshes_of(view: View, keys: Iterable[ResourceKey]) -> set[str]:
     """The meshes whose proxies a change of these keys may affect."""
-    found = set()
+    meshes = set()
     for key in keys:
         if key.kind == "Mesh":
-            found.add(key.name)
+            meshes.add(key.name)
         elif KINDS[key.kind].scope == "mesh":
-            found.add(key.mesh)
+            meshes.add(key.mesh)
         else:
-            found |= {mesh.name for mesh in view.list("Mesh")}
-    return found
+            meshes |= {mesh.name for mesh in view.list("Mesh")}
+    return meshes
 
 
 class Impacts:
@@ -244,12 +244,12 @@ class Impacts:
             try:
                 derivation = await self._at(effective(view))
                 meshes = meshes_of(view, (key for key, _ in changes))
-                found = await asyncio.to_thread(derivation.impact, changes, meshes, with_paths)
+                impact = await asyncio.to_thread(derivation.impact, changes, meshes, with_paths)
             except BaseException:
                 self._derivation = None  # it may be halfway between two views
                 raise
             self._forget = asyncio.get_running_loop().call_later(IMPACT_IDLE_S, self._drop)
-            return found
+            return impact
 
     def _drop(self) -> None:
         self._derivation = None

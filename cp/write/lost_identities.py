@@ -75,16 +75,16 @@ def issuers_of_arrivals(before: Reader, after: Reader, written: Iterable[Resourc
     def selected_by(proxy: Resource | None) -> object:
         return proxy.labels if proxy is not None and needs_identity(proxy) else None
 
-    found = set()
+    issuers = set()
     for key in written:
         proxy = after.get(*key) if key.kind == "Dataplane" else None
         if proxy is None or selected_by(proxy) in (None, selected_by(before.get(*key))):
             continue
         if identity := intended_identity(after, proxy):
-            found.add(identity.key)
+            issuers.add(identity.key)
         elif has_mesh_ca(after, key.mesh):
-            found.add(ResourceKey("Mesh", "", key.mesh))
-    return found
+            issuers.add(ResourceKey("Mesh", "", key.mesh))
+    return issuers
 
 
 def narrowed_meshes(before: Reader, after: Reader, written: Iterable[ResourceKey]) -> list[str]:
@@ -92,8 +92,8 @@ def narrowed_meshes(before: Reader, after: Reader, written: Iterable[ResourceKey
 
     def selectors(reader: Reader, mesh: str) -> list[dict[str, str]]:
         issuing = (each for each in MESH_IDENTITY.list(reader, mesh) if each.spec.provider is not None)
-        found = [labels for each in issuing if (labels := selector_of(each)) is not None]
-        return [*found, {}] if has_mesh_ca(reader, mesh) else found
+        selectors = [labels for each in issuing if (labels := selector_of(each)) is not None]
+        return [*selectors, {}] if has_mesh_ca(reader, mesh) else selectors
 
     def is_narrowed(mesh: str) -> bool:
         remaining = selectors(after, mesh)
@@ -110,7 +110,7 @@ def without_identity(
 ) -> list[Unidentified]:
     """The proxies that the written resources concern (see `may_matter`), and that have no identity afterwards; none in
     a mesh that neither had nor has certificates."""
-    found: dict[ResourceKey, Unidentified] = {}
+    unidentified: dict[ResourceKey, Unidentified] = {}
     whole: set[str] = set()
     for key in written:
         mesh = key.mesh or key.name
@@ -123,8 +123,8 @@ def without_identity(
             whole.add(mesh)
         for proxy in after.list("Dataplane", mesh) if mesh in whole else [after.get(*key)]:
             if proxy is not None and (gap := gap_of(after, proxy, on_global=on_global)):
-                found[proxy.key] = Unidentified(proxy, gap, key)
-    return list(found.values())
+                unidentified[proxy.key] = Unidentified(proxy, gap, key)
+    return list(unidentified.values())
 
 
 def plain_text_errors(
@@ -140,10 +140,14 @@ def plain_text_errors(
 
     is_allowed = cache(partial(allows_plain_text, after))
     by_cause: dict[ResourceKey, list[str]] = {}
-    for each in found:
-        zone = each.proxy.zone if on_global else ""
-        if each.gap.is_plain and not is_allowed(each.proxy.mesh, zone) and was_encrypted(each.proxy):
-            by_cause.setdefault(each.cause, []).append(each.proxy.display_name)
+    for unidentified in found:
+        zone = unidentified.proxy.zone if on_global else ""
+        if (
+            unidentified.gap.is_plain
+            and not is_allowed(unidentified.proxy.mesh, zone)
+            and was_encrypted(unidentified.proxy)
+        ):
+            by_cause.setdefault(unidentified.cause, []).append(unidentified.proxy.display_name)
     for cause, names in by_cause.items():
         mesh = cause.mesh or cause.name
         if _has_identities(before, after, mesh):
@@ -157,8 +161,8 @@ def plain_text_errors(
 def identity_warnings(found: Iterable[Unidentified]) -> dict[ResourceKey, list[str]]:
     """Sentences for the author of each cause."""
     grouped: dict[tuple[ResourceKey, Gap], list[str]] = {}
-    for each in found:
-        grouped.setdefault((each.cause, each.gap), []).append(each.proxy.display_name)
+    for unidentified in found:
+        grouped.setdefault((unidentified.cause, unidentified.gap), []).append(unidentified.proxy.display_name)
     warnings: dict[ResourceKey, list[str]] = {}
     for (cause, gap), names in grouped.items():
         effect = "plain text" if gap.is_plain else "no certificate"

@@ -69,20 +69,20 @@ def plan(
     expectations_as_guards: leave `expect` to the log alone, so that the retry of an applied write
     returns the first result instead of a conflict.
     """
-    made = Plan(view, operations, config, own=own)
-    planner = _Planner(made, allowed, expectations_as_guards)
+    write_plan = Plan(view, operations, config, own=own)
+    planner = _Planner(write_plan, allowed, expectations_as_guards)
     results: dict[int, Result] = {}
     for position in in_order(operations):
         try:
             results[position] = planner.add(operations[position])
         except Problem as problem:
-            raise made.located(problem, position) from None
-    made.results = [results[position] for position in range(len(operations))]
-    for check in hooks.CHECK.of_any({result.key.kind for result in made.results}):
-        check(made)
+            raise write_plan.located(problem, position) from None
+    write_plan.results = [results[position] for position in range(len(operations))]
+    for check in hooks.CHECK.of_any({result.key.kind for result in write_plan.results}):
+        check(write_plan)
     for mesh, key in (signing_keys or {}).items():
         planner.add_signing_key(mesh, key)
-    return made
+    return write_plan
 
 
 class _Planner:

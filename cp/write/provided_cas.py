@@ -1,4 +1,4 @@
-"""Checks the certificates and keys that users provide as the authorities of a Mesh.
+"""Checks the certificates and keys that users provide as the CAs of a Mesh.
 
 With a broken, missing or wrong one, no proxy of the mesh gets a certificate, so the write is refused. Files are
 checked when they are read (cp/pki/certificates/source_files.py), since a disk may block.
@@ -31,7 +31,7 @@ class _Missing(Exception):
 
 
 def ca_errors(mesh: Resource[Mesh], reader: Reader) -> Iterator[FieldError]:
-    """Faults of the provided authorities of a valid Mesh, unless it has `mtls.skipValidation`.
+    """Return the validation errors of the provided CAs of a valid Mesh, unless it has `mtls.skipValidation`.
 
     reader: reads the Secrets, including those that the same transaction writes.
     """
@@ -55,11 +55,11 @@ def ca_errors(mesh: Resource[Mesh], reader: Reader) -> Iterator[FieldError]:
 
 
 def _roots_errors(path: str, reader: Reader, mesh: str, source: DataSource) -> Iterator[FieldError]:
-    """Faults of the certificates that a Mesh trusts for an external authority."""
+    """Return the validation errors of the certificates that a Mesh trusts for an external CA."""
     try:
         pem = _data(reader, mesh, source)
-        for position, each in enumerate(() if pem is None else x509.load_pem_x509_certificates(pem)):
-            yield from _signer_errors(f"{path}[{position}]", each)
+        for position, certificate in enumerate(() if pem is None else x509.load_pem_x509_certificates(pem)):
+            yield from _signer_errors(f"{path}[{position}]", certificate)
     except _Missing as missing:
         yield FieldError(path, str(missing))
     except ValueError:
@@ -88,7 +88,7 @@ def _data(reader: Reader, mesh: str, source: DataSource) -> bytes | None:
 
 
 def pair_errors(path: str, certificate: bytes, key: bytes) -> Iterator[FieldError]:
-    """Why a certificate chain and a key, both PEM, are no authority."""
+    """Why a certificate chain and a key, both PEM, are no CA."""
     if len(certificate) > CERTIFICATES_BYTES_MAX:
         yield FieldError(path, f"must be PEM of at most {CERTIFICATES_BYTES_MAX} bytes")
         return
@@ -106,7 +106,7 @@ def pair_errors(path: str, certificate: bytes, key: bytes) -> Iterator[FieldErro
 
 
 def _signer_errors(path: str, certificate: x509.Certificate) -> Iterator[FieldError]:
-    """Faults of a certificate that cannot sign others, by the rules of SPIFFE."""
+    """Return the validation errors of a certificate that cannot sign others, by the rules of SPIFFE."""
     try:
         constraints = certificate.extensions.get_extension_for_class(x509.BasicConstraints).value
         is_authority = constraints.ca

@@ -1,4 +1,4 @@
-"""Resources that the control plane itself has to provide: keys, authorities, defaults.
+"""Resources that the control plane itself has to provide: keys, CAs, defaults.
 
 They are reconciled: what is absent is computed from the view, after each relevant change and
 periodically, until nothing is absent. So missed events, races between replicas and failed attempts do no harm.

@@ -122,21 +122,23 @@ class ResourceWriter:
             return await (run_check(planned, self._live.view) if own else self.check_with_view(planned))
 
         for attempt in range(WRITE_RACES_MAX):
-            made = await decided()
-            if meshes := self._without_signing_key(made):  # the write is allowed, or there would be no plan
+            write_plan = await decided()
+            if meshes := self._without_signing_key(
+                write_plan
+            ):  # the write is allowed, or there would be no plan
                 left_s = deadline - time.monotonic()
                 new = await asyncio.gather(*(asyncio.to_thread(tokens.new_key) for _ in meshes))
                 # That time does not count: on a busy machine, each retry would discard its keys and make new ones.
                 deadline = time.monotonic() + left_s
                 signing_keys |= dict(zip(meshes, new, strict=True))
-                made = await decided()
+                write_plan = await decided()
             if time.monotonic() >= deadline:
                 raise self._timed_out(origin, attempt)
-            outcome = await self._submit(made, origin, f"{request_id}#{attempt}", deadline)
+            outcome = await self._submit(write_plan, origin, f"{request_id}#{attempt}", deadline)
             if outcome.applied:
-                return Written(outcome.index, self._results(made, outcome))
+                return Written(outcome.index, self._results(write_plan, outcome))
             await self._live.wait_for(outcome.index, INDEX_WAIT_S)
-            expected = made.expected.get(outcome.failed_guard or 0)
+            expected = write_plan.expected.get(outcome.failed_guard or 0)
             if expected is not None:
                 raise precondition_failed(expected, self._live.view.get(*expected))
             self._metrics.store_conflicts.inc()
@@ -199,7 +201,7 @@ class ResourceWriter:
             with self._metrics.store.labels("submit").time():
                 outcome = await self._store.submit(txn, timeout_s=timeout_s)
             if outcome.applied:
-                # The write is in this worker's view before the client gets its answer.
+                # The write is in this worker's view before the client gets its response.
                 await self._live.wait_for(outcome.index, INDEX_WAIT_S)
         return outcome
 

@@ -92,12 +92,12 @@ class ZoneAdmission:
         """The token to use instead of an admitted one, and its expiry in Unix seconds. Raises CallRefused."""
         now_s = self._clock()
         try:
-            found = renew(self._live.view, ZONE, token, now_s, self._tokens, is_issuer=self._is_issuer)
+            renewal = renew(self._live.view, ZONE, token, now_s, self._tokens, is_issuer=self._is_issuer)
         except InvalidToken as error:
             raise CallRefused("UNAUTHENTICATED", f"invalid zone token: {error}") from error
         except NotRenewable as error:
             raise CallRefused(NOT_RENEWABLE, str(error)) from error
-        return Renewed(found.token, found.due_s - now_s), expiry_of(found.token)
+        return Renewed(renewal.token, renewal.due_s - now_s), expiry_of(renewal.token)
 
     def gets_signing_keys(self, zone: str) -> bool:
         """Whether a zone that speaks Kuma's protocol gets the private keys for dataplane tokens.

@@ -89,7 +89,7 @@ class Claims:
         deadline, reported = clock() + HELD_S_MAX, ""
         await self._live.become_current()
         while True:
-            view = self._live.view  # the transaction fails if the holder changes while it is judged
+            view = self._live.view  # the transaction fails if the holder changes while it is evaluated
             if not may_own(view, zone, claimant, was_served=was_served):
                 await self._note_rival(view, zone, claimant)
                 raise NotOwner("ALREADY_EXISTS", why_not_owner(view, zone, claimant))

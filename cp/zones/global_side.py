@@ -371,8 +371,8 @@ class GlobalSide:
         if not self._takeovers.is_decided(zone):
             for request in session.begin():
                 await call.write(request.data)
-            found, unread = await first_lists(call.read)
-            await self._takeovers.record(zone, as_new(self._live.view) if found == CONFIRMED else found)
+            lists, unread = await first_lists(call.read)
+            await self._takeovers.record(zone, as_new(self._live.view) if lists == CONFIRMED else lists)
         self._takeovers.require(zone)
         await self._has_claimed(connection, call)
         destination = Destination(

@@ -1,6 +1,6 @@
 """What a zone that was started alone must bring to Global before it joins. Pure.
 
-A zone under a global control plane gets its meshes, and the Secrets with their authorities and signing keys, from
+A zone under a global control plane gets its meshes, and the Secrets with their CAs and signing keys, from
 there. If Global lacks one that the zone uses, or has another one of that name, then the zone's proxies would lose their
 mesh, their certificates would not be valid in other zones, or tokens that Global issues would not be valid here. So
 both sides are compared first, as documents of their APIs:
@@ -146,21 +146,21 @@ def join_errors(index: Document, config: Document, zone: str, insight: Document 
     index, config: what Global responds at `/` and `/config`. insight: at `/zones+insights/{zone}`, None if Global does
     not know the zone.
     """
-    faults = []
+    errors = []
     if config.get("mode") != "global":
-        faults.append(
+        errors.append(
             f"this control plane is not a global one (mode: {config.get('mode')}); use the address of Global"
         )
     version = str(index.get("version", ""))
     if _numbers(version) < _OLDEST:
-        faults.append(f"Global has version {version}; upgrade it to {_OLDEST[0]}.{_OLDEST[1]} or newer first")
+        errors.append(f"Global has version {version}; upgrade it to {_OLDEST[0]}.{_OLDEST[1]} or newer first")
     subscriptions = ((insight or {}).get("zoneInsight") or {}).get("subscriptions") or ()
     if any(each.get("connectTime") and not each.get("disconnectTime") for each in subscriptions):
-        faults.append(
+        errors.append(
             f"Global already has a connected zone named {zone}: two zones with the same name delete each other's "
             "resources; start this zone with another multizone.zone.name"
         )
-    return faults
+    return errors
 
 
 def _named_as_written(document: Document) -> Document:
@@ -200,9 +200,9 @@ def _effect(kind: str, name: str) -> str:
 
 
 def _numbers(version: str) -> tuple[int, ...]:
-    found = []
+    numbers = []
     for part in version.split("-")[0].split(".")[:2]:
         if not part.isdecimal():
             return _OLDEST  # a development build
-        found.append(int(part))
-    return tuple(found)
+        numbers.append(int(part))
+    return tuple(numbers)

@@ -55,12 +55,12 @@ def link_target(config: Config, reader: Reader) -> LinkTarget | None:
 
     Raises CannotConnect if a file cannot be read.
     """
-    found = _configured(config, reader)
-    if found is None:
+    target = _configured(config, reader)
+    if target is None:
         return None
-    stored, prefix = _secret(reader, RENEWED_TOKEN), found.stored_form("")
+    stored, prefix = _secret(reader, RENEWED_TOKEN), target.stored_form("")
     renewed = stored.removeprefix(prefix) if stored.startswith(prefix) else ""
-    return replace(found, key=_secret(reader, CLUSTER_KEY), renewed=renewed)
+    return replace(target, key=_secret(reader, CLUSTER_KEY), renewed=renewed)
 
 
 def _configured(config: Config, reader: Reader) -> LinkTarget | None:
@@ -88,8 +88,8 @@ def _configured(config: Config, reader: Reader) -> LinkTarget | None:
 
 
 def _secret(reader: Reader, name: str) -> str:
-    found = GLOBAL_SECRET.get(reader, "", name)
-    return found.spec.value().decode(errors="replace") if found is not None else ""
+    secret = GLOBAL_SECRET.get(reader, "", name)
+    return secret.spec.value().decode(errors="replace") if secret is not None else ""
 
 
 def _read(file: str, setting: str) -> bytes:

@@ -33,14 +33,14 @@ class ProxyInspection:
         sent = {name: "" if value == "true" else value for name, value in query.items()}
         try:
             target = target_of(view, proxy)
-            async with self._admin.get(view, target, _PATHS[aspect], sent) as answer:
-                if answer.status != 200:
-                    raise CannotInspect(f"the proxy's Envoy responds with status {answer.status}")
-                found, hiding = bytearray(), CredentialFilter()
-                async for chunk in answer.content.iter_chunked(CHUNK_BYTES):
-                    found += hiding.feed(chunk)
-                    if len(found) > MESSAGE_BYTES_MAX:  # refused by the caller, who knows the limit
+            async with self._admin.get(view, target, _PATHS[aspect], sent) as response:
+                if response.status != 200:
+                    raise CannotInspect(f"the proxy's Envoy responds with status {response.status}")
+                body, hiding = bytearray(), CredentialFilter()
+                async for chunk in response.content.iter_chunked(CHUNK_BYTES):
+                    body += hiding.feed(chunk)
+                    if len(body) > MESSAGE_BYTES_MAX:  # refused by the caller, who knows the limit
                         break
-                return bytes(found + hiding.end())
+                return bytes(body + hiding.end())
         except Problem as problem:
             raise CannotInspect(problem.detail or problem.title) from problem

@@ -109,8 +109,8 @@ class LinkReports:
             if now < due:
                 return due
         self._changed.pop(key, None)
-        for each in self._claimed(key.name):
-            insight = update_subscription(insight, each.recorded(time))
+        for claim in self._claimed(key.name):
+            insight = update_subscription(insight, claim.recorded(time))
         if checked := max((each.health_at for each in connections), default=""):
             insight = replace(insight, health_check=HealthCheck(checked))
         if insight == stored.spec:

@@ -71,12 +71,12 @@ def point_at_relay(
     outlives_runner: while nothing listens there, they go to the control planes, which would remove the proxy otherwise.
     That needs a cluster for them, and no runtime from xDS, which Envoy awaits before it uses an aggregate cluster.
     """
-    found = copy.deepcopy(dict(bootstrap))
-    ads, static = found["dynamicResources"]["adsConfig"], found["staticResources"]
+    edited = copy.deepcopy(dict(bootstrap))
+    ads, static = edited["dynamicResources"]["adsConfig"], edited["staticResources"]
     clusters = {each["name"]: each for each in static.get("clusters", ())} | {CLUSTER: _runner(socket)}
     service: dict[str, Any] = {"envoyGrpc": {"clusterName": CLUSTER, "retryPolicy": _RETRIES}}
     direct = ads["grpcServices"][0].get("envoyGrpc", {}).get("clusterName")
-    has_runtime = any("rtdsLayer" in each for each in found.get("layeredRuntime", {}).get("layers", ()))
+    has_runtime = any("rtdsLayer" in each for each in edited.get("layeredRuntime", {}).get("layers", ()))
     if direct:
         clusters[direct]["waitForWarmOnInit"] = False  # its names may not resolve during an outage
     if direct and outlives_runner and not has_runtime:
@@ -88,10 +88,10 @@ def point_at_relay(
         kind = {"name": "envoy.clusters.aggregate", "typedConfig": both}
         clusters[EITHER] = {"name": EITHER, "lbPolicy": "CLUSTER_PROVIDED", "clusterType": kind}
     static["clusters"] = list(clusters.values())
-    loads = found.get("clusterManager", {}).get("loadStatsConfig")
-    for source in filter(None, (ads, found.get("hdsConfig"), loads)):
+    loads = edited.get("clusterManager", {}).get("loadStatsConfig")
+    for source in filter(None, (ads, edited.get("hdsConfig"), loads)):
         source["grpcServices"] = [service]
-    return found
+    return edited
 
 
 def _runner(socket: str) -> dict[str, Any]:

@@ -139,10 +139,10 @@ class Cache:
 
 def _chunks(head: bytes, resources: dict[str, list[bytes]]) -> Iterator[bytes]:
     yield head
-    for type_url, found in resources.items():
-        for at in range(0, len(found), RESOURCES_PER_CHUNK):
+    for type_url, of_type in resources.items():
+        for at in range(0, len(of_type), RESOURCES_PER_CHUNK):
             yield Response(
-                type_url=type_url, resources=found[at : at + RESOURCES_PER_CHUNK]
+                type_url=type_url, resources=of_type[at : at + RESOURCES_PER_CHUNK]
             ).SerializeToString()
 
 

@@ -193,22 +193,24 @@ class Credential:
 
     async def _attempt(self) -> float:
         """Ask once. Returns the seconds until the next attempt."""
-        answer = await self._renew(self._state.token)
-        self._report(answer)
-        if answer.outcome is Outcome.VALID:
-            if answer.text != self._state.token:
-                self._use(replace(self._state, token=answer.text))
-                log.info("token: renewed; valid for %.0f s", answer.expires_in_s)
-            self._life_s = 2 * (answer.expires_in_s - answer.renew_in_s)
+        response = await self._renew(self._state.token)
+        self._report(response)
+        if response.outcome is Outcome.VALID:
+            if response.text != self._state.token:
+                self._use(replace(self._state, token=response.text))
+                log.info("token: renewed; valid for %.0f s", response.expires_in_s)
+            self._life_s = 2 * (response.expires_in_s - response.renew_in_s)
             self._backoff.succeeded()
-            return max(PAUSE_S_MIN, answer.renew_in_s * (1 + JITTER * random.random()))
-        if self._can_enroll_after(answer):
+            return max(PAUSE_S_MIN, response.renew_in_s * (1 + JITTER * random.random()))
+        if self._can_enroll_after(response):
             return await self._enroll_again()
-        is_lasting = answer.outcome in (Outcome.IMPOSSIBLE, Outcome.UNSUPPORTED)
+        is_lasting = response.outcome in (Outcome.IMPOSSIBLE, Outcome.UNSUPPORTED)
         pause_s = UNSUPPORTED_S_MAX if is_lasting else self._backoff.failed()
-        if self._life_s and answer.outcome is not Outcome.REFUSED:
+        if self._life_s and response.outcome is not Outcome.REFUSED:
             return min(pause_s, max(PAUSE_S_MIN, self._life_s / ATTEMPTS_PER_LIFE))
-        return min(pause_s, self._options.backoff_max_s) if answer.outcome is Outcome.UNREACHABLE else pause_s
+        return (
+            min(pause_s, self._options.backoff_max_s) if response.outcome is Outcome.UNREACHABLE else pause_s
+        )
 
     async def _enroll_again(self) -> float:
         try:

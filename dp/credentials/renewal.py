@@ -48,13 +48,13 @@ class Renewer:
     async def renew(self, token: str) -> TokenResponse:
         """The first token that a control plane returns, which may be the same; otherwise the best reason."""
         urls = random.sample(self._options.cp_addresses, len(self._options.cp_addresses))
-        answers: list[TokenResponse] = []
+        responses: list[TokenResponse] = []
         async with aclosing(hedge((self._ask(url, token) for url in urls), HEDGE_S)) as results:
-            async for answer in results:
-                if answer.outcome is Outcome.VALID:
-                    return answer
-                answers.append(answer)
-        return min(answers)
+            async for response in results:
+                if response.outcome is Outcome.VALID:
+                    return response
+                responses.append(response)
+        return min(responses)
 
     async def _ask(self, url: str, token: str) -> TokenResponse:
         self._context = self._context or tls_context(self._options)

@@ -56,17 +56,17 @@ class StateFile:
 
     def load(self) -> State:
         """The newest state; an empty one if there is none. A file that cannot be used is reported in the log."""
-        found = [State()]
+        states = [State()]
         for place in self._places:
             try:
                 kept = json.loads(_read(place))
                 source, token, secret = (str(kept[each]) for each in ("source", "token", "secret"))
-                found.append(State(source, token, secret, float(kept["saved_s"])))
+                states.append(State(source, token, secret, float(kept["saved_s"])))
             except FileNotFoundError:
                 continue
             except (OSError, ValueError, TypeError, KeyError) as error:
                 log.warning("token: %s is ignored: %s", place.path, error)
-        newest = max(found, key=lambda each: each.saved_s)
+        newest = max(states, key=lambda each: each.saved_s)
         self._saved_s = newest.saved_s
         return newest
 
@@ -101,10 +101,10 @@ class StateFile:
 
 def _read(place: Place) -> bytes:
     """Raises OSError, ValueError. The directory of a token file may be open to other users."""
-    found = place.path.lstat()
-    if not stat.S_ISREG(found.st_mode) or found.st_uid != os.geteuid():
+    status = place.path.lstat()
+    if not stat.S_ISREG(status.st_mode) or status.st_uid != os.geteuid():
         raise ValueError("it is not a regular file of this user")
-    if found.st_size > 2 * TOKEN_FILE_BYTES_MAX:
+    if status.st_size > 2 * TOKEN_FILE_BYTES_MAX:
         raise ValueError("it is too large")
     content = place.path.read_bytes()
     if place.key is None:

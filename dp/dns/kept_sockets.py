@@ -31,19 +31,19 @@ class KeptSockets:
         """Have sockets at exactly these addresses and ports. Raises Busy after it has bound all that it can."""
         needless = [each for each in self.sockets if each.getsockname()[:2] not in wanted]
         self.sockets = [each for each in self.sockets if each not in needless]
-        for each in needless:
-            each.close()
+        for sock in needless:
+            sock.close()
         if needless:
             _notify(_FORGET, ())
         unkept, errors = list(self.sockets) if needless else [], []
         for address, port in sorted(wanted - {each.getsockname()[:2] for each in self.sockets}):
             try:
-                made = listening_sockets([address], port)
+                sockets = listening_sockets([address], port)
             except Busy as error:
                 errors.append(error)
             else:
-                self.sockets += made
-                unkept += made
+                self.sockets += sockets
+                unkept += sockets
         if unkept:
             _notify(_KEEP, unkept)
         if errors:
@@ -51,8 +51,8 @@ class KeptSockets:
 
     def close(self) -> None:
         """Close them here; systemd keeps its copies."""
-        for each in self.sockets:
-            each.close()
+        for sock in self.sockets:
+            sock.close()
 
 
 def _inherited() -> Iterator[socket.socket]:

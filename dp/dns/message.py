@@ -47,10 +47,10 @@ class Invalid(ValueError):
 def wire(name: str) -> bytes:
     """A host name as on the wire, in lower case. Raises ValueError if it cannot be one."""
     labels = name.rstrip(".").lower().encode("ascii").split(b".")
-    found = b"".join(bytes([min(len(label), LABEL_BYTES_MAX + 1)]) + label for label in labels) + b"\0"
-    if not all(0 < len(label) <= LABEL_BYTES_MAX for label in labels) or len(found) > NAME_BYTES_MAX:
+    encoded = b"".join(bytes([min(len(label), LABEL_BYTES_MAX + 1)]) + label for label in labels) + b"\0"
+    if not all(0 < len(label) <= LABEL_BYTES_MAX for label in labels) or len(encoded) > NAME_BYTES_MAX:
         raise ValueError(f"{name!r} is no host name")
-    return found
+    return encoded
 
 
 def text(name: bytes) -> str:

@@ -39,8 +39,8 @@ class NameServers:
             try:
                 state = self._path.stat()
                 if (state.st_mtime_ns, state.st_ino) != self._seen:
-                    found = filter(_is_address, _SERVER.findall(self._path.read_text(errors="replace")))
-                    self._servers = list(found)[:SERVERS_MAX]
+                    servers = filter(_is_address, _SERVER.findall(self._path.read_text(errors="replace")))
+                    self._servers = list(servers)[:SERVERS_MAX]
                     self._seen = (state.st_mtime_ns, state.st_ino)
             except OSError:
                 pass  # it is being replaced

@@ -58,14 +58,14 @@ class DnsServer:
     async def start(self, sockets: Sequence[socket.socket]) -> None:
         """Serve on these sockets, of either type."""
         loop = asyncio.get_running_loop()
-        for each in sockets:
-            each.setblocking(False)
-            if each.type & socket.SOCK_DGRAM:
-                _report_destinations(each)
-                self._sockets.append(each)
-                loop.add_reader(each, self._read, each)
+        for sock in sockets:
+            sock.setblocking(False)
+            if sock.type & socket.SOCK_DGRAM:
+                _report_destinations(sock)
+                self._sockets.append(sock)
+                loop.add_reader(sock, self._read, sock)
             else:
-                self._servers.append(await asyncio.start_server(self._serve_client, sock=each))
+                self._servers.append(await asyncio.start_server(self._serve_client, sock=sock))
 
     def close(self) -> None:
         """Stop serving."""
@@ -74,9 +74,9 @@ class DnsServer:
 
     def stop_listening(self) -> None:
         """Close the sockets of `start`."""
-        for each in self._sockets:
-            asyncio.get_running_loop().remove_reader(each)
-            each.close()
+        for sock in self._sockets:
+            asyncio.get_running_loop().remove_reader(sock)
+            sock.close()
         self._sockets.clear()
         for server in self._servers:
             server.close()
@@ -174,14 +174,14 @@ class DnsServer:
         answer = self.answer(query, question, by_tcp=True)
         if answer is not None:
             return answer
-        found: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+        future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
 
         def reply(forwarded: bytes) -> None:
-            if not found.done():  # the client may have gone
-                found.set_result(forwarded)
+            if not future.done():  # the client may have gone
+                future.set_result(forwarded)
 
         self.forward(query, question, reply, by_tcp=True)
-        return await found
+        return await future
 
 
 def _report_destinations(listening: socket.socket) -> None:
@@ -210,24 +210,24 @@ def _send(
 
 def listening_sockets(addresses: Sequence[str], port: int) -> list[socket.socket]:
     """A socket for UDP and one for TCP at each address. Raises Busy if another program has the port."""
-    made: list[socket.socket] = []
+    sockets: list[socket.socket] = []
     for address in addresses:
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
         for kind in (socket.SOCK_DGRAM, socket.SOCK_STREAM):
-            each = socket.socket(family, kind)
-            made.append(each)
+            sock = socket.socket(family, kind)
+            sockets.append(sock)
             try:
                 if kind == socket.SOCK_STREAM:
-                    each.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                    sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                 if family == socket.AF_INET6:
-                    each.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-                each.bind((address, port))
+                    sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+                sock.bind((address, port))
             except OSError as error:
-                for opened in made:
+                for opened in sockets:
                     with contextlib.suppress(OSError):
                         opened.close()
                 raise Busy(
                     f"DNS: port {port} of {address}: {error.strerror}; stop what uses it, or choose another with "
                     "--dns-port"
                 ) from None
-    return made
+    return sockets

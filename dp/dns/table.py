@@ -38,12 +38,12 @@ class Table:
         self.labels = document.extra_labels
         ttl_s = min(max(document.ttl, 0), TTL_S_MAX)
         for entry in document.records:
-            found = {4: b"", 16: b""}
+            packed = {4: b"", 16: b""}
             for text in entry.ips:
                 # `::ffff:f000:1` is an answer for AAAA, though it stands for an IPv4 address.
                 address = ip_address(text).packed
-                found[len(address)] += record(address, ttl_s)
-            self._records[wire(entry.name)] = (found[4], found[16])
+                packed[len(address)] += record(address, ttl_s)
+            self._records[wire(entry.name)] = (packed[4], packed[16])
 
     def __len__(self) -> int:
         return len(self._records)

@@ -104,10 +104,10 @@ class Upstream:
         return any(each.query == query and each.is_at(client) for each in self._attempts)
 
     def _ways(self, servers: Iterable[str], *, by_tcp: bool) -> list[Way]:
-        found = [Way(server, kind) for kind in ((True,) if by_tcp else (False, True)) for server in servers]
+        ways = [Way(server, kind) for kind in ((True,) if by_tcp else (False, True)) for server in servers]
         if self._missed:
-            found.sort(key=self._is_avoided)
-        return found
+            ways.sort(key=self._is_avoided)
+        return ways
 
     def _is_avoided(self, way: Way) -> bool:
         count, last_s = self._missed.get(way, (0, 0.0))
@@ -125,14 +125,14 @@ class Upstream:
 
     def udp_socket(self, server: str) -> socket.socket:
         """A socket that only this server can send to. Raises OSError."""
-        made = socket.socket(socket.AF_INET6 if ":" in server else socket.AF_INET, socket.SOCK_DGRAM)
+        sock = socket.socket(socket.AF_INET6 if ":" in server else socket.AF_INET, socket.SOCK_DGRAM)
         try:
-            made.setblocking(False)
-            made.connect(socket_address(server, self._port))
+            sock.setblocking(False)
+            sock.connect(socket_address(server, self._port))
         except OSError:
-            made.close()
+            sock.close()
             raise
-        return made
+        return sock
 
     async def by_tcp(self, server: str, query: bytes) -> bytes:
         """The answer of a server by TCP. Raises OSError, IncompleteReadError."""
@@ -201,11 +201,11 @@ class _Attempt:
             self._tasks[way] = task
             task.add_done_callback(lambda _: self._take_from_tcp(way, task))
             return
-        made = self._upstream.udp_socket(way.server)
-        self._sockets[way] = made
-        self._upstream.wait(made, lambda: self._read(way, made))
+        sock = self._upstream.udp_socket(way.server)
+        self._sockets[way] = sock
+        self._upstream.wait(sock, lambda: self._read(way, sock))
         try:
-            made.send(self.query)
+            sock.send(self.query)
         except OSError:  # a firewall of this host
             self._close(way)
             raise

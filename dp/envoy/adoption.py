@@ -51,18 +51,18 @@ def request_id(request: Mapping[str, Any]) -> str:
 
 def record(directory: Path, pid: int, request: str, bootstrap: Bootstrap) -> None:
     """Record the Envoy that runs now."""
-    found = Running(
+    running = Running(
         pid, started_at(pid), request, bootstrap.address, list(bootstrap.applications), bootstrap.networking
     )
-    write_private(directory / FILE, json.dumps(asdict(found)).encode(), durable=False)
+    write_private(directory / FILE, json.dumps(asdict(running)).encode(), durable=False)
 
 
 def left_running(directory: Path) -> Running | None:
     """The Envoy that a former runner left, if it still runs."""
     with contextlib.suppress(OSError, ValueError, TypeError):
-        found = Running(**json.loads((directory / FILE).read_bytes()))
-        if started_at(found.pid) == found.started:
-            return found
+        running = Running(**json.loads((directory / FILE).read_bytes()))
+        if started_at(running.pid) == running.started:
+            return running
     return None
 
 

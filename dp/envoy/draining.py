@@ -113,8 +113,8 @@ def arrivals(statistics: str, listeners: str) -> int:
     total = 0
     for line in statistics.splitlines():
         name, separator, value = line.rpartition(":")
-        found = _OF_ADDRESS.match(name)
-        if separator and not _OWN.match(name) and not (found and found[1] in outbound):
+        match = _OF_ADDRESS.match(name)
+        if separator and not _OWN.match(name) and not (match and match[1] in outbound):
             total += int(value)
     return total
 

@@ -102,7 +102,7 @@ class Launcher:
             self._request = request_id(bootstrap_request(options, "", self._version) | relayed)
 
     async def _fetched(self) -> Bootstrap:
-        """The control plane's answer. If there is none, the fault may be in the Dataplane: BadInput names it."""
+        """The control plane's response. If there is none, the error may be in the Dataplane: BadInput names it."""
         fetching = asyncio.ensure_future(fetch_bootstrap(self._options, self._version, time.monotonic))
         try:
             await asyncio.wait({fetching}, timeout=PROMPT_S)
@@ -119,9 +119,9 @@ class Launcher:
         if self._adopted is not None:
             envoy, self._adopted = self._adopted, None
             return envoy
-        made, self._loaded = self._loaded or await self._load(), None
+        prepared, self._loaded = self._loaded or await self._load(), None
         if self._options.keep_envoy:  # before it serves: without a bootstrap, it ends with this runner
-            record(self._directory, made.pid, self._request, self._bootstrap)
+            record(self._directory, prepared.pid, self._request, self._bootstrap)
         if can_read_token(self._version):
             config = reading_token(add_retry_policy(config), str(self._options.current_token_path))
         elif self._options.cache_dir is None:
@@ -129,8 +129,8 @@ class Launcher:
                 "envoy: version %s keeps the token of its start; to use a renewed one, upgrade it or set --cache-dir",
                 self._version,
             )
-        made.configure(with_new_run_id(config, self._directory))
-        return made
+        prepared.configure(with_new_run_id(config, self._directory))
+        return prepared
 
     async def _load(self) -> Envoy:
         command = command_line(self._binary, STANDARD_INPUT, self._options)

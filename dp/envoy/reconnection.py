@@ -17,8 +17,8 @@ PAUSE_S_MAX: Final = 4
 
 def add_retry_policy(bootstrap: Mapping[str, Any]) -> dict[str, Any]:
     """The bootstrap with short pauses between ADS streams, unless it has a retry policy."""
-    found = copy.deepcopy(dict(bootstrap))
-    for service in found.get("dynamicResources", {}).get("adsConfig", {}).get("grpcServices", ()):
+    edited = copy.deepcopy(dict(bootstrap))
+    for service in edited.get("dynamicResources", {}).get("adsConfig", {}).get("grpcServices", ()):
         if "envoyGrpc" in service:
             pauses = {"baseInterval": "0.5s", "maxInterval": f"{PAUSE_S_MAX}s"}
             service["envoyGrpc"].setdefault("retryPolicy", {"retryBackOff": pauses})
@@ -27,4 +27,4 @@ def add_retry_policy(bootstrap: Mapping[str, Any]) -> dict[str, Any]:
         ):  # only the pauses of its channel, up to 120 s, can be set; Envoy's own remain
             arguments = service["googleGrpc"].setdefault("channelArgs", {}).setdefault("args", {})
             arguments.setdefault("grpc.max_reconnect_backoff_ms", {"intValue": str(PAUSE_S_MAX * 1000)})
-    return found
+    return edited

@@ -28,8 +28,8 @@ function envoy_on_response(response) end
 
 def can_read_token(envoy_version: str) -> bool:
     """Whether an Envoy of this version, such as "1.40.0", takes the filter."""
-    found = re.match(r"(\d{1,4})\.(\d{1,4})", envoy_version)
-    return found is not None and (int(found[1]), int(found[2])) >= ENVOY_MIN
+    match = re.match(r"(\d{1,4})\.(\d{1,4})", envoy_version)
+    return match is not None and (int(match[1]), int(match[2])) >= ENVOY_MIN
 
 
 def reading_token(bootstrap: Mapping[str, Any], path: str, *, keep_header: bool = False) -> dict[str, Any]:
@@ -37,11 +37,11 @@ def reading_token(bootstrap: Mapping[str, Any], path: str, *, keep_header: bool 
 
     keep_header: whether the token in the bootstrap is sent while the file holds none.
     """
-    found = copy.deepcopy(dict(bootstrap))
+    edited = copy.deepcopy(dict(bootstrap))
     sources = (
-        found.get("dynamicResources", {}).get("adsConfig"),
-        found.get("hdsConfig"),
-        found.get("clusterManager", {}).get("loadStatsConfig"),
+        edited.get("dynamicResources", {}).get("adsConfig"),
+        edited.get("hdsConfig"),
+        edited.get("clusterManager", {}).get("loadStatsConfig"),
     )
     names = set()
     for service in (each for source in filter(None, sources) for each in source["grpcServices"]):
@@ -49,7 +49,7 @@ def reading_token(bootstrap: Mapping[str, Any], path: str, *, keep_header: bool 
             names.add(service["envoyGrpc"]["clusterName"])
             if not keep_header:
                 service.pop("initialMetadata", None)
-    for cluster in found.get("staticResources", {}).get("clusters", ()):
+    for cluster in edited.get("staticResources", {}).get("clusters", ()):
         if cluster["name"] in names:
             http2 = {
                 "@type": f"type.googleapis.com/{_HTTP}",
@@ -57,7 +57,7 @@ def reading_token(bootstrap: Mapping[str, Any], path: str, *, keep_header: bool 
             }
             options = cluster.setdefault("typedExtensionProtocolOptions", {}).setdefault(_HTTP, http2)
             options["httpFilters"] = _filters(path)
-    return found
+    return edited
 
 
 def _filters(path: str) -> list[dict[str, Any]]:

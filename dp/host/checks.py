@@ -37,8 +37,8 @@ def route_to(cp_address: str) -> Route:
     """Raises BadInput if there is none."""
     host, _, port = cp_address.removeprefix("https://").rpartition(":")
     try:
-        found = socket.getaddrinfo(host.strip("[]"), int(port), type=socket.SOCK_DGRAM)
-        family, kind, _, _, address = found[0]
+        addresses = socket.getaddrinfo(host.strip("[]"), int(port), type=socket.SOCK_DGRAM)
+        family, kind, _, _, address = addresses[0]
         with socket.socket(family, kind) as probe:
             probe.connect(address)
             own = str(probe.getsockname()[0])
@@ -64,9 +64,9 @@ def check_owned_by_root(program: str) -> None:
     trees = [packages / name for name in ("cp", "dp", "mesh", "raftmesh", "raftstore", "xds")]
     trees += [Path(sys.prefix)] if sys.prefix != sys.base_prefix else []
     searched = [Path(each) for each in sys.path if each and os.path.exists(each)]
-    if found := writable_by_others([Path(program), Path(sys.executable), *searched], trees):
+    if writable := writable_by_others([Path(program), Path(sys.executable), *searched], trees):
         raise BadInput(
-            f"{found}: a user other than root can change it, and systemd would run raftmesh as root at each start; "
+            f"{writable}: a user other than root can change it, and systemd would run raftmesh as root at each start; "
             "install raftmesh as root, or correct the installation with `chown -R root:root` and `chmod -R go-w`"
         )
 
@@ -83,13 +83,13 @@ def writable_by_others(paths: Iterable[Path], trees: Iterable[Path] = ()) -> Pat
             continue
         seen.add(path)
         waiting.append(path.parent)
-        found = path.lstat()
-        if stat.S_ISLNK(found.st_mode):
+        status = path.lstat()
+        if stat.S_ISLNK(status.st_mode):
             waiting.append(path.parent / path.readlink())
-        is_open = found.st_mode & stat.S_IWOTH or (found.st_mode & stat.S_IWGRP and found.st_gid)
+        is_open = status.st_mode & stat.S_IWOTH or (status.st_mode & stat.S_IWGRP and status.st_gid)
         # In a sticky directory, others cannot replace what belongs to root. uv leaves an empty lock open to all.
-        is_harmless = stat.S_ISLNK(found.st_mode) or found.st_mode & stat.S_ISVTX or path.name == ".lock"
-        if found.st_uid or (is_open and not is_harmless):
+        is_harmless = stat.S_ISLNK(status.st_mode) or status.st_mode & stat.S_ISVTX or path.name == ".lock"
+        if status.st_uid or (is_open and not is_harmless):
             return path
     return None
 

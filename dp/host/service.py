@@ -35,7 +35,7 @@ UNITS: Final = Path("/etc/systemd/system")
 # Marks a user that was created here, and may be deleted again.
 COMMENT: Final = "created by raftmesh dp install"
 LOG_LINES: Final = 12
-# For the first start, with the control plane's answer and Envoy's first configuration.
+# For the first start, with the control plane's response and Envoy's first configuration.
 START_S: Final = 120.0
 
 
@@ -168,8 +168,8 @@ def remove() -> bool:
     had_unit = unit.exists()
     if had_unit and is_booted():
         call([systemctl_path(), "disable", "--now", units.PROXY], timeout_s=START_S)
-    for each in (unit, *UNITS.glob(f"{units.RULES}.*")):
-        each.unlink(missing_ok=True)
+    for path in (unit, *UNITS.glob(f"{units.RULES}.*")):
+        path.unlink(missing_ok=True)
     if had_unit and is_booted():
         call([systemctl_path(), "daemon-reload"])
     had_rules = uninstall(merge_settings([]))

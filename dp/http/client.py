@@ -143,7 +143,7 @@ async def request_async(
     The thread is a daemon: the runner can end although a control plane does not answer.
     """
     loop = asyncio.get_running_loop()
-    found: asyncio.Future[Response] = loop.create_future()
+    future: asyncio.Future[Response] = loop.create_future()
 
     def call() -> None:
         result: Response | Exception
@@ -160,12 +160,12 @@ async def request_async(
         except Exception as error:  # noqa: BLE001
             result = error
         with contextlib.suppress(RuntimeError):  # the loop has ended
-            loop.call_soon_threadsafe(_settle, found, result)
+            loop.call_soon_threadsafe(_settle, future, result)
 
     threading.Thread(target=call, name="request", daemon=True).start()
     try:
         async with asyncio.timeout(timeout_s):
-            return await found
+            return await future
     except TimeoutError as error:
         raise Failed(f"no answer within {timeout_s:g} s") from error
 

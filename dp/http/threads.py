@@ -73,13 +73,13 @@ def serve(listening: socket.socket, handle: Handler) -> None:
         def do_GET(self) -> None:
             headers = {name.lower(): value for name, value in self.headers.items()}
             try:
-                answer = handle(Request(self.path, headers))
+                response = handle(Request(self.path, headers))
             except Exception:
                 log.exception("request for %s failed", self.path[:200])
-                answer = ServerResponse(500, "failed; see the log\n")
-            body = answer.body.encode() if isinstance(answer.body, str) else answer.body
-            self.send_response(answer.status)
-            for name, value in {"Content-Type": answer.content_type, **answer.headers}.items():
+                response = ServerResponse(500, "failed; see the log\n")
+            body = response.body.encode() if isinstance(response.body, str) else response.body
+            self.send_response(response.status)
+            for name, value in {"Content-Type": response.content_type, **response.headers}.items():
                 self.send_header(name, value)
             self.send_header("Content-Length", str(len(body)))
             self.end_headers()

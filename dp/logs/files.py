@@ -36,11 +36,11 @@ def appended_files(pid: int) -> Iterator[Path]:
     }
     for descriptor in descriptors:
         with contextlib.suppress(OSError, StopIteration):  # it may have been closed
-            found = descriptor.stat()
+            status = descriptor.stat()
             lines = Path(f"/proc/{pid}/fdinfo/{descriptor.name}").read_text().splitlines()
             flags = int(next(line for line in lines if line.startswith("flags:")).split()[1], 8)
-            is_standard = (found.st_dev, found.st_ino) in standard
-            if stat.S_ISREG(found.st_mode) and flags & os.O_APPEND and not is_standard:
+            is_standard = (status.st_dev, status.st_ino) in standard
+            if stat.S_ISREG(status.st_mode) and flags & os.O_APPEND and not is_standard:
                 path = Path(os.readlink(descriptor))
                 if not (path.name == log_file.NAME and path.with_name(BOOTSTRAP).exists()):
                     yield path

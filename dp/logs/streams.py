@@ -61,9 +61,9 @@ class _Output:
 def forward_output(directory: Path, targets: tuple[int, int] = (1, 2)) -> Iterator[tuple[int, int]]:
     """Yield descriptors for Envoy's standard output and error, and copy their lines to `targets` inside the block."""
     stdout, stderr = (open_pipe(str(directory / name)) for name in NAMES)
-    for each in (stdout, stderr):
+    for descriptor in (stdout, stderr):
         with contextlib.suppress(OSError):  # beyond this user's limit
-            fcntl.fcntl(each, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
+            fcntl.fcntl(descriptor, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
     stop = os.eventfd(0)
     outputs = {stdout: _Output(targets[0]), stderr: _Output(targets[1])}
     thread = threading.Thread(target=_copy, args=(outputs, stop), name="output", daemon=True)
@@ -73,15 +73,15 @@ def forward_output(directory: Path, targets: tuple[int, int] = (1, 2)) -> Iterat
     finally:
         os.eventfd_write(stop, 1)
         thread.join(LAST_LINES_S)
-        for each in () if thread.is_alive() else (stdout, stderr, stop):
-            os.close(each)
+        for descriptor in () if thread.is_alive() else (stdout, stderr, stop):
+            os.close(descriptor)
 
 
 def _copy(outputs: Mapping[int, _Output], stop: int) -> None:
     """Until `stop` is readable and the pipes are empty."""
     readable = select.poll()
-    for each in (*outputs, stop):
-        readable.register(each, select.POLLIN)
+    for descriptor in (*outputs, stop):
+        readable.register(descriptor, select.POLLIN)
     while pipes := [each for each, _ in readable.poll() if each != stop]:
-        for each in pipes:
-            outputs[each].feed(os.read(each, READ_BYTES))
+        for descriptor in pipes:
+            outputs[descriptor].feed(os.read(descriptor, READ_BYTES))

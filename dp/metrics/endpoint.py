@@ -159,13 +159,15 @@ class Endpoint:
     def _of_envoy(self, query: str, timeout_s: float) -> bytes:
         path = f"/stats?{urlencode({'format': 'prometheus', 'text_readouts': ''})}{query}"
         try:
-            found = request(self.envoy, "GET", path, timeout_s=timeout_s, limit_bytes=BODY_BYTES_MAX)
+            response = request(self.envoy, "GET", path, timeout_s=timeout_s, limit_bytes=BODY_BYTES_MAX)
         except Failed as error:
             log.warning("metrics of Envoy: %s", error)
             return b""
-        if found.status == 200 and len(found.body) <= BODY_BYTES_MAX:
-            return found.body
-        reason = f"status {found.status}" if found.status != 200 else f"more than {BODY_BYTES_MAX} bytes"
+        if response.status == 200 and len(response.body) <= BODY_BYTES_MAX:
+            return response.body
+        reason = (
+            f"status {response.status}" if response.status != 200 else f"more than {BODY_BYTES_MAX} bytes"
+        )
         log.warning("metrics of Envoy: %s", reason)
         return b""
 

@@ -132,10 +132,10 @@ def _family_of(sample: str, declared: Mapping[str, Family]) -> Family:
 
 
 def _sample(line: str) -> Sample | None:
-    found = _SAMPLE.match(line)
-    if found is None:
+    match = _SAMPLE.match(line)
+    if match is None:
         return None
-    name, labels, value, time_ms = found.groups()
+    name, labels, value, time_ms = match.groups()
     try:
         return Sample(name, _labels(labels or ""), float(value), time_ms or "")
     except ValueError:

@@ -60,12 +60,12 @@ def convert_families(
     families: Iterable[Family], own: Scope, extra: Mapping[str, str]
 ) -> dict[Scope, list[Metric]]:
     """The metrics by scope. own: the scope of those that name none. extra: attributes for all."""
-    found: dict[Scope, dict[str, Metric]] = {}
+    by_scope: dict[Scope, dict[str, Metric]] = {}
     for family in families:
         for scope, samples in _by_scope(family.samples, own).items():
             for metric in _metrics(family, samples, extra):
-                found.setdefault(scope, {}).setdefault(metric.name, metric)
-    return {scope: list(metrics.values()) for scope, metrics in found.items()}
+                by_scope.setdefault(scope, {}).setdefault(metric.name, metric)
+    return {scope: list(metrics.values()) for scope, metrics in by_scope.items()}
 
 
 def batches(families: Iterable[Family], samples: int) -> Iterator[list[Family]]:
@@ -82,7 +82,7 @@ def batches(families: Iterable[Family], samples: int) -> Iterator[list[Family]]:
 
 
 def _by_scope(samples: Iterable[Sample], own: Scope) -> dict[Scope, list[Sample]]:
-    found: dict[Scope, list[Sample]] = {}
+    by_scope: dict[Scope, list[Sample]] = {}
     for sample in samples:
         given = {name[len(SCOPE) :]: text for name, text in sample.labels.items() if name.startswith(SCOPE)}
         scope = own
@@ -91,8 +91,8 @@ def _by_scope(samples: Iterable[Sample], own: Scope) -> dict[Scope, list[Sample]
             name, version, schema_url = (given.get(name, "") for name in _SCOPE_FIELDS)
             scope = Scope(name, version, schema_url, others)
         labels = {name: text for name, text in sample.labels.items() if not name.startswith(SCOPE)}
-        found.setdefault(scope, []).append(sample._replace(labels=labels))
-    return found
+        by_scope.setdefault(scope, []).append(sample._replace(labels=labels))
+    return by_scope
 
 
 def _metrics(family: Family, samples: list[Sample], extra: Mapping[str, str]) -> Iterator[Metric]:
@@ -114,13 +114,13 @@ def _metrics(family: Family, samples: list[Sample], extra: Mapping[str, str]) ->
 
 def _totals(name: str, samples: list[Sample], extra: Mapping[str, str]) -> list[Point]:
     """One for each series of a summary, 0 if its source leaves it out."""
-    found: dict[tuple[tuple[str, str], ...], Point] = {}
+    points: dict[tuple[tuple[str, str], ...], Point] = {}
     for sample in samples:
         labels = {label: text for label, text in sample.labels.items() if label != "quantile"}
         key = _attributes(labels, extra)
-        if sample.name == name or key not in found:
-            found[key] = Point(key, sample.value if sample.name == name else 0, _time_ns(sample))
-    return list(found.values())
+        if sample.name == name or key not in points:
+            points[key] = Point(key, sample.value if sample.name == name else 0, _time_ns(sample))
+    return list(points.values())
 
 
 def _point(sample: Sample, extra: Mapping[str, str]) -> Point:

@@ -38,14 +38,14 @@ class Collector(NamedTuple):
 
 def collectors_of(published: Published) -> set[Collector]:
     """The collectors that a MeshMetric names."""
-    found = set()
+    collectors = set()
     for backend in published.backends or ():
         settings = backend.get("openTelemetry")
         if backend.get("type") == "OpenTelemetry" and isinstance(settings, Mapping):
             interval = settings.get("refreshInterval")
             seconds = parse_s(str(interval)) if interval else INTERVAL_S
-            found.add(Collector(str(backend.get("name", "")), str(settings["endpoint"]), seconds))
-    return found
+            collectors.add(Collector(str(backend.get("name", "")), str(settings["endpoint"]), seconds))
+    return collectors
 
 
 class Pushes:

@@ -43,9 +43,9 @@ class Metrics:
 
     def publish(self, body: bytes) -> None:
         """Take the control plane's document. Raises ValueError."""
-        found = parse_published(body)
-        self._pushes.update(collectors_of(found))
-        self._endpoint.published = found
+        published = parse_published(body)
+        self._pushes.update(collectors_of(published))
+        self._endpoint.published = published
 
     def push_to(self, collectors: set[Collector]) -> None:
         """Set the collectors that are reached through dp/otel/forwarder.py."""

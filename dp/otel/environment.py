@@ -43,7 +43,7 @@ _SETTINGS: Final = {
 
 def variables_in(environ: Mapping[str, str]) -> tuple[Variables, list[str]]:
     """The valid variables, and a warning for each other one: they may be meant for another program of the host."""
-    found: dict[str, dict[str, str]] = {}
+    variables: dict[str, dict[str, str]] = {}
     warnings = []
     for variable in sorted(name for name in environ if name.startswith(PREFIX) and environ[name].strip()):
         rest, value = variable.removeprefix(PREFIX), environ[variable].strip()
@@ -52,21 +52,21 @@ def variables_in(environ: Mapping[str, str]) -> tuple[Variables, list[str]]:
         if setting is None:
             warnings.append(f"{variable}: has no effect: `raftmesh dp run` does not have this setting")
         elif re.fullmatch(setting.pattern, value, re.IGNORECASE | re.ASCII) and unquote(value).isprintable():
-            found.setdefault(layer, {})[setting.name] = value
+            variables.setdefault(layer, {})[setting.name] = value
         else:
             warnings.append(f"{variable}: has no effect: must be {setting.expected}")
-    return found, warnings
+    return variables, warnings
 
 
 def inventory(variables: Variables) -> dict[str, Any]:
     """`otelEnv` of a bootstrap request: which variables are set."""
-    found: dict[str, Any] = {"pipeEnabled": True}
+    result: dict[str, Any] = {"pipeEnabled": True}
     shared = variables.get(SHARED, {})
     for layer, settings in variables.items():
-        found[layer] = {"signal": layer} | {f"{name}Present": True for name in settings}
+        result[layer] = {"signal": layer} | {f"{name}Present": True for name in settings}
         if differing := sorted(name for name in settings if settings[name] != shared.get(name)):
-            found[layer]["overrideKinds"] = differing
-    return found
+            result[layer]["overrideKinds"] = differing
+    return result
 
 
 def pairs(text: str) -> dict[str, str]:
@@ -77,8 +77,8 @@ def pairs(text: str) -> dict[str, str]:
 
 def resource_attributes(environ: Mapping[str, str], service: str) -> dict[str, str]:
     """Whose metrics the runner pushes. service: by the control plane; collectors take it for the job."""
-    found = {"service.name": service} if service else {}
-    found |= pairs(environ.get("OTEL_RESOURCE_ATTRIBUTES", ""))
+    attributes = {"service.name": service} if service else {}
+    attributes |= pairs(environ.get("OTEL_RESOURCE_ATTRIBUTES", ""))
     if name := environ.get("OTEL_SERVICE_NAME"):
-        found["service.name"] = name
-    return found
+        attributes["service.name"] = name
+    return attributes

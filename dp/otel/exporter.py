@@ -31,7 +31,7 @@ class Exporter:
         self._channel = None if target.path else _channel(target)
 
     async def export(self, request: bytes) -> bytes:
-        """The collector's answer. Raises RpcError."""
+        """The collector's response. Raises RpcError."""
         target = self._target
         try:
             if self._channel is None:
@@ -47,7 +47,7 @@ class Exporter:
         headers = target.headers | {"content-type": "application/x-protobuf"}
         if target.gzip:
             headers["content-encoding"], request = "gzip", zlib.compress(request, 1, _GZIP)
-        answer = await request_async(
+        response = await request_async(
             self._address,
             "POST",
             target.path,
@@ -56,9 +56,9 @@ class Exporter:
             timeout_s=target.timeout_s,
             limit_bytes=RESPONSE_BYTES_MAX,
         )
-        if answer.status // 100 != 2:
-            raise Failed(f"status {answer.status}")
-        return answer.body if answer.headers.get_content_type() == headers["content-type"] else b""
+        if response.status // 100 != 2:
+            raise Failed(f"status {response.status}")
+        return response.body if response.headers.get_content_type() == headers["content-type"] else b""
 
     def close(self) -> None:
         if self._channel is not None:

@@ -50,14 +50,14 @@ class _Route:
             raise RpcError("RESOURCE_EXHAUSTED", f"{self._name}: the collector is too slow")
         try:
             async with self._free:
-                answer = await self.exporter.export(await stream.recv_message() or b"")
+                response = await self.exporter.export(await stream.recv_message() or b"")
         except RpcError as error:
             if self._last_error != str(error):
                 log.warning("%s: %s", self._name, error)
             self._last_error = str(error)
             raise
         self._last_error = ""
-        await stream.send_message(answer)
+        await stream.send_message(response)
 
 
 class Forwarder:

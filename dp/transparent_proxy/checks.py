@@ -26,31 +26,31 @@ class Listening(NamedTuple):
 
 def list_listening() -> list[Listening]:
     """All of them."""
-    found = []
+    sockets = []
     for path in ("/proc/net/tcp", "/proc/net/tcp6"):
         with contextlib.suppress(OSError):
             for line in Path(path).read_text().splitlines()[1:]:
                 _, local, _, state, _, _, _, uid, _, inode, *_ = line.split()
                 if state == _LISTENS:
-                    found.append(Listening(int(local.rpartition(":")[2], 16), int(uid), int(inode)))
-    return found
+                    sockets.append(Listening(int(local.rpartition(":")[2], 16), int(uid), int(inode)))
+    return sockets
 
 
 def proxy_listens(settings: Settings, uid: int) -> None:
     """Raises CannotInstall unless the proxy listens where the traffic goes, and runs as the user who is exempt."""
     redirect = settings.redirect
-    for each in (redirect.outbound, redirect.inbound):
-        if not each.enabled:
+    for direction in (redirect.outbound, redirect.inbound):
+        if not direction.enabled:
             continue
-        owners = {found.uid for found in list_listening() if found.port == each.port}
+        owners = {found.uid for found in list_listening() if found.port == direction.port}
         if not owners:
             raise CannotInstall(
-                f"port {each.port}: nothing listens there, so requests would fail; start the proxy first, with "
+                f"port {direction.port}: nothing listens there, so requests would fail; start the proxy first, with "
                 "`raftmesh dp run --transparent-proxy`"
             )
         if uid not in owners:
             raise CannotInstall(
-                f"port {each.port}: the proxy has the UID {min(owners)}, so its requests would come back to it; "
+                f"port {direction.port}: the proxy has the UID {min(owners)}, so its requests would come back to it; "
                 f"run it with the UID {uid}, or name its user with --kuma-dp-user"
             )
 
@@ -64,11 +64,11 @@ def dns_lacks_tcp(port: int) -> bool:
 
 def _udp_addresses() -> list[str]:
     """Of all sockets, such as `3500007F:0035`."""
-    found = []
+    addresses = []
     for path in ("/proc/net/udp", "/proc/net/udp6"):
         with contextlib.suppress(OSError):
-            found += [line.split()[1] for line in Path(path).read_text().splitlines()[1:]]
-    return found
+            addresses += [line.split()[1] for line in Path(path).read_text().splitlines()[1:]]
+    return addresses
 
 
 def has_own_resolver(servers: Iterable[str]) -> bool:

@@ -32,12 +32,12 @@ class Entry(NamedTuple):
 
 def active_rules(filters: Iterable[Filter]) -> str:
     """The rules of a firewalld that runs, as iptables or nft print them; "" if there is none."""
-    for each in filters:
-        if isinstance(each, Iptables):
-            if ":INPUT_direct " in each.saved:
-                return each.saved
-        elif "table inet firewalld\n" in call([each.command, "list", "tables"]):
-            return call([each.command, "list", "table", "inet", "firewalld"])
+    for packet_filter in filters:
+        if isinstance(packet_filter, Iptables):
+            if ":INPUT_direct " in packet_filter.saved:
+                return packet_filter.saved
+        elif "table inet firewalld\n" in call([packet_filter.command, "list", "tables"]):
+            return call([packet_filter.command, "list", "table", "inet", "firewalld"])
     return ""
 
 
@@ -102,9 +102,9 @@ def _entries(text: str, family: Family) -> Iterator[Entry]:
         if line.startswith("*"):
             table = line.strip("* ")
         where = (("ipv", family), ("table", table))
-        if found := _NEW.match(line):
-            yield Entry("chain", (*where, ("chain", found[1])))
-        elif found := _APPEND.match(line):
-            yield Entry("rule", (*where, ("chain", found[1]), ("priority", PRIORITY)), found[2])
-        elif found := _INSERT.match(line):
-            yield Entry("rule", (*where, ("chain", found[1]), ("priority", PRIORITY_AT_TOP)), found[2])
+        if match := _NEW.match(line):
+            yield Entry("chain", (*where, ("chain", match[1])))
+        elif match := _APPEND.match(line):
+            yield Entry("rule", (*where, ("chain", match[1]), ("priority", PRIORITY)), match[2])
+        elif match := _INSERT.match(line):
+            yield Entry("rule", (*where, ("chain", match[1]), ("priority", PRIORITY_AT_TOP)), match[2])

@@ -86,11 +86,11 @@ def name_servers(path: str) -> list[str]:
         text = Path(path).read_text()
     except OSError as error:
         raise BadInput(f"redirect.dns.resolvConfigPath: {path}: {error.strerror}") from None
-    found = []
+    servers = []
     for server in re.findall(r"^\s*nameserver\s+([^\s#;]+)", text, re.MULTILINE):
         with contextlib.suppress(ValueError):
-            found.append(str(ipaddress.ip_address(server.partition("%")[0])))
-    return found
+            servers.append(str(ipaddress.ip_address(server.partition("%")[0])))
+    return servers
 
 
 def without_dns_loop(settings: Settings) -> Settings:
@@ -189,15 +189,15 @@ def _forwarded_ports(settings: Settings) -> list[int]:
     inbound = settings.redirect.inbound
     if not inbound.enabled:
         return []
-    found: set[int] = set()
+    ports: set[int] = set()
     for family in FAMILIES[settings.ip_family_mode]:
-        for each in filters(settings, family):
+        for packet_filter in filters(settings, family):
             with contextlib.suppress(CannotInstall):
-                found |= each.forwarded_ports
-    found = (
-        found & set(inbound.include_ports) if inbound.include_ports else found - set(inbound.exclude_ports)
+                ports |= packet_filter.forwarded_ports
+    ports = (
+        ports & set(inbound.include_ports) if inbound.include_ports else ports - set(inbound.exclude_ports)
     )
-    return sorted(found - set(inbound.protect_ports))
+    return sorted(ports - set(inbound.protect_ports))
 
 
 def _record(settings: Settings, uid: int, *, has_ipv6: bool) -> record.Installed:
@@ -226,13 +226,13 @@ def _check_firewalld(settings: Settings) -> None:
 
 def _packet_filter(settings: Settings, family: Family) -> Filter | None:
     """Beside firewalld nft, whose rules stay during a reload, unless the settings ask for iptables."""
-    found = list(filters(settings, family))
-    if settings.store_firewalld or not firewalld.active_rules(found):
-        return choose_filter(found)
-    if isinstance(found[-1], Iptables) or settings.iptables_executables:
+    candidates = list(filters(settings, family))
+    if settings.store_firewalld or not firewalld.active_rules(candidates):
+        return choose_filter(candidates)
+    if isinstance(candidates[-1], Iptables) or settings.iptables_executables:
         log.warning("a reload of firewalld deletes these rules; install nftables, or use --store-firewalld")
-        return choose_filter(found)
-    return found[-1]
+        return choose_filter(candidates)
+    return candidates[-1]
 
 
 def _install(settings: Settings, uid: int, servers: Sequence[str], family: Family) -> Filter:
@@ -312,8 +312,8 @@ def filters(settings: Settings, family: Family) -> Iterable[Filter]:
 
 def is_installed(settings: Settings, uid: int) -> bool:
     """Whether rules with these settings are in place, for the present name servers and rules of others."""
-    found = record.read()
-    if found is None or found != _record(settings, uid, has_ipv6=found.has_ipv6):
+    recorded = record.read()
+    if recorded is None or recorded != _record(settings, uid, has_ipv6=recorded.has_ipv6):
         return False
     return any(
         each.has_ours and (each.is_last or precedes_others(settings)) for each in filters(settings, "ipv4")
@@ -322,18 +322,18 @@ def is_installed(settings: Settings, uid: int) -> bool:
 
 def uninstall(settings: Settings) -> bool:
     """Remove our rules, and those of Kuma, from all packet filters. False if there were none. Raises CannotInstall."""
-    found = _remove(settings, unless={})
+    removed = _remove(settings, unless={})
     record.remove()
-    return found
+    return removed
 
 
 def _remove(settings: Settings, unless: Mapping[Family, Filter]) -> bool:
-    found = False
+    removed = False
     for family in FAMILIES["dualstack"]:
         for packet_filter in filters(settings, family):
             is_used = family in unless and unless[family].command == packet_filter.command
             if is_used or (isinstance(packet_filter, Iptables) and not packet_filter.has_rules):
                 continue
-            found = packet_filter.remove() or found
+            removed = packet_filter.remove() or removed
     firewalld.remove_stored()
-    return found
+    return removed

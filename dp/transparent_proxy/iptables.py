@@ -80,10 +80,10 @@ def has_ours(saved: str) -> bool:
 
 def forwarded_ports(saved: str) -> set[int]:
     """The TCP ports that rules forward with DNAT. saved: what `iptables-save` printed."""
-    found = re.findall(
+    matches = re.findall(
         r"^-A (?!OUTPUT|DOCKER_OUTPUT).* -p tcp .*--dports? ([\d,:]+) .*-j DNAT ", saved, re.MULTILINE
     )
-    return ports_in(found)
+    return ports_in(matches)
 
 
 def is_last(saved: str) -> bool:

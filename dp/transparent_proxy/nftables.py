@@ -52,8 +52,8 @@ def _chains(table: Table) -> Iterator[tuple[str, list[Rule]]]:
 
 def forwarded_ports(listed: str) -> set[int]:
     """The TCP ports that rules forward with DNAT. listed: what `nft list ruleset` printed."""
-    found = re.findall(r"tcp dport ([\d-]+|\{[\d, -]+\}) .*\bdnat\b", listed)
-    return ports_in(found)
+    matches = re.findall(r"tcp dport ([\d-]+|\{[\d, -]+\}) .*\bdnat\b", listed)
+    return ports_in(matches)
 
 
 def removal(family: Family) -> str:

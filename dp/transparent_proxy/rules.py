@@ -28,7 +28,7 @@ DNS_PORT = 53
 # Connection tracking keeps queries of applications apart from those that the runner forwards: equal pairs of ports
 # would collide, and answers get lost.
 FORWARDED, ASKED = "CT --zone 1", "CT --zone 2"
-# The same without a rule for answers, which would also catch those for masqueraded containers.
+# The same without a rule for responses, which would also catch those for masqueraded containers.
 FORWARDED_ONE_WAY = "CT --zone-orig 1"
 
 
@@ -65,8 +65,8 @@ class Rules:
 
     def tables(self) -> list[Table]:
         """Those that have rules, in the order in which they are installed."""
-        found = [self._raw(), self._nat(), self._mangle()]
-        return [table for table in found if table.rules]
+        tables = [self._raw(), self._nat(), self._mangle()]
+        return [table for table in tables if table.rules]
 
     @property
     def redirects_dns(self) -> bool:
@@ -86,8 +86,11 @@ class Rules:
         table.add("OUTPUT", *self._output())
         table.add(INBOUND, *self._inbound(TO_INBOUND, *self._open()))
         table.add(OUTBOUND, *self._outbound())
-        for chain, each in ((TO_INBOUND, self._redirect.inbound), (TO_OUTBOUND, self._redirect.outbound)):
-            table.add(chain, Rule(_to(each.port), f"to Envoy, port {each.port}", "tcp"))
+        for chain, direction in (
+            (TO_INBOUND, self._redirect.inbound),
+            (TO_OUTBOUND, self._redirect.outbound),
+        ):
+            table.add(chain, Rule(_to(direction.port), f"to Envoy, port {direction.port}", "tcp"))
         return table
 
     def _prerouting(self) -> Iterator[Rule]:
@@ -276,12 +279,12 @@ class Rules:
         table = Table("mangle", (REOPENED,) if is_guarded else ())
         if self._settings.drop_invalid_packets:
             table.add("PREROUTING", Rule("DROP", "invalid packets", state="INVALID"))
-        for each in (self._redirect.inbound, self._redirect.outbound) if self._host.hardened else ():
+        for direction in (self._redirect.inbound, self._redirect.outbound) if self._host.hardened else ():
             why, loopback = "only redirected traffic may reach Envoy's ports", self._host.loopback
-            if each.enabled:
+            if direction.enabled:
                 table.add(
                     "PREROUTING",
-                    Rule("DROP", why, "tcp", not_arriving_at=loopback, dport=each.port, is_local=True),
+                    Rule("DROP", why, "tcp", not_arriving_at=loopback, dport=direction.port, is_local=True),
                 )
         # For these networks, the runner listens at all addresses.
         for protocol in ("udp", "tcp") if self._host.hardened and self._redirect.vnet.networks else ():

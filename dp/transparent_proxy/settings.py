@@ -161,15 +161,15 @@ def _build(loader: Loader[Settings]) -> Settings:
 def check(settings: Settings) -> None:
     """Raises BadInput for values that iptables would refuse, or take for something else."""
     redirect = settings.redirect
-    for direction, each in (("inbound", redirect.inbound), ("outbound", redirect.outbound)):
+    for direction, flow in (("inbound", redirect.inbound), ("outbound", redirect.outbound)):
         where = f"redirect.{direction}"
-        _check_port(f"{where}.port", each.port)
-        for name, ports in (("includePorts", each.include_ports), ("excludePorts", each.exclude_ports)):
+        _check_port(f"{where}.port", flow.port)
+        for name, ports in (("includePorts", flow.include_ports), ("excludePorts", flow.exclude_ports)):
             _check_length(f"{where}.{name}", ports)
             for port in ports:
                 _check_port(f"{where}.{name}", port)
-        _check_length(f"{where}.excludePortsForIPs", each.exclude_ports_for_ips)
-        for text in each.exclude_ports_for_ips:
+        _check_length(f"{where}.excludePortsForIPs", flow.exclude_ports_for_ips)
+        for text in flow.exclude_ports_for_ips:
             if address(f"{where}.excludePortsForIPs", text).network.prefixlen == 0:
                 raise BadInput(
                     f"{where}.excludePortsForIPs: {text!r} excludes everything; set {where}.enabled to false instead"

@@ -75,13 +75,13 @@ class CopyWriter:
 
     def summary(self) -> tuple[Held, ...]:
         """The held deletions and changes, by kind."""
-        found = dict(self.held)
+        summary = dict(self.held)
         for each in self._hold.summary() if self._hold is not None else ():
-            deletions = found.get(each.kind, each)
-            found[each.kind] = structs.replace(
+            deletions = summary.get(each.kind, each)
+            summary[each.kind] = structs.replace(
                 deletions, changed=each.changed, changes=each.changes, digest=each.digest
             )
-        return tuple(found[kind] for kind in sorted(found))
+        return tuple(summary[kind] for kind in sorted(summary))
 
     async def write(self, message: Message, undecodable: Iterable[Problem] = ()) -> Result:
         """Write what a message changes. Raises CallRefused if a guard of the link fails.
@@ -134,9 +134,11 @@ class CopyWriter:
         return result
 
     def _note(self, problems: Iterable[Problem]) -> None:
-        for each in problems:
-            kind, mesh, name, reason = truncate_problem(each.kind, each.mesh, each.name, each.reason)
-            self.refused[ResourceKey(kind, mesh, name)] = Problem(kind, mesh, name, reason, each.side)
+        for problem in problems:
+            kind, mesh, name, reason = truncate_problem(
+                problem.kind, problem.mesh, problem.name, problem.reason
+            )
+            self.refused[ResourceKey(kind, mesh, name)] = Problem(kind, mesh, name, reason, problem.side)
         for oldest in list(islice(self.refused, max(len(self.refused) - PROBLEMS_KEPT, 0))):
             del self.refused[oldest]
 

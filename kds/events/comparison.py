@@ -46,7 +46,7 @@ class Comparison:
         self._items: list[digests.Item] = []
         self._own: digests.Digests | None = None
         self._received: deque[Digests | Contents] = deque()
-        self._asked = 1  # ranges without an answer; the receiver begins unasked
+        self._asked = 1  # ranges without a response; the receiver begins unasked
         self._ask: deque[tuple[Range, bool]] = deque()  # whether the contents are needed
         self._first: deque[ResourceKey] = deque()
         self._send: deque[ResourceKey] = deque()
@@ -86,8 +86,8 @@ class Comparison:
             read += 1
             copy = self._copy(resource.key, self._view)
             if copy is not None:
-                made = digests.item(copy, with_status=self._with_status)
-                self._items.append(made._replace(key=resource.key))
+                item = digests.item(copy, with_status=self._with_status)
+                self._items.append(item._replace(key=resource.key))
         if read < SLICE:
             self._own = digests.Digests(self._items)
             self._items = []

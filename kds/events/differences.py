@@ -128,5 +128,5 @@ def _sums(own: digests.Digests, part: Range) -> tuple[int, int, tuple[int, ...],
 
 
 def _items(own: digests.Digests, part: Range) -> tuple[int, int, tuple[int, ...], tuple[int, ...]]:
-    found = own.items(part)
-    return (*part, tuple(item.hash for item in found), tuple(item.fingerprint for item in found))
+    items = own.items(part)
+    return (*part, tuple(item.hash for item in items), tuple(item.fingerprint for item in items))

@@ -174,8 +174,8 @@ class EventLink:
         clock = asyncio.get_running_loop().time
         while True:
             self._wake.clear()
-            while (found := session.next(clock())) is not None:
-                for message in found:
+            while (outgoing := session.next(clock())) is not None:
+                for message in outgoing:
                     await send(message)
                 self._may_write.set()
                 await asyncio.sleep(0)

@@ -1,7 +1,7 @@
 """The position of a receiver: the last event of the peer that it has applied.
 
 It is a record in the receiver's own log, written in the same transaction as the events, and only if it has not changed
-since they were requested. So an event is applied exactly once, even if the receiver crashes, if the answer of its log
+since they were requested. So an event is applied exactly once, even if the receiver crashes, if the response of its log
 is lost, or if two replicas receive the same events.
 """
 

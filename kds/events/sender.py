@@ -207,14 +207,14 @@ class Sender:
     def _changes(self, before: View, after: View, keys: Iterable[tuple[str, str, str]]) -> Iterator[Change]:
         """What the receiver sees of a commit: deletions first, as a name may pass to another resource."""
         changed = Changes(frozenset(ResourceKey(*key) for key in keys), frozenset())
-        found = changed_copies(self._rules, before, after, changed)
+        copies = changed_copies(self._rules, before, after, changed)
         if self.withheld:
             for key in self.withheld.keys() & set(self._rules.affected(before, after, changed)):
                 self._copy(key, after)  # forgets the reason if it no longer applies
-        self.withheld.update((each.key, each.reason) for each in found.withheld)
-        there = {copy.key for copy in found.copies}
-        yield from (Change(*key) for key in found.removed if key not in there)
-        yield from (Change(*copy.key, encode_value(copy), copy.version) for copy in found.copies)
+        self.withheld.update((each.key, each.reason) for each in copies.withheld)
+        there = {copy.key for copy in copies.copies}
+        yield from (Change(*key) for key in copies.removed if key not in there)
+        yield from (Change(*copy.key, encode_value(copy), copy.version) for copy in copies.copies)
 
     def _copy(self, key: ResourceKey, view: View) -> Resource | None:
         resource = view.get(*key)

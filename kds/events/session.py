@@ -130,19 +130,19 @@ class Session:
             return None
         if self.holding is not None and self.holding.held and self.sender.has_more_current:
             self.sender.compare_again()
-        events = self.sender.next(now) if self._has_credit() else None  # may need an answer first
-        answers = self.receiver.answers(self._live.view)
+        events = self.sender.next(now) if self._has_credit() else None  # may need a response first
+        responses = self.receiver.answers(self._live.view)
         if news := self._news(self.receiver):
-            answers = [*(answers or ()), *news]
+            responses = [*(responses or ()), *news]
         applied = (self.receiver.index, self.receiver.processed_bytes)
         if applied != self._told or is_due(self._sent_at + BOOKMARK_S, now):
             self._told = applied
-            answers = [*(answers or ()), Applied(*applied)]
-        if answers is None and events is None:
+            responses = [*(responses or ()), Applied(*applied)]
+        if responses is None and events is None:
             return None
-        if answers or events:
+        if responses or events:
             self._sent_at = now
-        messages = encode_message(answers, counted=False) if answers else []
+        messages = encode_message(responses, counted=False) if responses else []
         if events:
             counted = encode_message(events, counted=True)
             self._sent_bytes += sum(map(len, counted))

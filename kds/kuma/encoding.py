@@ -190,7 +190,7 @@ def _resource(kind: str, message: Any) -> Resource:
         try:
             typed = msgspec.convert(fields, declared.spec_type)
         except msgspec.ValidationError:
-            return decode_document(fields | head)  # names all faults, or reads another spelling
+            return decode_document(fields | head)  # names all errors, or reads another spelling
         return Resource(kind, mesh, meta.name, dict(meta.labels), typed)
     # The bytes are not decoded here: the decoder of the kind does so in one step.
     raw = msgspec.Raw(message.spec.value or b"null")

@@ -42,11 +42,11 @@ def to_message(cls: type[Any], value: Mapping[str, Any]) -> Any:
 def to_json(message: Message) -> dict[str, Any]:
     """The JSON form of a spec."""
     readers = _readers(message.DESCRIPTOR)
-    found = {}
+    document = {}
     for field, value in message.ListFields():
         name, convert = readers[field.number]
-        found[name] = value if convert is None else convert(value)
-    return found
+        document[name] = value if convert is None else convert(value)
+    return document
 
 
 # --- documents to messages ---------------------------------------------------------------
@@ -61,12 +61,12 @@ def _writer(descriptor: Descriptor) -> _Convert:
     }
 
     def write(value: Mapping[str, Any]) -> dict[str, Any]:
-        found = {}
+        values = {}
         for name, item in ({**absent, **value} if absent else value).items():
             if name in fields and item is not None:
                 field, convert = fields[name]
-                found[field] = item if convert is None else convert(item)
-        return found
+                values[field] = item if convert is None else convert(item)
+        return values
 
     return write
 

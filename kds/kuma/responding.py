@@ -203,11 +203,11 @@ class RespondingSession:
             if known.nonce:
                 continue
             if known.has is None:
-                found = self._differences(known, view, rule) or _next_suspects(known)
+                changes = self._differences(known, view, rule) or _next_suspects(known)
             else:
-                found = self._everything(kind, known, view, rule)
-            if found is not None:
-                yield self._send(kind, known, *found, now)
+                changes = self._everything(kind, known, view, rule)
+            if changes is not None:
+                yield self._send(kind, known, *changes, now)
 
     def _may_respond(self, view: View, rule: OutgoingRules) -> bool:
         if not self._has_resources:

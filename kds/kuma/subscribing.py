@@ -53,7 +53,7 @@ class SubscribingSession:
         self._kinds = frozenset(kinds)
         self._unrequested = sorted(self._kinds)
         self._waiting = set(self._kinds)  # for their first response
-        self._open: set[str] = set()  # nonces of responses that have no answer yet
+        self._open: set[str] = set()  # nonces of responses that have no response yet
         self.received = 0
         self.refused = 0
 

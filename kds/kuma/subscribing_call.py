@@ -31,7 +31,7 @@ async def subscribe(
 
     on_progress: called after each message. Raises CallRefused, and what `read` and `write` raise.
     """
-    writing = asyncio.Lock()  # of the log: what waits is judged between two messages
+    writing = asyncio.Lock()  # of the log: what waits is evaluated between two messages
     clock = asyncio.get_running_loop().time
     listed_at: float | None = None  # the last first response of a kind, until all kinds are listed
 
@@ -50,8 +50,8 @@ async def subscribe(
                 if isinstance(effect, Received):
                     async with writing:
                         result = await copies.write(effect.message, effect.refused)
-                    for answer in session.stored(effect, result.refused, result.held):
-                        await write(answer.data)
+                    for response in session.stored(effect, result.refused, result.held):
+                        await write(response.data)
                     if effect.message.is_complete:
                         listed_at = clock()
                         if not session.waiting:

@@ -90,8 +90,8 @@ class FromGlobal:
         kind = KINDS[copy.kind]
         if not kind.kds & _TO_ZONES:
             return Refused(copy.key, f"Global does not decide about the kind {copy.kind}")
-        if fault := _scope_error(copy):
-            return Refused(copy.key, fault)
+        if error := _scope_error(copy):
+            return Refused(copy.key, error)
         if not may_travel(copy):
             return Refused(copy.key, "is an internal record or key, which each control plane has for itself")
         if copy.origin != "global" and kind.writable_on_zone:
@@ -168,13 +168,13 @@ class FromZone:
         """See the module."""
         if copy.kind not in FIELDS:
             return Refused(copy.key, f"zones do not decide about the kind {copy.kind}")
-        if fault := _scope_error(copy) or label_error(copy):
-            return Refused(copy.key, fault)
+        if error := _scope_error(copy) or label_error(copy):
+            return Refused(copy.key, error)
         new = stamp_copy(copy, self.zone)
         if stored is not None and not self.owns(stored) and not _has_priority(new, stored):
             return Refused(copy.key, f"the name belongs to {_owner(stored)}")
-        if not self._any_name and (fault := name_error(new)):
-            return Refused(copy.key, fault)
+        if not self._any_name and (error := name_error(new)):
+            return Refused(copy.key, error)
         if stored is not None and (new.labels, new.spec, new.status) == (
             stored.labels,
             stored.spec,
@@ -189,8 +189,8 @@ class FromZone:
             return Refused(
                 new.key, f"the zone is not allowed in this mesh; see `raftmesh zone status {self.zone}`"
             )
-        fault = self._budget.charge(new, size, reader)
-        return Refused(new.key, fault) if fault else None
+        error = self._budget.charge(new, size, reader)
+        return Refused(new.key, error) if error else None
 
     def release(self, key: ResourceKey, reader: Reader) -> None:
         """See the module."""

@@ -152,8 +152,8 @@ class ToZone:
         provider = identity.spec.provider if identity is not None else None
         if provider is not None and provider.type == "Bundled":
             return provider.bundled is None or provider.bundled.mesh_trust_creation != "Disabled"
-        made = hashed_name(trust.mesh, copy_name(trust), zone=self.receiver.name)
-        return MESH_TRUST.get(reader, trust.mesh, made) is not None
+        name = hashed_name(trust.mesh, copy_name(trust), zone=self.receiver.name)
+        return MESH_TRUST.get(reader, trust.mesh, name) is not None
 
 
 class ToGlobal:
@@ -290,5 +290,5 @@ def _proxy_of(insight: Resource, reader: Reader) -> Resource | None:
 
 
 def _parts_at(reader: Reader, key: ResourceKey) -> tuple[str, str] | None:
-    found = reader.get(*key)
-    return _name_parts(found) if found is not None else None
+    resource = reader.get(*key)
+    return _name_parts(resource) if resource is not None else None

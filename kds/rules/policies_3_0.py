@@ -99,9 +99,9 @@ def _selection(ref: Json, policy: Resource) -> Json:
     if kind == "Mesh" or (kind == "MeshSubset" and not tags):
         return {"kind": "Mesh"}
     if kind == "MeshSubset":
-        if found := sorted(tags.keys() & _TAGS_ONLY):
+        if unsupported := sorted(tags.keys() & _TAGS_ONLY):
             raise _NoEqualForm(
-                f"spec.targetRef.tags: Kuma 3.0 has no tag {found[0]}; select proxies by labels"
+                f"spec.targetRef.tags: Kuma 3.0 has no tag {unsupported[0]}; select proxies by labels"
             )
         return {"kind": "Dataplane", "labels": tags}
     if kind == "Dataplane" and ref.get("name"):
@@ -133,13 +133,13 @@ def _rules(entries: list[Json], kind: str) -> Iterator[Json]:
 def _references(value: Any) -> Iterator[Json]:
     """All references to destinations inside a JSON value."""
     if isinstance(value, list):
-        for each in value:
-            yield from _references(each)
+        for item in value:
+            yield from _references(item)
     elif isinstance(value, dict):
         if value.get("kind") in _DESTINATIONS:
             yield value
-        for each in value.values():
-            yield from _references(each)
+        for item in value.values():
+            yield from _references(item)
 
 
 def _select_by_labels(ref: Json, policy: Resource) -> None:

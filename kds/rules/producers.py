@@ -55,8 +55,8 @@ def forward_policy(policy: Resource, reader: Reader) -> Resource | Withheld:
     to = []
     for entry in spec["to"]:
         # Kuma finds a port that has a name only by that name.
-        for found in resolve(reader, meta, entry["targetRef"])[:1]:
-            section = {"sectionName": found.section} if found.section else {}
+        for target in resolve(reader, meta, entry["targetRef"])[:1]:
+            section = {"sectionName": target.section} if target.section else {}
             to.append({**entry, "targetRef": {**entry["targetRef"], **section}})
     if not to:
         return Withheld(policy.key, f"spec.to: none of the targets exists in zone {zone}")
@@ -86,5 +86,5 @@ def _as_target(resource: Resource | None) -> object:
 
 
 def _of_zone(reader: Reader, zone: str) -> Iterator[Resource]:
-    found = (reader.get(*key) for kind in _POLICIES for key in reader.lookup("by_zone", kind, zone))
-    return (policy for policy in found if policy is not None and is_of_producer(policy))
+    policies = (reader.get(*key) for kind in _POLICIES for key in reader.lookup("by_zone", kind, zone))
+    return (policy for policy in policies if policy is not None and is_of_producer(policy))

@@ -76,8 +76,8 @@ def accepted_by_zones(policy: Resource) -> Resource | Withheld:
     if not any(config.get("deny") for config in configs):
         return Withheld(policy.key, SLASH)
     for config in configs:
-        for each in filter(_ends_with_slash, config.get("deny") or ()):
-            each["spiffeID"]["value"] = each["spiffeID"]["value"].removesuffix("/")
+        for entry in filter(_ends_with_slash, config.get("deny") or ()):
+            entry["spiffeID"]["value"] = entry["spiffeID"]["value"].removesuffix("/")
         config |= {name: list(filterfalse(_ends_with_slash, clients)) for name, clients in config.items()}
     return _with_spec(policy, spec | {"rules": [{"default": each} for each in configs if any(each.values())]})
 

@@ -24,10 +24,10 @@ class Copies(NamedTuple):
 
 def all_copies(rules: OutgoingRules, kind: str, view: View) -> Copies:
     """Everything of one kind that the receiver must have."""
-    found = [rules.convert(resource, view) for resource in rules.sources.all(kind, view)]
+    copies = [rules.convert(resource, view) for resource in rules.sources.all(kind, view)]
     return Copies(
-        copies=tuple(each for each in found if isinstance(each, Resource)),
-        withheld=tuple(each for each in found if isinstance(each, Withheld)),
+        copies=tuple(each for each in copies if isinstance(each, Resource)),
+        withheld=tuple(each for each in copies if isinstance(each, Withheld)),
     )
 
 

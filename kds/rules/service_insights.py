@@ -29,9 +29,9 @@ _known: WeakKeyDictionary[View, dict[str, Resource | None]] = WeakKeyDictionary(
 def service_insights(view: View) -> Iterator[Resource]:
     """The ServiceInsights of all meshes."""
     for mesh in view.list("Mesh"):
-        found = insight_to_send(view, mesh.name)
-        if found is not None:
-            yield found
+        insight = insight_to_send(view, mesh.name)
+        if insight is not None:
+            yield insight
 
 
 def insight_to_send(view: View, mesh: str) -> Resource | None:

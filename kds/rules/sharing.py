@@ -56,8 +56,8 @@ def list_withheld(reader: Reader, zone: str) -> Iterator[Withheld]:
                 KINDS[kind].is_policy and not producers.is_of_producer(resource)
             ):
                 continue
-            if isinstance(found := forward_resource(resource, reader, zone), Withheld):
-                yield found
+            if isinstance(result := forward_resource(resource, reader, zone), Withheld):
+                yield result
             elif service := next(zone_fields.reserved_services(resource), ""):
                 reason = (
                     f"the service {service[:80]!r} is left out, because proxies reserve that name; rename it"

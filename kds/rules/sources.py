@@ -91,8 +91,8 @@ class Sources:
     def _joined(self, stored: Resource, view: View) -> Resource:
         if not ZONE_INGRESS.owns(stored):
             return stored
-        found = _apart(view) if view.count("ZoneServices") else {}
-        apart = found.get(stored.zone)
+        offers = _apart(view) if view.count("ZoneServices") else {}
+        apart = offers.get(stored.zone)
         if not apart:
             return stored
         services = (*stored.spec.available_services, *apart)

@@ -1,4 +1,4 @@
-"""Admission: from a document to the resource that is stored, or to all faults that prevent it.
+"""Admission: from a document to the resource that is stored, or to all errors that prevent it.
 
 Every document that is written goes through `admit_document`. Resources that the control plane itself creates
 need no validation, and go through `complete`.
@@ -35,13 +35,13 @@ Step = Literal["request", "document", "resource"]
 class AdmissionResult:
     """The result of admitting a document.
 
-    resource: as it will be stored, unless there are faults; None if the document cannot be decoded.
+    resource: as it will be stored, unless there are errors; None if the document cannot be decoded.
     previous: the resource that is stored under the same key.
-    faults: faults of single fields; if the document cannot be decoded, only those that prevent it.
+    faults: errors of single fields; if the document cannot be decoded, only those that prevent it.
     refusal: the reason if the document is refused as a whole, else "".
-    step: the first step that found faults, which determines the title of the response: "document" (decoding, and the
+    step: the first step that found errors, which determines the title of the response: "document" (decoding, and the
     labels as they were sent), "resource" (comparison with the stored resource, and validation), or "request" for a
-    label fault that Kuma reports as a malformed request.
+    label error that Kuma reports as a malformed request.
     warnings: sentences for the author of an accepted document.
     """
 
@@ -82,25 +82,25 @@ def admit_document(
     if MESH.owns(resource) and resource.spec.compatibility is None:
         resource = _with_line(resource, previous, control_plane)
     try:
-        faults = [*_name_errors(decoded, control_plane), *labels.check(decoded, control_plane)]
+        errors = [*_name_errors(decoded, control_plane), *labels.check(decoded, control_plane)]
     except BadRequest as refused:
         return AdmissionResult(resource=resource, previous=previous, refusal=refused.detail, step="request")
     line = kuma_lines.line_of(resource, before, control_plane.compatibility)
     if line == "3.0" and not own:
-        faults += kuma_lines.validation_errors(document, resource, previous)
-    step: Step = "document" if faults else "resource"
-    if previous is not None and not faults:
-        faults = labels.immutability(previous.labels, resource.labels)
+        errors += kuma_lines.validation_errors(document, resource, previous)
+    step: Step = "document" if errors else "resource"
+    if previous is not None and not errors:
+        errors = labels.immutability(previous.labels, resource.labels)
     if found := validate(resource, reader):
-        # Perhaps only because a field is misspelled. In a mesh of Kuma 3.0, such fields are faults already.
-        faults = list(dict.fromkeys([*faults, *found, *kuma_lines.unknown(document)]))
+        # Perhaps only because a field is misspelled. In a mesh of Kuma 3.0, such fields are errors already.
+        errors = list(dict.fromkeys([*errors, *found, *kuma_lines.unknown(document)]))
     return AdmissionResult(
         resource=resource,
         previous=previous,
-        faults=tuple(faults),
+        faults=tuple(errors),
         step=step,
         warnings=()
-        if faults or own
+        if errors or own
         else (
             *warnings(resource),
             *kuma_lines.edit_warnings(resource, previous),

@@ -38,10 +38,10 @@ def with_backend_settings(resource: Resource) -> Resource:
         return resource
     changed = {}
     for section, declared in _SETTINGS.items():
-        found = getattr(resource.spec, section)
-        if found is not None and found.backends:
-            backends = tuple(_rewritten(each, declared.get(each.type)) for each in found.backends)
-            changed[section] = msgspec.structs.replace(found, backends=backends)
+        settings = getattr(resource.spec, section)
+        if settings is not None and settings.backends:
+            backends = tuple(_rewritten(each, declared.get(each.type)) for each in settings.backends)
+            changed[section] = msgspec.structs.replace(settings, backends=backends)
     return replace(resource, spec=msgspec.structs.replace(resource.spec, **changed)) if changed else resource
 
 

@@ -22,8 +22,8 @@ _NUMBER = re.compile(r"\[[0-9]+\]")
 def without_effect(resource: Resource) -> Iterator[str]:
     """One sentence for each field that is set in a resource, but has no effect."""
     for steps, reason in _declared(resource.kind):
-        for found in _places(resource.spec, steps, "spec"):
-            shown = found if KINDS[resource.kind].wrapped else found.removeprefix("spec.")
+        for value in _places(resource.spec, steps, "spec"):
+            shown = value if KINDS[resource.kind].wrapped else value.removeprefix("spec.")
             yield f"{shown}: has no effect: {reason}"
 
 
@@ -35,13 +35,13 @@ def _declared(kind: str) -> tuple[tuple[list[str], str], ...]:
 def stored_without_effect(reader: Reader) -> Iterator[str]:
     """One sentence for each field that some stored resource sets without an effect."""
     for kind in FIELDS:
-        found: dict[str, list[Resource]] = {}
+        by_reason: dict[str, list[Resource]] = {}
         for resource in reader.list(kind):
-            for each in without_effect(resource):
-                resources = found.setdefault(_NUMBER.sub("[]", each), [])
+            for unused in without_effect(resource):
+                resources = by_reason.setdefault(_NUMBER.sub("[]", unused), [])
                 if not resources or resources[-1] is not resource:
                     resources.append(resource)
-        for sentence, resources in found.items():
+        for sentence, resources in by_reason.items():
             first = resources[0]
             where = f" in mesh {first.mesh!r}" if first.mesh else ""
             more = f" and {len(resources) - 1} more" if len(resources) > 1 else ""
@@ -54,13 +54,13 @@ def _places(value: Any, steps: list[str], path: str) -> Iterator[str]:
         yield path
         return
     name = steps[0].removesuffix("[]")
-    found, where = _field(value, name), f"{path}.{name}"
-    if found is None:
+    inner, where = _field(value, name), f"{path}.{name}"
+    if inner is None:
         return
     if not steps[0].endswith("[]"):
-        yield from _places(found, steps[1:], where)
+        yield from _places(inner, steps[1:], where)
         return
-    for number, item in enumerate(found):
+    for number, item in enumerate(inner):
         if (name, _field(item, "type")) not in EXCEPTIONS:
             yield from _places(item, steps[1:], f"{where}[{number}]")
 
@@ -69,8 +69,8 @@ def _field(value: Any, name: str) -> Any:
     """The field of a struct or mapping that documents call `name`; None if it is absent."""
     if isinstance(value, msgspec.Struct):
         field = _fields(type(value)).get(name)
-        found = getattr(value, field.name) if field else None
-        return None if field is None or found == field.default else found
+        inner = getattr(value, field.name) if field else None
+        return None if field is None or inner == field.default else inner
     return value.get(name) if isinstance(value, Mapping) else None
 
 
@@ -99,6 +99,6 @@ def _dataplane_selectors(resource: Resource) -> Iterator[tuple[str, Mapping[str,
         yield "spec.targetRef.labels", target.labels
     selector = getattr(spec, "selector", None)
     for name, path in (("dataplane_labels", "dataplaneLabels"), ("dataplane", "dataplane")):
-        found = getattr(selector, name, None)
-        if found is not None:
-            yield f"spec.selector.{path}.matchLabels", found.match_labels
+        selected = getattr(selector, name, None)
+        if selected is not None:
+            yield f"spec.selector.{path}.matchLabels", selected.match_labels

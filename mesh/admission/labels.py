@@ -67,7 +67,7 @@ def _field(label: str) -> str:
 
 
 def check(resource: Resource, control_plane: ControlPlane) -> list[FieldError]:
-    """Faults of the labels as they were sent.
+    """Return the validation errors of the labels as they were sent.
 
     Raises BadRequest for a workload label that is not a DNS label, which Kuma reports that way.
     """
@@ -121,10 +121,10 @@ def _location(resource: Resource, zone: str) -> Iterator[FieldError]:
 
 def _well_formed(labels: Mapping[str, str]) -> Iterator[FieldError]:
     for label in sorted(labels):
-        for fault in label_key_errors(label):
-            yield FieldError(_field(label), fault)
-        for fault in label_value_errors(labels[label]):
-            yield FieldError(_field(label), fault)
+        for error in label_key_errors(label):
+            yield FieldError(_field(label), error)
+        for error in label_value_errors(labels[label]):
+            yield FieldError(_field(label), error)
 
 
 def inherit_labels(
@@ -197,7 +197,7 @@ def _of_proxy(dataplane: Dataplane) -> dict[str, str]:
 
 
 def immutability(previous: Mapping[str, str], labels: Mapping[str, str]) -> list[FieldError]:
-    """Faults of changing immutable labels of a stored resource."""
+    """Return the validation errors of changing immutable labels of a stored resource."""
     errors = []
     for label in _IMMUTABLE:
         was, now = previous.get(label), labels.get(label)

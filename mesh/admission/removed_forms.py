@@ -55,8 +55,8 @@ def find_removed_forms(resource: Resource) -> Iterator[tuple[str, str]]:
     for path, value in _members(plain(resource.spec), "spec" if kind.wrapped else ""):
         if removed is not None and value and removed.fullmatch(path):
             yield path, "Kuma 3.0 does not have this field"
-        elif kind.is_policy and (fault := _reference(path, value)):
-            yield f"{path}.{fault[0]}", fault[1]
+        elif kind.is_policy and (error := _reference(path, value)):
+            yield f"{path}.{error[0]}", error[1]
 
 
 def _reference(path: str, value: Any) -> tuple[str, str] | None:
@@ -84,6 +84,6 @@ def _members(value: Any, path: str) -> Iterator[tuple[str, Any]]:
         inside = [(f"{path}[{index}]", each) for index, each in enumerate(value)]
     else:
         return
-    for where, each in inside:
-        yield where, each
-        yield from _members(each, where)
+    for where, member in inside:
+        yield where, member
+        yield from _members(member, where)

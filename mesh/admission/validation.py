@@ -29,19 +29,19 @@ NAMED_AS_LABELS = frozenset({"Mesh", "Zone", "MeshService", "MeshExternalService
 
 
 def validate(resource: Resource, reader: Reader | None = None) -> list[FieldError]:
-    """All faults of a resource that is about to be written, [] when there are none.
+    """All errors of a resource that is about to be written, [] when there are none.
 
     `reader` reads the state before the write: an update is compared with the stored resource of the
     same key.  Without a reader, checks against other resources are skipped.
     """
     kind = KINDS[resource.kind]
     before = NoResources() if reader is None else reader
-    found = chain(
+    errors = chain(
         _meta(resource, before),
         kind.validate(resource, before),
         signing_secrets.reference_errors(resource, before),
     )
-    faults = list(islice(found, ERRORS_MAX))
+    faults = list(islice(errors, ERRORS_MAX))
     if reader is not None and kind.scope == "mesh" and reader.get("Mesh", "", resource.mesh) is None:
         faults.append(FieldError("mesh", f"mesh of name {resource.mesh} is not found"))
     return faults
@@ -76,17 +76,17 @@ def _known(resource: Resource, reader: Reader) -> bool:
 
 def warnings(resource: Resource) -> list[str]:
     """Deprecations in the resource, as sentences for its author."""
-    found = []
+    result = []
     if resource.kind in NAMED_AS_LABELS:
-        faults = label_1035_errors(resource.name)
-        if faults:
-            found.append(
+        errors = label_1035_errors(resource.name)
+        if errors:
+            result.append(
                 f"Invalid {resource.kind} resource name: '{resource.name}'. It does not conform to the DNS "
-                f"format (RFC 1035). This is deprecated. Errors: {', '.join(faults)}"
+                f"format (RFC 1035). This is deprecated. Errors: {', '.join(errors)}"
             )
     if ACCESS_ROLE.owns(resource):
-        found += _role_warnings(resource.spec)
-    return [*found, *KINDS[resource.kind].warn(resource)]
+        result += _role_warnings(resource.spec)
+    return [*result, *KINDS[resource.kind].warn(resource)]
 
 
 def _role_warnings(role: AccessRole) -> Iterator[str]:

@@ -4,7 +4,7 @@ Accepted forms are the flat form of the API and of files (`type`, `mesh`, `name`
 or under `spec:`), and Kubernetes manifests (`apiVersion`, `kind`, `metadata`, `spec`).  Every
 document is first encoded as JSON, which resolves ambiguities of YAML (dates, keys that are numbers)
 and refuses values that JSON does not have, then decoded by the compiled decoder of the kind.  Only if that fails,
-the document is walked to collect all faults.
+the document is walked to collect all errors.
 
 The log holds `{"labels", "spec", "status"}` as JSON; key, version and times are in the record.
 """
@@ -149,7 +149,7 @@ def _kind_of(document: Mapping[str, Any], kind: str | None) -> Kind:
 
 
 def _at_once(raw: bytes, kind: Kind) -> Resource | None:
-    """Decode a document, unless it has faults, or may have other spellings of fields and values."""
+    """Decode a document, unless it has errors, or may have other spellings of fields and values."""
     if _SIX_DIGITS.search(raw) or (not kind.wrapped and protobuf_json.may_vary(raw)):
         return None
     try:
@@ -172,8 +172,8 @@ def _with_care(document: dict[str, Any], kind: Kind) -> Resource:
     if not kind.wrapped:
         document = protobuf_json.normalize(kind.spec_type, document)
     document = _plain(document)
-    if found := _validation_errors(document, kind):
-        raise Invalid(found)
+    if errors := _validation_errors(document, kind):
+        raise Invalid(errors)
     try:
         return _typed(_encode(document), kind)
     except msgspec.ValidationError as error:
@@ -181,15 +181,15 @@ def _with_care(document: dict[str, Any], kind: Kind) -> Resource:
 
 
 def _validation_errors(document: dict[str, Any], kind: Kind) -> list[FieldError]:
-    found = structural.validation_errors(_HeadFields, document, "")
+    errors = structural.validation_errors(_HeadFields, document, "")
     if not kind.wrapped:
-        return found + structural.validation_errors(kind.spec_type, document, "")
+        return errors + structural.validation_errors(kind.spec_type, document, "")
     if "spec" not in document:
-        return [*found, FieldError("spec", _without_spec(document, kind))]
-    found += structural.validation_errors(kind.spec_type, document["spec"], "spec")
+        return [*errors, FieldError("spec", _without_spec(document, kind))]
+    errors += structural.validation_errors(kind.spec_type, document["spec"], "spec")
     if kind.status_type is not None and "status" in document:
-        found += structural.validation_errors(kind.status_type, document["status"], "status")
-    return found
+        errors += structural.validation_errors(kind.status_type, document["status"], "status")
+    return errors
 
 
 def _without_spec(document: dict[str, Any], kind: Kind) -> str:

@@ -88,8 +88,8 @@ def _schema(info: mi.Type) -> Schema:
 
 
 def _bounds(info: Any, names: tuple[tuple[str, str], ...]) -> Schema:
-    found = ((schema, getattr(info, attribute)) for attribute, schema in names)
-    return {schema: value for schema, value in found if value is not None}
+    bounds = ((schema, getattr(info, attribute)) for attribute, schema in names)
+    return {schema: value for schema, value in bounds if value is not None}
 
 
 def _union(info: mi.UnionType) -> Schema:

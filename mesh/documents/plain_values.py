@@ -42,8 +42,8 @@ def _rewrite_for(kind: inspect.Type) -> Rewrite | None:
             return _duration
         return _rewrite_for(kind.type)
     if isinstance(kind, inspect.UnionType):
-        found = [rewrite for inner in kind.types if (rewrite := _rewrite_for(inner))]
-        return found[0] if found else None
+        rewrites = [rewrite for inner in kind.types if (rewrite := _rewrite_for(inner))]
+        return rewrites[0] if rewrites else None
     if isinstance(kind, inspect.VarTupleType | inspect.ListType):
         inner = _rewrite_for(kind.item_type)
         return (lambda values: [inner(value) for value in values or ()]) if inner else None

@@ -1,1 +1,1 @@
-"""Parsers for names, durations, templates and YAML: strings in, values or faults out."""
+"""Parsers for names, durations, templates and YAML: strings in, values or errors out."""

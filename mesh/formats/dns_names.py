@@ -57,18 +57,18 @@ def is_1123_subdomain(text: str) -> bool:
 
 def label_1035_errors(text: str) -> list[str]:
     """Reasons why `text` is not a DNS-1035 label; [] if it is one."""
-    faults = [_too_long(LABEL_NAME_CHARS_MAX)] if len(text) > LABEL_NAME_CHARS_MAX else []
-    return faults if _LABEL_1035_RE.fullmatch(text) else [*faults, NOT_A_1035_LABEL]
+    errors = [_too_long(LABEL_NAME_CHARS_MAX)] if len(text) > LABEL_NAME_CHARS_MAX else []
+    return errors if _LABEL_1035_RE.fullmatch(text) else [*errors, NOT_A_1035_LABEL]
 
 
 def subdomain_errors(text: str) -> list[str]:
     """Reasons why `text` is not an RFC-1123 subdomain; [] if it is one."""
-    faults = [_too_long(NAME_CHARS_MAX)] if len(text) > NAME_CHARS_MAX else []
-    return faults if _SUBDOMAIN_1123_RE.fullmatch(text) else [*faults, NOT_A_SUBDOMAIN]
+    errors = [_too_long(NAME_CHARS_MAX)] if len(text) > NAME_CHARS_MAX else []
+    return errors if _SUBDOMAIN_1123_RE.fullmatch(text) else [*errors, NOT_A_SUBDOMAIN]
 
 
 def label_key_errors(key: str) -> Iterator[str]:
-    """Faults of the key of a label: `[prefix/]name`."""
+    """Return the validation errors of the key of a label: `[prefix/]name`."""
     prefix, slash, name = key.rpartition("/")
     if "/" in prefix:
         yield (
@@ -79,8 +79,8 @@ def label_key_errors(key: str) -> Iterator[str]:
     if slash and not prefix:
         yield "prefix part must be non-empty"
     elif prefix:
-        for fault in subdomain_errors(prefix):
-            yield f"prefix part {fault}"
+        for error in subdomain_errors(prefix):
+            yield f"prefix part {error}"
     if not name:
         yield "name part must be non-empty"
     elif len(name) > LABEL_NAME_CHARS_MAX:
@@ -90,7 +90,7 @@ def label_key_errors(key: str) -> Iterator[str]:
 
 
 def label_value_errors(value: str) -> Iterator[str]:
-    """Faults of the value of a label."""
+    """Return the validation errors of the value of a label."""
     if len(value) > LABEL_VALUE_CHARS_MAX:
         yield _too_long(LABEL_VALUE_CHARS_MAX)
     if value and not _QUALIFIED_RE.fullmatch(value):

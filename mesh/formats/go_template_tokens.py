@@ -59,13 +59,13 @@ def tokens_at(text: str, start: int) -> Action:
             return Action(tokens, at + 2 + trims_after, trims_before, trims_after, False)
         if at == len(text):
             raise _error(text, start, "unclosed action")
-        found = _TOKEN.match(text, at)
-        if found is None:
+        match = _TOKEN.match(text, at)
+        if match is None:
             raise _bad_character(text, at)
-        tokens.append(_token(text, found))
-        at = found.end()
+        tokens.append(_token(text, match))
+        at = match.end()
         if (
-            found.lastgroup == "name"
+            match.lastgroup == "name"
             and text[at : at + 1] not in (*_SPACE, *".,|:)(", "")
             and text[at : at + 2] != "}}"
         ):

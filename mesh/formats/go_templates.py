@@ -78,25 +78,25 @@ class _Parser:
         """What follows, up to `end` or `else`: the parts, and the action that ended them; [] at the end of the text."""
         if depth > _DEPTH_MAX:
             raise self.error("nested too deeply")
-        found: list[_Part] = []
+        parts: list[_Part] = []
         while True:
             start = self._text.find("{{", self._at)
             literal = self._text[self._at : start if start >= 0 else None]
             literal = literal.lstrip() if self._trims else literal
             if start < 0:
                 self._at = len(self._text)
-                return (*found, literal), []
+                return (*parts, literal), []
             self._at = start
             action = tokens_at(self._text, start)
-            found.append(literal.rstrip() if action.trims_before else literal)
+            parts.append(literal.rstrip() if action.trims_before else literal)
             self._at, self._trims = action.end, action.trims_after
             tokens = action.tokens
             if action.is_comment:
                 continue
             first = tokens[0].text if tokens else ""
             if first in ("end", "else"):
-                return tuple(found), tokens
-            found.append(self._branch(tokens, depth) if first in ("if", "with") else self._action(tokens))
+                return tuple(parts), tokens
+            parts.append(self._branch(tokens, depth) if first in ("if", "with") else self._action(tokens))
 
     def _action(self, tokens: list[Token]) -> _Value:
         name = tokens[0].text if len(tokens) > 1 and tokens[1].text in (":=", "=") else ""
@@ -240,10 +240,10 @@ def _shown(value: _Value) -> _Value:
     """What an action prints."""
 
     def show(scope: _Scope) -> str:
-        found = value(scope)
-        if found is _ROOT:
+        result = value(scope)
+        if result is _ROOT:
             raise TemplateError("dot is not a string; select one of its fields")
-        return format_value(found)
+        return format_value(result)
 
     return show
 

@@ -12,10 +12,10 @@ def certificates_in(*texts: bytes) -> list[bytes]:
     from cryptography import x509  # most commands never need it
     from cryptography.hazmat.primitives.serialization import Encoding
 
-    found: dict[bytes, None] = {}
+    certificates: dict[bytes, None] = {}
     for block in _CERTIFICATE.findall(b"\n".join(texts)):
         try:
-            found[x509.load_pem_x509_certificate(block).public_bytes(Encoding.PEM)] = None
+            certificates[x509.load_pem_x509_certificate(block).public_bytes(Encoding.PEM)] = None
         except (ValueError, x509.InvalidVersion):
             continue
-    return list(found)
+    return list(certificates)

@@ -41,8 +41,8 @@ def normalize(declared: Any, value: Any) -> Any:
 def read(declared: type[_T], value: Any) -> _T:
     """The typed value of a JSON value. Raises Invalid with all its faults."""
     plain = normalize(declared, value)
-    if found := structural.validation_errors(declared, plain, ""):
-        raise Invalid(found)
+    if errors := structural.validation_errors(declared, plain, ""):
+        raise Invalid(errors)
     return msgspec.convert(plain, declared)
 
 
@@ -72,7 +72,7 @@ def _plain(info: mi.Type, value: Any) -> Any:
 
 def _struct(info: mi.StructType, value: dict[str, Any]) -> dict[str, Any]:
     rest = dict(value)
-    found = {}
+    normalized = {}
     members = _enumerations(info.cls)
     for field in info.fields:
         given = rest.pop(field.name, None)
@@ -83,8 +83,8 @@ def _struct(info: mi.StructType, value: dict[str, Any]) -> dict[str, Any]:
         numbers = members.get(field.name)
         if numbers and isinstance(given, int) and not isinstance(given, bool):
             given = numbers.get(given, given)
-        found[field.encode_name] = _plain(field.type, given)
-    return rest | found
+        normalized[field.encode_name] = _plain(field.type, given)
+    return rest | normalized
 
 
 def _zero(info: mi.Type) -> Any:
@@ -109,11 +109,11 @@ def _enumerations(struct: type) -> Mapping[str, Mapping[int, str]]:
     Members are declared in the order of their numbers. These are 0, 1, 2 ... unless `Meta(extra={"numbers": ...})`
     lists them. (What msgspec tells of a type has lost the order.)
     """
-    found: dict[str, Mapping[int, str]] = {}
+    by_field: dict[str, Mapping[int, str]] = {}
     for name, hint in get_type_hints(struct, include_extras=True).items():
         extra = next((each.extra or {} for each in getattr(hint, "__metadata__", ())), {})
         for option in (hint, *get_args(hint)):
             if get_origin(option) is Literal:
                 members = get_args(option)
-                found[name] = dict(zip(extra.get("numbers", range(len(members))), members, strict=True))
-    return found
+                by_field[name] = dict(zip(extra.get("numbers", range(len(members))), members, strict=True))
+    return by_field

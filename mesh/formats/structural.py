@@ -1,8 +1,8 @@
-"""Finds every structural fault of a document, and reports it in the wording of the OpenAPI engine that Kuma uses.
+"""Finds every structural error of a document, and reports it in the wording of the OpenAPI engine that Kuma uses.
 
-msgspec stops at the first fault, which is right for the fast path but not for a user who has to
+msgspec stops at the first error, which is right for the fast path but not for a user who has to
 correct a file.  So if decoding failed, the document is walked here along the same declared types
-(read through `msgspec.inspect`), and each fault is reported with its path:
+(read through `msgspec.inspect`), and each error is reported with its path:
 `spec.to[0].targetRef.kind`, "in body is required".
 """
 
@@ -31,13 +31,13 @@ _JSON_TYPES: tuple[tuple[type, str], ...] = (
 
 
 def validation_errors(declared: Any, value: Any, path: str) -> list[FieldError]:
-    """All faults of the JSON value `value` against a declared type; [] if there are none."""
-    found: list[FieldError] = []
+    """All errors of the JSON value `value` against a declared type; [] if there are none."""
+    errors: list[FieldError] = []
     for error in _walk(_info(declared), value, path):
-        found.append(error)
-        if len(found) >= ERRORS_MAX:
+        errors.append(error)
+        if len(errors) >= ERRORS_MAX:
             break
-    return found
+    return errors
 
 
 def unknown_fields(declared: Any, value: Any, path: str) -> list[str]:
@@ -244,7 +244,7 @@ _AT = re.compile(r" - at `\$\.?(.*)`$")
 
 
 def from_msgspec(error: msgspec.ValidationError, root: str) -> FieldError:
-    """msgspec's own report of one fault, for faults that the walk does not find."""
+    """msgspec's own report of one error, for errors that the walk does not find."""
     text = str(error)
     match = _AT.search(text)
     field = join(root, match.group(1)) if match and match.group(1) else root

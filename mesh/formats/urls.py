@@ -48,8 +48,8 @@ def parse_request(text: str) -> Url:
     """The same for the target of a request, which has no fragment: "#" is a character like others."""
     if not text or _CONTROL.search(text):
         raise ValueError("empty URL or control character in URL")
-    found = _SCHEME.match(text)
-    scheme, rest = (found.group(1).lower(), text[found.end() :]) if found else ("", text)
+    match = _SCHEME.match(text)
+    scheme, rest = (match.group(1).lower(), text[match.end() :]) if match else ("", text)
     rest, _, query = rest.partition("?")
     if not rest.startswith("/"):
         if not scheme:

@@ -215,8 +215,8 @@ def _direction(symptom: Symptom, cluster: str) -> Direction:
 def increases(before: list[Diagnostic], now: list[Diagnostic]) -> Iterator[Diagnostic]:
     """Yield the failures between two readings of one proxy's counters. A warning that goes on is an error."""
     earlier = {each.counter: each.count for each in before}
-    for each in now:
+    for counter in now:
         # A counter that has fallen began again at 0.
-        known = earlier.get(each.counter, 0)
-        if count := each.count - known if each.count >= known else each.count:
-            yield replace(each, count=count, severity="info" if each.severity == "info" else "error")
+        known = earlier.get(counter.counter, 0)
+        if count := counter.count - known if counter.count >= known else counter.count:
+            yield replace(counter, count=count, severity="info" if counter.severity == "info" else "error")

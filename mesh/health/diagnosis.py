@@ -118,11 +118,13 @@ def mismatched_references(reader: Reader) -> Iterator[Diagnostic]:
 
 def unserved_inbounds(reader: Reader) -> Iterator[Diagnostic]:
     """The services without a MeshService, each once, and the instances to which theirs does not lead."""
-    found: dict[Diagnostic, None] = {}
+    diagnostics: dict[Diagnostic, None] = {}
     for dataplane in reader.list("Dataplane"):
         for code, service, message in problems_of(reader, dataplane):
-            found[diagnostic(code, ("Service", dataplane.mesh, service, dataplane.zone), message)] = None
-    yield from found
+            diagnostics[diagnostic(code, ("Service", dataplane.mesh, service, dataplane.zone), message)] = (
+                None
+            )
+    yield from diagnostics
 
 
 def _of_service(service: ServiceSummary) -> Iterator[Diagnostic]:

@@ -127,8 +127,8 @@ def _in_permissive_mode(reader: Reader, mesh: str, denials: Sequence[Resource]) 
         for config in policy.spec.configs
         if config.mode
     ]
-    found = MESH.get(reader, "", mesh)
-    backend = found.spec.enabled_ca if found is not None else None
+    resource = MESH.get(reader, "", mesh)
+    backend = resource.spec.enabled_ca if resource is not None else None
     by_default = backend is not None and backend.mode == "PERMISSIVE"
     is_open = allows_plain_text(reader, mesh) if any(_is_for_all(each) for each, _ in modes) else by_default
     for denial in denials:
@@ -144,8 +144,8 @@ def _in_permissive_mode(reader: Reader, mesh: str, denials: Sequence[Resource]) 
 
 def _at_external_services(reader: Reader, mesh: str, denials: Sequence[Resource]) -> Iterator[Mismatch]:
     names = sorted(each.display_name for each in MESH_EXTERNAL_SERVICE.list(reader, mesh))
-    found = MESH.get(reader, "", mesh)
-    routing = found.spec.routing if found is not None else None
+    resource = MESH.get(reader, "", mesh)
+    routing = resource.spec.routing if resource is not None else None
     is_closed = routing is not None and routing.default_forbid_mesh_external_service_access
     is_open = names and not is_closed and has_mesh_ca(reader, mesh) and ZONE_EGRESS.list(reader, "")
     for denial in denials:

@@ -53,11 +53,11 @@ def _listed(ports: set[int]) -> str:
 
 
 def _ports(dataplane: Resource[Dataplane]) -> dict[str, set[int]]:
-    found: dict[str, set[int]] = {}
+    ports: dict[str, set[int]] = {}
     for inbound in dataplane.spec.networking.inbound if dataplane.spec.networking is not None else ():
         if inbound.service and inbound.state != "Ignored":
-            found.setdefault(inbound.service, set()).add(inbound.port)
-    return found
+            ports.setdefault(inbound.service, set()).add(inbound.port)
+    return ports
 
 
 def _served_ports(reader: Reader, dataplane: Resource, service: str) -> set[int]:

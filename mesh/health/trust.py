@@ -27,8 +27,8 @@ def _on_global(trusts: Sequence[Resource[MeshTrust]]) -> Iterator[tuple[str, str
     trusted: dict[str, set[tuple[str, bytes]]] = {}
     for trust in trusts:
         pems = (bundle.pem.value.encode() for bundle in trust.spec.ca_bundles if bundle.pem is not None)
-        authorities = {(trust.spec.trust_domain, each) for each in certificates_in(*pems)}
-        trusted.setdefault(trust.zone if trust.origin == "zone" else "", set()).update(authorities)
+        cas = {(trust.spec.trust_domain, each) for each in certificates_in(*pems)}
+        trusted.setdefault(trust.zone if trust.origin == "zone" else "", set()).update(cas)
     shared = trusted.pop("", set())
     by_all = shared | set.intersection(*trusted.values()) if trusted else shared
     yield from ((zone, domain) for zone, own in trusted.items() for domain, _ in own - by_all)

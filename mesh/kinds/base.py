@@ -19,7 +19,7 @@ Declaring a kind
      `SecretName`: by these declarations keys are hidden, and references to them are checked.
 
    Structs decode in a few microseconds; only when that fails `mesh.formats.structural` walks the document
-   again and reports every fault in Kuma's words.  A docstring on a struct becomes its description
+   again and reports every error in Kuma's words.  A docstring on a struct becomes its description
    in the generated schema and reference (`make reference`), and each `name: meaning.` in it that of a field.
 
 2. Write what types cannot say as a generator `validate(resource, reader)` that yields `FieldError`s

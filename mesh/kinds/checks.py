@@ -133,11 +133,11 @@ def warn_of_server_names(resource: Resource) -> Iterable[str]:
     ports = (match,) if match is not None else spec.ports
     for port in ports:
         section = section_of(getattr(port, "name", None), port.port)
-        fault = _label_error(resource.display_name)
-        if fault:
+        error = _label_error(resource.display_name)
+        if error:
             yield (
                 f'Invalid {resource.kind} SNI (port "{section}"): name "{resource.display_name}" does not '
-                f"conform to RFC 1123: {fault}. This is deprecated."
+                f"conform to RFC 1123: {error}. This is deprecated."
             )
 
 

@@ -73,7 +73,7 @@ EXTERNAL_TYPES = ("vault", "acmpca", "command")
 
 
 def external_roots(mesh: str, backend: CertificateAuthorityBackend) -> Conf:
-    """The DataSource of an external authority's roots: `conf.cert`, or a Secret that the control plane creates."""
+    """The DataSource of an external CA's roots: `conf.cert`, or a Secret that the control plane creates."""
     given = (backend.conf or {}).get("cert")
     return given if isinstance(given, dict) else {"secret": f"{mesh}.ca-external-cert-{backend.name}"}
 
@@ -160,7 +160,7 @@ class Mesh(Model):
 
     @property
     def enabled_ca(self) -> CertificateAuthorityBackend | None:
-        """The authority that issues certificates, or None while mTLS is off."""
+        """The CA that issues certificates, or None while mTLS is off."""
         if self.mtls is None or not self.mtls.enabled_backend:
             return None
         wanted = self.mtls.enabled_backend
@@ -190,7 +190,7 @@ class Mesh(Model):
         return self.routing is not None and self.routing.zone_egress
 
 
-_TIMEOUT_S_MAX = 60  # a request to an external authority occupies one of few slots
+_TIMEOUT_S_MAX = 60  # a request to an external CA occupies one of few slots
 _CA_TYPES = ("builtin", "provided", *EXTERNAL_TYPES)
 _BACKENDS_MAX = 1
 
@@ -325,7 +325,7 @@ def _constraints(constraints: Constraints) -> Errors:
 
 
 def _ca_change(previous: Mesh, mesh: Mesh) -> Errors:
-    """Refuse to replace the authority while mTLS is on: proxies would reject each other's certificates."""
+    """Refuse to replace the CA while mTLS is on: proxies would reject each other's certificates."""
     was = previous.mtls.enabled_backend if previous.mtls else ""
     now = mesh.mtls.enabled_backend if mesh.mtls else ""
     if was and now and was != now:

@@ -76,8 +76,8 @@ def read_conf(declared: type[_Settings], conf: Conf | None) -> tuple[_Settings, 
     try:
         return protobuf_json.read(declared, conf or {}), ""
     except Invalid as invalid:
-        found = "; ".join(f"{error.field} {error.reason}" for error in invalid.errors)
-        return declared(), f"could not parse config: {found}"
+        reasons = "; ".join(f"{error.field} {error.reason}" for error in invalid.errors)
+        return declared(), f"could not parse config: {reasons}"
 
 
 class TracingBackend(Model):
@@ -264,8 +264,8 @@ def prometheus(path: str, conf: Conf | None) -> Errors:
         same = "disabled" if settings.skip_mtls else "activeMTLSBackend"
         if settings.tls.mode != same:
             yield FieldError(path, "skipMTLS and tls configuration cannot be defined together")
-    if settings.envoy is not None and (fault := regexes.pattern_error(settings.envoy.filter_regex)):
-        yield FieldError(f"{path}.envoy.filterRegex", f"provided regexp isn't correct: {fault}")
+    if settings.envoy is not None and (error := regexes.pattern_error(settings.envoy.filter_regex)):
+        yield FieldError(f"{path}.envoy.filterRegex", f"provided regexp isn't correct: {error}")
     seen: set[str] = set()
     for position, application in enumerate(settings.aggregate):
         if application.name in seen:

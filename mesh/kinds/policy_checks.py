@@ -165,8 +165,8 @@ def matches(given: Sequence[Match] | None, path: str) -> Errors:
 
 def identity(spiffe: SpiffeIDMatch | None, sni: SNIMatch | None, path: str) -> Errors:
     """Check a client identity and a server name."""
-    if spiffe is not None and (fault := _spiffe_error(spiffe.value, spiffe.type)):
-        yield FieldError(f"{path}.spiffeID", f"must be a valid Spiffe ID: {fault}")
+    if spiffe is not None and (error := _spiffe_error(spiffe.value, spiffe.type)):
+        yield FieldError(f"{path}.spiffeID", f"must be a valid Spiffe ID: {error}")
     if sni is not None and not sni.value:
         yield FieldError(f"{path}.sni.value", MUST_BE_SET)
     elif sni is not None and not is_1123_subdomain(sni.value):
@@ -178,7 +178,7 @@ _SPIFFE_SEGMENT = re.compile(r"[a-zA-Z0-9._-]+")
 
 
 def _spiffe_error(value: str, kind: str) -> str:
-    """The fault of a SPIFFE ID, or of the prefix of one; empty if there is none."""
+    """The error of a SPIFFE ID, or of the prefix of one; empty if there is none."""
     if not value:
         return "cannot be empty"
     if not value.startswith("spiffe://"):
@@ -326,8 +326,8 @@ def unusable_pattern(
     path: str, pattern: str, consequence: str = "so this condition never matches"
 ) -> Iterator[str]:
     """Yield a warning if Envoy cannot use a pattern."""
-    if fault := regexes.matcher_error(pattern):
-        yield f"{path}: invalid regular expression ({fault}), {consequence}; {regexes.REMEDY}"
+    if error := regexes.matcher_error(pattern):
+        yield f"{path}: invalid regular expression ({error}), {consequence}; {regexes.REMEDY}"
 
 
 def unusable_conditions(conditions: Iterable[Any] | None, path: str) -> Iterator[str]:

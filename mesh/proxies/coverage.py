@@ -63,8 +63,8 @@ def needs_identity(dataplane: Resource[Dataplane]) -> bool:
 
 def has_mesh_ca(reader: Reader, mesh: str) -> bool:
     """Whether `Mesh.mtls` is enabled."""
-    found = MESH.get(reader, "", mesh)
-    return found is not None and found.spec.enabled_ca is not None
+    resource = MESH.get(reader, "", mesh)
+    return resource is not None and resource.spec.enabled_ca is not None
 
 
 def has_issuing_identity(reader: Reader, mesh: str) -> bool:

@@ -28,8 +28,8 @@ def stand_in(reader: Reader, mesh: str, zone: str, service: str) -> str:
     One of another zone does not count, or that zone could attract the requests for any service.
     """
     keys = reader.lookup("by_label", "MeshExternalService", mesh, STANDS_FOR, service)
-    found = (reader.get(*key) for key in sorted(keys))
-    return next((each.name for each in found if each is not None and each.zone in ("", zone)), "")
+    resources = (reader.get(*key) for key in sorted(keys))
+    return next((each.name for each in resources if each is not None and each.zone in ("", zone)), "")
 
 
 def services_open_to(reader: Reader, mesh: str, services: Iterable[str]) -> tuple[str, ...]:

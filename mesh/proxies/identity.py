@@ -25,19 +25,19 @@ ID_CHARS_MAX = 2048
 
 def identity_for(reader: Reader, dataplane: Resource) -> Resource | None:
     """The first MeshIdentity that selects a proxy and is in use; without one, the first that has a provider."""
-    found = [each for each in identities_selecting(reader, dataplane) if each.spec.provider is not None]
-    return next(filter(is_in_use, found), found[0] if found else None)
+    identities = [each for each in identities_selecting(reader, dataplane) if each.spec.provider is not None]
+    return next(filter(is_in_use, identities), identities[0] if identities else None)
 
 
 def identities_selecting(reader: Reader, dataplane: Resource) -> list[Resource]:
     """The MeshIdentities that select a proxy: those with the most labels first, then by name."""
-    found = [
+    identities = [
         (-len(labels), identity.name, identity)
         for identity in reader.list("MeshIdentity", dataplane.mesh)
         if (labels := selector_of(identity)) is not None
         and all(dataplane.labels.get(key) == value for key, value in labels.items())
     ]
-    return [identity for *_, identity in sorted(found, key=lambda candidate: candidate[:2])]
+    return [identity for *_, identity in sorted(identities, key=lambda candidate: candidate[:2])]
 
 
 def selector_of(identity: Resource[MeshIdentity]) -> dict[str, str] | None:
@@ -53,7 +53,7 @@ def is_ready(identity: Resource) -> bool:
 
 
 def is_in_use(identity: Resource[MeshIdentity]) -> bool:
-    """Whether an identity is or was ready. If its authority fails later, its proxies keep their certificates."""
+    """Whether an identity is or was ready. If its CA fails later, its proxies keep their certificates."""
     was_ready = identity.status is not None and bool(identity.status.trust_domain)
     return identity.spec.provider is not None and (was_ready or is_ready(identity))
 
@@ -61,12 +61,12 @@ def is_in_use(identity: Resource[MeshIdentity]) -> bool:
 def announced_ids(reader: Reader, dataplane: Resource, zone: str) -> tuple[str, ...]:
     """The SPIFFE IDs that a proxy may present, sorted. An identity without provider only adds its ID here, so that
     clients know it before the proxy changes to it."""
-    found = (
+    ids = (
         each
         for each in identities_selecting(reader, dataplane)
         if each.spec.provider is None or is_in_use(each)
     )
-    return tuple(sorted({valid_id(each, dataplane, zone) for each in found} - {""}))
+    return tuple(sorted({valid_id(each, dataplane, zone) for each in ids} - {""}))
 
 
 def trust_domain(identity: Resource[MeshIdentity], zone: str) -> str:
@@ -95,12 +95,12 @@ def spiffe_id(identity: Resource[MeshIdentity], dataplane: Resource, zone: str) 
         "Service": next(iter(services_of(dataplane)), ""),
     }
     path = go_templates.parse(template or PATH).render(fields, labels)
-    found = f"spiffe://{fields['TrustDomain']}{path}"
-    if len(found) > ID_CHARS_MAX or not _PATH.fullmatch(path):
+    uri = f"spiffe://{fields['TrustDomain']}{path}"
+    if len(uri) > ID_CHARS_MAX or not _PATH.fullmatch(path):
         lacks_label = WORKLOAD not in labels and ".Workload" in (template or PATH)
         remedy = f"give the Dataplane the label {WORKLOAD}" if lacks_label else "change spec.spiffeID.path"
         raise TemplateError(f"{path[:300]!r} is not the path of a SPIFFE ID; {remedy}")
-    return found
+    return uri
 
 
 def valid_id(identity: Resource, dataplane: Resource, zone: str) -> str:

@@ -81,15 +81,15 @@ def _spiffe_id(reader: Reader, dataplane: Resource, zone: str) -> str:
 
 def _destinations(reached: Iterable[tuple[Resource, Any]]) -> list[Json]:
     """Ports of destinations by their KRI, which is also their name in Envoy."""
-    found = {naming.kri_of(service, port.section): port for service, port in reached}
+    by_kri = {naming.kri_of(service, port.section): port for service, port in reached}
     return [
         {
             "kri": kri,
-            "port": found[kri].port,
-            "protocol": protocol_of(found[kri]),
+            "port": by_kri[kri].port,
+            "protocol": protocol_of(by_kri[kri]),
             "proxyResourceName": kri,
         }
-        for kri in sorted(found)
+        for kri in sorted(by_kri)
     ]
 
 

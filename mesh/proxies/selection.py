@@ -43,5 +43,5 @@ def is_selected(service: Resource, dataplane: Resource[Dataplane]) -> bool:
 def dataplanes_of_gateway(reader: Reader, gateway: Resource) -> list[Resource]:
     """The Dataplanes that serve a MeshGateway, sorted by name."""
     own = item_of(gateway).meta
-    found = (each for each in DATAPLANE.list(reader, gateway.mesh) if each.spec.is_builtin_gateway)
-    return [each for each in found if proxy_of(reader, item_of(each)).gateway_meta == own]
+    gateways = (each for each in DATAPLANE.list(reader, gateway.mesh) if each.spec.is_builtin_gateway)
+    return [each for each in gateways if proxy_of(reader, item_of(each)).gateway_meta == own]

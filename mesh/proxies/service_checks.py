@@ -51,19 +51,19 @@ def _by_inbound(networking: Networking) -> list[ServiceCheck | None]:
 
     Kuma's name is that of the cluster, which two inbounds with applications at different addresses may share.
     """
-    found: list[ServiceCheck | None] = []
+    checks: list[ServiceCheck | None] = []
     named: dict[str, ServiceCheck] = {}
     for inbound in networking.inbound:
         probe = inbound.service_probe
         if probe is None:
-            found.append(None)
+            checks.append(None)
             continue
         check = _check(inbound, probe, networking.address)
         if named.setdefault(check.name, check) != check:
             check = check._replace(name=f"{check.name}:{inbound.section}")
             named[check.name] = check
-        found.append(check)
-    return found
+        checks.append(check)
+    return checks
 
 
 def _check(inbound: Inbound, probe: ServiceProbe, address: str) -> ServiceCheck:

@@ -119,9 +119,9 @@ class Allowed(Struct, frozen=True, rename="camel"):
     def with_all(self, held: Iterable[Held]) -> Allowed:
         """The confirmation of these differences, too."""
         deletions, changes = dict(self.deletions), dict(self.changes)
-        for each in held:
-            deletions |= {each.kind: each.deleted} if each.deleted else {}
-            changes |= {each.kind: each.digest} if each.changed else {}
+        for hold in held:
+            deletions |= {hold.kind: hold.deleted} if hold.deleted else {}
+            changes |= {hold.kind: hold.digest} if hold.changed else {}
         return Allowed(deletions, changes)
 
     def changed_kinds(self, held: Iterable[Held]) -> set[str]:

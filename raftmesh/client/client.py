@@ -74,9 +74,9 @@ class Client(Session):
         """Return a resource and its version, now or at a past moment. Raises NotFound."""
         if not name:
             raise Error("name: must not be empty")
-        answer = self.call("GET", path_of(kind_of(kind), mesh, name), params=_query(at=at))
-        version = answer.headers.get("ETag", "").removeprefix("W/").strip('"')
-        return Stored(decode_response(answer.body, Document), int(version) if version.isdecimal() else 0)
+        response = self.call("GET", path_of(kind_of(kind), mesh, name), params=_query(at=at))
+        version = response.headers.get("ETag", "").removeprefix("W/").strip('"')
+        return Stored(decode_response(response.body, Document), int(version) if version.isdecimal() else 0)
 
     def list(
         self,
@@ -118,8 +118,10 @@ class Client(Session):
             UnknownOutcome: The transaction may have been applied.
         """
         body, params = {"operations": [*operations]}, _query(ifUnchangedSince=if_unchanged_since)
-        answer = self.call("POST", "/transactions", body=body, params=params, headers=reason_headers(reason))
-        return decode_response(answer.body, Written)
+        response = self.call(
+            "POST", "/transactions", body=body, params=params, headers=reason_headers(reason)
+        )
+        return decode_response(response.body, Written)
 
     def plan(
         self, operations: Iterable[Operation], *, proxies: bool = True, linearizable: bool = False
@@ -132,8 +134,8 @@ class Client(Session):
         """
         params = {"dryRun": "true"} | ({} if proxies else {"proxies": "false"})
         params |= {"consistency": "linearizable"} if linearizable else {}
-        answer = self.call("POST", "/transactions", body={"operations": [*operations]}, params=params)
-        return decode_response(answer.body, Plan)
+        response = self.call("POST", "/transactions", body={"operations": [*operations]}, params=params)
+        return decode_response(response.body, Plan)
 
     def history(
         self, kind: str = "", name: str = "", *, mesh: str = "", since: Moment = "", actor: str = ""

@@ -187,9 +187,9 @@ class ContextFile:
 
     def set_token(self, name: str, token: str) -> None:
         """Replace the token of a control plane, and nothing else; "" removes it."""
-        for each in self.document["controlPlanes"] or []:
-            if each["name"] == name:
-                coordinates = each["coordinates"] = each.get("coordinates") or {}
+        for control_plane in self.document["controlPlanes"] or []:
+            if control_plane["name"] == name:
+                coordinates = control_plane["coordinates"] = control_plane.get("coordinates") or {}
                 server = coordinates["apiServer"] = coordinates.get("apiServer") or {}
                 server.update(authType="tokens", authConf={"token": token})
                 if not token:

@@ -109,10 +109,10 @@ class Session:
         query = {"at": self._at, **(params or {})} if self._at and method == "GET" else params or {}
         request = self._request(method, path, query, headers or {}, body)
         is_write = method != "GET" and path not in _HARMLESS and query.get("dryRun") != "true"
-        answer = self._with_failover(request, Response.read, None, is_write=is_write)
-        if answer.status < 300 or answer.status == 304 or (missing_ok and answer.status == 404):
-            return answer
-        raise self._error(answer)
+        response = self._with_failover(request, Response.read, None, is_write=is_write)
+        if response.status < 300 or response.status == 304 or (missing_ok and response.status == 404):
+            return response
+        raise self._error(response)
 
     def items(
         self, path: str, params: Mapping[str, str] | None = None, *, pin: bool = False
@@ -121,21 +121,21 @@ class Session:
         items: list[Document] = []
         query = {**(params or {}), "size": str(PAGE_SIZE_MAX), "offset": "0"}
         while True:
-            answer = self.call("GET", path, params=query)
-            page = answer.body.get("items") if isinstance(answer.body, dict) else None
+            response = self.call("GET", path, params=query)
+            page = response.body.get("items") if isinstance(response.body, dict) else None
             if not isinstance(page, list) or not all(isinstance(item, dict) for item in page):
                 raise Error(f"{path}: the response is not a list of resources")
             items += page
             if len(items) > ITEMS_MAX:
                 raise Error(f"{path}: more than {ITEMS_MAX} resources")
-            if not (link := str(answer.body.get("next") or "")):
+            if not (link := str(response.body.get("next") or "")):
                 return items
             offset = parse_qs(urlsplit(link).query).get("offset", [""])[0]
             if not offset.isdecimal() or int(offset) <= int(query["offset"]):
                 raise Error(f"{path}: the link to the next page is invalid: {link[:200]}")
             query["offset"] = offset
-            if pin and answer.index:
-                query["at"] = str(answer.index)
+            if pin and response.index:
+                query["at"] = str(response.index)
 
     @contextlib.contextmanager
     def stream(

@@ -53,18 +53,18 @@ class Api:
             sent = {**self._credentials.get(replica, {}), **(headers or {})}
             return await self._client.ask(method, replica + path, body=document, headers=sent)
 
-        answer = await send()
-        if answer.status == 401:  # the first request since the replica started
+        response = await send()
+        if response.status == 401:  # the first request since the replica started
             try:
                 access = await asyncio.to_thread(find_token, replica, None, TIMEOUT_S, TIMEOUT_S)
             except (OSError, HTTPException) as error:
                 raise aiohttp.ClientConnectionError(str(error)) from error
             if access.token:
                 self._credentials[replica] = {"Authorization": f"Bearer {access.token}"}
-                answer = await send()
-        if answer.status >= 300:
-            raise ApiError(answer.status, answer.body)
-        return answer
+                response = await send()
+        if response.status >= 300:
+            raise ApiError(response.status, response.body)
+        return response
 
     async def put(self, replica: str, path: str, document: Mapping[str, Any]) -> int:
         """Write through `replica`. Returns the log index of the write."""

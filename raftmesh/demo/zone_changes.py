@@ -71,8 +71,8 @@ class Changes:
     async def has_all(self, replica: Replica) -> bool:
         """Whether a replica of a zone has the latest content of every policy."""
         latest = max(0, self.written - POLICIES)
-        found = await numbers_in(self.api, replica)
-        return found == set(range(latest, self.written))
+        numbers = await numbers_in(self.api, replica)
+        return numbers == set(range(latest, self.written))
 
     async def faults(self, replica: Replica) -> list[str]:
         """What the history of a zone's replica has wrong."""
@@ -82,12 +82,12 @@ class Changes:
 def violations_in(events: Sequence[Mapping[str, Any]], written: int) -> list[str]:
     """One line for each kind of fault in the events of a zone. written: the number of changes on Global."""
     puts = Counter(number_of(event["resource"]) for event in events if _is_counted(event))
-    found: dict[str, list[Any]] = {
+    violations: dict[str, list[Any]] = {
         "lost": sorted(set(range(written)) - set(puts)),
         "doubled": sorted(number for number, times in puts.items() if times > 1),
         "deleted": deleted_resources(events),
     }
-    return [f"{len(each)} {what}: {each[:5]}" for what, each in found.items() if each]
+    return [f"{len(each)} {what}: {each[:5]}" for what, each in violations.items() if each]
 
 
 def deleted_resources(events: Iterable[Mapping[str, Any]]) -> list[str]:

@@ -72,10 +72,10 @@ class ZoneScenario:
 
         async def copied() -> bool:
             replica = self._mesh.issuer().api
-            found = await self._api.get(
+            response = await self._api.get(
                 replica, f"/meshes/{MESH}/meshtimeouts?filter[labels.kuma.io/zone]={first.name}"
             )
-            return bool(found["items"])
+            return bool(response["items"])
 
         await self._until(f"Global has the policy of {first.name}", copied)
         self._say(
@@ -136,8 +136,10 @@ class ZoneScenario:
         return await all_zones_connected(self._api, self._mesh)
 
     async def _have_all(self) -> bool:
-        found = [await self._changes.has_all(zone.cluster.running_replicas()[0]) for zone in self._mesh.zones]
-        return all(found)
+        complete = [
+            await self._changes.has_all(zone.cluster.running_replicas()[0]) for zone in self._mesh.zones
+        ]
+        return all(complete)
 
     async def _until(self, what: str, condition: Callable[[], Awaitable[bool]]) -> None:
         """Wait for a condition, also while replicas do not answer. Raises ScenarioFailed if a request fails."""

@@ -1,8 +1,8 @@
 """Procedures of a sans-io core: several steps with waits between them, written as coroutines.
 
-They run without an event loop. They await promises: blocking work, a pause, an answer. When a promise is
+They run without an event loop. They await promises: blocking work, a pause, a response. When a promise is
 settled, the procedure continues in the driver's next iteration. A promise is settled only once, so if a timer and
-an answer arrive together, the first one counts and the other has no effect. A procedure that is stopped runs
+a response arrive together, the first one counts and the other has no effect. A procedure that is stopped runs
 its `finally` clauses immediately; they must not wait.
 """
 

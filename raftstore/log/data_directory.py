@@ -121,10 +121,10 @@ class DataDir:
     def addresses(self) -> dict[str, str]:
         """The last known addresses by replica; empty when there is no usable cache."""
         try:
-            found: Any = json.loads((self.path / _ADDRESSES).read_text())
+            addresses: Any = json.loads((self.path / _ADDRESSES).read_text())
         except (OSError, ValueError):
             return {}
-        return {str(k): str(v) for k, v in found.items()} if isinstance(found, dict) else {}
+        return {str(k): str(v) for k, v in addresses.items()} if isinstance(addresses, dict) else {}
 
     def remember_addresses(self, known: Mapping[str, str]) -> None:
         """Only a cache: if it cannot be written, for example on a full disk, the replica continues without it."""
@@ -173,13 +173,13 @@ def _make(path: Path, mode: int = 0o777) -> None:
 def _check(path: Path, meta: Meta, cluster_id: str, node_id: str) -> None:
     # The id of a cluster is that of its CA, or the node id without one; so data moves by backup and restore only.
     remedy = "to move the data into a new cluster, use `raftmesh backup` and `raftmesh restore`"
-    for what, found, wanted, alternative in (
+    for what, actual, wanted, alternative in (
         ("cluster", meta.cluster_id, cluster_id, remedy),
         ("node", meta.node_id, node_id, f"or set the node id to {meta.node_id!r}"),
     ):
-        if found != wanted:
+        if actual != wanted:
             raise WrongDataDir(
-                f"{path} belongs to {what} {found!r}, but this replica is configured as {wanted!r}: "
+                f"{path} belongs to {what} {actual!r}, but this replica is configured as {wanted!r}: "
                 f"use another data directory; {alternative}"
             )
 

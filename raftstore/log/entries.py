@@ -165,12 +165,12 @@ class LogEntries:
         evicted = self._evicted
         if start >= evicted:
             return self._recent[start - evicted : stop - evicted]
-        found: list[bytes] = []
+        commands: list[bytes] = []
         while start < min(stop, evicted):
             loaded = self._load(start, min(stop, evicted))
-            found += loaded
+            commands += loaded
             start += len(loaded)
-        return found + self._recent[: max(0, stop - evicted)]
+        return commands + self._recent[: max(0, stop - evicted)]
 
     def _load(self, start: int, stop: int) -> list[bytes]:
         """Read at least one command from position `start` on, and none from `stop` on."""

@@ -69,16 +69,16 @@ class SegmentReader:
         self.seeds: dict[int, Seeds] = {}
 
     def commands(self, places: Sequence[int], sizes: Sequence[int]) -> list[bytes]:
-        found: list[bytes] = []
-        while len(found) < len(places):
-            stop = start = len(found)
+        commands: list[bytes] = []
+        while len(commands) < len(places):
+            stop = start = len(commands)
             sequence = places[start] >> 32
             while stop < len(places) and places[stop] >> 32 == sequence:
                 stop += 1
-            found += self._of_one(
+            commands += self._of_one(
                 sequence, [place & 0xFFFFFFFF for place in places[start:stop]], sizes[stop - 1]
             )
-        return found
+        return commands
 
     def _of_one(self, sequence: int, offsets: Sequence[int], last_size: int) -> list[bytes]:
         name, start = segment_name(sequence), offsets[0]

@@ -94,10 +94,10 @@ def new_token(cluster: str, secret: Callable[[int], bytes] = secrets.token_bytes
 
 def parse_token(text: str) -> Token:
     """Raises Refused."""
-    found = _TOKEN.fullmatch(text.strip())
-    if found is None:
+    match = _TOKEN.fullmatch(text.strip())
+    if match is None:
         raise Refused("join token: invalid format; create one with `raftmesh cluster token`")
-    return Token(*found.groups())
+    return Token(*match.groups())
 
 
 def grant_key(token_id: str) -> Key:
@@ -131,13 +131,13 @@ def check_response(
     try:
         ca, certificate = str(answer["ca"]).encode(), str(answer["certificate"]).encode()
         voters = {str(k): str(v) for k, v in dict(answer["voters"]).items()}
-        authorities = x509.load_pem_x509_certificates(ca)
+        cas = x509.load_pem_x509_certificates(ca)
         leaf = x509.load_pem_x509_certificate(certificate)
     except (KeyError, ValueError, TypeError) as error:
         raise BadResponse(f"the response cannot be read ({error!r})") from error
-    if _fingerprint(authorities[0]) != token.cluster_id:
+    if _fingerprint(cas[0]) != token.cluster_id:
         raise BadResponse("the CA in the response is not the join token's: do not trust that address")
-    if leaf.public_key() != key.public_key() or not any(_signed_by(leaf, one) for one in authorities):
+    if leaf.public_key() != key.public_key() or not any(_signed_by(leaf, one) for one in cas):
         raise BadResponse(f"the certificate in the response is not issued by that CA for {node_id}")
     return ca, certificate, voters
 
@@ -197,8 +197,8 @@ def make_response(
     grant: Grant, ca: str, certificate: str, voters: Mapping[str, str], settings: str = ""
 ) -> dict[str, Any]:
     """settings: text that the new replica gets, authenticated like the rest, but not encrypted."""
-    answer = {"ca": ca, "certificate": certificate, "voters": dict(voters)}
-    return _sealed(grant.key, answer | ({"settings": settings} if settings else {}))
+    response = {"ca": ca, "certificate": certificate, "voters": dict(voters)}
+    return _sealed(grant.key, response | ({"settings": settings} if settings else {}))
 
 
 def used(grant: Grant, mark: str) -> Grant:

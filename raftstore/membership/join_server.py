@@ -144,9 +144,9 @@ class Joining:
 
 def _object(text: str) -> dict[str, Any]:
     try:
-        found = json.loads(text) if len(text) <= join_protocol.MESSAGE_BYTES_MAX else None
+        document = json.loads(text) if len(text) <= join_protocol.MESSAGE_BYTES_MAX else None
     except (ValueError, RecursionError):  # RecursionError: deeply nested brackets
-        found = None
-    if not isinstance(found, dict):
+        document = None
+    if not isinstance(document, dict):
         raise Refused("the request to join must be a JSON object of limited size")
-    return found
+    return document

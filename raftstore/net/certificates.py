@@ -7,11 +7,11 @@ CAs have different ids.
 
 Files of a directory. All replicas may have the same copy, but without `ca.key`:
 
-    ca.pem ca.key          the authority; do not store ca.key on replicas
+    ca.pem ca.key          the CA; do not store ca.key on replicas
     <node id>.pem .key     one replica
 
 `ca.pem` may contain several certificates. The first one determines the cluster id; the others are trusted too, so
-that an authority can be replaced without stopping the cluster.
+that a CA can be replaced without stopping the cluster.
 """
 
 from __future__ import annotations
@@ -193,10 +193,10 @@ def check_node(directory: Path | str, node_id: str, now: datetime.datetime | Non
             f"renew it with `raftmesh cert node {node_id}`"
         )
     expected = Identity(cluster_id(directory / CA_CERT), node_id)
-    found = _uris(certificate)
-    if found != [expected.uri()]:
+    uris = _uris(certificate)
+    if uris != [expected.uri()]:
         raise BadCertificate(
-            f"{path} identifies {', '.join(found) or 'no replica'}, and this replica is {expected.uri()}"
+            f"{path} identifies {', '.join(uris) or 'no replica'}, and this replica is {expected.uri()}"
         )
     return expected
 

@@ -37,8 +37,8 @@ class Tls:
         if self._stamp() == self._loaded:
             return False
         ca, _, _ = self._files
-        found = check_node(ca.parent, self.identity.node_id)
-        if found != self.identity:
+        node = check_node(ca.parent, self.identity.node_id)
+        if node != self.identity:
             raise BadCertificate(f"{ca} belongs to another cluster now; restart with another data directory")
         self._load()
         return True

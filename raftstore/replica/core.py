@@ -386,7 +386,7 @@ class ReplicaCore:
         node.pause_writes(self.disk.problem)
         is_held_back = node.has_unsent
         if not is_held_back and self._answers_soon():
-            # A writer is waiting for it. The answer is sent in the next iteration, other messages in the one after.
+            # A writer is waiting for it. The response is sent in the next iteration, other messages in the one after.
             self._driver.soon(partial(self._driver.soon, self._send_all))
         else:
             self._send_all()  # first, so that the other replicas write and apply at the same time

@@ -114,27 +114,27 @@ def new_cluster(path: Path | str) -> Found:
     RESTORE_EPOCH_GAP above the last index. Returns what was found. Raises the errors of verify and DataDir.open.
     """
     path = Path(path)
-    found = verify(path)
-    if found.recovering:
+    report = verify(path)
+    if report.recovering:
         raise WrongDataDir(
             f"{path} is incomplete, because a rebuild or a recovery has not finished; the data before it is in its "
             "set-aside directory. Use another replica's directory"
         )
-    with DataDir.open(path, cluster_id=found.cluster_id, node_id=found.node_id) as directory:
+    with DataDir.open(path, cluster_id=report.cluster_id, node_id=report.node_id) as directory:
         state, term = _replayed(directory)
-        state = _alone(state, found.node_id, path)
+        state = _alone(state, report.node_id, path)
         header = header_of(
             state,
             term=state.term,
-            voters=[found.node_id],
-            cluster_id=found.cluster_id,
+            voters=[report.node_id],
+            cluster_id=report.cluster_id,
             index=state.index + RESTORE_EPOCH_GAP,
         )
         directory.set_aside()
         start_from(directory, header, state, term=term)
         directory.recovered()
         (path / "addresses.json").unlink(missing_ok=True)
-    return found
+    return report
 
 
 def start_from(directory: DataDir, header: Header, state: State, *, term: int) -> None:
@@ -200,17 +200,17 @@ def _replayed(directory: DataDir) -> tuple[State, int]:
     """The state after all entries of the log, and the current term."""
     logs, snapshots = RealDisk(directory.wal_path), RealDisk(directory.snapshot_path)
     try:
-        snapshot, found = load_latest(snapshots), recover(logs)
+        snapshot, recovered = load_latest(snapshots), recover(logs)
         machine = StateMachine(snapshot.state) if snapshot else StateMachine()
         index, term = (snapshot.header.index, snapshot.header.term) if snapshot else (0, 0)
-        for position in range(_position_after(found.log, index, term), len(found.log)):
-            payload, index, term = found.log.entry(position)
+        for position in range(_position_after(recovered.log, index, term), len(recovered.log)):
+            payload, index, term = recovered.log.entry(position)
             if payload[:1] == REGULAR:
                 machine.apply(index, term, payload[1:])
     finally:
         logs.close()
         snapshots.close()
-    return machine.state.at(index, term), found.term
+    return machine.state.at(index, term), recovered.term
 
 
 def _position_after(log: LogEntries, index: int, term: int) -> int:
@@ -237,7 +237,7 @@ def _alone(state: State, node_id: str, path: Path) -> State:
 
 def _remembered(path: Path) -> dict[str, str]:
     try:
-        found: Any = json.loads((path / "addresses.json").read_text())
+        addresses: Any = json.loads((path / "addresses.json").read_text())
     except (OSError, ValueError):
         return {}
-    return {str(k): str(v) for k, v in found.items()} if isinstance(found, dict) else {}
+    return {str(k): str(v) for k, v in addresses.items()} if isinstance(addresses, dict) else {}

@@ -34,13 +34,13 @@ class Queries:
         self._answering: set[asyncio.Task[None]] = set()
 
     async def ask(self, members: Iterable[str], query: bytes) -> dict[str, Answers]:
-        """The answers of the workers of each member; () for a member that did not answer."""
+        """The responses of the workers of each member; () for a member that did not answer."""
         peers = [member for member in members if member != self._id]
-        found = await asyncio.gather(self._ask_workers(query), *(self._ask_peer(p, query) for p in peers))
-        return dict(zip((self._id, *peers), found, strict=True))
+        responses = await asyncio.gather(self._ask_workers(query), *(self._ask_peer(p, query) for p in peers))
+        return dict(zip((self._id, *peers), responses, strict=True))
 
     def answered(self, number: int, answer: bytes) -> None:
-        """Accept the answer of a worker of this replica. A late one is dropped."""
+        """Accept the response of a worker of this replica. A late one is dropped."""
         self._settle(self._id, number, (answer,))
 
     def frame(self, peer: str, value: Value) -> bool:
@@ -65,10 +65,10 @@ class Queries:
             task.cancel()
 
     async def _answer(self, peer: str, number: int, query: bytes) -> None:
-        answers = list(await self._ask_workers(query))
-        while sum(map(len, answers)) > limits.QUERY_BYTES_MAX:
-            answers.pop()
-        self._send(peer, ("query_answers", number, answers))
+        responses = list(await self._ask_workers(query))
+        while sum(map(len, responses)) > limits.QUERY_BYTES_MAX:
+            responses.pop()
+        self._send(peer, ("query_answers", number, responses))
 
     async def _ask_workers(self, query: bytes) -> Answers:
         async def ask(worker: Worker) -> Answers:

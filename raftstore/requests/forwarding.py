@@ -151,22 +151,22 @@ class Forwarder:
         return requests
 
     def answered(self, epoch: int, answers: Iterable[Answer], now: float) -> list[int]:
-        """Handle the leader's answers. Returns the indexes of the outcomes, for tests and traces."""
+        """Handle the leader's responses. Returns the indexes of the outcomes, for tests and traces."""
         indexes: list[int] = []
         if not self._first_epoch <= epoch <= self._epoch:
             return indexes  # meant for an earlier process of this replica
-        for answer in answers:
-            waiting = self._waiting.get(answer.seq)
+        for response in answers:
+            waiting = self._waiting.get(response.seq)
             if waiting is None:
                 continue
-            if answer.verdict is Verdict.APPLIED and answer.outcome is not None:
-                self._finish(waiting, answer.outcome)
-                indexes.append(answer.outcome.index)
+            if response.verdict is Verdict.APPLIED and response.outcome is not None:
+                self._finish(waiting, response.outcome)
+                indexes.append(response.outcome.index)
                 continue
-            if answer.verdict is Verdict.REFUSED:
+            if response.verdict is Verdict.REFUSED:
                 waiting.doubtful -= 1
             if epoch == self._epoch and self._resume_at is None:
-                self._why = answer.reason or self._why
+                self._why = response.reason or self._why
                 self._resume_at = now + limits.RESEND_S
         return indexes
 
@@ -318,13 +318,13 @@ class Intake:
         known = result.fate is Fate.APPLIED and len(outcomes) == len(places)
         verdict = Verdict.UNKNOWN if result.fate in (Fate.UNKNOWN, Fate.APPLIED) else Verdict.REFUSED
         reason = result.reason or "leadership was lost"
-        answers: dict[tuple[str, int], list[Answer]] = {}
+        responses: dict[tuple[str, int], list[Answer]] = {}
         for i, (source, epoch, seq) in enumerate(places):
-            answer = (
+            response = (
                 Answer(seq, Verdict.APPLIED, outcomes[i]) if known else Answer(seq, verdict, None, reason)
             )
-            answers.setdefault((source, epoch), []).append(answer)
-        for (source, epoch), several in answers.items():
+            responses.setdefault((source, epoch), []).append(response)
+        for (source, epoch), several in responses.items():
             if not known and self._sources.get(source, _Source()).epoch == epoch:
                 self._sources[source].refused = True
             self._answer(source, epoch, several)
@@ -371,6 +371,6 @@ def answers_from_wire(wire: Sequence[object]) -> tuple[int, list[Answer]]:
 def _answer_from_wire(item: object) -> Answer:
     match item:
         case (int(seq), int(verdict), outcome, str(reason)):
-            found = None if outcome is None else codec.outcome_from_wire(outcome)
-            return Answer(seq, Verdict(verdict), found, reason)
+            decoded = None if outcome is None else codec.outcome_from_wire(outcome)
+            return Answer(seq, Verdict(verdict), decoded, reason)
     raise ValueError("answer: malformed frame")

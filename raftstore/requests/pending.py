@@ -1,4 +1,4 @@
-"""Requests that wait for an applied index or for an answer, until their deadline."""
+"""Requests that wait for an applied index or for a response, until their deadline."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ class Answers(Generic[T]):
         return len(self._callbacks)
 
     def __contains__(self, number: int) -> bool:
-        """Whether the request has no answer yet."""
+        """Whether the request has no response yet."""
         return number in self._callbacks
 
     def add(self, deadline: float, on_done: Callable[[T], None]) -> int:
@@ -72,7 +72,7 @@ class Answers(Generic[T]):
         return number
 
     def answer(self, number: int, result: T) -> None:
-        """Answer a request. No effect if it has an answer already."""
+        """Respond to a request. No effect if it has a response already."""
         on_done = self._callbacks.pop(number, None)
         if on_done is not None:
             on_done(result)

@@ -108,7 +108,7 @@ class Requests:
 
     @property
     def waiting(self) -> bool:
-        """Whether a request of this replica has no answer yet."""
+        """Whether a request of this replica has no response yet."""
         return bool(self._forwarder or self._waits or self._reads)
 
     def tick(self, now: float) -> None:

@@ -39,7 +39,7 @@ def _ignore(*_: object) -> None:
 
 @dataclass(slots=True)
 class _Request:
-    """One request without an answer. sent: whether it was written to a connection."""
+    """One request without a response. sent: whether it was written to a connection."""
 
     op: str
     frame: bytes
@@ -153,8 +153,8 @@ class SocketStore:
                 position, in_snapshot = after if from_snapshot else None, False
 
     async def checksum(self) -> Checksum:
-        answer = await self._ask(next(self._numbers), ("checksum",), CHECKSUM_S_MAX)
-        match answer:
+        response = await self._ask(next(self._numbers), ("checksum",), CHECKSUM_S_MAX)
+        match response:
             case (int(index), bytes(total)):
                 return Checksum(index, int.from_bytes(total))
         raise Unavailable(f"the store at {self.path} sent an invalid checksum")
@@ -313,7 +313,7 @@ class SocketStore:
                 raise ValueError("malformed answer")
 
     async def _stay_connected(self) -> None:
-        """Keep one connection for requests. After a reconnect, send those without an answer again, in order."""
+        """Keep one connection for requests. After a reconnect, send those without a response again, in order."""
         while True:
             try:
                 connection = await self._connect(self._answered)

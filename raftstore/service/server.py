@@ -274,7 +274,7 @@ class Connection(asyncio.Protocol):
         task.add_done_callback(self._ended)
 
     def _ended(self, task: asyncio.Future[Any]) -> None:
-        """Close the connection after an unexpected error, so that the client does not wait for an answer."""
+        """Close the connection after an unexpected error, so that the client does not wait for a response."""
         self._tasks.discard(task)
         error = None if task.cancelled() else task.exception()
         if error is not None:

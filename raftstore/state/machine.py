@@ -143,8 +143,8 @@ class _Work:
     def _check(self, guard: Guard) -> tuple[bool, int]:
         """Whether the guard is true, and the version of its key (0: absent)."""
         if isinstance(guard, AbsentScope):
-            found = self.records.done().any(guard.scope)
-            return found is None, found.version if found else 0
+            existing = self.records.done().any(guard.scope)
+            return existing is None, existing.version if existing else 0
         record = self.records.get(guard.key)
         version = record.version if record else 0
         match guard:

@@ -66,9 +66,9 @@ def decode(value: bytes | None) -> dict[str, Entry]:
     if value is None:
         return {}
     try:
-        found: Any = json.loads(value)
+        document: Any = json.loads(value)
         return {
-            node_id: Entry(str(line["address"]), Wanted(line["wanted"])) for node_id, line in found.items()
+            node_id: Entry(str(line["address"]), Wanted(line["wanted"])) for node_id, line in document.items()
         }
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise Corrupt(f"the membership record in the log cannot be read ({error!r})") from error

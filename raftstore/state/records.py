@@ -72,8 +72,8 @@ class Records:
 
     def any(self, scope: Scope) -> Record | None:
         """The record with the smallest key of the scope, or None if it is empty."""
-        found = [record.key for names in self._buckets(scope) for record in names.values()]
-        return self.get(min(found)) if found else None
+        keys = [record.key for names in self._buckets(scope) for record in names.values()]
+        return self.get(min(keys)) if keys else None
 
     def _buckets(self, scope: Scope) -> Iterator[Names]:
         kinds = self.tree.values() if scope.kind is None else filter(None, [self.tree.get(scope.kind)])
@@ -147,8 +147,8 @@ class RecordsEdit:
         names = self._open.get(bucket)
         if names is None:
             meshes = self._tree.get(key.kind)
-            found = meshes.get(key.mesh) if meshes is not None else None
-            names = self._open[bucket] = (found if found is not None else _NO_NAMES).mutate()
+            by_name = meshes.get(key.mesh) if meshes is not None else None
+            names = self._open[bucket] = (by_name if by_name is not None else _NO_NAMES).mutate()
         return names
 
 
@@ -186,8 +186,8 @@ class Requests:
         return self.digest.value(self.in_order)
 
     def get(self, request_id: str) -> Outcome | None:
-        found = self.by_id.get(request_id)
-        return found.outcome if found is not None else None
+        remembered = self.by_id.get(request_id)
+        return remembered.outcome if remembered is not None else None
 
     def add(self, request_id: str, outcome: Outcome, time_ms: int) -> Requests:
         """Returns the requests with another one, whose id must be new."""
@@ -230,8 +230,8 @@ class RequestsEdit:
         self._added: list[RequestItem] = []
 
     def get(self, request_id: str) -> Outcome | None:
-        found = self._by_id.get(request_id)
-        return found.outcome if found is not None else None
+        remembered = self._by_id.get(request_id)
+        return remembered.outcome if remembered is not None else None
 
     def add(self, request_id: str, outcome: Outcome, time_ms: int) -> None:
         """Add a request, whose id must be new."""

@@ -73,17 +73,17 @@ def routes_of(rules: Iterable[Rule], own: Split, *, is_3_0: bool = False) -> tup
     In Kuma 2.14, requests without a matching rule go to the destination's own cluster, and a rule without an existing
     backend has no route, unless it redirects requests. In 3.0 they get the responses of the Gateway API: 404 and 500.
     """
-    found = list(rules)
+    routes = list(rules)
     if is_3_0:
-        return sorted_routes(found, is_3_0=True)
-    covered = any(hash_matches(list(rule.matches or CATCH_ALL)) == CATCH_ALL_NAME for rule in found)
-    ordered = sorted_routes(rule for rule in found if rule.splits or rule.redirects)
+        return sorted_routes(routes, is_3_0=True)
+    covered = any(hash_matches(list(rule.matches or CATCH_ALL)) == CATCH_ALL_NAME for rule in routes)
+    ordered = sorted_routes(rule for rule in routes if rule.splits or rule.redirects)
     return ordered if covered else (*ordered, default_route(own))
 
 
 def sorted_routes(rules: Iterable[Rule], *, is_3_0: bool = False) -> tuple[Route, ...]:
     """The routes of rules, one per match, most specific first."""
-    found: list[tuple[Any, Route]] = []
+    ranked: list[tuple[Any, Route]] = []
     for rule in rules:
         name, filters = rule.kri or hash_matches(list(rule.matches)), text_of(rule.filters)
         spend(8 * len(rule.matches))
@@ -97,9 +97,9 @@ def sorted_routes(rules: Iterable[Rule], *, is_3_0: bool = False) -> tuple[Route
                 mirrors=rule.mirrors,
                 configs=rule.configs,
             )
-            found.append((precedence(match, is_3_0=is_3_0), route))
-    found.sort(key=lambda pair: pair[0])
-    return tuple(route for _, route in found)
+            ranked.append((precedence(match, is_3_0=is_3_0), route))
+    ranked.sort(key=lambda pair: pair[0])
+    return tuple(route for _, route in ranked)
 
 
 _PATH_TYPES = {"Exact": 0, "PathPrefix": 1, "RegularExpression": 2}

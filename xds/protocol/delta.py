@@ -69,12 +69,12 @@ class DeltaSession(Session):
 
     def _unmarked(self, versions: Mapping[str, str]) -> dict[str, str]:
         """The versions of clusters without their epochs, which are recorded."""
-        found = dict(versions)
-        for name, version in found.items():
+        unmarked = dict(versions)
+        for name, version in unmarked.items():
             if EPOCH_MARK in version:
-                found[name], _, epoch = version.partition(EPOCH_MARK)
+                unmarked[name], _, epoch = version.partition(EPOCH_MARK)
                 self.presented_epochs[epoch[:EPOCH_CHARS_MAX]] = name
-        return found
+        return unmarked
 
     def _frame(self, subscription: Subscription, content: ResponseContent, nonce: str) -> bytes:
         upserts = content.upserts

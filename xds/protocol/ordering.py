@@ -8,7 +8,7 @@ not become warm, e.g. because its name server is silent, delays no other change.
 
 Clusters and listeners whose certificate is still being issued are not sent at all. Envoy 1.40 waits 15 s for a
 secret, then it replaces the working version by one without a certificate. They are sent if the client has an earlier
-certificate of that name, e.g. from another replica: an authority's outage must not keep policies from it.
+certificate of that name, e.g. from another replica: a CA's outage must not keep policies from it.
 
 Removals go the other way: a listener, then its routes, then their clusters. A cluster's endpoints
 come last: when the cluster is gone the client unsubscribes by itself. What an old version refers to stays as long as

@@ -35,8 +35,8 @@ class Rejections:
 
     def refuses(self, name: str, version: str) -> bool:
         """Whether the client rejected this version, and it is not yet time to try it again."""
-        found = self.entries.get(name)
-        return found is not None and found.version == version
+        entry = self.entries.get(name)
+        return entry is not None and entry.version == version
 
     def add(self, name: str, version: str, message: str, now: float, *, kept: bool) -> None:
         """The client rejected this version. kept: it still has an earlier one."""
@@ -55,12 +55,12 @@ class Rejections:
 
     def related_accepted(self, now: float) -> None:
         """The client accepted a resource that may have been the reason."""
-        for name, found in self.entries.items():
-            is_first = found.tries == 1 and _has_taken_address(name, found)
-            pause_s = 0.0 if is_first else RETRY_RELATED_S * 2 ** min(found.tries - 1, 16)
-            at = max(now, found.rejected_at + pause_s)
-            if at < found.retry_at:
-                self.entries[name] = replace(found, retry_at=at)
+        for name, entry in self.entries.items():
+            is_first = entry.tries == 1 and _has_taken_address(name, entry)
+            pause_s = 0.0 if is_first else RETRY_RELATED_S * 2 ** min(entry.tries - 1, 16)
+            at = max(now, entry.rejected_at + pause_s)
+            if at < entry.retry_at:
+                self.entries[name] = replace(entry, retry_at=at)
 
     def next_retry_at(self) -> float:
         if not self.entries:
@@ -76,14 +76,14 @@ class Rejections:
 
     def take_exchanged(self) -> list[str]:
         """Listeners that wait for each other's addresses; each is returned once."""
-        found = [
+        exchanged = [
             name for name, entry in self.entries.items() if entry.kept and _has_taken_address(name, entry)
         ]
-        if len(found) < 2:
+        if len(exchanged) < 2:
             return []
-        for name in found:
+        for name in exchanged:
             self.entries[name] = replace(self.entries[name], kept=False)
-        return found
+        return exchanged
 
 
 def _has_taken_address(name: str, rejection: Rejection) -> bool:

@@ -159,8 +159,8 @@ class Session(ABC):
 
     def doubtful(self) -> dict[str, Collection[str]]:
         """The resources, by type, about which the client will not tell the truth on its next stream."""
-        found = {type_url: each.doubtful() for type_url, each in self._subscriptions.items()}
-        return {type_url: names for type_url, names in found.items() if names}
+        by_type = {type_url: each.doubtful() for type_url, each in self._subscriptions.items()}
+        return {type_url: names for type_url, names in by_type.items() if names}
 
     def set_epoch(self, epoch: str) -> None:
         """Mark the client's configuration with an epoch. If it lacks the mark, one cluster is sent again."""
@@ -200,8 +200,8 @@ class Session(ABC):
         first = self._subscriptions.get(type_url)
         if self._snapshot is None or first is None or not first.started or first.owed:
             return False
-        found = (self._subscriptions.get(each) for each in (type_url, *others))
-        return all(each.quiet() for each in found if each is not None and each.started)
+        subscriptions = (self._subscriptions.get(each) for each in (type_url, *others))
+        return all(each.quiet() for each in subscriptions if each is not None and each.started)
 
     def had_some(self, type_url: str) -> bool:
         """Whether the client came with resources of a type."""
@@ -382,8 +382,8 @@ class Session(ABC):
     def _drop_withheld(self) -> None:
         """Treat the withheld resources as unchanged, so that nothing else waits for them."""
         if (is_withheld := self._is_withheld) is not None:
-            for type_url, each in self._subscriptions.items():
-                each.dirty = {name for name in each.dirty if not is_withheld(type_url, name)}
+            for type_url, subscription in self._subscriptions.items():
+                subscription.dirty = {name for name in subscription.dirty if not is_withheld(type_url, name)}
 
     def _send(self, subscription: Subscription, now: float) -> list[Effect]:
         type_url, waits = subscription.type_url, self._waits

@@ -215,11 +215,11 @@ class Subscription:
 
     def differences(self, resources: Mapping[str, Encoded]) -> dict[str, Change]:
         """What would happen to the client's resources if it got these, by name."""
-        found: dict[str, Change] = {name: "removed" for name in self.has if name not in resources}
+        changes: dict[str, Change] = {name: "removed" for name in self.has if name not in resources}
         for name, resource in resources.items():
             if self.wants(name) and self.has.get(name) != resource.version:
-                found[name] = change_of(self.has[name], resource.version) if name in self.has else "added"
-        return found
+                changes[name] = change_of(self.has[name], resource.version) if name in self.has else "added"
+        return changes
 
     def quiet(self) -> bool:
         """Whether nothing is in flight and nothing waits to be sent."""
@@ -323,7 +323,7 @@ class Subscription:
         """A resource that does not exist is not mentioned.
 
         Secrets never are: after `removed_resources`, Envoy 1.40 replaces a working cluster or listener by one without
-        a certificate. Without an answer, it keeps the old one for 15 s, while the certificate may still be issued. It
+        a certificate. Without a response, it keeps the old one for 15 s, while the certificate may still be issued. It
         drops a secret by itself when nothing refers to it.
         """
         self.dirty.discard(name)

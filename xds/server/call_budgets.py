@@ -67,8 +67,8 @@ class CallBudgets:
     def forget(self, call: Call) -> None:
         """Stop counting a call. Idempotent."""
         call.on_buffered = None
-        if (found := self._accounts.pop(call, None)) is not None:
-            found[0].hold(found[1], call, 0)
+        if (account := self._accounts.pop(call, None)) is not None:
+            account[0].hold(account[1], call, 0)
         if (token := self._tokens.pop(call, None)) is not None:
             self._streams[token] -= 1
             if not self._streams[token]:

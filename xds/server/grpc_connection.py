@@ -29,7 +29,7 @@ logging.getLogger("hpack").setLevel(logging.INFO)  # its debug lines contain hea
 
 # The windows of streams limit what is buffered; that of the connection must not let one stream block the others.
 _WINDOW_BYTES = 1 << 30
-# A loop that was busy runs a timer before it reads the answer to a ping, so it checks more than once.
+# A loop that was busy runs a timer before it reads the response to a ping, so it checks more than once.
 _PING_CHECKS = 2
 # Connections are checked together at multiples of this, because waking the process costs more than a ping. With longer
 # steps, all proxies that acknowledged one change would be pinged in one event-loop iteration.

@@ -224,10 +224,10 @@ def _node_of(data: bytes) -> NodeInfo:
 def _statuses_in(data: bytes) -> Statuses:
     """The results in a report. Each check has one endpoint. Raises StreamRefused."""
     names = msg("envoy.config.core.v3.HealthCheck").DESCRIPTOR.file.enum_types_by_name["HealthStatus"]
-    found: dict[str, str] = {}
+    statuses: dict[str, str] = {}
     for cluster in _message_in(data).endpoint_health_response.cluster_endpoints_health:
         for locality in cluster.locality_endpoints_health:
             for endpoint in locality.endpoints_health:
                 value = names.values_by_number.get(endpoint.health_status)
-                found.setdefault(cluster.cluster_name, value.name if value is not None else "UNKNOWN")
-    return found
+                statuses.setdefault(cluster.cluster_name, value.name if value is not None else "UNKNOWN")
+    return statuses

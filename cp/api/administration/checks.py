@@ -80,15 +80,15 @@ DISK_FREE_PART_MIN = 0.05
 async def get_checks(context: Context) -> ReplicaChecks:
     """The state of this replica: settings, certificates, disk, open access, connections."""
     now_ms = time.time_ns() // 1_000_000
-    found = await asyncio.to_thread(lambda: list(checks_of_settings(context.config, context.live.view)))
-    found += await _checks_of_cluster(context)
-    found += await asyncio.to_thread(size_checks, context.live.view)
+    checks = await asyncio.to_thread(lambda: list(checks_of_settings(context.config, context.live.view)))
+    checks += await _checks_of_cluster(context)
+    checks += await asyncio.to_thread(size_checks, context.live.view)
     return ReplicaChecks(
         id=context.config.raft.node_id,
         time=rfc3339(now_ms),
         version=version(),
         settings=flat(shared_settings(context.config)),
-        checks=found,
+        checks=checks,
     )
 
 
@@ -98,9 +98,9 @@ def checks_of_settings(config: Config, reader: Reader) -> Iterator[Check]:
     yield from (Check("settings", "error", each) for each in problems)
     if not problems:
         yield Check("settings", "ok", "all settings are valid")
-    found = list(grants(config, reader))
-    text = summary(found).removeprefix("open access: ")
-    yield Check("open access", "warning" if any(each.is_risky for each in found) else "ok", text)
+    open_grants = list(grants(config, reader))
+    text = summary(open_grants).removeprefix("open access: ")
+    yield Check("open access", "warning" if any(each.is_risky for each in open_grants) else "ok", text)
     yield from _loopback_admin(config, reader)
     yield from _certificates(config)
     yield _disk(config.raft.data_dir)
@@ -143,15 +143,15 @@ def certificate_check(path: Path, setting: str, now: datetime.datetime) -> Check
         certificate = x509.load_pem_x509_certificate(pem)
     except (OSError, ValueError) as error:
         return Check("certificates", "error", f"{setting}: cannot read {path}: {error}")
-    found, end, now_s = of_file("", path, pem), certificate.not_valid_after_utc, now.timestamp()
+    expiration, end, now_s = of_file("", path, pem), certificate.not_valid_after_utc, now.timestamp()
     hosts = ", ".join(host_names(certificate))
     text = f"{path} is valid until {end:%Y-%m-%d}" + (f", for {hosts}" if hosts else "")
     if now < certificate.not_valid_before_utc:
         return Check("certificates", "error", f"{setting}: {path} is not valid yet; check the clock")
-    if not found.is_announced(now_s):
+    if not expiration.is_announced(now_s):
         return Check("certificates", "ok", text)
-    status: CheckStatus = "error" if found.expires_s - now_s < EXPIRES_NOW_S else "warning"
-    return Check("certificates", status, f"{setting}: {path} {found.describe(now_s)}; renew it")
+    status: CheckStatus = "error" if expiration.expires_s - now_s < EXPIRES_NOW_S else "warning"
+    return Check("certificates", status, f"{setting}: {path} {expiration.describe(now_s)}; renew it")
 
 
 def _disk(data_dir: str) -> Check:
@@ -219,9 +219,9 @@ def version_checks(
 
 def _held_changes(view: View) -> Iterator[Check]:
     """The proxies that are not sent their configuration after a restore (cp/restore/)."""
-    if found := list(held_proxies(view)):
-        text = f"changes are held for {some_of([key.name for key, _ in found])} after a restore or an empty start"
-        is_urgent = any(held.reason == DIFFERS and not held.renews for _, held in found)
+    if proxies := list(held_proxies(view)):
+        text = f"changes are held for {some_of([key.name for key, _ in proxies])} after a restore or an empty start"
+        is_urgent = any(held.reason == DIFFERS and not held.renews for _, held in proxies)
         text += ", and certificates are not renewed" if is_urgent else ""
         yield Check(
             "held changes", "error" if is_urgent else "warning", f"{text}; see `raftmesh cluster held`"
@@ -234,10 +234,10 @@ def _check_cas(context: Context) -> Iterator[Check]:
 
 
 def _encryption(context: Context, status: Status) -> Iterator[Check]:
-    found = describe(context.store.inventory, member_ids(status))
-    yield from (Check("encryption", "warning", each) for each in found["warnings"])
-    if not found["warnings"] and found["state"] != "off":
-        yield Check("encryption", "ok", f"{found['state']}, with master key {found['masterKey']}")
+    report = describe(context.store.inventory, member_ids(status))
+    yield from (Check("encryption", "warning", each) for each in report["warnings"])
+    if not report["warnings"] and report["state"] != "off":
+        yield Check("encryption", "ok", f"{report['state']}, with master key {report['masterKey']}")
 
 
 def size_checks(view: View) -> list[Check]:

@@ -47,8 +47,8 @@ async def get_global_link(request: web.Request, context: Context) -> Json:
     if context.config.mode == "zone" and zone.global_address:
         link, by = GlobalLink(addresses_of(zone.global_address)), "settings"
     link = link or GlobalLink(())
-    found = {"addresses": list(link.addresses), "cluster": link.cluster}
-    return {"zone": zone.name, "by": by, **found}
+    body = {"addresses": list(link.addresses), "cluster": link.cluster}
+    return {"zone": zone.name, "by": by, **body}
 
 
 @route("POST /global-link/check", right=Right.OPERATE, tag="zones", body=ref("GlobalLinkRequest"))

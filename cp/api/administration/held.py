@@ -78,10 +78,10 @@ async def _read_strings(request: web.Request, context: Context, field: str) -> l
         raise Problem(
             405, "Method not Allowed", "Global serves no proxies; use the control plane of their zone"
         )
-    found = (await read_object(request)).get(field)
-    if not isinstance(found, list) or not all(isinstance(each, str) for each in found):
+    values = (await read_object(request)).get(field)
+    if not isinstance(values, list) or not all(isinstance(each, str) for each in values):
         raise not_valid(TITLE, [FieldError(field, "must be a list of strings")])
-    return found
+    return values
 
 
 async def _write(request: web.Request, context: Context, document: dict[str, Any]) -> None:

@@ -35,8 +35,8 @@ async def finish_upgrade(request: web.Request, context: Context) -> Json:
     view, status = context.live.view, await context.store.status()
     before, target = cluster_version(view), target_of(status)
     if target > before:
-        if found := upgrade_blockers(status):
-            raise Problem(409, "Could not finish the upgrade", "; ".join(found))
+        if blockers := upgrade_blockers(status):
+            raise Problem(409, "Could not finish the upgrade", "; ".join(blockers))
         await _commit(context, upgrade_txn(view, target, actor, "the upgrade is finished"))
     return {"previousVersion": before, "version": max(before, target)}
 

@@ -64,8 +64,8 @@ _CONFIRMATION = obj(None, {"plan": TEXT, "kinds": array(TEXT)})
 async def list_zone_links(request: web.Request, context: Context) -> Json:
     """The links between zones and Global: state, positions, and what is not copied."""
     view = await view_for(request, context)
-    found = [document_of(link, view) for link in known_links(context.config, view)]
-    return {"total": len(found), "items": found, "next": None}
+    documents = [document_of(link, view) for link in known_links(context.config, view)]
+    return {"total": len(documents), "items": documents, "next": None}
 
 
 @route("GET /zone-links/{zone}", right=Right.READ, tag="zones", response=ref("ZoneLink"), parameters=READ)

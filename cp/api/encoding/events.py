@@ -35,8 +35,8 @@ def event_body(event: Event, *, with_resource: bool = True, before: View | None 
     document = _document(event) if with_resource else None
     if before is not None:
         previous = before.get(*event.key)
-        found = field_changes(to_document(previous) if previous else None, document)
-        body["changes"] = [change.document() for change in found]
+        changes = field_changes(to_document(previous) if previous else None, document)
+        body["changes"] = [change.document() for change in changes]
     if with_resource:
         # Redacted for everybody: events are stored and forwarded, and those with the right can read the resource.
         body["resource"] = redacted_document(document) if document is not None else None

@@ -30,12 +30,12 @@ class Messages:
         if known is not None:
             return known
         events = [event_body(commit.events[position], before=before) for position in positions]
-        made = message("commit", commit.index, {"index": commit.index, "events": events})
-        self._made[key] = made
-        self._bytes += len(made)
+        encoded = message("commit", commit.index, {"index": commit.index, "events": events})
+        self._made[key] = encoded
+        self._bytes += len(encoded)
         while self._bytes > self._bytes_max:
             self._bytes -= len(self._made.pop(next(iter(self._made))))
-        return made
+        return encoded
 
 
 def message(event: str, index: int, body: Any) -> bytes:

@@ -180,20 +180,20 @@ def _path(text: str) -> Path:
 
 def _past(history: History, view: View) -> list[Undone]:
     """The newest commits up to a view that could affect a proxy, with the state before each."""
-    found: list[Undone] = []
+    undone: list[Undone] = []
     for entry in history.newest_first():
         index = entry.commit.index
         keys = [ResourceKey(*event.key) for event in entry.commit.events]
         if index > view.index or all(key.kind.endswith("Insight") for key in keys):
             continue
         before = history.at(index - 1)
-        found.append(Undone(index, [(key, before.get(*key)) for key in keys]))
-        if len(found) == COMMITS_TRIED_MAX:
+        undone.append(Undone(index, [(key, before.get(*key)) for key in keys]))
+        if len(undone) == COMMITS_TRIED_MAX:
             break
-    return found
+    return undone
 
 
-# --- the answer ---------------------------------------------------------------------------------------
+# --- the response ---------------------------------------------------------------------------------------
 
 
 def _build_response(question: _Question) -> Json:
@@ -229,8 +229,8 @@ def _explained(question: _Question) -> Json:
     if not probe.exists:
         raise not_found(f"The proxy has no resource {name[:200]!r} of type {type_url.rpartition('.')[2]}")
     proxy = proxy_of(view, item_of(question.dataplane))
-    found = why(view, probe, proxy, question.past, shadow=question.shadow)
-    return {"type": type_url, "resource": name} | _why(found, question.commits)
+    explanation = why(view, probe, proxy, question.past, shadow=question.shadow)
+    return {"type": type_url, "resource": name} | _why(explanation, question.commits)
 
 
 def _likely_type(question: _Question) -> str:

@@ -48,9 +48,9 @@ async def list_mesh_insights(request: web.Request, context: Context) -> Json:
     view = await view_for(request, context)
     offset, size = page_of(request.query)
     names = {each.name for kind in ("Mesh", "MeshInsight") for each in view.list(kind)}
-    found = await asyncio.to_thread(lambda: [mesh_insight(view, name) for name in sorted(names)])
+    insights = await asyncio.to_thread(lambda: [mesh_insight(view, name) for name in sorted(names)])
     keep = filters_of(request, KINDS["MeshInsight"])
-    kept = [insight for insight in found if all(accept(insight) for accept in keep)]
+    kept = [insight for insight in insights if all(accept(insight) for accept in keep)]
     return {
         "total": len(kept),
         "items": [to_document(insight) for insight in kept[offset : offset + size]],

@@ -266,8 +266,8 @@ async def list_gateway_dataplanes(request: web.Request, context: Context) -> Jso
     """
     view = await _view(request, context)
     gateway = _require(view, "MeshGateway", request, "Could not retrieve MeshGateway")
-    found = dataplanes_of_gateway(view, gateway)
-    items = [{"dataplane": {"mesh": each.mesh, "name": each.name}} for each in found]
+    dataplanes = dataplanes_of_gateway(view, gateway)
+    items = [{"dataplane": {"mesh": each.mesh, "name": each.name}} for each in dataplanes]
     return {"total": len(items), "items": items}
 
 
@@ -287,10 +287,10 @@ async def list_hostnames(request: web.Request, context: Context, plural: str) ->
     view = await view_for(request, context)
     service = _require(view, known[plural], request, "could not retrieve service")
     try:
-        found = hostnames(view, service, on_global=context.config.mode == "global")
+        names = hostnames(view, service, on_global=context.config.mode == "global")
     except TemplateError as error:
         raise Problem(500, "could not generate hostname", str(error)) from error
-    items = [{"hostname": one.hostname, "zones": [{"name": zone} for zone in one.zones]} for one in found]
+    items = [{"hostname": one.hostname, "zones": [{"name": zone} for zone in one.zones]} for one in names]
     return {"items": items, "total": len(items)}
 
 
@@ -298,11 +298,11 @@ def _page(request: web.Request, context: Context, dataplanes: Sequence[Resource]
     """A page of Dataplanes, with the filters of their list; `next` is present only if there are more."""
     offset, size = page_of(request.query)
     keep = filters_of(request, KINDS["Dataplane"])
-    found = [each for each in dataplanes if all(accept(each) for accept in keep)]
-    items = [documents.meta_json(item_of(each).meta) for each in found[offset : offset + size]]
-    following = next_page(request, context, offset + size, len(found))
+    matching = [each for each in dataplanes if all(accept(each) for accept in keep)]
+    items = [documents.meta_json(item_of(each).meta) for each in matching[offset : offset + size]]
+    following = next_page(request, context, offset + size, len(matching))
     more = {"next": following} if following else {}
-    return json_response({"items": items, "total": len(found)} | more)
+    return json_response({"items": items, "total": len(matching)} | more)
 
 
 async def _view(request: web.Request, context: Context) -> View:
@@ -325,10 +325,10 @@ async def _exclusive(request: web.Request, context: Context, endpoint: str) -> t
 
 
 def _require(view: View, kind: str, request: web.Request, title: str) -> Resource:
-    found = view.get(kind, request.match_info["mesh"], request.match_info["name"])
-    if found is None:
+    resource = view.get(kind, request.match_info["mesh"], request.match_info["name"])
+    if resource is None:
         raise not_found(title)
-    return found
+    return resource
 
 
 def _kri(request: web.Request, part: str) -> Kri:

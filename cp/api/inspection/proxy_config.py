@@ -55,15 +55,18 @@ async def get_proxy_config(request: web.Request, context: Context, mesh: str, na
     view = effective(await view_for(request, context))
     node = _node(view, context, mesh, name)
     # In a thread: deriving a proxy of a large mesh must not block the event loop.
-    found = await asyncio.to_thread(_document, view, node, context.config, shadow, "diff" in includes)
-    return json_response(found, indented=True)
+    document = await asyncio.to_thread(_document, view, node, context.config, shadow, "diff" in includes)
+    return json_response(document, indented=True)
 
 
 def _document(view: View, node: NodeInfo, config: Config, shadow: bool, with_diff: bool) -> Json:
-    found = derive_config(view, node, config, shadow=shadow)
+    derived = derive_config(view, node, config, shadow=shadow)
     if not with_diff:
-        return {"xds": found}
-    return {"diff": diff(derive_config(view, node, config, shadow=False), found, tested=True), "xds": found}
+        return {"xds": derived}
+    return {
+        "diff": diff(derive_config(view, node, config, shadow=False), derived, tested=True),
+        "xds": derived,
+    }
 
 
 def shadow_of(request: web.Request) -> bool:

@@ -164,12 +164,12 @@ async def list_suggestions(request: web.Request, context: Context) -> Json:
         raise bad_parameter("type", f"{what[:40]!r} is not allowed; allowed: {', '.join(SUGGESTIONS)}")
     view, mesh = context.live.view, _mesh(request, context, "default")
     summary = await _summary(request, context, Query(_since(request, context), mesh))
-    found = Suggestion([], [])
+    suggestion = Suggestion([], [])
     if summary.observed_s():
         async with context.state(_DerivationLock):
-            found = await asyncio.to_thread(_suggest, context, what, summary, view, mesh)
+            suggestion = await asyncio.to_thread(_suggest, context, what, summary, view, mesh)
     warnings = list(gaps(summary, view, [mesh], context.config.multizone.zone.name))
-    return found._asdict() | {"coverage": coverage_document(summary), "warnings": warnings}
+    return suggestion._asdict() | {"coverage": coverage_document(summary), "warnings": warnings}
 
 
 def _suggest(context: Context, what: str, summary: Summary, view: View, mesh: str) -> Suggestion:

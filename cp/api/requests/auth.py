@@ -143,8 +143,8 @@ def _client_certificate(request: web.Request, context: Context) -> dict[str, Any
     """The client's certificate, if TLS verified one against `apiServer.auth.clientCertsDir`."""
     if context.config.api_server.authn.type != "adminClientCerts" or request.transport is None:
         return None
-    found: dict[str, Any] | None = request.transport.get_extra_info("peercert")
-    return found or None
+    certificate: dict[str, Any] | None = request.transport.get_extra_info("peercert")
+    return certificate or None
 
 
 def user_of_certificate(certificate: Mapping[str, Any]) -> User:

@@ -26,8 +26,8 @@ REQUEST_ID = web.RequestKey("request_id", str)  # of a write: the client's, or a
 
 def to_response(error: Exception, request: web.Request) -> web.Response:
     """The response to a request that failed with `error`."""
-    found = to_problem(error, request)
-    return error_response(found.body(), found.status, found.headers)
+    problem = to_problem(error, request)
+    return error_response(problem.body(), problem.status, problem.headers)
 
 
 def to_problem(error: Exception, request: web.Request) -> Problem:

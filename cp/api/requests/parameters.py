@@ -21,9 +21,9 @@ def seconds(request: web.Request, name: str, *, otherwise: float, at_most: float
     if not (text := request.query.get(name)):
         return otherwise
     try:
-        found = parse_long_ms(text) / 1000 if "d" in text or "w" in text else parse_s(text)
+        duration_s = parse_long_ms(text) / 1000 if "d" in text or "w" in text else parse_s(text)
     except ValueError as error:
         raise bad_parameter(name, str(error)) from None
-    if found > at_most:
+    if duration_s > at_most:
         raise bad_parameter(name, f"must be at most {format_s(at_most)}")
-    return found
+    return duration_s

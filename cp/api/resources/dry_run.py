@@ -47,16 +47,16 @@ async def dry_run(request: web.Request, context: Context, operations: list[Opera
     with_proxies = flag(request, "proxies", otherwise=True)
     view = await view_for(request, context)
     allowed = allowed_for(request, context)
-    made = await run_check(lambda base: plan(base, operations, context.config, allowed=allowed), view)
-    changes = list(changes_of(view, made))
+    write_plan = await run_check(lambda base: plan(base, operations, context.config, allowed=allowed), view)
+    changes = list(changes_of(view, write_plan))
     body: Json = {
         "dryRun": True,
         "index": view.index,
-        "results": list(_results(request, context, view, made, changes)),
+        "results": list(_results(request, context, view, write_plan, changes)),
     }
     if unidentified := [
         {"mesh": proxy.mesh, "name": proxy.name, "plainText": gap.is_plain, "reason": gap.reason}
-        for proxy, gap, _ in made.unidentified
+        for proxy, gap, _ in write_plan.unidentified
         if may_see(request, context, KINDS[proxy.kind], proxy.key)
     ]:
         body |= {
@@ -65,7 +65,7 @@ async def dry_run(request: web.Request, context: Context, operations: list[Opera
         }
     if with_proxies:
         body |= await _proxies(
-            request, context, view, made.view, [change for change in changes if _differs(view, change)]
+            request, context, view, write_plan.view, [change for change in changes if _differs(view, change)]
         )
     return body
 
@@ -142,14 +142,14 @@ def _result(
     key: ResourceKey, old: Resource | None, new: Resource | None, warnings: tuple[str, ...], *, implied: bool
 ) -> Json:
     before = to_document(old) if old else None
-    found = field_changes(before, to_document(new) if new else None)
-    kept = "updated" if found else "unchanged"
+    changes = field_changes(before, to_document(new) if new else None)
+    kept = "updated" if changes else "unchanged"
     body: Json = {
         "type": key.kind,
         "mesh": key.mesh,
         "name": key.name,
         "outcome": "deleted" if new is None else "created" if old is None else kept,
-        "changes": [change.document() for change in found],
+        "changes": [change.document() for change in changes],
     }
     if implied:
         body["implied"] = True

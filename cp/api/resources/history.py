@@ -102,18 +102,18 @@ async def _page(request: web.Request, context: Context, with_changes: bool) -> w
     """
     offset, size = page_of(request.query)
     since, until = _bounds(request, context)
-    found: list[dict[str, Any]] = []
+    items: list[dict[str, Any]] = []
     total = 0
     async for before, event in _newest_first(context, since, until, filter_of(request)):
-        if total >= offset and (len(found) < size or event.index == found[-1]["index"]):
-            found.append(_body(request, context, event, before, with_changes))
+        if total >= offset and (len(items) < size or event.index == items[-1]["index"]):
+            items.append(_body(request, context, event, before, with_changes))
         total += 1
-    following = next_page(request, context, offset + len(found), total, until=str(until))
+    following = next_page(request, context, offset + len(items), total, until=str(until))
     return json_response(
         {
             "total": total,
-            "items": found,
-            "next": following if found else None,
+            "items": items,
+            "next": following if items else None,
             "oldestIndex": context.live.history.base_index,
         }
     )

@@ -134,23 +134,23 @@ def _bad_size(reason: str) -> Problem:
 
 def filters_of(request: web.Request, kind: Kind) -> list[Filter]:
     """The filters in the query. Raises Problem for an unsupported one."""
-    found: list[Filter] = []
+    filters: list[Filter] = []
     for name, value in request.query.items():
         if match := _LABEL_FILTER.fullmatch(name):
             if match[2]:
                 field = f"{_pattern(request)}.{name}"
                 raise not_valid(RETRIEVE, [FieldError(field, "advanced filters are not supported")])
-            found.append(_label_is(match[1], value))
+            filters.append(_label_is(match[1], value))
         elif name.startswith("filter["):
             field = f"{_pattern(request)}.{name}"
             raise not_valid(RETRIEVE, [FieldError(field, "only filter[labels.KEY]=VALUE is supported")])
         elif name == "name":
-            found.append(_name_contains(value))
+            filters.append(_name_contains(value))
         elif name == "tag" and kind.name == "Dataplane":
-            found.append(_tag_is(value))
+            filters.append(_tag_is(value))
         elif name == "gateway" and value and kind.name == "Dataplane":
-            found.append(_gateway_is(value))
-    return found
+            filters.append(_gateway_is(value))
+    return filters
 
 
 def _pattern(request: web.Request) -> str:

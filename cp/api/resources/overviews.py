@@ -79,9 +79,9 @@ async def list_overviews(request: web.Request, context: Context) -> Json:
     """List of resources with their insights."""
     view, kind = await _kind(request, context)
     mesh = request.match_info.get("mesh")
-    found = view.list(kind.name, mesh)
+    resources = view.list(kind.name, mesh)
     keep = filters_of(request, kind)
-    kept = [resource for resource in found if all(accept(resource) for accept in keep)]
+    kept = [resource for resource in resources if all(accept(resource) for accept in keep)]
     offset, size = page_of(request.query)
     items = [to_overview(each, insight_of(each, view)) for each in kept[offset : offset + size]]
     return {
@@ -134,13 +134,13 @@ async def list_services(request: web.Request, context: Context) -> Json:
     wanted = _types(request)
     offset, size = page_of(request.query)
     name = request.query.get("name", "")
-    found = [each for each in await _services(request, context) if name in each["name"]]
+    services = [each for each in await _services(request, context) if name in each["name"]]
     if wanted:
-        found = [each for each in found if each.get("serviceType", "internal") in wanted]
+        services = [each for each in services if each.get("serviceType", "internal") in wanted]
     return {
-        "total": len(found),
-        "items": found[offset : offset + size],
-        "next": next_page(request, context, offset + size, len(found)),
+        "total": len(services),
+        "items": services[offset : offset + size],
+        "next": next_page(request, context, offset + size, len(services)),
     }
 
 

@@ -169,8 +169,8 @@ def _if_unchanged(operation: Operation, then: View) -> Operation:
             key = decode(operation.document).key
         except (BadRequest, Invalid):
             return operation  # the planner reports its errors
-    found = then.get(*key)
-    return replace(operation, expect=Expect(version=found.version) if found else Expect(absent=True))
+    earlier = then.get(*key)
+    return replace(operation, expect=Expect(version=earlier.version) if earlier else Expect(absent=True))
 
 
 def _result(result: Result) -> dict[str, Any]:

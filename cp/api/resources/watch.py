@@ -149,9 +149,9 @@ def _snapshot(
     documents: Documents, view: View, wanted: Wanted, kind: str, mesh: str | None
 ) -> Iterator[bytes]:
     """The state, in messages of limited size, each encoded after the previous one was sent."""
-    found = [resource for resource in view.list(kind, mesh) if wanted(resource.key)]
-    for start in range(0, len(found) or 1, WATCH_CHUNK):
-        items = b",".join([documents.of(resource) for resource in found[start : start + WATCH_CHUNK]])
-        last = b"true" if start + WATCH_CHUNK >= len(found) else b"false"
+    resources = [resource for resource in view.list(kind, mesh) if wanted(resource.key)]
+    for start in range(0, len(resources) or 1, WATCH_CHUNK):
+        items = b",".join([documents.of(resource) for resource in resources[start : start + WATCH_CHUNK]])
+        last = b"true" if start + WATCH_CHUNK >= len(resources) else b"false"
         body = b'{"index":%d,"items":[%b],"last":%b}' % (view.index, items, last)
         yield encode_message("snapshot", view.index, body)

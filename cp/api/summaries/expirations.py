@@ -93,7 +93,7 @@ async def list_expirations(request: web.Request, context: Context) -> Json:
     """The certificates, CAs and tokens that expire; first those that need an operator."""
     view, now_s = await view_for(request, context), time.time()
     wanted = {field: request.query[field] for field in ("type", "mesh", "name") if field in request.query}
-    found = sorted(
+    sorted_items = sorted(
         (each for each in expirations(context, view) if wanted.items() <= each._asdict().items()),
         key=lambda each: (not each.is_announced(now_s), each.expires_s),
     )
@@ -101,9 +101,9 @@ async def list_expirations(request: web.Request, context: Context) -> Json:
         {field: getattr(each, field) for field in ("credential", "type", "mesh", "name", "source", "renews")}
         | {"expires": rfc3339(int(each.expires_s * 1000)), "announced": each.is_announced(now_s)}
         | {"message": each.describe(now_s)}
-        for each in found[:DIAGNOSTICS_MAX]
+        for each in sorted_items[:DIAGNOSTICS_MAX]
     ]
-    return {"total": len(found), "items": items}
+    return {"total": len(sorted_items), "items": items}
 
 
 def expirations(context: Context, reader: Reader) -> Iterator[Expiration]:
@@ -129,19 +129,24 @@ def of_resources(context: Context, reader: Reader) -> Iterator[Expiration]:
 
 def diagnose_expirations(found: Iterable[Expiration], now_s: float) -> Iterator[Diagnostic]:
     """The diagnostics of the CAs and tokens that are announced."""
-    for each in found:
-        if not each.is_announced(now_s):
+    for expiration in found:
+        if not expiration.is_announced(now_s):
             continue
-        subject = each.type, each.mesh, each.name, each.name if each.type == "Zone" else ""
-        state, is_over = each.describe(now_s), each.expires_s <= now_s
-        if each.type == "GlobalSecret":
+        subject = (
+            expiration.type,
+            expiration.mesh,
+            expiration.name,
+            expiration.name if expiration.type == "Zone" else "",
+        )
+        state, is_over = expiration.describe(now_s), expiration.expires_s <= now_s
+        if expiration.type == "GlobalSecret":
             yield diagnostic("admin-ca-expiring", subject, f"has a CA that {state}")
-        elif each.credential == "ca":
+        elif expiration.credential == "ca":
             yield diagnostic(
                 "authority-expired" if is_over else "authority-expiring", subject, f"has a CA that {state}"
             )
         else:
-            why = "was not renewed" if each.renews else "is not renewed automatically"
+            why = "was not renewed" if expiration.renews else "is not renewed automatically"
             code = "token-expired" if is_over else "token-expiring"
             yield diagnostic(code, subject, f"has a token that {why}, and {state}")
 

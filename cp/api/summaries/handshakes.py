@@ -76,13 +76,13 @@ class HandshakeCheck:
         rises = await asyncio.gather(
             *(lasting_rise(partial(self._read, view, topology, key)) for key in keys)
         )
-        found = {
+        samples = {
             key: _diagnostic(topology.proxies[key], rise)
             for key, rise in zip(keys, rises, strict=True)
             if rise
         }
         read = [key for key, rise in zip(keys, rises, strict=True) if rise is not None]
-        self._sample = Sample(found, read, candidates)
+        self._sample = Sample(samples, read, candidates)
         self._valid_until = time.monotonic() + self._reads / READS_PER_S
 
     async def _read(self, view: View, topology: Topology, key: ResourceKey) -> Failures | None:
@@ -130,11 +130,11 @@ def choose_sample(
 
 def failures_in(statistics: str, admin_port: int) -> Failures:
     """The failures in a response of Envoy's `/stats`, except those of the admin listener."""
-    found: Counter[str] = Counter()
+    failures: Counter[str] = Counter()
     for listener, count in re.findall(FAILED_HANDSHAKES + r": (\d{1,20})$", statistics, re.MULTILINE):
         if not listener.endswith(f"_{admin_port}"):
-            found[listener[:200]] += int(count)
-    return +found
+            failures[listener[:200]] += int(count)
+    return +failures
 
 
 async def lasting_rise(read: Callable[[], Awaitable[Failures | None]]) -> Failures | None:

@@ -80,10 +80,12 @@ class _LatestTopology:
 async def list_diagnostics(request: web.Request, context: Context) -> Diagnostics:
     """What is broken, the most urgent first."""
     view = await view_for(request, context)
-    found = _diagnose(context, view, await topology_for(context, view), _time_ms(request, context, view))
+    diagnostics = _diagnose(
+        context, view, await topology_for(context, view), _time_ms(request, context, view)
+    )
     if mesh := request.query.get("mesh"):
-        found = [each for each in found if each.mesh in (mesh, "")]
-    return limit_diagnostics(found)
+        diagnostics = [each for each in diagnostics if each.mesh in (mesh, "")]
+    return limit_diagnostics(diagnostics)
 
 
 @route(

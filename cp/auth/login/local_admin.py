@@ -105,10 +105,10 @@ class LocalAdmin:
             (directory / f"{link.expires_s}-{link.id}").touch(mode=0o600, exist_ok=False)
         except FileExistsError:
             raise InvalidLink("the link was already used") from None
-        for each in directory.iterdir():
-            expires = each.name.partition("-")[0]
+        for entry in directory.iterdir():
+            expires = entry.name.partition("-")[0]
             if expires.isdecimal() and int(expires) + SESSION_S < now_s:  # late, since clocks can go back
-                each.unlink(missing_ok=True)
+                entry.unlink(missing_ok=True)
 
 
 def write_token(directory: Path, token: str) -> Path:

@@ -56,8 +56,8 @@ def proof(token: str, nonce: str, client: SocketAddress, server: SocketAddress) 
 
 
 def _ip(address: SocketAddress) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
-    found = ipaddress.ip_address(address[0].partition("%")[0])
-    return getattr(found, "ipv4_mapped", None) or found  # from a socket for both versions
+    parsed = ipaddress.ip_address(address[0].partition("%")[0])
+    return getattr(parsed, "ipv4_mapped", None) or parsed  # from a socket for both versions
 
 
 def find_token(

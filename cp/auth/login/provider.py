@@ -112,12 +112,12 @@ class Provider:
     async def _endpoints(self) -> _Endpoints:
         if self._discovered is None or time.monotonic() > self._discovered[1]:
             url = self._settings.issuer.rstrip("/") + "/.well-known/openid-configuration"
-            found = _convert(url, await self._get(url), _Endpoints)
-            if found.issuer != self._settings.issuer:
+            endpoints = _convert(url, await self._get(url), _Endpoints)
+            if endpoints.issuer != self._settings.issuer:
                 raise ProviderFailed(
-                    f"apiServer.authn.oidc.issuer: the provider reports its issuer as {found.issuer[:200]!r}"
+                    f"apiServer.authn.oidc.issuer: the provider reports its issuer as {endpoints.issuer[:200]!r}"
                 )
-            self._discovered = found, time.monotonic() + DISCOVERY_KEPT_S
+            self._discovered = endpoints, time.monotonic() + DISCOVERY_KEPT_S
         return self._discovered[0]
 
     async def _get(self, url: str, authorization: str = "") -> dict[str, Any]:

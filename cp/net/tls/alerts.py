@@ -1,7 +1,7 @@
 """Tells a client why its TLS handshake failed.
 
 asyncio and uvloop close the connection of a failed handshake before they send TLS's alert. A client with a certificate
-that is not trusted then only learns that the connection was reset, and looks for the fault in the network.
+that is not trusted then only learns that the connection was reset, and looks for the error in the network.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class AlertingContext(ssl.SSLContext):
     sslobject_class = _AlertingObject
 
     def wrap_bio(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *args: Any, **named: Any) -> Any:
-        made = super().wrap_bio(incoming, outgoing, *args, **named)
-        if isinstance(made, _AlertingObject):
-            made.connection, made.outgoing = CONNECTION.get(), outgoing
-        return made
+        connection = super().wrap_bio(incoming, outgoing, *args, **named)
+        if isinstance(connection, _AlertingObject):
+            connection.connection, connection.outgoing = CONNECTION.get(), outgoing
+        return connection

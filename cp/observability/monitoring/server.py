@@ -85,8 +85,8 @@ class MonitoringAssignments:
         self._asked.set()
         while self._discovery is None:
             await self._moved.wait()
-        found = self._discovery.response(request.query.get("clientId", ""))
-        return web.Response(body=found.groups, content_type="application/json")
+        discovered = self._discovery.response(request.query.get("clientId", ""))
+        return web.Response(body=discovered.groups, content_type="application/json")
 
     async def _discover(self, request: web.Request) -> web.Response:
         try:
@@ -121,14 +121,14 @@ class MonitoringAssignments:
 
     async def _newer(self, client: str, version: str, wait_s: float) -> bytes | None:
         """The targets of a client when they differ from the version that it has; None if they do not in time."""
-        while self._discovery is None:  # the first request waits for its answer, whatever its timeout
+        while self._discovery is None:  # the first request waits for its response, whatever its timeout
             await self._moved.wait()
         try:
             async with asyncio.timeout(wait_s or None):
                 while True:
-                    moved, found = self._moved, self._discovery.response(client)
-                    if found.version != version:
-                        return found.body
+                    moved, discovered = self._moved, self._discovery.response(client)
+                    if discovered.version != version:
+                        return discovered.body
                     if not wait_s:
                         return None
                     await moved.wait()
@@ -139,10 +139,10 @@ class MonitoringAssignments:
 def _client(body: Any) -> tuple[str, str]:
     """(id of the client, version that it has) of a DiscoveryRequest. Raises Problem."""
     try:
-        found = from_json("envoy.service.discovery.v3.DiscoveryRequest", body)
+        discovery_request = from_json("envoy.service.discovery.v3.DiscoveryRequest", body)
     except (TypeError, ValueError) as error:
         raise bad_request(str(error), "Could not parse request body") from error
-    return found.node.id, found.version_info
+    return discovery_request.node.id, discovery_request.version_info
 
 
 CONTROLLER = Controller(

@@ -60,7 +60,7 @@ def endpoints_of(ctx: Context, mesh: str, names: tuple[str, ...]) -> tuple[Endpo
     config = decode_config(KIND, single_config(ctx, KIND.name, mesh, names) or "{}")
     if not config.backends:
         return None
-    found = [each.prometheus for each in config.backends if each.prometheus is not None]
+    endpoints = [each.prometheus for each in config.backends if each.prometheus is not None]
     return tuple(
         Endpoint(
             each.client_id or "",
@@ -68,7 +68,7 @@ def endpoints_of(ctx: Context, mesh: str, names: tuple[str, ...]) -> tuple[Endpo
             each.port,
             each.path,
         )
-        for each in found
+        for each in endpoints
     )
 
 
@@ -82,8 +82,8 @@ def targets_of(ctx: Context, mesh: str, name: str) -> tuple[Target, ...]:
     host = networking.reached_at()
     host = f"[{host}]" if ":" in host else host
     service = _service(resource.spec, resource.labels)
-    found = match_policies(ctx, proxy_in(ctx, resource), KIND.name, selectors_of(ctx, KIND.name, mesh))
-    endpoints = endpoints_of(ctx, mesh, found.key) if found.key else None
+    matched = match_policies(ctx, proxy_in(ctx, resource), KIND.name, selectors_of(ctx, KIND.name, mesh))
+    endpoints = endpoints_of(ctx, mesh, matched.key) if matched.key else None
     if endpoints is not None:
         return tuple(
             Target(each.client, each.scheme, f"{host}:{each.port}", each.path, service) for each in endpoints

@@ -105,7 +105,7 @@ class Collector:
         return [each.sample for each in self.reporters if each.sample is not None and now < each.due]
 
     def answer(self, query: Query) -> Part:
-        """This worker's part of the answer."""
+        """This worker's part of the response."""
         now = self.clock()
         if query.live:
             self._watch(now)

@@ -71,25 +71,25 @@ class Counts:
 
         first: for each row, the time before which it has no counts.
         """
-        found = [0.0] * len(first)
+        per_second = [0.0] * len(first)
         for step, seconds in _steps(start, min(end, now)):
             step_start, elapsed_s = step * STEP_S, _elapsed_s(step, now)
             step_end, factor = step_start + elapsed_s, seconds / elapsed_s / (end - start)
             for row, value in enumerate(self._columns.get((step, measure), ())):
                 if step_start < first[row] < step_end:
                     inside_s = max(min(end, step_end) - max(start, first[row]), 0.0)
-                    found[row] += value * inside_s / (step_end - first[row]) / (end - start)
+                    per_second[row] += value * inside_s / (step_end - first[row]) / (end - start)
                 else:
-                    found[row] += value * factor
-        return found
+                    per_second[row] += value * factor
+        return per_second
 
     def series(self, measure: int, row: int, first_step: int, now: float) -> list[float]:
         """The mean per second of a row in each of STEPS steps; [] if all are 0."""
-        found = []
+        points = []
         for step in range(first_step, first_step + STEPS):
             column = self._columns.get((step, measure), ())
-            found.append(column[row] / _elapsed_s(step, now) if row < len(column) else 0.0)
-        return found if any(found) else []
+            points.append(column[row] / _elapsed_s(step, now) if row < len(column) else 0.0)
+        return points if any(points) else []
 
     def _spread(self, sample: Sample, start: float, end: float, size: int) -> None:
         for step, seconds in _steps(start, end):

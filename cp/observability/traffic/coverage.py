@@ -53,9 +53,9 @@ def gaps(summary: Summary, view: View, meshes: Collection[str], zone: str) -> It
 
 def format_names(names: Iterable[str]) -> str:
     """The first names in order, and the number of the others."""
-    found = sorted(set(names))
-    more = len(found) - _NAMES_SHOWN
-    return ", ".join(found[:_NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
+    distinct = sorted(set(names))
+    more = len(distinct) - _NAMES_SHOWN
+    return ", ".join(distinct[:_NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
 
 
 def period(seconds: float) -> str:

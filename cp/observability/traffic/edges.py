@@ -146,13 +146,13 @@ def decode_part(data: bytes) -> Part:
 
 def union(spans: Iterable[Span], gap_s: float = 0.0) -> list[Span]:
     """The spans in order, joined where they are at most `gap_s` apart."""
-    found: list[Span] = []
+    merged: list[Span] = []
     for start, end in sorted(spans):
-        if found and start <= found[-1][1] + gap_s:
-            found[-1] = found[-1][0], max(found[-1][1], end)
+        if merged and start <= merged[-1][1] + gap_s:
+            merged[-1] = merged[-1][0], max(merged[-1][1], end)
         else:
-            found.append((start, end))
-    return found
+            merged.append((start, end))
+    return merged
 
 
 def timestamp(seconds: float) -> str | None:

@@ -24,7 +24,7 @@ def ended_calls(
 ) -> list[dict[str, Any]]:
     """The calls that would fail for at least one proxy of the caller, as the API shows them; the busiest first."""
     pairs = {source: _pairs(before, after, source) for source in before.callers}
-    found = []
+    calls = []
     for edge, values in sorted(summary.calls(), key=lambda call: (-call[1].rate, -call[1].last_seen)):
         source, target = edge
         reasons = _reasons(before, after, source.mesh, pairs.get(source, ()), target.addressed())
@@ -35,17 +35,17 @@ def ended_calls(
                 "reason": reason,
             }
             message = _message(edge, values, reason, summary.now)
-            found.append(edge_document(edge, zone) | details | {"message": message})
-    return found
+            calls.append(edge_document(edge, zone) | details | {"message": message})
+    return calls
 
 
 def _pairs(before: Reachability, after: Reachability, source: Source) -> list[tuple[Caller, Caller]]:
     """The proxies of a service before and after, equal ones once. A proxy that is deleted makes no calls."""
-    found = {}
+    pairs = {}
     for name, old in before.callers[source].items():
         if (new := after.paths.callers.get(("Dataplane", source.mesh, name))) is not None:
-            found[id(old.paths), old.uris, id(new.paths), new.uris] = old, new
-    return list(found.values())
+            pairs[id(old.paths), old.uris, id(new.paths), new.uris] = old, new
+    return list(pairs.values())
 
 
 def _reasons(
@@ -70,10 +70,10 @@ def _reasons(
                 successors = upstreams  # its share of a split went to the others
             if not successors:
                 yield UNREACHABLE
-            for each in successors:
-                if not after.paths.has_endpoints(each):
+            for successor in successors:
+                if not after.paths.has_endpoints(successor):
                     yield NO_ENDPOINTS
-                elif after.paths.denying(new, each) - before.paths.denying(old, upstream):
+                elif after.paths.denying(new, successor) - before.paths.denying(old, upstream):
                     yield DENIED
 
 

@@ -60,14 +60,14 @@ class Names:
     def target(self, mesh: str, cluster: str, locality: str = "") -> Target | None:
         """The destination of a cluster of a proxy in `mesh`. locality: the zone of the endpoints that answered."""
         plain = _HASH.sub("", cluster)
-        found = self._resource(mesh, cluster) or self._tagged(mesh, cluster)
-        if found is None and plain != cluster:
-            found = (
+        target = self._resource(mesh, cluster) or self._tagged(mesh, cluster)
+        if target is None and plain != cluster:
+            target = (
                 self._resource(mesh, plain) or self._cross_mesh(mesh, cluster) or self._tagged(mesh, plain)
             )
-        if found is None or found.zone:
-            return found
-        return found._replace(zone=locality if self._is_other_zone(locality) else self._zone)
+        if target is None or target.zone:
+            return target
+        return target._replace(zone=locality if self._is_other_zone(locality) else self._zone)
 
     def _resource(self, mesh: str, cluster: str) -> Target | None:
         if cluster.startswith("kri_") and cluster.count("_") == 6:

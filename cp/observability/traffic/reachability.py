@@ -29,15 +29,15 @@ class Reachability:
     def paths_to(self, mesh: str, caller: Caller, target: Target) -> Iterator[tuple[Socket, Path, Upstream]]:
         """The listeners of a caller that lead to a destination, each with the cluster by which it does."""
         # Proxies with equal outbounds share one mapping.
-        found = self._by_target.get(id(caller.paths))
-        if found is None:
-            found = self._by_target[id(caller.paths)] = {}
+        paths = self._by_target.get(id(caller.paths))
+        if paths is None:
+            paths = self._by_target[id(caller.paths)] = {}
             for socket, path in caller.paths.items():
-                for each in path.upstreams:
-                    found.setdefault(self.target(mesh, each.cluster), []).append((socket, path, each))
-        return iter(found.get(target, ()))
+                for upstream in path.upstreams:
+                    paths.setdefault(self.target(mesh, upstream.cluster), []).append((socket, path, upstream))
+        return iter(paths.get(target, ()))
 
     def _target(self, mesh: str, cluster: str) -> Target | None:
         """The destination of a cluster, as callers address it."""
-        found = self._names.target(mesh, cluster)
-        return None if found is None else found.addressed()
+        target = self._names.target(mesh, cluster)
+        return None if target is None else target.addressed()

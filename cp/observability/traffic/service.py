@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 
 ON_GLOBAL = "Global has no traffic: proxies report to their zone; ask the control plane of a zone"
 DISABLED = "proxies report no traffic, because traffic.enabled is false"
-# Each query holds the answers of all workers in memory; further ones wait.
+# Each query holds the responses of all workers in memory; further ones wait.
 _QUERIES_AT_ONCE = 4
 
 
@@ -81,17 +81,17 @@ class Traffic:
         background.keep("saving calls", self._maintain)
 
     async def summary(self, query: Query) -> Summary:
-        """The answer for all workers of all replicas; those that do not answer are named in its warnings."""
+        """The response for all workers of all replicas; those that do not answer are named in its warnings."""
         if self.unavailable:
             return Summary(query.seen_after, self.clock(), warnings=[self.unavailable])
         async with self._asking:
             try:
-                answers, warnings = await self._ask(query), []
+                responses, warnings = await self._ask(query), []
             except StoreError as error:
-                answers, warnings = self._own(query), [f"other replicas were not asked: {error}"]
-            found = await asyncio.to_thread(summarise, query, answers, self.clock())
-        found.warnings += warnings
-        return found
+                responses, warnings = self._own(query), [f"other replicas were not asked: {error}"]
+            summary = await asyncio.to_thread(summarise, query, responses, self.clock())
+        summary.warnings += warnings
+        return summary
 
     def answer(self, query: bytes) -> bytes:
         """This worker's encoded Part for an encoded Query. Raises msgspec.DecodeError."""
@@ -113,8 +113,8 @@ class Traffic:
     async def copy_calls(self) -> None:
         """Learn the calls that the other workers know, as far as they answer."""
         with contextlib.suppress(StoreError):
-            answers = await self._ask(Query(self.clock() - limits.CALLS_KEPT_S))
-            for data in chain(*answers.values()):
+            responses = await self._ask(Query(self.clock() - limits.CALLS_KEPT_S))
+            for data in chain(*responses.values()):
                 with contextlib.suppress(ValueError):
                     self.collector.table.merge(decode_part(data))
                 await asyncio.sleep(0)

@@ -32,10 +32,10 @@ class Suggestion(NamedTuple):
 
 
 def _targets(summary: Summary) -> dict[Source, set[Target]]:
-    found: dict[Source, set[Target]] = {}
+    targets: dict[Source, set[Target]] = {}
     for (source, target), _ in summary.calls():
-        found.setdefault(source, set()).add(target.addressed())
-    return found
+        targets.setdefault(source, set()).add(target.addressed())
+    return targets
 
 
 # --- reachable backends ----------------------------------------------------------------------------
@@ -54,11 +54,11 @@ def reachable_backends(summary: Summary, reach: Reachability, mesh: str) -> Sugg
                 continue
             wanted: set[Target | None] = set()
             for target in called.get(source, ()):
-                found = {
+                backends = {
                     reach.target(mesh, path.addressed) for _, path, _ in reach.paths_to(mesh, caller, target)
                 }
-                wanted |= found
-                if not found:
+                wanted |= backends
+                if not backends:
                     lost.append(f"{source.name} to {target}")
             items.append(_limited(dataplane, sorted(filter(None, wanted)), reach.view))
     notes = [f"omitted because they are not reachable now: calls from {format_names(lost)}"] if lost else []

@@ -1,4 +1,4 @@
-"""The answers of all workers, added up, with what is missing from them. Pure."""
+"""The responses of all workers, added up, with what is missing from them. Pure."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class Summary:
     warnings: list[str] = field(default_factory=list)
 
     def add(self, query: Query, part: Part) -> None:
-        """Add the answer of one worker."""
+        """Add the response of one worker."""
         self.started = max(self.started, part.started)
         if part.has_restarted:
             self.restarted = max(self.restarted, part.started)
@@ -72,8 +72,8 @@ class Summary:
 
     def spans(self, source: Source | None = None) -> list[Span]:
         """When at least one proxy of a service reported; without one, of any service."""
-        found = chain(*self.observed.values()) if source is None else self.observed.get(source, ())
-        return [(max(start, self.since), end) for start, end in union(found) if end > self.since]
+        spans = chain(*self.observed.values()) if source is None else self.observed.get(source, ())
+        return [(max(start, self.since), end) for start, end in union(spans) if end > self.since]
 
     def observed_s(self, source: Source | None = None) -> float:
         """The length of `spans`."""

@@ -51,16 +51,16 @@ class Table:
         """Count the report of one proxy."""
         self._observe(source, [(start, end)])
         known, rows, kept = self._rows.get(source, {}), array("I"), []
-        for each in measured:
-            row = known.get(each[0])
-            if row is None and (row := self._row(source, each[0], start, end)) is None:
+        for measurement in measured:
+            row = known.get(measurement[0])
+            if row is None and (row := self._row(source, measurement[0], start, end)) is None:
                 continue
             rows.append(row)
-            kept.append(each)
+            kept.append(measurement)
             self._last[row] = end
             if start < self._first[row]:
                 self._first[row] = start
-            if each[1 + ERRORS]:
+            if measurement[1 + ERRORS]:
                 if start - self._last_error[row] > limits.ERROR_GAP_S:
                     self._errors_since[row], self._errors_by[row] = start, end
                 self._last_error[row] = end
@@ -131,8 +131,8 @@ class Table:
         if not query.window_s:
             return [newest_rates(newest, measure, self.size) for measure in (*COUNTED, ACTIVE)]
         counts, end = self._counts.until(now, newest, self.size), query.at or now
-        found = [counts.rates(measure, end - query.window_s, end, now, self._first) for measure in COUNTED]
-        return [*found, newest_rates(newest, ACTIVE, self.size)]
+        rates = [counts.rates(measure, end - query.window_s, end, now, self._first) for measure in COUNTED]
+        return [*rates, newest_rates(newest, ACTIVE, self.size)]
 
     def _series(self, query: Query, newest: Sequence[Sample], now: float) -> Part:
         counts = self._counts.until(now, newest, self.size)
@@ -163,7 +163,7 @@ class Table:
 
     def _observe(self, source: Source, spans: list[Span]) -> None:
         if source in self._observed or len(self._observed) < limits.SOURCES_MAX:
-            found = union([*self._observed.get(source, ()), *spans], limits.SPAN_GAP_S)
-            while len(found) > limits.SPANS_MAX:
-                found.remove(min(found[:-1], key=lambda span: span[1] - span[0]))
-            self._observed[source] = found
+            merged = union([*self._observed.get(source, ()), *spans], limits.SPAN_GAP_S)
+            while len(merged) > limits.SPANS_MAX:
+                merged.remove(min(merged[:-1], key=lambda span: span[1] - span[0]))
+            self._observed[source] = merged

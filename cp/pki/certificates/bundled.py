@@ -1,4 +1,4 @@
-"""The authority of a MeshIdentity with the provider `Bundled`: generated in each zone, or given by the user."""
+"""The CA of a MeshIdentity with the provider `Bundled`: generated in each zone, or given by the user."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ ENV_PREFIX = "MESH_CA_"
 
 
 def bundled_backend(reader: Reader, identity: Resource, read_file: ReadFile) -> Backend | None:
-    """The authority of an identity, named by its KRI; None with another provider.
+    """The CA of an identity, named by its KRI; None with another provider.
 
     Raises InvalidCa if a part is missing, NotReadYet while one of its files is being read.
     """

@@ -1,7 +1,7 @@
 """Finds the certificate authority of a mesh: a pure function of the view, and of files that the Mesh names.
 
 `builtin`: two Secrets of the mesh that the control plane creates, with Kuma's names, so that
-a migrated mesh keeps its authority. `provided`: the user's certificate and key, each a
+a migrated mesh keeps its CA. `provided`: the user's certificate and key, each a
 DataSource. External ones (cp/pki/external/): only their roots, which are read like a provided certificate.
 """
 
@@ -53,7 +53,7 @@ class External:
 
 @dataclass(frozen=True, slots=True)
 class Backend:
-    """An authority, and the lifetime of its certificates. Equal as long as no certificate must be replaced."""
+    """A CA, and the lifetime of its certificates. Equal as long as no certificate must be replaced."""
 
     name: str
     pair: Pair
@@ -62,12 +62,12 @@ class Backend:
 
 
 def cert_secret(mesh: str, backend: str) -> str:
-    """The name of the Secret that holds a builtin authority's certificate."""
+    """The name of the Secret that holds a builtin CA's certificate."""
     return f"{mesh}.ca-builtin-cert-{backend}"
 
 
 def key_secret(mesh: str, backend: str) -> str:
-    """The name of the Secret that holds a builtin authority's private key."""
+    """The name of the Secret that holds a builtin CA's private key."""
     return f"{mesh}.ca-builtin-key-{backend}"
 
 
@@ -83,31 +83,31 @@ ReadFile = Callable[[str], bytes]
 
 
 def backend_of(reader: Reader, mesh: str, read_file: ReadFile) -> Backend | None:
-    """The authority of a mesh; None while mTLS is off.
+    """The CA of a mesh; None while mTLS is off.
 
     Raises InvalidCa if it is not usable, NotReadYet while one of its files is being read.
     """
-    found = enabled_backend(reader, mesh) or departing_backend(reader, mesh)
-    if found is None:
+    backend = enabled_backend(reader, mesh) or departing_backend(reader, mesh)
+    if backend is None:
         return None
-    if found.type in EXTERNAL_TYPES:
-        roots = without_private_keys(_source(reader, mesh, external_roots(mesh, found), "cert", read_file))
-        return Backend(found.name, Pair(roots, b""), leaf_lifetime_s(found), external_of(found))
-    if found.type == BUILTIN:
-        names = cert_secret(mesh, found.name), key_secret(mesh, found.name)
+    if backend.type in EXTERNAL_TYPES:
+        roots = without_private_keys(_source(reader, mesh, external_roots(mesh, backend), "cert", read_file))
+        return Backend(backend.name, Pair(roots, b""), leaf_lifetime_s(backend), external_of(backend))
+    if backend.type == BUILTIN:
+        names = cert_secret(mesh, backend.name), key_secret(mesh, backend.name)
         certificate, key = (secret_value(reader, mesh, name) for name in names)
-    elif found.type == PROVIDED:
-        conf = found.conf or {}
+    elif backend.type == PROVIDED:
+        conf = backend.conf or {}
         certificate, key = (
             _source(reader, mesh, conf.get(field), field, read_file) for field in ("cert", "key")
         )
     else:
-        raise InvalidCa(f"mtls.backends: type {found.type!r} is not supported; use {BUILTIN} or {PROVIDED}")
-    return Backend(found.name, Pair(certificate, key), leaf_lifetime_s(found))
+        raise InvalidCa(f"mtls.backends: type {backend.type!r} is not supported; use {BUILTIN} or {PROVIDED}")
+    return Backend(backend.name, Pair(certificate, key), leaf_lifetime_s(backend))
 
 
 def external_of(backend: CertificateAuthorityBackend) -> External:
-    """The external authority that a backend names."""
+    """The external CA that a backend names."""
     timeout_s = parse_s((backend.dp_cert and backend.dp_cert.request_timeout) or REQUEST_TIMEOUT)
     return External(backend.type, str((backend.conf or {}).get("authority", "")), timeout_s)
 
@@ -120,7 +120,7 @@ def leaf_lifetime_s(backend: CertificateAuthorityBackend) -> float:
 
 
 def ca_settings(backend: CertificateAuthorityBackend) -> tuple[int, float]:
-    """(bits of the RSA key, lifetime in seconds) for a new builtin authority."""
+    """(bits of the RSA key, lifetime in seconds) for a new builtin CA."""
     conf, _ = read_conf(AuthorityConf, backend.conf)
     wanted = conf.ca_cert or CaCert()
     try:

@@ -2,7 +2,7 @@
 
     RenewalSchedule (what is due, pure)  ──>  a thread that signs  ──>  the proxy's secrets, reported to its source
 
-Every worker issues for its own proxies, since its view has the authority's key: this needs no leader and no
+Every worker issues for its own proxies, since its view has the CA's key: this needs no leader and no
 round trip, and renewal continues without a quorum. Keys of proxies never enter the log. See docs/adr/0017.
 """
 
@@ -35,7 +35,7 @@ log = logging.getLogger(__name__)
 # The system's clock may be set, and goes on while the machine is suspended, when timers stop. So the clock is read at
 # least this often.
 WALL_CLOCK_LOOK_S = 30.0
-# Kinds that determine the authority of a mesh and its settings.
+# Kinds that determine the CA of a mesh and its settings.
 _DECISIVE = frozenset({"Mesh", "Secret", "MeshTLS", "MeshIdentity"})
 
 
@@ -66,16 +66,16 @@ class Handle:
     def update(self, rotating: bytes) -> bool:
         """Take the certificate of the entry. Returns whether a secret changed.
 
-        rotating: the authorities to trust instead of that of the certificate, while it is being replaced.
+        rotating: the CAs to trust instead of that of the certificate, while it is being replaced.
         """
         identity, leaf, signer = self.entry.identity, self.entry.leaf, self.entry.signer
-        found = []
+        updated = []
         if leaf is not None:  # else the proxy may still have one of another worker
-            found.append(certificate_secret(identity.identity_secret, leaf.pair.certificate, leaf.pair.key))
+            updated.append(certificate_secret(identity.identity_secret, leaf.pair.certificate, leaf.pair.key))
         roots = rotating or (signer.authority.roots if signer is not None else b"")
         if identity.ca_secret and roots:
-            found.append(ca_secret(identity.ca_secret, roots))
-        before, self._secrets = self._secrets, {secret.name: secret for secret in found}
+            updated.append(ca_secret(identity.ca_secret, roots))
+        before, self._secrets = self._secrets, {secret.name: secret for secret in updated}
         return before != self._secrets
 
 
@@ -109,7 +109,7 @@ class Issuer:
 
     @property
     def problems(self) -> Mapping[str, str]:
-        """Issuers (`Identity.issuer`) whose authority cannot issue, with the reason."""
+        """Issuers (`Identity.issuer`) whose CA cannot issue, with the reason."""
         return self._problems
 
     def entries(self) -> list[Entry]:
@@ -122,7 +122,7 @@ class Issuer:
         return handles[-1].issued if handles else None
 
     def is_current(self, mesh: str, dataplane: str) -> bool:
-        """Whether a proxy has a certificate of the present authority, if it needs one from this worker."""
+        """Whether a proxy has a certificate of the present CA, if it needs one from this worker."""
         return all(
             each.entry.signer is not None
             and each.entry.signer == self._schedule.signer(each.entry.identity.issuer)
@@ -202,7 +202,7 @@ class Issuer:
             self._problems[issuer] = repr(error)
 
     def _follow_rotation(self, view: View, issuer: str) -> None:
-        """Change which authorities the proxies trust. Nothing is signed for that, so it works while one is failing."""
+        """Change which CAs the proxies trust. Nothing is signed for that, so it works while one is failing."""
         roots = rotating_roots(view, issuer)
         before = self._rotating.pop(issuer, b"")
         if roots:
@@ -235,7 +235,7 @@ class Issuer:
             leaf = await self._signing.issue(
                 signer.authority, entry.identity.mesh, lifetime_s, uris, signer.key
             )
-        except Exception as error:  # e.g. a tag value that is not valid in a URI, or an expired authority
+        except Exception as error:  # e.g. a tag value that is not valid in a URI, or an expired CA
             expected = isinstance(error, ValueError)
             pause_s = self._schedule.failed(entry, loop.time())
             log.log(
@@ -278,7 +278,7 @@ def signer_of(reader: Reader, issuer: str, read_file: ReadFile, known: Signer | 
 
 
 def backend_of_issuer(reader: Reader, issuer: str, read_file: ReadFile) -> Backend | None:
-    """The authority of a mesh, or of one of its identities. Raises the errors of `backend_of`."""
+    """The CA of a mesh, or of one of its identities. Raises the errors of `backend_of`."""
     mesh, _, name = issuer.partition("/")
     if not name:
         return backend_of(reader, mesh, read_file)

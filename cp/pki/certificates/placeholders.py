@@ -34,7 +34,7 @@ def _empty_file(_: str) -> bytes:
 
 class Placeholders:
     """An identity provider (xds.model.identity.provider) of empty secrets, for proxies to which the mesh's
-    authority could issue real ones."""
+    CA could issue real ones."""
 
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
@@ -47,5 +47,5 @@ class Placeholders:
         if not issues:
             return _Secrets({})
         own, ca = identity.identity_secret, identity.ca_secret
-        found = {own: certificate_secret(own, b"", b"")}
-        return _Secrets(found | ({ca: ca_secret(ca, b"")} if ca else {}))
+        secrets = {own: certificate_secret(own, b"", b"")}
+        return _Secrets(secrets | ({ca: ca_secret(ca, b"")} if ca else {}))

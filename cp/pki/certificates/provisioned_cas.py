@@ -26,7 +26,7 @@ TEN_YEARS_S = 10 * 365 * 86_400
 
 
 def builtin_ca(reader: Reader, mesh: str) -> Iterator[Need]:
-    """The authority of a mesh with a builtin backend, if it is absent.
+    """The CA of a mesh with a builtin backend, if it is absent.
 
     If only one of its two Secrets exists, nothing is created: proxies may trust it. The issuer reports the missing one.
     """
@@ -48,7 +48,7 @@ def _builtin(
 
 
 def identity_cas(reader: Reader, mesh: str, zone: str) -> Iterator[Need]:
-    """The absent authorities of MeshIdentities with `autogenerate`. Each zone has its own; the keys never leave it."""
+    """The absent CAs of MeshIdentities with `autogenerate`. Each zone has its own; the keys never leave it."""
     for identity in reader.list("MeshIdentity", mesh):
         bundled, names = bundled_of(identity), ca_secret_names(identity)
         if (
@@ -76,7 +76,7 @@ def _generated(
 
 
 def admin_ca(reader: Reader) -> Iterator[Need]:
-    """The authority for the admin interfaces of proxies, and the certificate that they present, if absent.
+    """The CA for the admin interfaces of proxies, and the certificate that they present, if absent.
 
     It is created with the first proxy: a control plane without proxies needs none.
     """
@@ -89,7 +89,7 @@ def _admin(reader: Reader, now_s: float) -> list[dict[str, str]]:
 
 
 def admin_bundle(now_s: float) -> bytes:
-    """The contents of `envoy-admin-ca`: PEM of the authority, then of a certificate for all proxies.
+    """The contents of `envoy-admin-ca`: PEM of the CA, then of a certificate for all proxies.
 
     Only replicas of earlier releases use that certificate, during an upgrade; this one does not accept it.
     """

@@ -1,7 +1,7 @@
 """The renewal schedule: which proxies need a certificate now, and when the others do. Without clock and I/O.
 
-Each connected proxy has an entry. It is due if its mesh has an authority and the entry's certificate is
-missing, from another authority, of another key type, or past half of its lifetime. The caller passes
+Each connected proxy has an entry. It is due if its mesh has a CA and the entry's certificate is
+missing, from another CA, of another key type, or past half of its lifetime. The caller passes
 the time, issues for the due entries, and reports the results.
 
 There are two clocks. A certificate expires at a time of day: now_s, Unix seconds. The pause after a failure is a
@@ -22,13 +22,13 @@ from xds.model.identity.provider import Identity
 
 # Fraction of a certificate's lifetime; Kuma: 0.8. The rest is how long a mesh works without a control plane.
 RENEW_AFTER = 0.5
-# A certificate expires with its authority at the latest: in the authority's last minutes, renewals would speed up.
+# A certificate expires with its CA at the latest: in the CA's last minutes, renewals would speed up.
 RENEW_AFTER_S_MIN = 1.0
 
 
 @dataclass(frozen=True)
 class Signer:
-    """The authority of a mesh with the key type of its certificates. Compared by what certificates depend on."""
+    """The CA of a mesh with the key type of its certificates. Compared by what certificates depend on."""
 
     backend: Backend
     key: KeyType
@@ -39,7 +39,7 @@ class Signer:
 class Entry:
     """One proxy. `leaf`: its certificate; `signer`: the issuer of it; renew_s: when to replace it (Unix seconds).
 
-    waits: it was due while its mesh had no authority, or it has no name for a certificate.
+    waits: it was due while its mesh had no CA, or it has no name for a certificate.
     """
 
     identity: Identity
@@ -125,10 +125,10 @@ class RenewalSchedule:
             return
         self._pushed += 1
         heapq.heappush(self._renewals, (entry.renew_s, self._pushed, entry))
-        self._queue.done(entry)  # due again at once if the authority changed meanwhile
+        self._queue.done(entry)  # due again at once if the CA changed meanwhile
 
     def failed(self, entry: Entry, clock_s: float) -> float:
-        """Issuing failed. Returns the seconds until the next attempt; a new authority makes it due earlier."""
+        """Issuing failed. Returns the seconds until the next attempt; a new CA makes it due earlier."""
         return self._queue.failed(entry, clock_s)
 
     def next_renewal_s(self) -> float | None:

@@ -73,10 +73,10 @@ def trust_anchors(config: Config, cert: Path) -> bytes:
         return chain
     try:
         bundle = (Path(config.raft.tls_dir) / CA_CERT).read_bytes()
-        leaf, authorities = x509.load_pem_x509_certificate(chain), x509.load_pem_x509_certificates(bundle)
+        leaf, cas = x509.load_pem_x509_certificate(chain), x509.load_pem_x509_certificates(bundle)
     except (OSError, ValueError):
         return chain
-    return bundle if any(is_issued_by(leaf, each) for each in authorities) else chain
+    return bundle if any(is_issued_by(leaf, each) for each in cas) else chain
 
 
 def server_context(
@@ -135,7 +135,7 @@ def api_context(config: Config) -> ssl.SSLContext:
         except (OSError, ssl.SSLError) as error:
             raise Unusable(f"apiServer.auth.clientCertsDir: {file} is not a certificate: {error}") from error
     context.verify_mode = ssl.CERT_REQUIRED if https.require_client_cert else ssl.CERT_OPTIONAL
-    # Each certificate in the directory is trusted itself, not only as an authority.
+    # Each certificate in the directory is trusted itself, not only as a CA.
     context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
     return context
 

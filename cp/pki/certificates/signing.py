@@ -1,6 +1,6 @@
-"""Signs the certificates of proxies: with a key that this worker has, or by an external authority.
+"""Signs the certificates of proxies: with a key that this worker has, or by an external CA.
 
-Authorities with very large keys have a separate thread, so that they do not delay other meshes.
+CAs with very large keys have a separate thread, so that they do not delay other meshes.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from cp.runtime.view.clock import Clock
 
 
 class NotSigned(ValueError):
-    """An external authority gave no usable certificate. The failure is already logged and counted."""
+    """An external CA gave no usable certificate. The failure is already logged and counted."""
 
 
 class Remote(NamedTuple):
-    """An authority whose key is elsewhere. roots: PEM of what peers trust; its certificates must lead to one."""
+    """A CA whose key is elsewhere. roots: PEM of what peers trust; its certificates must lead to one."""
 
     external: External
     roots: bytes
@@ -60,7 +60,7 @@ class Signing:
     async def issue(
         self, authority: Ca | Remote, mesh: str, lifetime_s: float, uris: Sequence[str], key: KeyType
     ) -> Leaf:
-        """A new key with its certificate. Raises NotSigned; ValueError for invalid names or an expired authority."""
+        """A new key with its certificate. Raises NotSigned; ValueError for invalid names or an expired CA."""
         await self._clock.check()
         begin_s, now_s = self._clock.valid_from(), self._clock.latest()
         if isinstance(authority, Ca):

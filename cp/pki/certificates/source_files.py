@@ -44,11 +44,11 @@ def read_beneath(directory: str, name: str) -> bytes:
     """
     check_name(directory, name)
     root = Path(os.path.realpath(directory))
-    found = Path(os.path.realpath(Path(directory, name)))
-    if not found.is_relative_to(root) or found == root:
+    real_path = Path(os.path.realpath(Path(directory, name)))
+    if not real_path.is_relative_to(root) or real_path == root:
         raise Unreadable(f"{name}: must be in {directory} ({SETTING})")
     try:
-        with open(_open_beneath(root, found.relative_to(root).parts), "rb") as file:
+        with open(_open_beneath(root, real_path.relative_to(root).parts), "rb") as file:
             if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
                 raise Unreadable(f"{name} is not a regular file")
             data = file.read(FILE_BYTES_MAX + 1)
@@ -132,11 +132,11 @@ class SourceFiles:
 
     def _run(self, name: str) -> None:
         try:
-            found = _Read(read_beneath(self._directory, name))
+            result = _Read(read_beneath(self._directory, name))
         except Unreadable as error:
-            found = _Read(error=str(error))
+            result = _Read(error=str(error))
         with contextlib.suppress(RuntimeError):  # the loop is closed
-            self._loop.call_soon_threadsafe(self._ended, name, found)
+            self._loop.call_soon_threadsafe(self._ended, name, result)
 
     def _ended(self, name: str, found: _Read) -> None:
         self._reading.pop(name).cancel()

@@ -1,4 +1,4 @@
-"""Creates certificates: authorities of a mesh, and leaf certificates that name the services of a proxy.
+"""Creates certificates: CAs of a mesh, and leaf certificates that name the services of a proxy.
 
 A proxy's certificate names it by URIs alone, as SPIFFE X.509-SVIDs do (https://github.com/spiffe/spiffe,
 standards/X509-SVID.md): exactly what the peer's Envoy matches. Times are Unix seconds, passed by the
@@ -39,14 +39,14 @@ SKEW_S = 10
 SELF_SIGNED_S = 3650 * 86_400
 SELF_SIGNED_SKEW_S = 300
 
-# The builtin authorities of Kuma have the serial number 0, and Envoy accepts them (docs/dependencies.md).
+# The builtin CAs of Kuma have the serial number 0, and Envoy accepts them (docs/dependencies.md).
 warnings.filterwarnings("ignore", message="Parsed a (negative )?serial number")
 
 _PEM = serialization.Encoding.PEM
 
 
 class InvalidCa(Exception):
-    """A certificate and key cannot be used as an authority; the message gives the reason."""
+    """A certificate and key cannot be used as a CA; the message gives the reason."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +109,7 @@ class Ca:
         dns: str = "",
         key: KeyType = "ecdsa",
     ) -> Leaf:
-        """A leaf certificate for clients and servers with these names; it expires with its authority at the latest.
+        """A leaf certificate for clients and servers with these names; it expires with its CA at the latest.
 
         begin_s: from when it is valid, if that is before `now_s`.
         """
@@ -127,7 +127,7 @@ class Ca:
             # Critical, as there is no subject (RFC 5280, 4.2.1.6).
             .add_extension(x509.SubjectAlternativeName(names), critical=True)
         )
-        if self._key_id:  # while two authorities of one name are trusted, peers find the issuer by this
+        if self._key_id:  # while two CAs of one name are trusted, peers find the issuer by this
             builder = builder.add_extension(
                 x509.AuthorityKeyIdentifier(self._key_id, None, None), critical=False
             )
@@ -144,7 +144,7 @@ def new_ca(
     key_type: KeyType = "rsa",
     bits: int = RSA_BITS,
 ) -> Pair:
-    """A self-signed authority."""
+    """A self-signed CA."""
     key = new_key(key_type, bits)
     subject = x509.Name(
         [
@@ -204,7 +204,7 @@ def host_names(certificate: x509.Certificate) -> list[str]:
 
 
 def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
-    """Whether the authority signed the certificate."""
+    """Whether the CA signed the certificate."""
     try:
         certificate.verify_directly_issued_by(authority)
     except (ValueError, TypeError, InvalidSignature):

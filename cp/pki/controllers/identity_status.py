@@ -1,4 +1,4 @@
-"""What a zone writes for its MeshIdentities: their status, and the MeshTrust of each bundled authority. Pure.
+"""What a zone writes for its MeshIdentities: their status, and the MeshTrust of each bundled CA. Pure.
 
 An identity becomes ready in the transaction that writes its MeshTrust. Types and reasons of conditions are Kuma's.
 """
@@ -41,7 +41,7 @@ from mesh.reader import Reader
 from mesh.resource import MANAGED_BY, Resource
 from mesh.view import Change
 
-# Authorities that were replaced in place stay trusted, since their certificates are still in use; the newest ones.
+# CAs that were replaced in place stay trusted, since their certificates are still in use; the newest ones.
 BUNDLES_MAX = 8
 # Keys without an identity and a MeshTrust may have just been imported, and their identity is still to come.
 UNUSED_KEY_S = 86_400
@@ -69,8 +69,8 @@ def changes_of(reader: Reader, mesh: str, zone: str, read_file: ReadFile, now_s:
             yield trust.key, trust
         if status != identity.status:
             yield identity.key, replace(identity, status=status)
-    for each in _left_over(reader, mesh, now_s):
-        yield each.key, None
+    for leftover in _left_over(reader, mesh, now_s):
+        yield leftover.key, None
 
 
 def _status_and_trust(
@@ -103,7 +103,7 @@ def _status_and_trust(
 
 
 def _roots(reader: Reader, identity: Resource[MeshIdentity], read_file: ReadFile, now_s: float) -> bytes:
-    """The certificates of a usable bundled authority; b"" for SPIRE. Raises InvalidCa."""
+    """The certificates of a usable bundled CA; b"" for SPIRE. Raises InvalidCa."""
     if required(identity.spec.provider).type == "Extension":
         raise InvalidCa("spec.provider.type: raftmesh has no extensions; use Bundled or Spire")
     if reason := unbridgeable(reader, identity.mesh):
@@ -111,18 +111,18 @@ def _roots(reader: Reader, identity: Resource[MeshIdentity], read_file: ReadFile
     backend, bundled = bundled_backend(reader, identity, read_file), bundled_of(identity)
     if backend is None or bundled is None:
         return b""
-    authority = Ca(backend.pair)
-    if authority.not_after_s <= now_s:
+    ca = Ca(backend.pair)
+    if ca.not_after_s <= now_s:
         raise InvalidCa("the certificate of the authority has expired; see `raftmesh mesh rotate-ca`")
-    if authority.is_self_signed and not bundled.insecure_allow_self_signed:
+    if ca.is_self_signed and not bundled.insecure_allow_self_signed:
         raise InvalidCa(
             "the authority is self-signed; set spec.provider.bundled.insecureAllowSelfSigned to allow it"
         )
-    if creates_trust(identity) and not has_root(authority.roots):
+    if creates_trust(identity) and not has_root(ca.roots):
         raise InvalidCa(
             "spec.provider.bundled.ca.certificate: append its issuers up to the root, which Envoy needs"
         )
-    return authority.roots
+    return ca.roots
 
 
 def unbridgeable(reader: Reader, mesh: str) -> str:
@@ -158,7 +158,7 @@ def _left_over(reader: Reader, mesh: str, now_s: float) -> Iterator[Resource]:
         if origin_of(trust) and trust.origin != "global" and not reader.get("MeshIdentity", mesh, trust.name):
             untrusted.update(generated_names(origin_name(trust)))
             yield trust
-    for each in generated_secrets(reader, mesh):
-        is_due = each.name in untrusted or now_s >= each.modified_ms / 1000 + UNUSED_KEY_S
-        if is_due and not any(in_use(each, reader)):
-            yield each
+    for secret in generated_secrets(reader, mesh):
+        is_due = secret.name in untrusted or now_s >= secret.modified_ms / 1000 + UNUSED_KEY_S
+        if is_due and not any(in_use(secret, reader)):
+            yield secret

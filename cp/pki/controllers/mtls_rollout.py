@@ -57,7 +57,7 @@ def step_writes(view: View, name: str) -> Writes | None:
 
 def awaited_proxies(view: View, mesh: str) -> dict[str, str]:
     """The proxies that the present step of a mesh waits for, each with the reason; none if there is no step."""
-    token, found = token_of(view, mesh), {}
+    token, awaited = token_of(view, mesh), {}
     skipped = set(_skipped(view, mesh))
     for insight in view.list("DataplaneInsight", mesh) if token else ():
         stream = newest(insight)
@@ -66,7 +66,7 @@ def awaited_proxies(view: View, mesh: str) -> dict[str, str]:
         status = stream.status
         if not is_open(stream):
             if not said_goodbye(insight):
-                found[insight.name] = "not connected, but perhaps still serving"
+                awaited[insight.name] = "not connected, but perhaps still serving"
         elif status is None or token not in status.applied_steps:
             reason = "has not acknowledged the step, or has no certificate yet"
             if status is not None and status.held is not None:
@@ -75,8 +75,8 @@ def awaited_proxies(view: View, mesh: str) -> dict[str, str]:
                 reason = "rejects its configuration; see `raftmesh inspect dataplane NAME --type status`"
             elif cluster_version(view) == FIRST:
                 reason += ", or its replica is not upgraded yet"
-            found[insight.name] = reason
-    return found
+            awaited[insight.name] = reason
+    return awaited
 
 
 def waiting_message(view: View, mesh: str) -> str:

@@ -90,24 +90,24 @@ class TransitKey:
 
 async def master_keys(settings: Encryption) -> Mapping[str, MasterKey]:
     """The keys by id, the preferred one first. Reads the file again. Raises KeyProblem."""
-    found: list[MasterKey] = [TransitKey(settings.vault)] if settings.vault.key_name else []
+    keys: list[MasterKey] = [TransitKey(settings.vault)] if settings.vault.key_name else []
     if settings.key_file:
-        found += _parsed("encryption.keyFile", await asyncio.to_thread(_read, settings.key_file))
+        keys += _parsed("encryption.keyFile", await asyncio.to_thread(_read, settings.key_file))
     if settings.key:
-        found += _parsed("encryption.key", settings.key)
-    return {each.id: each for each in found}
+        keys += _parsed("encryption.key", settings.key)
+    return {each.id: each for each in keys}
 
 
 async def master_key(settings: Encryption, wanted: str = "") -> MasterKey:
     """The key with an id, or the preferred one. Raises KeyProblem."""
     keys = await master_keys(settings)
-    found = keys.get(wanted or next(iter(keys), ""))
-    if found is None:
+    key = keys.get(wanted or next(iter(keys), ""))
+    if key is None:
         raise KeyProblem(
             f"{f'master key {wanted}' if wanted else 'a master key'} is required, but the settings have "
             f"{', '.join(keys) or 'none'}; add it to encryption.keyFile, encryption.key or encryption.vault"
         )
-    return found
+    return key
 
 
 async def wrap_checked(master: MasterKey, data_key: bytes) -> bytes:
@@ -127,7 +127,7 @@ def _read(path: str) -> str:
 
 
 def _parsed(setting: str, text: str) -> list[LocalKey]:
-    found = []
+    keys = []
     for number, word in enumerate(text.replace(",", " ").split() or [""], 1):
         try:
             key = base64.b64decode(word, validate=True)
@@ -138,5 +138,5 @@ def _parsed(setting: str, text: str) -> list[LocalKey]:
                 f"{setting}: key {number} must be {KEY_BYTES} bytes in base64; "
                 "create one with `raftmesh encryption new-key`"
             )
-        found.append(LocalKey(key))
-    return found
+        keys.append(LocalKey(key))
+    return keys

@@ -1,4 +1,4 @@
-"""AWS Private CA as an authority (https://docs.aws.amazon.com/privateca/latest/APIReference/).
+"""The client for AWS Private CA (https://docs.aws.amazon.com/privateca/latest/APIReference/).
 
 Credentials are found as by all programs for AWS: in the environment, in ~/.aws, or by the role of the machine. The
 default template copies the names from the signing request. Tested against an emulator only.

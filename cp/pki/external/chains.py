@@ -1,4 +1,4 @@
-"""Signing requests, and the verification of what an external authority returns. Pure; now_s: Unix seconds.
+"""Signing requests, and the verification of what an external CA returns. Pure; now_s: Unix seconds.
 
 A new certificate replaces one that works. So it is only accepted if peers will accept it, as the proxy that it is for.
 """
@@ -19,7 +19,7 @@ from raftstore.net.certificate_parts import PrivateKey, private_pem
 
 Extension = TypeVar("Extension", bound=x509.ExtensionType)
 CHAIN_LENGTH_MAX = 10
-# The authority's clock may be ahead by this much; the caller waits until the certificate is valid.
+# The CA's clock may be ahead by this much; the caller waits until the certificate is valid.
 AHEAD_S_MAX = 5.0
 _USAGES = {ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH}
 
@@ -32,7 +32,7 @@ def signing_request(key: PrivateKey, uris: Sequence[str]) -> bytes:
 
 
 def roots_of(chain: bytes, now_s: float) -> bytes:
-    """PEM of the top of an authority's chain: what is below may be renewed freely. Raises ExternalError."""
+    """PEM of the top of a CA's chain: what is below may be renewed freely. Raises ExternalError."""
     found = _parsed(chain, "the CA's chain")
     roots = [each for each in found if is_issued_by(each, each)] or found[-1:]
     usable = [each for each in roots if _may_sign(each, 0) and _is_valid(each, now_s)]
@@ -92,19 +92,22 @@ def _path(
 
 def _parsed(pem: bytes, what: str) -> list[x509.Certificate]:
     try:
-        found = x509.load_pem_x509_certificates(pem)
+        certificates = x509.load_pem_x509_certificates(pem)
     except ValueError:
         raise ExternalError(f"{what} contains no PEM certificates") from None
-    if len(found) > CHAIN_LENGTH_MAX:
+    if len(certificates) > CHAIN_LENGTH_MAX:
         raise ExternalError(f"{what} contains more than {CHAIN_LENGTH_MAX} certificates")
-    return found
+    return certificates
 
 
 def _may_sign(certificate: x509.Certificate, intermediates_below: int) -> bool:
-    found, usage = _extension(certificate, x509.BasicConstraints), _extension(certificate, x509.KeyUsage)
-    if found is None or not found.ca or (usage is not None and not usage.key_cert_sign):
+    constraints, usage = (
+        _extension(certificate, x509.BasicConstraints),
+        _extension(certificate, x509.KeyUsage),
+    )
+    if constraints is None or not constraints.ca or (usage is not None and not usage.key_cert_sign):
         return False
-    return found.path_length is None or found.path_length >= intermediates_below
+    return constraints.path_length is None or constraints.path_length >= intermediates_below
 
 
 def _is_valid(certificate: x509.Certificate, now_s: float) -> bool:

@@ -1,6 +1,6 @@
-"""The external authorities of one worker: every request is limited in time, throttled after failures, and counted.
+"""The external CAs of one worker: every request is limited in time, throttled after failures, and counted.
 
-Throttles are per authority and mesh, so that a mesh whose requests are refused does not delay the others.
+Throttles are per CA and mesh, so that a mesh whose requests are refused does not delay the others.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from mesh.reader import Reader
 
 log = logging.getLogger(__name__)
 
-# A request that has waited so long for its turn returns to the issuer, which may have another authority by now.
+# A request that has waited so long for its turn returns to the issuer, which may have another CA by now.
 QUEUED_S_MAX = 10.0
 
 
@@ -69,15 +69,15 @@ class ExternalCas:
         )
 
     async def issue(self, remote: Remote, order: Order) -> Leaf:
-        """A new key, which the authority never sees, with its verified certificate.
+        """A new key, which the CA never sees, with its verified certificate.
 
         Raises NotSigned; ValueError for an invalid name.
         """
         key = await asyncio.to_thread(new_key, "rsa") if order.key == "rsa" else new_key(order.key)
         request = signing_request(key, order.uris)
-        async with self._request(remote.external, order.mesh) as authority:
-            answer = await authority.sign(order.mesh, request, round(order.lifetime_s))
-            leaf = verify_chain(answer, key, order.uris, remote.roots, time.time() - order.offset_s)
+        async with self._request(remote.external, order.mesh) as ca:
+            response = await ca.sign(order.mesh, request, round(order.lifetime_s))
+            leaf = verify_chain(response, key, order.uris, remote.roots, time.time() - order.offset_s)
         await asyncio.sleep(max(leaf.not_before_s - time.time() + order.offset_s, 0))
         return leaf
 
@@ -89,7 +89,7 @@ class ExternalCas:
                 yield Need(name, mesh, partial(self._fetch_roots, mesh, backend))
 
     def states(self, reader: Reader) -> Iterator[tuple[str, str]]:
-        """(description, why it cannot issue or "") of each authority that a mesh uses, as far as this worker knows."""
+        """(description, why it cannot issue or "") of each CA that a mesh uses, as far as this worker knows."""
         now_s = asyncio.get_running_loop().time()
         for mesh in reader.list("Mesh"):
             for backend in external_backends(mesh):
@@ -111,8 +111,8 @@ class ExternalCas:
     ) -> list[Document]:
         timeout_s = parse_s((backend.root_chain and backend.root_chain.request_timeout) or REQUEST_TIMEOUT)
         try:
-            async with self._request(replace(external_of(backend), timeout_s=timeout_s), mesh) as authority:
-                roots = roots_of(await authority.chain(mesh), time.time())
+            async with self._request(replace(external_of(backend), timeout_s=timeout_s), mesh) as ca:
+                roots = roots_of(await ca.chain(mesh), time.time())
         except NotSigned as error:
             raise RetryLater(str(error)) from None
         name = external_roots(mesh, backend)["secret"]
@@ -133,7 +133,7 @@ class ExternalCas:
                 if reason := why_unusable(self._config, external.type, name, mesh):
                     raise ExternalError(reason)
                 yield self._clients[name]
-        except Exception as error:  # whatever an answer causes, the authority has failed
+        except Exception as error:  # whatever a response causes, the CA has failed
             if not has_started:
                 raise NotSigned(throttle.failure(clock()) or f"CA {name} is busy") from None
             reason = (

@@ -1,6 +1,6 @@
-"""A program as an authority.
+"""An external CA that is a program.
 
-    COMMAND chain     prints the authority's certificate, then those above it
+    COMMAND chain     prints the CA's certificate, then those above it
     COMMAND sign      reads a signing request; prints its certificate, then those above it
 
 All is PEM. It runs without a shell, with MESH and (to sign) LIFETIME_SECONDS in its environment. It does not inherit

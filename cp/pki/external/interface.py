@@ -1,4 +1,4 @@
-"""The interface of external authorities. Time limits, throttling and verification are the caller's."""
+"""The interface of external CAs. Time limits, throttling and verification are the caller's."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class ExternalCa(Protocol):
     """All bytes are PEM. Calls may be cancelled, and raise ExternalError."""
 
     async def chain(self, mesh: str) -> bytes:
-        """The certificate of the authority, then those above it."""
+        """The certificate of the CA, then those above it."""
 
     async def sign(self, mesh: str, request: bytes, lifetime_s: int) -> bytes:
         """The certificate for a signing request (CSR), then those above it."""

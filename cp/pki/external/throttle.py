@@ -1,4 +1,4 @@
-"""Throttles the requests to an authority that fails, however many proxies wait. Pure; now_s: of a monotonic clock."""
+"""Throttles the requests to a CA that fails, however many proxies wait. Pure; now_s: of a monotonic clock."""
 
 from __future__ import annotations
 

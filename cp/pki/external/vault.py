@@ -143,8 +143,8 @@ class VaultCa:
         self._vault = Vault(settings)
 
     async def chain(self, mesh: str) -> bytes:
-        found = await self._vault.call(f"{self._settings.mount}/cert/ca_chain", None, _Chain)
-        return found.certificate.encode()
+        response = await self._vault.call(f"{self._settings.mount}/cert/ca_chain", None, _Chain)
+        return response.certificate.encode()
 
     async def sign(self, mesh: str, request: bytes, lifetime_s: int) -> bytes:
         path = f"{self._settings.mount}/sign/{self._settings.role}"

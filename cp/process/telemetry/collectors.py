@@ -56,13 +56,17 @@ class Expirations(Collector):
         )
         first: dict[tuple[str, str], float] = {}
         now_s = time.time()
-        for each in expirations(self._context, self._context.live.view):
-            if each.credential == "certificate":
-                files.add_metric([each.source], each.expires_s)
-            elif each.credential == "ca":
-                cas.add_metric([each.mesh, each.source], each.expires_s)
-            elif each.is_announced(now_s) or (each.notice_s is not None and not each.renews):
-                first[each.type, each.mesh] = min(each.expires_s, first.get((each.type, each.mesh), math.inf))
+        for expiration in expirations(self._context, self._context.live.view):
+            if expiration.credential == "certificate":
+                files.add_metric([expiration.source], expiration.expires_s)
+            elif expiration.credential == "ca":
+                cas.add_metric([expiration.mesh, expiration.source], expiration.expires_s)
+            elif expiration.is_announced(now_s) or (
+                expiration.notice_s is not None and not expiration.renews
+            ):
+                first[expiration.type, expiration.mesh] = min(
+                    expiration.expires_s, first.get((expiration.type, expiration.mesh), math.inf)
+                )
         for labels, end_s in first.items():
             tokens.add_metric(labels, end_s)
         yield from (files, cas, tokens)

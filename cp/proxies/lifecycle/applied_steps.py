@@ -2,7 +2,7 @@
 or of a switch of mTLS (mesh/proxies/mtls_rollout.py).
 
 A proxy has applied a step when its configuration is derived from a view with it, its certificate comes from the present
-authority, and Envoy has acknowledged all of that. The token of the step then goes into the status of its stream, so the
+CA, and Envoy has acknowledged all of that. The token of the step then goes into the status of its stream, so the
 log, and that of Global, show it for the proxies of all workers. Nothing runs while no transition is under way.
 """
 
@@ -61,23 +61,23 @@ def _changed_steps(context: Context, view: View, changes: Changes) -> Iterable[N
 async def note_applied_steps(context: Context, key: None, view: View, now: float) -> float | None:
     """Check all streams of this worker, and again for as long as a step is under way."""
     meshes, connections, progress = MESH.list(view), context.get(Connections), context.get(Progress)
-    found = {mesh.name: transition for mesh in meshes if (transition := transition_of(view, mesh.name))}
+    transitions = {mesh.name: transition for mesh in meshes if (transition := transition_of(view, mesh.name))}
     switches = {
         mesh.name: _Switch(token, target(mesh.spec))
         for mesh in meshes
         if (token := token_of(view, mesh.name))
     }
-    if not found and not switches:
+    if not transitions and not switches:
         return None
     # While mTLS is being switched on, clients may still send plain text.
-    found = {mesh: each for mesh, each in found.items() if mesh not in switches}
+    transitions = {mesh: each for mesh, each in transitions.items() if mesh not in switches}
     # Other meshes may be halted or busy. They only count if their proxies take part.
-    is_cross_mesh, derived = any(each.cross_mesh for each in found.values()), asyncio.Event()
-    progress.when_derived(derived.set, None if is_cross_mesh else ["", *found, *switches])
+    is_cross_mesh, derived = any(each.cross_mesh for each in transitions.values()), asyncio.Event()
+    progress.when_derived(derived.set, None if is_cross_mesh else ["", *transitions, *switches])
     await derived.wait()
     await asyncio.sleep(LOOK_S)
     for number, connection in enumerate(connections, 1):
-        _note(connections, connection, found, switches, progress.is_current)
+        _note(connections, connection, transitions, switches, progress.is_current)
         if number % SLICE == 0:
             await asyncio.sleep(0)
     return now
@@ -127,7 +127,7 @@ def is_past(session: Session, position: int) -> bool:
 
 
 def _only_adds_trust(transition: Transition) -> bool:
-    """Whether the step needs no new certificate: the old authority may be replaced because it signs no more."""
+    """Whether the step needs no new certificate: the old CA may be replaced because it signs no more."""
     return transition.step == "trust" and bool(transition.roots)
 
 

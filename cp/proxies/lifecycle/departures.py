@@ -161,8 +161,8 @@ class Departures:
         if now >= self._holds_until:
             self._holds, self._holds_until = {}, now + HOLDS_VALID_S
         if mesh not in self._holds:
-            found = silent_proxies(view, mesh, self._zone)
-            self._holds[mesh] = {each.key: each.hold if self._delays.holds else None for each in found}
+            silent = silent_proxies(view, mesh, self._zone)
+            self._holds[mesh] = {each.key: each.hold if self._delays.holds else None for each in silent}
         return self._holds[mesh]
 
     # --- decisions ------------------------------------------------------------------------

@@ -143,11 +143,11 @@ class ListeningObserver:
         before, proxy = self._shown[stream.id], self._view().get(*key_of(stream.node))
         if proxy is None:
             return before
-        found = listening_of(stream.session, proxy, had_answered=before.has_responded)
-        if found != before:
-            self._shown[stream.id] = _ALL_WELL if found == _ALL_WELL else found
+        listening = listening_of(stream.session, proxy, had_answered=before.has_responded)
+        if listening != before:
+            self._shown[stream.id] = _ALL_WELL if listening == _ALL_WELL else listening
             self._report(stream.peer, self._shown[stream.id])
-        return found
+        return listening
 
 
 _ALL_WELL = Listening(has_started=True, has_responded=True)

@@ -86,8 +86,8 @@ def proxy_of(node: NodeInfo) -> NodeIdentity:
 
 def run_id_in(node: NodeInfo) -> str:
     """What identifies the Envoy process of a node, if its runner can say goodbye; otherwise ""."""
-    found = node.metadata.get(RUN_ID)
-    return found if isinstance(found, str) and re.fullmatch("[0-9a-f]{32}", found) else ""
+    run_id = node.metadata.get(RUN_ID)
+    return run_id if isinstance(run_id, str) and re.fullmatch("[0-9a-f]{32}", run_id) else ""
 
 
 def _version(reported: Any) -> Version | None:

@@ -219,11 +219,11 @@ def stream_status(status: StreamStatus, now: str) -> DiscoverySubscriptionStatus
 
 
 def _counters(types: Iterable[TypeStatus]) -> DiscoveryServiceStats:
-    found = list(types)
+    counters = list(types)
     counts = (
-        sum(each.sent for each in found),
-        sum(each.acked for each in found),
-        sum(each.rejected for each in found),
+        sum(each.sent for each in counters),
+        sum(each.acked for each in counters),
+        sum(each.rejected for each in counters),
     )
     return DiscoveryServiceStats(*(str(count) if count else "" for count in counts))
 

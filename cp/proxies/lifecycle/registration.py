@@ -182,11 +182,11 @@ class Registrar:
         if is_starting and Feature.SERVING_LABEL.is_enabled(view):  # other zones must not see it without
             document = {**document, "labels": {**(document.get("labels") or {}), SERVING: "false"}}
         operation = PutOp(document, kind=proxy.kind, mesh=proxy.mesh or None, name=proxy.name)
-        made = plan(view, [operation], self._config, allowed=allow_everything, own=True)
-        planned = made.results[0].resource
+        write_plan = plan(view, [operation], self._config, allowed=allow_everything, own=True)
+        planned = write_plan.results[0].resource
         if stored and planned and (planned.spec, planned.labels) == (stored.spec, stored.labels):
             return None
-        return DataplaneWrite(tuple(made.writes), tuple(made.guards))
+        return DataplaneWrite(tuple(write_plan.writes), tuple(write_plan.guards))
 
     def report(self, peer: Peer, report: Report) -> None:
         """Record the status of a stream."""

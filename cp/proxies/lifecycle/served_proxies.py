@@ -260,10 +260,10 @@ class ServedProxies:
         insight = view.get(*insight_key(key))
         streams = self._streams.get(key)
         if streams is not None and not all(each.is_doubted for each in streams.open.values()):
-            found = self._present(streams, insight, view, now)
+            presence = self._present(streams, insight, view, now)
             for registration in streams.open.values():
                 registration.judged()
-            return found
+            return presence
         missing = self._absent(key, insight, view, now)
         if missing is None and not (streams is not None and streams.open):
             self._streams.pop(key, None)

@@ -45,14 +45,14 @@ LOOK_S = 0.5
 
 def streams_by_instance(view: View) -> dict[str, int]:
     """The number of open streams of each control-plane process, according to the insights."""
-    found: dict[str, int] = {}
+    counts: dict[str, int] = {}
     for kind in INSIGHT_OF_KIND.values():
         for insight in view.list(kind):
             subscriptions = insight.spec.subscriptions
             if subscriptions and not subscriptions[-1].disconnect_time:
                 instance = subscriptions[-1].control_plane_instance_id
-                found[instance] = found.get(instance, 0) + 1
-    return found
+                counts[instance] = counts.get(instance, 0) + 1
+    return counts
 
 
 def surplus(mine: int, siblings: int, elsewhere: int, replicas: int, tolerance: float) -> int:

@@ -128,14 +128,14 @@ class Bootstrap:
             asked = decode_request(await read_body(request))
             # kuma-dp does not repeat the host in the body.
             asked.host = asked.host or _host(request.headers.get("Host", ""))
-            answer = await self.respond(asked, plain_address(request.remote) if request.remote else "")
+            response = await self.respond(asked, plain_address(request.remote) if request.remote else "")
         except BootstrapError as error:
             return web.Response(status=error.status, text=error.text)
-        text = to_yaml(answer.config)
+        text = to_yaml(response.config)
         if "application/json" not in request.headers.get("Accept", ""):
             return web.Response(text=text, content_type="text/x-yaml")
         encoded = base64.b64encode(text.encode()).decode()
-        body = {"bootstrap": encoded, "kumaSidecarConfiguration": answer.sidecar}
+        body = {"bootstrap": encoded, "kumaSidecarConfiguration": response.sidecar}
         return web.Response(body=orjson.dumps(body), content_type="application/json")
 
     async def respond(self, request: BootstrapRequest, source: str = "") -> BootstrapResponse:
@@ -309,10 +309,15 @@ class Bootstrap:
         """The applications whose metrics the runner adds to those of Envoy, by `Mesh.metrics`."""
         mesh = self._find("Mesh", "", resource.mesh) if DATAPLANE.owns(resource) else None
         settings = prometheus_of(mesh and mesh.spec, resource.spec)
-        for each in settings.aggregate if settings is not None else ():
-            if each.enabled is not False:
-                address = each.address or resource.spec.networking.address
-                yield {"name": each.name, "address": address, "port": each.port, "path": each.path}
+        for application in settings.aggregate if settings is not None else ():
+            if application.enabled is not False:
+                address = application.address or resource.spec.networking.address
+                yield {
+                    "name": application.name,
+                    "address": address,
+                    "port": application.port,
+                    "path": application.path,
+                }
 
 
 async def read_body(request: web.Request) -> bytes:

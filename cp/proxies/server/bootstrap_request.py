@@ -82,8 +82,8 @@ class BootstrapRequest(_Camel):
     def release(self) -> tuple[int, int]:
         """The release of Kuma's runner, such as (2, 14); (0, 0) if it is unknown."""
         text = str(((self.version and self.version.kuma_dp) or {}).get("version") or "")
-        found = re.match(r"(\d{1,4})\.(\d{1,4})\.", text)
-        return (int(found[1]), int(found[2])) if found else (0, 0)
+        match = re.match(r"(\d{1,4})\.(\d{1,4})\.", text)
+        return (int(match[1]), int(match[2])) if match else (0, 0)
 
 
 def decode_request(body: bytes) -> BootstrapRequest:

@@ -236,10 +236,10 @@ async def _expect_node(session: aiohttp.ClientSession, target: AdminTarget) -> N
         body = await read_at_most(response, SERVER_INFO_BYTES_MAX)
     try:
         node = orjson.loads(body)["node"]
-        found = key_of(NodeInfo(node["id"], metadata=node.get("metadata", {})))
+        node_key = key_of(NodeInfo(node["id"], metadata=node.get("metadata", {})))
     except (ValueError, LookupError, TypeError, AttributeError, StreamRefused):
-        found = None
-    if found != target.proxy:
+        node_key = None
+    if node_key != target.proxy:
         raise _not_its_own(target)
 
 
@@ -276,9 +276,9 @@ def _expect_envoy(response: aiohttp.ClientResponse, target: AdminTarget) -> None
 def client_context(bundle: bytes) -> ssl.SSLContext:
     """The TLS context with which a control plane connects to admin listeners. bundle: content of `envoy-admin-ca`."""
     pair = admin_client(bundle, time.time())
-    authority = split_pem(bundle).certificates[0]
+    ca = split_pem(bundle).certificates[0]
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.load_verify_locations(cadata=authority.decode())
+    context.load_verify_locations(cadata=ca.decode())
     with tempfile.NamedTemporaryFile(prefix="raftmesh-", suffix=".pem") as file:  # mode 0600
         Path(file.name).write_bytes(pair.certificate + pair.key)
         context.load_cert_chain(file.name)

@@ -60,14 +60,18 @@ class TokenRenewal:
         """The HTTP handler."""
         now_s = self._clock()
         try:
-            found = self._renewed(token_in(request.headers), now_s)
+            renewal = self._renewed(token_in(request.headers), now_s)
         except InvalidToken as error:
             return web.Response(status=401, text=str(error))
         except NotRenewable as error:
             return web.Response(status=409, text=str(error))
-        await self._record(request.query, found)
+        await self._record(request.query, renewal)
         return web.json_response(
-            {"token": found.token, "renewIn": found.due_s - now_s, "expiresIn": found.expires_s - now_s},
+            {
+                "token": renewal.token,
+                "renewIn": renewal.due_s - now_s,
+                "expiresIn": renewal.expires_s - now_s,
+            },
             headers={"Cache-Control": "no-store"},
         )
 

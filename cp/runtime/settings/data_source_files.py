@@ -45,10 +45,10 @@ def file_errors(mesh: Resource, directory: str) -> Iterator[FieldError]:
 
 def named_files(mesh: Resource[Mesh]) -> dict[str, str]:
     """The files in the CAs of a Mesh, by the path of their field."""
-    mtls, found = mesh.spec.mtls, {}
+    mtls, files = mesh.spec.mtls, {}
     for position, backend in enumerate(mtls.backends if mtls is not None else ()):
         for field in ("cert", "key") if backend.type in (PROVIDED, *EXTERNAL_TYPES) else ():
             source = (backend.conf or {}).get(field)
             if isinstance(source, Mapping) and source.get("file") is not None:
-                found[f"mtls.backends[{position}].conf.{field}.file"] = str(source["file"])
-    return found
+                files[f"mtls.backends[{position}].conf.{field}.file"] = str(source["file"])
+    return files

@@ -1,4 +1,4 @@
-"""Checks the settings of external authorities and of encryption, and the Meshes that name an authority.
+"""Checks the settings of external CAs and of encryption, and the Meshes that name a CA.
 
 Addresses, credentials and commands are only in the settings. A resource chooses among them by name, so its author can
 neither run a program on a replica nor have a replica's credentials sent anywhere (docs/adr/0042).
@@ -23,19 +23,19 @@ _ARN = re.compile(r"arn:[\w-]+:acm-pca:[a-z0-9-]+:\d+:certificate-authority/[\w-
 
 
 def external_backends(mesh: Resource[Mesh] | None) -> list[CertificateAuthorityBackend]:
-    """The backends of a Mesh that are external authorities, enabled or not."""
+    """The backends of a Mesh that are external CAs, enabled or not."""
     mtls = mesh.spec.mtls if mesh is not None else None
     return [each for each in mtls.backends if each.type in EXTERNAL_TYPES] if mtls is not None else []
 
 
 def why_unusable(config: Config, kind: str, name: str, mesh: str) -> str:
-    """Why a mesh cannot use the authority with this type and name on this replica; "" if it can."""
-    found = next((each for each in config.external_authorities if each.name == name), None)
-    if found is None:
+    """Why a mesh cannot use the CA with this type and name on this replica; "" if it can."""
+    ca = next((each for each in config.external_authorities if each.name == name), None)
+    if ca is None:
         return f"{name!r} is not in the setting externalAuthorities of {config.raft.node_id}; add it on every replica"
-    if kind not in _types(found):
-        return f"{name!r} has the type {', '.join(_types(found))}, not {kind}"
-    if not {mesh, "*"} & set(found.meshes):
+    if kind not in _types(ca):
+        return f"{name!r} has the type {', '.join(_types(ca))}, not {kind}"
+    if not {mesh, "*"} & set(ca.meshes):
         return f"mesh {mesh!r} may not use {name!r}; add it to `meshes` in the setting externalAuthorities"
     return ""
 
@@ -56,24 +56,24 @@ def credential_files(config: Config) -> dict[str, str]:
     """Setting -> path (or "") of the files with keys and credentials."""
     servers: dict[str, VaultServer | None] = {"encryption": config.encryption.vault}
     servers |= {f"externalAuthorities[{n}]": each.vault for n, each in enumerate(config.external_authorities)}
-    found = {"encryption.keyFile": config.encryption.key_file}
+    files = {"encryption.keyFile": config.encryption.key_file}
     for path, vault in servers.items():
         if vault is not None:
-            found |= {
+            files |= {
                 f"{path}.vault.tokenFile": vault.token_file,
                 f"{path}.vault.secretIdFile": vault.secret_id_file,
             }
-    return found
+    return files
 
 
 def check_external_services(config: Config) -> Iterator[str]:
     """Errors in `externalAuthorities` and `encryption`."""
     names = [each.name for each in config.external_authorities]
-    for position, authority in enumerate(config.external_authorities):
+    for position, ca in enumerate(config.external_authorities):
         path = f"externalAuthorities[{position}]"
-        if not authority.name or authority.name in names[:position]:
+        if not ca.name or ca.name in names[:position]:
             yield f"{path}.name: must be set, and differ from the names of the others"
-        yield from _check_ca(path, authority)
+        yield from _check_ca(path, ca)
     encryption = config.encryption
     if encryption.vault != VaultTransit():
         yield from _check_vault("encryption.vault", encryption.vault)

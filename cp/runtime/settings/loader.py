@@ -84,15 +84,15 @@ def _read_file(file: Path) -> str:
 
 def _reason(path: str) -> str | None:
     """Why a setting has no effect; None if it has one."""
-    found = [name for name in kuma_names.WITHOUT_EFFECT if path == name or path.startswith(name + ".")]
-    return kuma_names.WITHOUT_EFFECT[max(found, key=len)] if found else None
+    matching = [name for name in kuma_names.WITHOUT_EFFECT if path == name or path.startswith(name + ".")]
+    return kuma_names.WITHOUT_EFFECT[max(matching, key=len)] if matching else None
 
 
 def _reason_of_variable(variable: str) -> str:
     """Why an environment variable of Kuma has no effect."""
     name = variable.removeprefix(PREFIXES[0]) + "_"
-    found = [path for path in kuma_names.WITHOUT_EFFECT if name.startswith(variable_name(path) + "_")]
-    return kuma_names.WITHOUT_EFFECT[max(found, key=len)] if found else kuma_names.MISSING
+    matching = [path for path in kuma_names.WITHOUT_EFFECT if name.startswith(variable_name(path) + "_")]
+    return kuma_names.WITHOUT_EFFECT[max(matching, key=len)] if matching else kuma_names.MISSING
 
 
 def _without_effect(names: Iterable[str]) -> Iterator[str]:
@@ -102,8 +102,8 @@ def _without_effect(names: Iterable[str]) -> Iterator[str]:
         reason = _reason_of_variable(name) if name.startswith(PREFIXES) else _reason(name)
         if reason is not None:
             by_reason.setdefault(reason, []).append(name)
-    for reason, found in by_reason.items():
-        yield f"{', '.join(sorted(found))}: {'has' if len(found) == 1 else 'have'} no effect: {reason}"
+    for reason, paths in by_reason.items():
+        yield f"{', '.join(sorted(paths))}: {'has' if len(paths) == 1 else 'have'} no effect: {reason}"
 
 
 def load_tree(tree: Mapping[str, Any]) -> Config:
@@ -175,19 +175,19 @@ def check(config: Config) -> list[str]:
 
 def _check_networks(config: Config) -> list[str]:
     """Errors of the networks of virtual addresses."""
-    ipam, found = config.ipam, {}
+    ipam, networks = config.ipam, {}
     for name, range_ in (
         ("meshService", ipam.mesh_service),
         ("meshExternalService", ipam.mesh_external_service),
         ("meshMultiZoneService", ipam.mesh_multi_zone_service),
     ):
         try:
-            network = found[name] = ipaddress.IPv4Network(range_.cidr)
+            network = networks[name] = ipaddress.IPv4Network(range_.cidr)
         except ValueError as error:
             return [f"ipam.{name}.cidr: {range_.cidr!r} must be an IPv4 network such as 241.0.0.0/8: {error}"]
         if network.num_addresses < 256:
             return [f"ipam.{name}.cidr: {range_.cidr!r} must have at least 256 addresses"]
-    pairs = itertools.combinations(found.items(), 2)
+    pairs = itertools.combinations(networks.items(), 2)
     return [
         f"ipam.{one}.cidr, ipam.{other}.cidr: must not overlap"
         for (one, first), (other, second) in pairs
@@ -203,7 +203,7 @@ def _check_source_dir(config: Config) -> list[str]:
         return []
     if not Path(directory).is_absolute() or not Path(directory).is_dir():
         return [f"{name}: {directory!r} must be the absolute path of an existing directory"]
-    found = Path(directory).resolve()
+    resolved = Path(directory).resolve()
     kept = {
         "raft.dataDir": config.raft.data_dir,
         "raft.tlsDir": config.raft.tls_dir,
@@ -217,7 +217,8 @@ def _check_source_dir(config: Config) -> list[str]:
     return [
         f"{name}: must not contain {setting} ({path}), nor be inside it; use a directory with files for meshes only"
         for setting, path in kept.items()
-        if path and (Path(path).resolve().is_relative_to(found) or found.is_relative_to(Path(path).resolve()))
+        if path
+        and (Path(path).resolve().is_relative_to(resolved) or resolved.is_relative_to(Path(path).resolve()))
     ]
 
 

@@ -41,23 +41,25 @@ class StoreUnusable(Unusable):
 def listeners(config: Config) -> list[Listener]:
     """All TCP ports that these settings open; with port 0 the system chooses one."""
     api = config.api_server
-    found = [Listener(config.diagnostics.interface, config.diagnostics.server_port, "diagnostics.serverPort")]
+    result = [
+        Listener(config.diagnostics.interface, config.diagnostics.server_port, "diagnostics.serverPort")
+    ]
     if api.http.enabled:
-        found.append(Listener(api.http.interface, api.http.port, "apiServer.http.port"))
+        result.append(Listener(api.http.interface, api.http.port, "apiServer.http.port"))
     if api.https.enabled:
-        found.append(Listener(api.https.interface, api.https.port, "apiServer.https.port"))
+        result.append(Listener(api.https.interface, api.https.port, "apiServer.https.port"))
     if config.mode == "zone":
-        found.append(Listener(config.dp_server.interface, config.dp_server.port, "dpServer.port"))
+        result.append(Listener(config.dp_server.interface, config.dp_server.port, "dpServer.port"))
         prometheus = config.monitoring_assignment_server
         if prometheus.enabled:
-            found.append(Listener(prometheus.interface, prometheus.port, "monitoringAssignmentServer.port"))
+            result.append(Listener(prometheus.interface, prometheus.port, "monitoringAssignmentServer.port"))
     else:
         kds = config.multizone.global_.kds
-        found.append(Listener(kds.interface, kds.grpc_port, "multizone.global.kds.grpcPort"))
+        result.append(Listener(kds.interface, kds.grpc_port, "multizone.global.kds.grpcPort"))
     if config.raft.peers:
         host, _, port = config.raft.listen.rpartition(":")
-        found.append(Listener(host.strip("[]"), int(port), "raft.listen"))
-    return found
+        result.append(Listener(host.strip("[]"), int(port), "raft.listen"))
+    return result
 
 
 def check_free(found: list[Listener]) -> None:

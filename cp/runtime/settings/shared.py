@@ -18,7 +18,7 @@ _OWN_ENDINGS = ("interface", "port", "Port", "File", "Dir")
 
 def shared_settings(config: Config) -> dict[str, Any]:
     """The shared settings that differ from their defaults, as the tree of a file. Secret ones are omitted, because
-    the answer to a joining replica is not encrypted."""
+    the response to a joining replica is not encrypted."""
     present, defaults = flat(redact_settings(config)), flat(redact_settings(Config()))
     return tree_of(
         {path: value for path, value in present.items() if value != defaults[path] and _is_shared(path)}
@@ -31,14 +31,14 @@ def _is_shared(path: str) -> bool:
 
 def flat(tree: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
     """The settings in a tree, by path; names that are no settings are omitted."""
-    found: dict[str, Any] = {}
+    flattened: dict[str, Any] = {}
     for name, value in tree.items():
         path = prefix + name
         if path in SCHEMA.settings:
-            found[path] = value
+            flattened[path] = value
         elif isinstance(value, Mapping):
-            found |= flat(value, path + ".")
-    return found
+            flattened |= flat(value, path + ".")
+    return flattened
 
 
 def tree_of(settings: Mapping[str, Any]) -> dict[str, Any]:

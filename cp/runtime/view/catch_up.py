@@ -167,8 +167,8 @@ class CatchUp:
         if live.cut_off:
             self.visits, self._cut_off = Visits(), asyncio.get_running_loop().create_future()
         live.was_current, live.stale_reason, live.cut_off, self._failing_since = True, "", "", None
-        for each in self._waiting[:served]:
-            _settle(each)
+        for waiter in self._waiting[:served]:
+            _settle(waiter)
 
     def _failed(self, reason: str, began: float, patience_s: float, *, is_check: bool) -> None:
         """Record a failed request. A single one proves nothing: this process itself may have been held up."""

@@ -32,7 +32,7 @@ from raftstore.port import Workers
 
 log = logging.getLogger(__name__)
 
-# Clocks agree if they differ by less. An answer may be 3 s late, and certificates begin 10 s before they are issued.
+# Clocks agree if they differ by less. A response may be 3 s late, and certificates begin 10 s before they are issued.
 TOLERANCE_S = 5.0
 COMPARE_S, FIRST_COMPARE_S = 5.0, 1.0
 # After this time a doubt that no majority has settled ends in favour of the system clock.
@@ -45,7 +45,7 @@ _elapsed_s = partial(time.clock_gettime, getattr(time, "CLOCK_BOOTTIME", time.CL
 
 
 class Reading(NamedTuple):
-    """The answer of a replica, in Unix seconds. agreed: None if it has never seen a majority."""
+    """The response of a replica, in Unix seconds. agreed: None if it has never seen a majority."""
 
     system: float
     agreed: float | None
@@ -110,7 +110,7 @@ class Clock:
         )
 
     def observe(self, others: Sequence[Reading], asked_at: float) -> None:
-        """Take the answers of the other replicas to a query that was sent at this elapsed time."""
+        """Take the responses of the other replicas to a query that was sent at this elapsed time."""
         own = self._system() - self._elapsed()
         clocks = [own, *(each.system - asked_at for each in others)]
         group = max(([each for each in clocks if _agree(each, one)] for one in clocks), key=len)
@@ -167,7 +167,7 @@ class Clock:
             await self._compare()
 
     def answer(self) -> bytes:
-        """The answer to QUERY."""
+        """The response to QUERY."""
         return msgspec.json.encode(Reading(self._system(), self.now() if self._has_majority else None))
 
     async def _compare(self) -> None:
@@ -181,13 +181,13 @@ class Clock:
                 self.observe(others, asked_at)
 
     async def _ask(self) -> list[Reading]:
-        found = []
+        samples = []
         with contextlib.suppress(StoreError):
-            answers = await self._workers.query_workers(QUERY) if self._workers is not None else {}
-            for first in (each[0] for member, each in answers.items() if each and member != self._node_id):
+            responses = await self._workers.query_workers(QUERY) if self._workers is not None else {}
+            for first in (each[0] for member, each in responses.items() if each and member != self._node_id):
                 with contextlib.suppress(ValueError, msgspec.DecodeError):  # of an earlier release
-                    found.append(msgspec.json.decode(first, type=Reading))
-        return found
+                    samples.append(msgspec.json.decode(first, type=Reading))
+        return samples
 
 
 def _agree(one: float, other: float) -> bool:

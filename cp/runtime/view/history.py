@@ -3,7 +3,7 @@
 Views share structure, so keeping one per commit costs about what the
 commit changed. That answers three requests at no further cost: the state at an index
 (`?at=`), the events after an index (watches that resume), and who changed what
-(`/history`). Before the window the answer is `Compacted`, never a guess.
+(`/history`). Before the window the result is `Compacted`, never a guess.
 """
 
 from __future__ import annotations
@@ -119,7 +119,7 @@ class History:
 
     @property
     def oldest_time_ms(self) -> int | None:
-        """The earliest time for which `index_at` has an answer; None when nothing is kept."""
+        """The earliest time for which `index_at` has a result; None when nothing is kept."""
         if self._base_time_ms is not None:
             return self._base_time_ms
         return self._entries[self._start].time_ms if len(self) else None

@@ -21,6 +21,6 @@ async def view_indexes(workers: Workers | None, live: LiveView, node_id: str) ->
     """For each replica that answers in time, the index of its slowest worker's view. Raises Unavailable."""
     if workers is None:
         return {node_id: live.view.index}
-    answers = await workers.query_workers(_QUERY)
-    indexes = {member: [int(each) for each in found if each.isdigit()] for member, found in answers.items()}
+    responses = await workers.query_workers(_QUERY)
+    indexes = {member: [int(each) for each in found if each.isdigit()] for member, found in responses.items()}
     return {member: min(found) for member, found in indexes.items() if found}

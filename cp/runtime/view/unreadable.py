@@ -56,10 +56,10 @@ class UnreadableRecords:
 
     async def may_return(self) -> bool:
         """After withdrawing: whether the records are gone, or all replicas have answered that they cannot read them."""
-        answers = await self._ask()
-        if not answers or _having(answers, _READ):
+        responses = await self._ask()
+        if not responses or _having(responses, _READ):
             return False
-        return bool(_having(answers, _GONE)) or all(answers.values())
+        return bool(_having(responses, _GONE)) or all(responses.values())
 
     async def _decide(self) -> None:
         """Return if the view may skip its unreadable records. Otherwise withdraw, and raise Unavailable."""
@@ -79,15 +79,15 @@ class UnreadableRecords:
         return reason
 
     async def _ask(self) -> Mapping[str, set[bytes]]:
-        """The answers of each member's workers; nothing if the store is away."""
+        """The responses of each member's workers; nothing if the store is away."""
         if self._workers is None:
             return {}
         asked = [(key, each.version) for key, each in islice(self._live.unreadable.items(), ASKED_MAX)]
         try:
-            answers = await self._workers.query_workers(_QUERY + msgspec.json.encode(asked))
+            responses = await self._workers.query_workers(_QUERY + msgspec.json.encode(asked))
         except StoreError:
             return {}
-        return {member: set(found) for member, found in answers.items()}
+        return {member: set(found) for member, found in responses.items()}
 
     def _answer(self, query: bytes) -> bytes:
         asked = msgspec.json.decode(query.removeprefix(_QUERY), type=list[tuple[ResourceKey, int]])

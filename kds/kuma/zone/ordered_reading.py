@@ -48,11 +48,11 @@ class OrderedReading:
 
     async def _order(self) -> None:
         """Read until the first kinds are there, or the time since the first response is over."""
-        found: dict[str, bytes] = {}
+        encoded: dict[str, bytes] = {}
         others: list[bytes] = []
         until: float | None = None
         clock = asyncio.get_running_loop().time
-        while len(found) < len(FIRST):
+        while len(encoded) < len(FIRST):
             self._reading = asyncio.ensure_future(self._read())
             try:
                 await asyncio.wait(
@@ -66,13 +66,13 @@ class OrderedReading:
             self._reading = None
             until = until or clock() + WAIT_S
             kind = _kind_of(message)
-            if kind in FIRST and kind not in found:
-                found[kind] = message
+            if kind in FIRST and kind not in encoded:
+                encoded[kind] = message
             else:
                 others.append(message)
-        self._early = [*(found[kind] for kind in FIRST if kind in found), *others]
+        self._early = [*(encoded[kind] for kind in FIRST if kind in encoded), *others]
         self._is_ordered = True
-        await self._identified(cluster_id_in(found["Config"]) if "Config" in found else "")
+        await self._identified(cluster_id_in(encoded["Config"]) if "Config" in encoded else "")
 
 
 def _kind_of(message: bytes) -> str:

@@ -1,7 +1,7 @@
 """Answers requests of Global about proxies of this zone: configuration dump, statistics and clusters of an Envoy.
 
 The zone opens a stream for each, on which Global sends requests (kds/kuma/proxy_requests.py). They are answered in
-parallel and in any order, each once: a Global that runs Kuma ends the stream when it gets an answer for which it no
+parallel and in any order, each once: a Global that runs Kuma ends the stream when it gets a response for which it no
 longer waits.
 """
 
@@ -69,8 +69,8 @@ async def serve_requests(
             responses.add(started)
             started.add_done_callback(done)
     finally:
-        for each in responses:
-            each.cancel()
+        for task in responses:
+            task.cancel()
         await asyncio.gather(*responses, return_exceptions=True)
 
 
@@ -78,7 +78,7 @@ async def respond_to(method: str, request: Any, inspect: Inspect) -> bytes:
     """The response to one request: the result, or the reason why there is none."""
     aspect, path = BY_METHOD[method], _PATHS[method]
     key = ResourceKey(request.resource_type, request.resource_mesh, request.resource_name)
-    answer: dict[str, Any] = {"request_id": request.request_id}
+    response: dict[str, Any] = {"request_id": request.request_id}
     try:
         if key.kind not in _KINDS:
             raise CannotInspect(f"resource_type: {key.kind[:80]!r} is not a kind of proxies")
@@ -87,12 +87,12 @@ async def respond_to(method: str, request: Any, inspect: Inspect) -> bytes:
         if len(result) > MESSAGE_BYTES_MAX - _HEAD_BYTES:
             size = f"{len(result) >> 20} MiB, more than Global accepts"
             raise CannotInspect(f"the response has {size}; ask the zone's control plane")
-        answer[aspect.field] = result
+        response[aspect.field] = result
     except CannotInspect as error:
-        answer["error"] = str(error)
+        response["error"] = str(error)
     except TimeoutError:
-        answer["error"] = f"{key.kind} {key.name}: no response within {TIMEOUT_S:g} s"
-    return serialize(aspect.response(**answer))
+        response["error"] = f"{key.kind} {key.name}: no response within {TIMEOUT_S:g} s"
+    return serialize(aspect.response(**response))
 
 
 _PATHS = {aspect.method: path for path, aspect in ASPECTS.items()}
@@ -100,11 +100,11 @@ _PATHS = {aspect.method: path for path, aspect in ASPECTS.items()}
 
 def _query(request: Any) -> dict[str, str]:
     """The query with which our API would get the same."""
-    found = {}
+    parameters = {}
     if getattr(request, "include_eds", False):
-        found["include_eds"] = "true"
+        parameters["include_eds"] = "true"
     if getattr(request, "used_only", False):
-        found["usedonly"] = "true"
+        parameters["usedonly"] = "true"
     if getattr(request, "format", None) == _JSON:
-        found["format"] = "json"
-    return found
+        parameters["format"] = "json"
+    return parameters

@@ -121,7 +121,7 @@ def _url_path(where: str, text: str) -> Errors:
 
 
 def _membership(mesh_name: str, mesh: Mesh, tag_sets: Iterable[Tags]) -> Iterator[FieldError]:
-    """Faults of a Dataplane that joins a mesh; the mesh must accept each of its tag sets.
+    """Return the validation errors of a Dataplane that joins a mesh; the mesh must accept each of its tag sets.
 
     A set is accepted if it matches a requirement, or there are none, and matches no restriction.
     """

@@ -287,11 +287,11 @@ def _inbound(path: str, inbound: Inbound, networking: Networking) -> Errors:
     tags = inbound.tags or {}
     if _has_own(tags) and SERVICE_TAG not in tags:
         yield FieldError(checks.key(f"{path}.tags", SERVICE_TAG), "tag has to exist")
-    if PROTOCOL_TAG in tags and (fault := checks.protocol_error(tags[PROTOCOL_TAG])):
-        yield FieldError(checks.key(f"{path}.tags", PROTOCOL_TAG), f'tag "{PROTOCOL_TAG}" {fault}')
+    if PROTOCOL_TAG in tags and (error := checks.protocol_error(tags[PROTOCOL_TAG])):
+        yield FieldError(checks.key(f"{path}.tags", PROTOCOL_TAG), f'tag "{PROTOCOL_TAG}" {error}')
     yield from checks.tag_set(f"{path}.tags", tags)
-    if inbound.protocol and (fault := checks.protocol_error(inbound.protocol)):
-        yield FieldError(f"{path}.protocol", fault)
+    if inbound.protocol and (error := checks.protocol_error(inbound.protocol)):
+        yield FieldError(f"{path}.protocol", error)
     if inbound.service_probe is not None:
         yield from _service_probe(f"{path}.serviceProbe", inbound.service_probe)
 

@@ -159,16 +159,16 @@ def _shared_ports(listeners: tuple[Listener, ...]) -> Errors:
     protocols: dict[int, set[str]] = defaultdict(set)
     limits: dict[int, set[int]] = defaultdict(set)
     hostnames = Counter((each.port, each.hostname or _WILDCARD) for each in listeners)
-    for each in listeners:
-        protocols[each.port].add(each.protocol)
-        limits[each.port] |= {_limit(each)} - {0}
-    for position, each in enumerate(listeners):
+    for listener in listeners:
+        protocols[listener.port].add(listener.protocol)
+        limits[listener.port] |= {_limit(listener)} - {0}
+    for position, listener in enumerate(listeners):
         path = f"conf.listeners[{position}]"
-        if len(protocols[each.port]) > 1:
+        if len(protocols[listener.port]) > 1:
             yield FieldError(path, "protocol conflicts with other listeners on this port")
-        if hostnames[each.port, each.hostname or _WILDCARD] > 1:
+        if hostnames[listener.port, listener.hostname or _WILDCARD] > 1:
             yield FieldError(path, "multiple listeners for hostname on this port")
-        if len(limits[each.port]) > 1 and _limit(each):
+        if len(limits[listener.port]) > 1 and _limit(listener):
             yield FieldError(f"{path}.resources.connectionLimit", "conflicting values for this port")
 
 

@@ -60,15 +60,15 @@ def fitting_offers(
 ) -> tuple[AvailableService, ...]:
     """The services of several meshes, sorted by mesh. If they exceed the size, only the largest meshes lose some."""
     sized = sorted(((offers_bytes(each), each) for each in meshes if each), key=lambda each: each[0])
-    found: list[AvailableService] = []
+    fitting: list[AvailableService] = []
     for number, (size, offers) in enumerate(sized):
         share = bytes_max // (len(sized) - number)
         if size > share:
             sums = list(accumulate(offers_bytes((each,)) for each in offers))
             offers, size = offers[: bisect_right(sums, share)], share
-        found += offers
+        fitting += offers
         bytes_max -= size
-    return tuple(sorted(found, key=lambda each: each.mesh))
+    return tuple(sorted(fitting, key=lambda each: each.mesh))
 
 
 class ZoneIngress(Model):

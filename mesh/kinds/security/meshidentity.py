@@ -1,4 +1,4 @@
-"""MeshIdentity and MeshTrust: the identities of proxies, and the authorities that they trust."""
+"""MeshIdentity and MeshTrust: the identities of proxies, and the CAs that they trust."""
 
 from __future__ import annotations
 
@@ -194,18 +194,18 @@ def bundled_of(identity: Resource) -> Bundled | None:
 
 
 def creates_trust(identity: Resource) -> bool:
-    """Whether each zone writes a MeshTrust with the authority of an identity."""
+    """Whether each zone writes a MeshTrust with the CA of an identity."""
     bundled = bundled_of(identity)
     return bundled is not None and bundled.mesh_trust_creation != "Disabled"
 
 
 def generated_names(display_name: str) -> tuple[str, str]:
-    """The Secrets with the certificate and the key of an identity's generated authority, as Kuma names them."""
+    """The Secrets with the certificate and the key of an identity's generated CA, as Kuma names them."""
     return f"{display_name}-root-ca", f"{display_name}-private-key"
 
 
 def ca_secret_names(identity: Resource) -> tuple[str, str]:
-    """The Secrets with the certificate and the key of an identity's authority; "" for a part that is elsewhere."""
+    """The Secrets with the certificate and the key of an identity's CA; "" for a part that is elsewhere."""
     bundled = bundled_of(identity)
     if bundled is None:
         return "", ""

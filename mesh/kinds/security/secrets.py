@@ -46,7 +46,7 @@ def validate(resource: Resource, reader: Reader) -> Errors:
 
 
 def in_use(secret: Resource, reader: Reader) -> Errors:
-    """Faults of deleting a Secret that holds a certificate authority of its mesh."""
+    """Return the validation errors of deleting a Secret that holds a certificate authority of its mesh."""
     for identity in reader.list("MeshIdentity", secret.mesh):
         if secret.name in ca_secret_names(identity):
             yield FieldError(

@@ -1,7 +1,7 @@
 """The record of a transition: the proxies of a mesh move from one issuer of certificates to another (docs/adr/0039).
 
     step       certificates come from    proxies trust
-    prepare    the old issuer            the old one; zones create the authority of the new one
+    prepare    the old issuer            the old one; zones create the CA of the new one
     trust      the old issuer            both
     issue      the new issuer            both
     drop       the new issuer            the new one; zones delete the MeshTrusts of the old one
@@ -75,14 +75,16 @@ def parse_transition(value: bytes) -> Transition | None:
 
 
 def rotating_roots(reader: Reader, mesh: str) -> bytes:
-    """The authorities (PEM) that proxies trust while that of `Mesh.mtls` is being replaced; b"" otherwise."""
-    found = transition_of(reader, mesh)
-    return found.roots.encode() if found is not None and not found.has_dropped else b""
+    """The CAs (PEM) that proxies trust while that of `Mesh.mtls` is being replaced; b"" otherwise."""
+    transition = transition_of(reader, mesh)
+    return transition.roots.encode() if transition is not None and not transition.has_dropped else b""
 
 
 def is_trusted(reader: Reader, mesh: str, backend: str) -> bool:
-    """Whether a rotation has sent proxies the authority of a backend, so that the Mesh may change to it."""
-    found = transition_of(reader, mesh)
-    if found is None or not found.roots or found.step not in ("trust", "issue"):
+    """Whether a rotation has sent proxies the CA of a backend, so that the Mesh may change to it."""
+    transition = transition_of(reader, mesh)
+    if transition is None or not transition.roots or transition.step not in ("trust", "issue"):
         return False
-    return any(side.backend and side.backend.get("name") == backend for side in (found.old, found.new))
+    return any(
+        side.backend and side.backend.get("name") == backend for side in (transition.old, transition.new)
+    )

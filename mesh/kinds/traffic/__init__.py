@@ -1,1 +1,1 @@
-"""Policies for traffic: routes, load balancing, timeouts, retries, limits and faults."""
+"""Policies for traffic: routes, load balancing, timeouts, retries, limits and fault injection."""

@@ -164,8 +164,8 @@ def _warn(resource: Resource[MeshRateLimit]) -> Iterator[str]:
     for name, entries in lists.items():
         for number, entry in enumerate(entries):
             http = entry.default.local.http if entry.default.local is not None else None
-            answer = http.on_rate_limit if http is not None else None
-            if answer is not None and answer.status is not None and answer.status < 400:
+            response = http.on_rate_limit if http is not None else None
+            if response is not None and response.status is not None and response.status < 400:
                 path = f"spec.{name}[{number}].default.local.http.requestRate.status"
                 yield f"'{path}' must be 400 or higher. Please update your configuration."
 

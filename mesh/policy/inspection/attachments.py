@@ -31,11 +31,11 @@ def attached_policies(reader: Reader, dataplane: Resource[Dataplane]) -> Json:
     """The policies that select a proxy, or what a builtin gateway listens to."""
     if dataplane.spec.is_builtin_gateway:
         return _gateway(reader, dataplane)
-    found: dict[str, list[Json]] = {}
+    attached: dict[str, list[Json]] = {}
     for kind in sorted(POLICY_KINDS.values(), key=lambda kind: kind.name):
         if policies := matched(reader, dataplane, kind.name).policies:
-            found[kind.name] = [_summary(reader, policy) for policy in policies]
-    items = [{"type": "dataplane", "matchedPolicies": found}] if found else []
+            attached[kind.name] = [_summary(reader, policy) for policy in policies]
+    items = [{"type": "dataplane", "matchedPolicies": attached}] if attached else []
     return {"kind": "SidecarDataplane", "total": len(items), "items": items}
 
 

@@ -45,10 +45,10 @@ def resolve(reader: Reader, policy: Meta, target: TargetRef) -> list[Destination
     section = target.get("sectionName") or ""
     labels, port = _labels(target)
     if labels:
-        found: Iterable[Item] = _by_labels(reader, kind, policy.mesh, labels)
+        items: Iterable[Item] = _by_labels(reader, kind, policy.mesh, labels)
     else:
-        found = _by_name(reader, kind, policy, target)
-    return list(_sections(found, section, port))
+        items = _by_name(reader, kind, policy, target)
+    return list(_sections(items, section, port))
 
 
 def resolve_backend(reader: Reader, author: Meta, ref: TargetRef, zone: str) -> list[Destination]:
@@ -57,16 +57,16 @@ def resolve_backend(reader: Reader, author: Meta, ref: TargetRef, zone: str) -> 
     A name in a route of Global refers to the MeshService of the client's zone. Among resources with the same labels,
     those of other zones come last, oldest first: a zone cannot attract traffic by publishing a similar service.
     """
-    found = resolve(reader, author, ref)
-    if not found and zone and not author.written_in and ref["kind"] == "MeshService":
+    resolved = resolve(reader, author, ref)
+    if not resolved and zone and not author.written_in and ref["kind"] == "MeshService":
         here = Meta(author.kind, author.mesh, author.name, {**author.labels, ORIGIN: "zone", ZONE: zone})
-        found = resolve(reader, here, ref)
+        resolved = resolve(reader, here, ref)
 
     def distance(each: Destination) -> tuple[bool, int]:
         copy = reader.get(*each.meta.key) if each.meta.is_of_other_zone else None
         return (False, 0) if copy is None else (True, copy.created_ms)
 
-    return sorted(found, key=distance) if len(found) > 1 else found
+    return sorted(resolved, key=distance) if len(resolved) > 1 else resolved
 
 
 def resolve_outbound(reader: Reader, proxy: Meta, ref: TargetRef) -> list[ResourceKey]:
@@ -78,9 +78,9 @@ def resolve_outbound(reader: Reader, proxy: Meta, ref: TargetRef) -> list[Resour
     kind, name, namespace = ref["kind"], ref.get("name") or "", ref.get("namespace") or ""
     if name and not namespace and reader.get(kind, proxy.mesh, name) is not None:
         return [ResourceKey(kind, proxy.mesh, name)]
-    found = [ResourceKey(*each.meta.key) for each in resolve_backend(reader, proxy, ref, proxy.zone)]
-    if found or ref.get("labels"):
-        return found
+    keys = [ResourceKey(*each.meta.key) for each in resolve_backend(reader, proxy, ref, proxy.zone)]
+    if keys or ref.get("labels"):
+        return keys
     copies = [
         each for key in reader.lookup("by_display_name", kind, proxy.mesh, name) if (each := reader.get(*key))
     ]
@@ -112,8 +112,8 @@ def _by_labels(reader: Reader, kind: str, mesh: str, labels: Mapping[str, str]) 
         others = {pair for pair in labels.items() if pair[0] != DISPLAY_NAME}
         yield from (item for item in _items(reader, named) if others <= item.meta.labels.items())
         return
-    found = [set(reader.lookup("by_label", kind, mesh, label, value)) for label, value in labels.items()]
-    yield from _items(reader, sorted(set.intersection(*found)))
+    matches = [set(reader.lookup("by_label", kind, mesh, label, value)) for label, value in labels.items()]
+    yield from _items(reader, sorted(set.intersection(*matches)))
 
 
 def _by_name(reader: Reader, kind: str, policy: Meta, target: TargetRef) -> Iterator[Item]:

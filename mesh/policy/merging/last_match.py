@@ -54,9 +54,9 @@ def chosen_clients(selectors: Sequence[Subset], is_chosen: Sequence[bool]) -> li
         else:
             for earlier in bits(overridden):
                 chosen[earlier][1].append(subset)
-    found = [Clients(subset, unless=tuple(unless)) for subset, unless in chosen]
-    runs = [(found[start:end], shared[end]) for start, end in pairwise([0, *shared])]
-    return [*_nested(runs), *found[max(shared, default=0) :]]
+    clients = [Clients(subset, unless=tuple(unless)) for subset, unless in chosen]
+    runs = [(clients[start:end], shared[end]) for start, end in pairwise([0, *shared])]
+    return [*_nested(runs), *clients[max(shared, default=0) :]]
 
 
 def _nested(runs: Sequence[tuple[list[Clients], list[Subset]]]) -> list[Clients]:

@@ -86,12 +86,12 @@ def outbound_rules(reader: Reader, kind: str, mesh: str, policies: Sequence[Item
     for position, entry in enumerate(sort_outbound(outbound_entries(policies))):
         if entry.top["kind"] == "MeshHTTPRoute":
             continue
-        for found in resolve(reader, entry.source.meta, entry.target):
-            destinations[found.kri] = found
-            if found.meta.kind == "Mesh":
+        for resolved in resolve(reader, entry.source.meta, entry.target):
+            destinations[resolved.kri] = resolved
+            if resolved.meta.kind == "Mesh":
                 whole_mesh.append((position, entry))
             else:
-                by_resource.setdefault(found.meta.kri, []).append((position, entry, found.section))
+                by_resource.setdefault(resolved.meta.kri, []).append((position, entry, resolved.section))
     rules = {}
     for identifier in sorted(destinations):
         destination = destinations[identifier]

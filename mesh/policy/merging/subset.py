@@ -110,13 +110,13 @@ def selector_rules(kind: str, entries: Sequence[Entry], steps: Steps | None = No
     by_rarest_tag: dict[Tag | None, list[Subset]] = {}
     for subset in positions:
         by_rarest_tag.setdefault(min(subset, key=uses.__getitem__, default=None), []).append(subset)
-    found = []
+    rules = []
     for subset in sorted(positions, key=len, reverse=True):
         candidates = [other for tag in (None, *subset) for other in by_rarest_tag.get(tag, ())]
         (spend if steps is None else steps.spend)(sum(len(positions[other]) for other in candidates))
         wider = filter(set(subset).issuperset, candidates)
-        found.append(Alternative(subset, sorted(at for other in wider for at in positions[other])))
-    return _rules(kind, entries, found)
+        rules.append(Alternative(subset, sorted(at for other in wider for at in positions[other])))
+    return _rules(kind, entries, rules)
 
 
 _SUBSET_KINDS = frozenset({"Mesh", "MeshSubset", "MeshService", "MeshServiceSubset"})
@@ -166,10 +166,10 @@ def _rules(kind: str, entries: Sequence[Entry], found: Iterable[Alternative]) ->
 
 
 def _positions(selectors: Sequence[Subset]) -> dict[Subset, list[int]]:
-    found: dict[Subset, list[int]] = {}
+    positions: dict[Subset, list[int]] = {}
     for at, subset in enumerate(selectors):
-        found.setdefault(subset, []).append(at)
-    return found
+        positions.setdefault(subset, []).append(at)
+    return positions
 
 
 def alternatives(selectors: Sequence[Subset], steps: Steps) -> list[Alternative]:
@@ -181,13 +181,13 @@ def alternatives(selectors: Sequence[Subset], steps: Steps) -> list[Alternative]
         tags = sorted({tag for subset in clique for tag in subset})
         steps.spend((len(tags) + sum(len(positions[subset]) for subset in clique)) << len(tags))
         groups.append((sorted(at for subset in clique for at in positions[subset]), tags))
-    found = []
+    result = []
     for members, tags in sorted(groups, key=lambda group: ":".join(map(str, group[0])), reverse=True):
         for subset in _combinations(tags):
             present = set(subset)
             if containing := [at for at in members if present.issuperset(selectors[at])]:
-                found.append(Alternative(subset, containing))
-    return sorted(found, key=lambda each: -sum(not tag.negated for tag in each.subset))
+                result.append(Alternative(subset, containing))
+    return sorted(result, key=lambda each: -sum(not tag.negated for tag in each.subset))
 
 
 def _combinations(tags: Sequence[Tag]) -> list[Subset]:
@@ -216,10 +216,10 @@ class Overlaps:
 
     def of(self, subset: Subset) -> int:
         """The selectors that overlap with one: they require no other value for any of its keys."""
-        found = (1 << self._count) - 1
+        mask = (1 << self._count) - 1
         for tag in subset:
-            found &= ~self._by_key.get(tag.key, 0) | self._by_tag.get(tag, 0)
-        return found
+            mask &= ~self._by_key.get(tag.key, 0) | self._by_tag.get(tag, 0)
+        return mask
 
 
 def bits(mask: int) -> Iterator[int]:

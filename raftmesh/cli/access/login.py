@@ -121,7 +121,7 @@ def _wait_for_token(client: Client, begun: _Begun) -> _Granted:
     while time.monotonic() + pause_s < deadline:
         time.sleep(pause_s)
         try:
-            answer = client.call("POST", "/login/token", body={"deviceCode": begun.device_code})
+            response = client.call("POST", "/login/token", body={"deviceCode": begun.device_code})
         except CommandError as error:
             failures += error.status != 429
             may_pass = isinstance(error, Unreachable) or error.status == 429 or error.status >= 500
@@ -129,10 +129,10 @@ def _wait_for_token(client: Client, begun: _Begun) -> _Granted:
                 raise
             pause_s += SLOW_DOWN_S
             continue
-        if answer.status == 200:
-            return _read(answer.body, _Granted)
+        if response.status == 200:
+            return _read(response.body, _Granted)
         failures = 0
-        pause_s += SLOW_DOWN_S if _read(answer.body, dict[str, Any]).get("slowDown") else 0
+        pause_s += SLOW_DOWN_S if _read(response.body, dict[str, Any]).get("slowDown") else 0
     raise CommandError("the code was not confirmed in time; run `raftmesh login` again")
 
 

@@ -84,11 +84,11 @@ def revoke_file(path: str, output: str, connection: Connection) -> None:
 
 
 def _revoke(connection: Connection, body: dict[str, str], output: str) -> None:
-    answer = connection.client().call("POST", "/tokens/revocations", body=body)
+    response = connection.client().call("POST", "/tokens/revocations", body=body)
     if body["id"]:
         text = f"revoked the {body['type']} token {body['id']}"
     else:
         text = f'revoked all {body["type"]} tokens that were issued for "{body["name"]}" so far'
-    show(output, body | {"warnings": answer.body["warnings"]}, text)
-    for warning in answer.body["warnings"]:
+    show(output, body | {"warnings": response.body["warnings"]}, text)
+    for warning in response.body["warnings"]:
         print(f"Warning: {warning}", file=sys.stderr)

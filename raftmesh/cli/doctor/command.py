@@ -81,21 +81,23 @@ def doctor(
     with Progress() as progress:
         progress.show(f"checking {name or 'the cluster'}")
         while True:
-            found = (
+            results = (
                 _of_proxy(connection, part, name, mesh, during_s)
                 if part and part in PROXIES
                 else _of_cluster(connection, part, mesh, config)
             )
-            if not count(found, "error") or time.monotonic() >= deadline:
+            if not count(results, "error") or time.monotonic() >= deadline:
                 break
-            progress.show(f"{count(found, 'error')} errors; retrying for {deadline - time.monotonic():.0f} s")
+            progress.show(
+                f"{count(results, 'error')} errors; retrying for {deadline - time.monotonic():.0f} s"
+            )
             time.sleep(RETRY_S)
-    shown = [each for each in found if not quiet or each.status != "ok"]
+    shown = [each for each in results if not quiet or each.status != "ok"]
     if output in ("table", "wide") and is_terminal(sys.stdout):
         print_fitted(shown, shutil.get_terminal_size().columns, folds_ok=output == "table" and not name)
     else:
         show(output, [each._asdict() for each in shown], report(shown))
-    return 1 if count(found, "error") else 0
+    return 1 if count(results, "error") else 0
 
 
 def _check_arguments(part: str | None, name: str, mesh: str, config: Path | None, during_s: float) -> None:
@@ -121,10 +123,10 @@ def _of_proxy(connection: Connection, part: str, name: str, mesh: str, during_s:
 def _of_cluster(
     connection: Connection, part: str | None, mesh: str, config: Path | None
 ) -> list[CheckResult]:
-    control_plane, found = connection.control_plane(), list[CheckResult]()
+    control_plane, results = connection.control_plane(), list[CheckResult]()
     may_be_stopped = bool(config and not connection.cp_addresses)
     if config:
-        own_address, found = _of_file(config)
+        own_address, results = _of_file(config)
         if own_address and may_be_stopped:
             control_plane = ControlPlane(addresses=(own_address,))
     answered = {}
@@ -132,19 +134,19 @@ def _of_cluster(
         client = connection.client(control_plane=replace(control_plane, addresses=(address,)))
         try:
             answered[client] = replicas.examine(client)
-            found += answered[client].results
+            results += answered[client].results
         except CommandError as error:
-            found.append(_unanswered(address, "replicas", error, "warning" if may_be_stopped else "error"))
+            results.append(_unanswered(address, "replicas", error, "warning" if may_be_stopped else "error"))
     if answered and not may_be_stopped:
-        found += replicas.compare(list(answered.values()))
+        results += replicas.compare(list(answered.values()))
     if answered and part is None:
         newest = max(answered, key=lambda each: answered[each].status.applied_index)
         try:
-            found += proxies.of_meshes(newest, mesh)
-            found += patterns.of_policies(newest, mesh)
+            results += proxies.of_meshes(newest, mesh)
+            results += patterns.of_policies(newest, mesh)
         except CommandError as error:
-            found.append(_unanswered(mesh or "meshes", "proxies", error))
-    return found
+            results.append(_unanswered(mesh or "meshes", "proxies", error))
+    return results
 
 
 def _unanswered(where: str, name: str, error: CommandError, status: Status = "error") -> CheckResult:
@@ -168,11 +170,11 @@ def _of_file(path: Path) -> tuple[str, list[CheckResult]]:
         loaded = load(path, os.environ)
     except SettingsError as error:
         return "", [CheckResult(str(path), "settings", "error", each) for each in error.problems]
-    found = [CheckResult(str(path), "settings", "warning", each) for each in loaded.warnings]
-    found += (
+    results = [CheckResult(str(path), "settings", "warning", each) for each in loaded.warnings]
+    results += (
         CheckResult(str(path), each.name, each.status, each.message)
         for each in checks_of_settings(loaded.config, View.empty())
     )
     http = loaded.config.api_server.http
     host = "localhost" if http.interface in ("", "0.0.0.0", "::") else http.interface
-    return f"http://[{host}]:{http.port}" if ":" in host else f"http://{host}:{http.port}", found
+    return f"http://[{host}]:{http.port}" if ":" in host else f"http://{host}:{http.port}", results

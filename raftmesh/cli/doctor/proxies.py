@@ -70,10 +70,10 @@ def _failing_calls(client: Client, params: dict[str, str]) -> Iterator[CheckResu
             yield CheckResult("meshes", "calls", "warning", _TOO_OLD)
         return
     failing = [each for each in decode_response(traffic["diagnostics"], Diagnostics).items if each.caller]
-    for each in failing[:FAILING_CALLS_MAX]:
-        message = f"{each.error_rate:.2g} calls per second from {each.caller} to {each.name} failed in the last minute"
-        remedy = f"run `raftmesh doctor dataplane` for a proxy of {each.caller}"
-        yield CheckResult(f"{each.caller_mesh}/{each.caller}", "calls", "warning", f"{message}; {remedy}")
+    for call in failing[:FAILING_CALLS_MAX]:
+        message = f"{call.error_rate:.2g} calls per second from {call.caller} to {call.name} failed in the last minute"
+        remedy = f"run `raftmesh doctor dataplane` for a proxy of {call.caller}"
+        yield CheckResult(f"{call.caller_mesh}/{call.caller}", "calls", "warning", f"{message}; {remedy}")
 
 
 def of_proxy(client: Client, kind: str, mesh: str, name: str, during_s: float) -> list[CheckResult]:
@@ -89,35 +89,37 @@ def of_proxy(client: Client, kind: str, mesh: str, name: str, during_s: float) -
         return [CheckResult(where, "connection", "error", f"there is no such {kind}; {remedy}")]
     topology = client.call("GET", "/topology").body
     own = (kind, mesh, name)
-    found = [
+    results = [
         _row(each)
         for each in decode_response(topology["troubles"], Diagnostics).items
         if (each.type, each.mesh, each.name) in (own, ("Mesh", mesh, mesh)) and each.code != "proxy-offline"
     ]
-    found += _outbounds(client, where, decode(resource.body)) if kind == "Dataplane" else ()
-    if not any(each.name.startswith("token-expir") for each in found):
-        found += _token(client, where, own)
+    results += _outbounds(client, where, decode(resource.body)) if kind == "Dataplane" else ()
+    if not any(each.name.startswith("token-expir") for each in results):
+        results += _token(client, where, own)
     proxy = next((each for each in topology["proxies"] if _key(each) == own), None)
     if proxy is None or proxy["status"] == "offline":
         state = (
             f"is disconnected since {proxy['since']}" if proxy and proxy["since"] else "has never connected"
         )
         remedy = "start `raftmesh dp run`; its log names a wrong address, CA or token"
-        return [*found, CheckResult(where, "connection", "error", f"{state}; {remedy}")]
+        return [*results, CheckResult(where, "connection", "error", f"{state}; {remedy}")]
     versions = f"runner {proxy['version']}, Envoy {proxy['envoyVersion']}"
-    found.append(CheckResult(where, "connection", "ok", f"connected since {proxy['since']}; {versions}"))
-    if proxy["certificateExpires"] and not any(each.name.startswith("certificate") for each in found):
-        found.append(CheckResult(where, "certificate", "ok", f"valid until {proxy['certificateExpires']}"))
-    return found + _of_envoy(client, path, where, during_s)
+    results.append(CheckResult(where, "connection", "ok", f"connected since {proxy['since']}; {versions}"))
+    if proxy["certificateExpires"] and not any(each.name.startswith("certificate") for each in results):
+        results.append(CheckResult(where, "certificate", "ok", f"valid until {proxy['certificateExpires']}"))
+    return results + _of_envoy(client, path, where, during_s)
 
 
 def _token(client: Client, where: str, proxy: tuple[str, str, str]) -> Iterator[CheckResult]:
     """The time left of a proxy's token, if it is not announced by a diagnostic."""
     params = dict(zip(("type", "mesh", "name"), proxy, strict=True))
-    for each in client.call("GET", "/expirations", params=params, missing_ok=True).body.get("items", ()):
-        is_over = datetime.fromisoformat(each["expires"]).timestamp() <= time.time()
-        renewal = "its runner renews it while it runs" if each["renews"] else "it does not renew itself"
-        yield CheckResult(where, "token", "error" if is_over else "ok", f"{each['message']}; {renewal}")
+    for expiration in client.call("GET", "/expirations", params=params, missing_ok=True).body.get(
+        "items", ()
+    ):
+        is_over = datetime.fromisoformat(expiration["expires"]).timestamp() <= time.time()
+        renewal = "its runner renews it while it runs" if expiration["renews"] else "it does not renew itself"
+        yield CheckResult(where, "token", "error" if is_over else "ok", f"{expiration['message']}; {renewal}")
 
 
 def _key(row: Json) -> tuple[str, str, str]:

@@ -38,22 +38,24 @@ def examine(client: Client) -> Replica:
             raise
         return _without_checks(client, status)
     where = response.id
-    found = [CheckResult(where, each.name, each.status, each.message) for each in response.checks]
-    found.append(clock_check(response, before_s, time.time()))
+    results = [CheckResult(where, each.name, each.status, each.message) for each in response.checks]
+    results.append(clock_check(response, before_s, time.time()))
     if status.has_quorum:
-        found.append(_log_check(client, where))
-    return Replica(where, response.version, status, response.settings, found)
+        results.append(_log_check(client, where))
+    return Replica(where, response.version, status, response.settings, results)
 
 
 def _without_checks(client: Client, status: ClusterStatus) -> Replica:
     """What can be found out about a replica whose release has no checks of its own."""
     where = status.id
-    found = [CheckResult(where, "replicas", "warning", "its release is too old for most checks; upgrade it")]
+    results = [
+        CheckResult(where, "replicas", "warning", "its release is too old for most checks; upgrade it")
+    ]
     if status.has_quorum:
-        found.append(_log_check(client, where))
+        results.append(_log_check(client, where))
     else:
-        found.append(CheckResult(where, "replicas", "error", "there is no quorum; start more voters"))
-    return Replica(where, "an older release", status, None, found)
+        results.append(CheckResult(where, "replicas", "error", "there is no quorum; start more voters"))
+    return Replica(where, "an older release", status, None, results)
 
 
 def _log_check(client: Client, where: str) -> CheckResult:

@@ -49,9 +49,9 @@ def print_fitted(results: Sequence[CheckResult], columns: int, *, folds_ok: bool
     folds_ok: name the checks that are ok in one entry for each place, without their messages.
     """
     passed: dict[str, list[str]] = {}
-    for each in results:
-        if folds_ok and each.status == "ok":
-            passed.setdefault(each.where, []).append(each.name)
+    for result in results:
+        if folds_ok and result.status == "ok":
+            passed.setdefault(result.where, []).append(result.name)
     folded = [
         CheckResult(where, ", ".join(dict.fromkeys(names)), "ok", "") for where, names in passed.items()
     ]
@@ -59,11 +59,11 @@ def print_fitted(results: Sequence[CheckResult], columns: int, *, folds_ok: bool
     wrapper = textwrap.TextWrapper(
         max(columns, 40), _INDENT, _INDENT, break_long_words=False, break_on_hyphens=False
     )
-    for each in sorted([*folded, *others], key=lambda each: _ORDER.index(each.status)):
-        texts = (f"{each.where}: {each.name}", " ".join(each.message.split()))
+    for result in sorted([*folded, *others], key=lambda each: _ORDER.index(each.status)):
+        texts = (f"{result.where}: {result.name}", " ".join(result.message.split()))
         lines = [line for text in texts for line in wrapper.wrap(printable(text))]
         write_raw(
-            style_text(each.status, _COLOURS[each.status]) + "\n".join(lines)[len(each.status) :] + "\n"
+            style_text(result.status, _COLOURS[result.status]) + "\n".join(lines)[len(result.status) :] + "\n"
         )
     print(_totals(results), end="")
 

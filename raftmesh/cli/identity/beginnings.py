@@ -31,8 +31,8 @@ _GENERATED = {"autogenerate": {"enabled": True}, "insecureAllowSelfSigned": True
 
 
 class Replacement(NamedTuple):
-    """The authority to rotate to. type: of the backend, "" to tell by the rest. certificate, key: PEM. external: a name
-    in the setting `externalAuthorities`. current: PEM of the old authority, if only the control plane can read it."""
+    """The CA to rotate to. type: of the backend, "" to tell by the rest. certificate, key: PEM. external: a name
+    in the setting `externalAuthorities`. current: PEM of the old CA, if only the control plane can read it."""
 
     type: str = ""
     certificate: bytes = b""
@@ -106,7 +106,7 @@ def rotation(state: MeshState, identity: str, replacement: Replacement, now_s: f
     )
 
 
-# --- authorities -----------------------------------------------------------------------------
+# --- CAs -----------------------------------------------------------------------------
 
 
 def _check(replacement: Replacement, now_s: float) -> None:
@@ -123,10 +123,10 @@ def _check(replacement: Replacement, now_s: float) -> None:
     chain = certificates_in(replacement.certificate)
     if replacement.certificate and not chain:
         raise CommandError("--cert-file: has no certificate in PEM")
-    for fault in pair_errors("--cert-file", b"".join(chain), replacement.key) if kind == PROVIDED else ():
-        raise CommandError(f"{fault.field}: {fault.reason}")
-    for each in map(x509.load_pem_x509_certificate, chain):
-        begin, end = each.not_valid_before_utc, each.not_valid_after_utc
+    for error in pair_errors("--cert-file", b"".join(chain), replacement.key) if kind == PROVIDED else ():
+        raise CommandError(f"{error.field}: {error.reason}")
+    for certificate in map(x509.load_pem_x509_certificate, chain):
+        begin, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
         if not begin.timestamp() <= now_s < end.timestamp():
             raise CommandError(f"--cert-file: is only valid from {begin} to {end}")
 
@@ -134,7 +134,7 @@ def _check(replacement: Replacement, now_s: float) -> None:
 def _rotate_mesh_ca(
     state: MeshState, backend: Document, replacement: Replacement, now_s: float
 ) -> Transition:
-    """A builtin authority is replaced inside its Secrets, so that the Mesh stays as its owner has it."""
+    """A builtin CA is replaced inside its Secrets, so that the Mesh stays as its owner has it."""
     mesh, kind, old_name = state.mesh, replacement.type or BUILTIN, backend["name"]
     if not replacement.type and backend["type"] != BUILTIN:
         raise CommandError(
@@ -188,7 +188,7 @@ def _check_distinct(current: list[bytes], chain: bytes) -> None:
 
 
 def _rotate_identity(state: MeshState, identity: Resource, replacement: Replacement) -> Transition:
-    """The proxies move to a second identity with the same IDs: each zone generates its own authority for it."""
+    """The proxies move to a second identity with the same IDs: each zone generates its own CA for it."""
     bundled, old = bundled_of(identity), _stored(state, identity)
     if bundled is None or replacement.type in EXTERNAL_TYPES or replacement.current:
         raise CommandError(
@@ -206,7 +206,7 @@ def _rotate_identity(state: MeshState, identity: Resource, replacement: Replacem
             {"type": "Secret", "secretRef": {"kind": "Secret", "name": each}} for each in secrets
         )
         settings["ca"] = {"certificate": certificate, "privateKey": key}
-    # Only its own MeshTrust shows that the new authority is trusted.
+    # Only its own MeshTrust shows that the new CA is trusted.
     settings |= {"meshTrustCreation": "Enabled"} | ({} if secrets else _GENERATED)
     new = old | {"name": name, "spec": old["spec"] | {"provider": {"type": "Bundled", "bundled": settings}}}
     is_ours = bundled.ca is not None and ca_secret_names(identity) == generated_names(identity.name)
@@ -254,12 +254,12 @@ def _issuing(state: MeshState) -> list[Resource]:
 
 
 def _identity(state: MeshState, name: str, flag: str) -> Resource:
-    found = {each.name: each for each in _issuing(state)}
-    if name not in found:
+    by_name = {each.name: each for each in _issuing(state)}
+    if name not in by_name:
         raise CommandError(
-            f"{flag} {name}: no such MeshIdentity with a provider; there are: {', '.join(found) or 'none'}"
+            f"{flag} {name}: no such MeshIdentity with a provider; there are: {', '.join(by_name) or 'none'}"
         )
-    return found[name]
+    return by_name[name]
 
 
 def _stored(state: MeshState, identity: Resource) -> Document:

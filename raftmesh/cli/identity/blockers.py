@@ -60,12 +60,12 @@ def find_blockers(state: MeshState, transition: Transition) -> Iterator[str]:
 def renamings(state: MeshState, transition: Transition) -> list[Renaming]:
     """How the IDs of proxies change; sorted, each once."""
     before, after = state.at(transition, "trust"), state.at(transition, "drop")
-    found = set()
+    renamed = set()
     for proxy in filter(needs_identity, state.all("Dataplane")):
         (old, was_of_ca), (new, is_of_ca) = _ids(before, proxy), _ids(after, proxy)
         if old != new and all((*old, *new)):
-            found.add(Renaming(old, new, was_of_ca != is_of_ca))
-    return sorted(found)
+            renamed.add(Renaming(old, new, was_of_ca != is_of_ca))
+    return sorted(renamed)
 
 
 def _ids(state: MeshState, proxy: Resource) -> tuple[tuple[str, ...], bool]:
@@ -82,12 +82,12 @@ def _of_kuma(state: MeshState) -> Iterator[str]:
 
 
 def _gaps(before: MeshState, after: MeshState) -> Iterator[str]:
-    found: dict[str, list[str]] = {}
+    gaps: dict[str, list[str]] = {}
     for proxy in before.all("Dataplane"):
         old, new = (gap_of(each.view, proxy, on_global=each.on_global) for each in (before, after))
         if new is not None and old is None:
-            found.setdefault(new.reason, []).append(proxy.display_name)
-    yield from (f"{some_of(names)} would be without identity: {reason}" for reason, names in found.items())
+            gaps.setdefault(new.reason, []).append(proxy.display_name)
+    yield from (f"{some_of(names)} would be without identity: {reason}" for reason, names in gaps.items())
 
 
 def _unverifiable(transition: Transition, before: MeshState, after: MeshState) -> Iterator[str]:
@@ -125,10 +125,12 @@ def _rules_by_client(state: MeshState, renamed: list[Renaming]) -> Iterator[str]
                 ids = [each["spiffeID"] for each in matches or () if "spiffeID" in each]
                 of_policies.setdefault(policy.display_name, []).extend(ids)
     for (kind, _, field), of_policies in lists.items():
-        for each in renamed:
-            old, new = ([name for name, ids in of_policies.items() if _matches(ids, own)] for own in each[:2])
+        for renaming in renamed:
+            old, new = (
+                [name for name, ids in of_policies.items() if _matches(ids, own)] for own in renaming[:2]
+            )
             if bool(old) != bool(new):
-                has, lacks = (each.old, each.new) if old else (each.new, each.old)
+                has, lacks = (renaming.old, renaming.new) if old else (renaming.new, renaming.old)
                 yield f'{kind} "{(old or new)[0]}": {field} matches {" or ".join(has)}; add {" or ".join(lacks)}'
 
 

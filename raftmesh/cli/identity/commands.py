@@ -400,8 +400,8 @@ def trust_zones(mesh: str, yes: bool, output: str, connection: Connection) -> No
     if not state.on_global:
         raise CommandError("this is a zone; run the command on Global")
     identities = (each for each in state.all("MeshIdentity") if each.origin != "zone")
-    found = [each for identity in identities for each in operations(state, shared_trusts(state, identity))]
-    trusts = [each["resource"] for each in found]
+    writes = [each for identity in identities for each in operations(state, shared_trusts(state, identity))]
+    trusts = [each["resource"] for each in writes]
     with narration(output):
         for trust in trusts:
             print(f'MeshTrust "{trust["name"]}": all zones trust {trust["spec"]["trustDomain"]}')
@@ -409,7 +409,7 @@ def trust_zones(mesh: str, yes: bool, output: str, connection: Connection) -> No
             print("nothing to do: all authorities that zones have reported are trusted")
         is_confirmed = bool(trusts) and confirm_write(yes)
     if is_confirmed:
-        driver.client.call("POST", "/transactions", body={"operations": found})
+        driver.client.call("POST", "/transactions", body={"operations": writes})
     show(output, {"written": [trust["name"] for trust in trusts] if is_confirmed else []})
 
 
@@ -420,12 +420,12 @@ def _limited(lines: list[str]) -> list[str]:
 
 def _identity_in(source: str, mesh: str) -> Document:
     documents = read([source], {})
-    found = [decode_document(position, {"mesh": mesh, **each}) for position, each in enumerate(documents)]
-    if [(each.kind, each.mesh) for each in found] != [("MeshIdentity", mesh)]:
+    resources = [decode_document(position, {"mesh": mesh, **each}) for position, each in enumerate(documents)]
+    if [(each.kind, each.mesh) for each in resources] != [("MeshIdentity", mesh)]:
         raise CommandError(
             f"--file {source}: must have one document, a MeshIdentity of mesh {mesh!r} (see --mesh)"
         )
-    return document_of(found[0])
+    return document_of(resources[0])
 
 
 def _pem(path: Path | None) -> bytes:

@@ -65,17 +65,17 @@ class Driver:
 
     def read(self, more: Iterable[str] = _OF_BLOCKERS) -> MeshState:
         """The present state. more: kinds beside those that show the progress."""
-        mesh, found = self._mesh, {}
+        mesh, resources = self._mesh, {}
         for path in (f"/meshes/{mesh}", f"/meshes/{mesh}/secrets/{RECORD}"):
-            answer = self.client.call("GET", path, missing_ok=True)
-            if answer.status != 404:
+            response = self.client.call("GET", path, missing_ok=True)
+            if response.status != 404:
                 versioned = dataclasses.replace(
-                    decode(answer.body), version=version_of(answer.headers["ETag"], path)
+                    decode(response.body), version=version_of(response.headers["ETag"], path)
                 )
-                found[versioned.key] = versioned
-        if not found:
+                resources[versioned.key] = versioned
+        if not resources:
             raise CommandError(f"mesh {mesh!r} does not exist; see `raftmesh get meshes`")
-        transition = transition_of(View.of(found.values()), mesh)
+        transition = transition_of(View.of(resources.values()), mesh)
         everywhere = (
             ("MeshGateway", "DataplaneInsight") if transition and transition.cross_mesh else ("MeshGateway",)
         )
@@ -84,8 +84,8 @@ class Driver:
             listed = (
                 each for each in map(decode, self.client.items(path)) if each.zone not in self._without_zones
             )
-            found |= {each.key: each for each in listed if (each.kind, each.name) != ("Secret", RECORD)}
-        return MeshState(View.of(found.values()), mesh, self._zone)
+            resources |= {each.key: each for each in listed if (each.kind, each.name) != ("Secret", RECORD)}
+        return MeshState(View.of(resources.values()), mesh, self._zone)
 
     def write(
         self, state: MeshState, transition: Transition | None, *, dry_run: bool = False
@@ -149,9 +149,9 @@ class Driver:
 
 def refuse_if_blocked(state: MeshState, transition: Transition) -> None:
     """Raise CommandError with all that the transition would break."""
-    if found := list(find_blockers(state, transition)):
+    if blockers := list(find_blockers(state, transition)):
         raise CommandError(
-            "\n* ".join(["requests would fail, or be judged differently; change this first:", *found])
+            "\n* ".join(["requests would fail, or be judged differently; change this first:", *blockers])
         )
 
 

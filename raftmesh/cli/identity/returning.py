@@ -64,7 +64,7 @@ def returns_of(client: Client, links: Sequence[Mapping[str, Any]]) -> list[Retur
     links: documents of all links of Global. Raises CommandError.
     """
     of_kuma = [link["zone"] for link in links if link["language"] == "kds"]  # their proxies report no steps
-    found = []
+    returns = []
     for mesh in (str(each["name"]) for each in client.items("/meshes")):
         held = {link["zone"]: link["roots"][mesh].encode() for link in links if mesh in link.get("roots", {})}
         if not held and client.call("GET", f"/meshes/{mesh}/secrets/{RECORD}", missing_ok=True).status == 404:
@@ -82,5 +82,5 @@ def returns_of(client: Client, links: Sequence[Mapping[str, Any]]) -> list[Retur
         elif own and (zones or running is not None):
             known = running or Transition(RETURN, Side(), Side(), cross_mesh=has_cross_mesh_gateway(state))
             roots = certificates_in(known.roots.encode(), *held.values(), *own)
-            found.append(Return(mesh, zones, replace(known, roots=b"".join(roots).decode()), driver))
-    return found
+            returns.append(Return(mesh, zones, replace(known, roots=b"".join(roots).decode()), driver))
+    return returns

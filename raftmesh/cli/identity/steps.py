@@ -44,9 +44,9 @@ class MeshState(NamedTuple):
     @property
     def resource(self) -> Resource:
         """The Mesh."""
-        found = self.view.get("Mesh", "", self.mesh)
-        assert found is not None
-        return found
+        resource = self.view.get("Mesh", "", self.mesh)
+        assert resource is not None
+        return resource
 
     def all(self, kind: str) -> list[Resource]:
         """The resources of a kind in the mesh."""
@@ -58,8 +58,8 @@ class MeshState(NamedTuple):
 
     def at(self, transition: Transition, step: Step) -> MeshState:
         """The state as a step would leave it, without what controllers add."""
-        found = wanted_resources(self, replace(transition, step=step))
-        changes = [(key, decode(document) if document else None) for key, document in found.items()]
+        wanted = wanted_resources(self, replace(transition, step=step))
+        changes = [(key, decode(document) if document else None) for key, document in wanted.items()]
         return self._replace(view=self.view.with_changes(self.view.index, changes)[0])
 
 
@@ -84,40 +84,40 @@ def wanted_resources(state: MeshState, transition: Transition | None) -> Wanted:
     old, new = transition.old, transition.new
     issuing, idle = (old, new) if transition.step in ("prepare", "trust") else (new, old)
     kept = Side() if transition.has_dropped else idle
-    found: Wanted = {}
+    wanted: Wanted = {}
     if old.backend != new.backend:
-        found[state.resource.key] = _with_backend(state.resource, issuing.backend or kept.backend)
+        wanted[state.resource.key] = _with_backend(state.resource, issuing.backend or kept.backend)
     for identity in issuing.identities:
-        found |= _of_identity(state, identity, identity, is_announced=not transition.has_dropped)
+        wanted |= _of_identity(state, identity, identity, is_announced=not transition.has_dropped)
     for identity in idle.identities:
         unselecting = None if transition.has_dropped else _without(identity, "selector")
-        found |= _of_identity(state, identity, unselecting, is_announced=not transition.has_dropped)
+        wanted |= _of_identity(state, identity, unselecting, is_announced=not transition.has_dropped)
     secrets = {**dict.fromkeys(idle.secrets), **kept.secrets, **issuing.secrets}
     secrets[RECORD] = base64.b64encode(msgspec.json.encode(transition)).decode()
-    return found | dict(_secret(state, name, data) for name, data in secrets.items())
+    return wanted | dict(_secret(state, name, data) for name, data in secrets.items())
 
 
 def operations(state: MeshState, resources: Wanted) -> list[Document]:
     """The operations of `POST /transactions` for those that differ, on condition of the versions that were read."""
-    found: list[Document] = []
+    result: list[Document] = []
     for key, document in resources.items():
         stored = state.view.get(*key)
         guard = (
             {"ifVersion": 0} if stored is None else {"ifVersion": stored.version} if stored.version else {}
         )
         if document is None and stored is not None:
-            found.append({"op": "delete", "type": key.kind, "mesh": key.mesh, "name": key.name, **guard})
+            result.append({"op": "delete", "type": key.kind, "mesh": key.mesh, "name": key.name, **guard})
         elif document is not None and (stored is None or stored.spec != decode(document).spec):
-            found.append({"op": "put", "resource": document, **guard})
-    return found
+            result.append({"op": "put", "resource": document, **guard})
+    return result
 
 
 def undone(state: MeshState, transition: Transition) -> list[str]:
     """The resources that are not as a written step needs them: somebody applied older ones, or a zone has joined."""
     needed = wanted_resources(state, transition).items()
     checked = {key: each for key, each in needed if key.kind != "MeshTrust" or transition.step != "prepare"}
-    found = (each.get("resource", each) for each in operations(state, checked))
-    return [f'{each["type"]} "{each["name"]}"' for each in found]
+    documents = (each.get("resource", each) for each in operations(state, checked))
+    return [f'{each["type"]} "{each["name"]}"' for each in documents]
 
 
 def document_of(resource: Resource) -> Document:
@@ -144,12 +144,12 @@ def zone_trusts(state: MeshState, identity: Resource) -> Iterator[Resource]:
 
 def shared_trusts(state: MeshState, identity: Resource) -> Wanted:
     """Global's copies of those, which all zones get."""
-    found: Wanted = {}
+    wanted: Wanted = {}
     for trust in zone_trusts(state, identity) if state.on_global else ():
         key = ResourceKey("MeshTrust", state.mesh, f"{identity.name}-of-{trust.zone}")
         spec = {field: document_of(trust)["spec"][field] for field in ("trustDomain", "caBundles")}
-        found[key] = _head(key) | {"labels": {MANAGED_BY: MANAGER}, "spec": spec}
-    return found
+        wanted[key] = _head(key) | {"labels": {MANAGED_BY: MANAGER}, "spec": spec}
+    return wanted
 
 
 def _of_identity(
@@ -158,13 +158,13 @@ def _of_identity(
     """An identity as it is written, its announcer, and Global's copies of its MeshTrusts."""
     key = ResourceKey("MeshIdentity", state.mesh, identity["name"])
     stored, announcer = state.view.get(*key), key._replace(name=announcer_name(key.name))
-    found: Wanted = {key: written, announcer: None}
+    wanted: Wanted = {key: written, announcer: None}
     if is_announced:
-        found[announcer] = _without(identity, "provider") | _head(announcer)
+        wanted[announcer] = _without(identity, "provider") | _head(announcer)
     if written is not None:
-        return found | (shared_trusts(state, stored) if stored is not None else {})
+        return wanted | (shared_trusts(state, stored) if stored is not None else {})
     copies = (each for each in state.all("MeshTrust") if each.labels.get(MANAGED_BY) == MANAGER)
-    return found | {
+    return wanted | {
         each.key: None for each in copies if state.on_global and each.name.startswith(f"{key.name}-of-")
     }
 

@@ -31,18 +31,18 @@ HELD = "held after a restore, and sent no step; see `raftmesh cluster held` in t
 
 def wait_reasons(state: MeshState, transition: Transition, ignored: Ignored = "none") -> list[str]:
     """Why the next step must not be written yet, as phrases; none if it may."""
-    found: list[str] = []
+    reasons: list[str] = []
     if transition.step == "prepare":
-        found += [*_await_cas(state, transition), *_services(state, transition)]
+        reasons += [*_await_cas(state, transition), *_services(state, transition)]
     elif transition.step == "drop":
-        found += _left_trusts(state, transition)
+        reasons += _left_trusts(state, transition)
     late: dict[str, list[str]] = {}
     for insight in _insights(state, transition) if ignored != "all" else ():
         reason = _lateness(state, transition, insight)
         if reason and not (ignored == "offline" and reason == OFFLINE):
             where = f" of zone {insight.zone}" if state.on_global else ""
             late.setdefault(reason, []).append(insight.display_name + where)
-    return found + [f"{some_of(names)}: {reason}" for reason, names in late.items()]
+    return reasons + [f"{some_of(names)}: {reason}" for reason, names in late.items()]
 
 
 def held_proxies(state: MeshState, transition: Transition) -> list[str]:

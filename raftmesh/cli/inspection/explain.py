@@ -77,11 +77,11 @@ def explain(
     params |= {"shadow": "true"} if shadow else {}
     name = stored_name(connection.client(at=at), kind, mesh, name, suggest=True)
     endpoint = f"/meshes/{mesh}/dataplanes/{name}/_explain"
-    answer = connection.client().call("GET", endpoint, params=params).body
+    response = connection.client().call("GET", endpoint, params=params).body
     if output != "table":
-        sys.stdout.write(render(answer, output))
+        sys.stdout.write(render(response, output))
     else:
-        sys.stdout.write(value_text(answer) if resource else proxy_text(answer))
+        sys.stdout.write(value_text(response) if resource else proxy_text(response))
 
 
 # --- one resource or value --------------------------------------------------------------------------------

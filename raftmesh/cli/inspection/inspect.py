@@ -222,13 +222,13 @@ def _proxy(client: Client, base: str, aspect: str, flags: InspectFlags, output: 
 def _policies_of(client: Client, base: str) -> Document:
     """The policies of a proxy; from a Kuma too old for `_rules`, by their attachments."""
     try:
-        answer = client.call("GET", f"{base}/_rules")
+        response = client.call("GET", f"{base}/_rules")
     except CommandError as error:
         older = client.call("GET", f"{base}/policies", missing_ok=True) if error.status == 404 else None
         if older is None or older.status == 404:
             raise
-        answer = older
-    return cast(Document, answer.body)
+        response = older
+    return cast(Document, response.body)
 
 
 # --- what is affected ---------------------------------------------------------------------

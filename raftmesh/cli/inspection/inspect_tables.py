@@ -1,4 +1,4 @@
-"""The tables of `raftmesh inspect`: columns, and how each row is read from the API's answer."""
+"""The tables of `raftmesh inspect`: columns, and how each row is read from the API's response."""
 
 from __future__ import annotations
 
@@ -66,10 +66,10 @@ _COUNTED = {
 
 def _at(document: Document, *path: str) -> Any:
     """The value at a path; None if a part of the path is missing."""
-    found: Any = document
+    value: Any = document
     for part in path:
-        found = (found or {}).get(part)
-    return found
+        value = (value or {}).get(part)
+    return value
 
 
 def _last(insight: Document) -> Document:
@@ -79,8 +79,8 @@ def _last(insight: Document) -> Document:
 
 
 def _sum(insight: Document, counter: str) -> str:
-    found = (_at(one, "status", "total", counter) for one in insight.get("subscriptions") or ())
-    return str(sum(int(value or 0) for value in found))
+    values = (_at(one, "status", "total", counter) for one in insight.get("subscriptions") or ())
+    return str(sum(int(value or 0) for value in values))
 
 
 def _is_online(insight: Document) -> bool:

@@ -28,14 +28,14 @@ def _scopes(rule: Document) -> Iterator[tuple[str, Sequence[Document]]]:
     for field in ("inboundRules", "fromRules"):
         for inbound in rule.get(field) or ():
             service = (inbound["inbound"].get("tags") or {}).get("kuma.io/service", "")
-            for each in inbound["rules"]:
-                yield f"INBOUND {inbound['inbound']['port']}({service})", each["origin"]
-    for each in rule.get("toResourceRules") or ():
-        meta, section = each["resourceMeta"], each.get("resourceSectionName") or ""
-        yield f"OUTBOUND {meta['type']} {meta['name']}{':' if section else ''}{section}", each["origin"]
-    for each in rule.get("toRules") or ():
-        matchers = [f"{'!' if m['not'] else ''}{m['key']}={m['value']}" for m in each["matchers"]]
-        yield f"OUTBOUND {', '.join(matchers) or '*'}", each["origin"]
+            for entry in inbound["rules"]:
+                yield f"INBOUND {inbound['inbound']['port']}({service})", entry["origin"]
+    for entry in rule.get("toResourceRules") or ():
+        meta, section = entry["resourceMeta"], entry.get("resourceSectionName") or ""
+        yield f"OUTBOUND {meta['type']} {meta['name']}{':' if section else ''}{section}", entry["origin"]
+    for entry in rule.get("toRules") or ():
+        matchers = [f"{'!' if m['not'] else ''}{m['key']}={m['value']}" for m in entry["matchers"]]
+        yield f"OUTBOUND {', '.join(matchers) or '*'}", entry["origin"]
 
 
 def _origin_name(origin: Document) -> str:

@@ -41,6 +41,6 @@ def _connection(newest: Document, status: Document, now: datetime) -> str:
 
 
 def _rejections(status: Document) -> Iterator[str]:
-    for each in status.get("rejections") or ():
-        yield f"\nrejects {each['type'].rpartition('.')[2]} {each['name']} (version {each['version']})\n"
-        yield f"  {each['message']}\n"
+    for rejection in status.get("rejections") or ():
+        yield f"\nrejects {rejection['type'].rpartition('.')[2]} {rejection['name']} (version {rejection['version']})\n"
+        yield f"  {rejection['message']}\n"

@@ -79,9 +79,9 @@ def _lines(summary: Document) -> Iterator[str]:
     ]
     yield "\n" + table(("MESH", "mTLS", "PROXIES", "SERVICES", "POLICIES"), rows)
     problems = summary["problems"]
-    for each in problems["items"][:PROBLEMS_SHOWN_MAX]:
-        name = "/".join(part for part in (each.get("mesh"), each.get("name")) if part)
-        yield printable(f"{each['severity']}: {each.get('type', '')} {name}: {each['message']}")
+    for problem in problems["items"][:PROBLEMS_SHOWN_MAX]:
+        name = "/".join(part for part in (problem.get("mesh"), problem.get("name")) if part)
+        yield printable(f"{problem['severity']}: {problem.get('type', '')} {name}: {problem['message']}")
     count = problems["total"]
     yield f"{count or 'No'} known problem{'s' * (count != 1)}; `raftmesh doctor` also checks replicas and traffic"
 

@@ -42,28 +42,28 @@ UNVERIFIED = (
 def suggest(what: str, mesh: str, since_s: float, strict: bool, output: str, connection: Connection) -> None:
     """Print policies that fit the traffic of the last days."""
     params = {"type": what, "mesh": mesh, "since": format_s(round(since_s))}
-    answer = connection.client().call("GET", "/traffic/suggestions", params=params).body
-    coverage, warnings = answer["coverage"], answer["warnings"]
+    response = connection.client().call("GET", "/traffic/suggestions", params=params).body
+    coverage, warnings = response["coverage"], response["warnings"]
     if coverage["since"] is None or (strict and warnings):
         raise CommandError(f"too little traffic was observed: {'; '.join(warnings)}")
     if output == "json":
-        show(output, answer)
+        show(output, response)
         return
     observed = human_duration(coverage["observedSeconds"])
     remarks = [
         f"Fits the calls in mesh {mesh} during {observed} of observation since {coverage['since']}.",
         *(f"Warning: {each}" for each in warnings),
-        *(f"Note: {each}" for each in answer["notes"]),
-        *([UNVERIFIED] if answer["items"] else []),
+        *(f"Note: {each}" for each in response["notes"]),
+        *([UNVERIFIED] if response["items"] else []),
         "Calls that were not seen will fail. Review it, then: raftmesh plan -f FILE"
-        if answer["items"]
+        if response["items"]
         else "There is nothing to suggest.",
     ]
     for line in "\n".join(remarks).splitlines():
         print(f"# {line}")
         if not _is_one_stream():
             print(line, file=sys.stderr)
-    print(yaml.safe_dump_all(answer["items"], sort_keys=False), end="")
+    print(yaml.safe_dump_all(response["items"], sort_keys=False), end="")
 
 
 def _is_one_stream() -> bool:

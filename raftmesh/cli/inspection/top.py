@@ -52,11 +52,11 @@ def top(service: str, mesh: str, window_s: float, once: bool, output: str, conne
     client = connection.client()
     is_live = is_terminal(sys.stdout) and not once and output == "table"
     params = {"mesh": mesh, "service": service, "window": format_s(window_s), "live": json.dumps(is_live)}
-    answer = client.call("GET", "/traffic", params=params).body
+    response = client.call("GET", "/traffic", params=params).body
     if not is_live:
-        show(output, answer, *lines_of(answer))
+        show(output, response, *lines_of(response))
         return
-    lines = lines_of(answer)
+    lines = lines_of(response)
     write_raw(_OWN_SCREEN)
     try:
         while True:

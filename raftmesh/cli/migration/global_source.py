@@ -103,12 +103,12 @@ def read_global(
             )
         }
         return GlobalInventory(own, zones=zones, namespace=namespace, is_alone=True, own_secrets=kept)
-    found = GlobalInventory(own, own.cluster_id, namespace=namespace)
+    inventory = GlobalInventory(own, own.cluster_id, namespace=namespace)
     documents, own.documents = own.documents, []
     for document in documents:
-        found.add(document)
-    found.zones = {zone.name: zone for zone in _zones(client)}
-    return found
+        inventory.add(document)
+    inventory.zones = {zone.name: zone for zone in _zones(client)}
+    return inventory
 
 
 def _is_needed(document: Document) -> bool:

@@ -36,8 +36,8 @@ def superfluous(target: Client, source: Inventory) -> Iterator[ResourceKey]:
 def _is_stored(target: Client, resource: Resource) -> bool:
     """Whether the target has this resource, unchanged."""
     path = path_of(KINDS[resource.kind], resource.mesh, resource.name)
-    answer = target.call("GET", path, missing_ok=True)
-    return answer.status != 404 and _spec(decode(answer.body)) == _spec(resource)
+    response = target.call("GET", path, missing_ok=True)
+    return response.status != 404 and _spec(decode(response.body)) == _spec(resource)
 
 
 def _spec(resource: Resource) -> Any:

@@ -32,17 +32,17 @@ _HIDDEN = "*****"
 
 def kept_settings(config: Mapping[str, Any], version: str) -> dict[str, Any]:
     """The settings of a file, as a tree. config: Kuma's `/config`, {} if it was denied. version: Kuma's."""
-    found = {
+    kept = {
         path: value for path, value in flat(config).items() if path not in _NOT_KEPT and _differs(path, value)
     }
     if version.startswith("3."):
-        found["defaults.compatibility"] = "3.0"
+        kept["defaults.compatibility"] = "3.0"
     # Kuma's own certificate for all servers, which it creates by itself. Its proxies trust it.
     for end in ("tlsCertFile", "tlsKeyFile"):
         for section in ("apiServer.https", "dpServer", "multizone.global.kds"):
-            if found.get(f"{section}.{end}") == found.get(f"general.{end}"):
-                found.pop(f"{section}.{end}", None)
-    return tree_of(found | ALWAYS)
+            if kept.get(f"{section}.{end}") == kept.get(f"general.{end}"):
+                kept.pop(f"{section}.{end}", None)
+    return tree_of(kept | ALWAYS)
 
 
 def what_they_allow(tree: Mapping[str, Any]) -> str:

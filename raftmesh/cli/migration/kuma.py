@@ -67,37 +67,39 @@ def take_inventory(
 
     also: whether a kind is wanted that users cannot write. translates: add what replaces policies of removed kinds.
     """
-    found = _identified(client)
+    inventory = _identified(client)
     older: list[Document] = []
     for name, path, read_only in _served(client):
-        found.kinds.add(name)
-        report(f"reading {path} ({len(found.documents)} resources so far)")
-        if name in _PROXIES and found.mode == "zone":
-            found.self_registered |= _self_registered(client, _PROXIES[name], path)
+        inventory.kinds.add(name)
+        report(f"reading {path} ({len(inventory.documents)} resources so far)")
+        if name in _PROXIES and inventory.mode == "zone":
+            inventory.self_registered |= _self_registered(client, _PROXIES[name], path)
         if (read_only and not also(name)) or name not in KINDS.keys() | REMOVED.keys():
-            found.left[name] = (_count(client, path), COMPUTED if read_only else UNKNOWN)
+            inventory.left[name] = (_count(client, path), COMPUTED if read_only else UNKNOWN)
             continue
         try:
             items = client.items(f"/{path}")
         except CommandError as error:
             if error.status in _DENIED:
-                found.denied[name] = "access denied; use the --token of an administrator"
+                inventory.denied[name] = "access denied; use the --token of an administrator"
             elif error.status == 404:
                 continue  # an older one that does not serve it has none
             else:
                 raise CommandError(f"--address: cannot read the source: {error}") from None
             continue
-        (found.documents if name in KINDS else older).extend(dict(item) for item in items)
+        (inventory.documents if name in KINDS else older).extend(dict(item) for item in items)
     if translates:
-        found.documents, found.translated, found.differences = translate(found.documents, older)
-        if found.mode == "global":
-            found.differences += [
+        inventory.documents, inventory.translated, inventory.differences = translate(
+            inventory.documents, older
+        )
+        if inventory.mode == "global":
+            inventory.differences += [
                 _in_zones_of_kuma(each) for each in older if each["type"] == "ExternalService"
             ]
     else:
         counts = Counter(str(each["type"]) for each in older)
-        found.left |= {kind: (count, _not_translated(kind)) for kind, count in counts.items()}
-    return found
+        inventory.left |= {kind: (count, _not_translated(kind)) for kind, count in counts.items()}
+    return inventory
 
 
 def _self_registered(client: Client, kind: str, path: str) -> set[ResourceKey]:
@@ -153,17 +155,17 @@ def _config(client: Client) -> Mapping[str, Any]:
 
 def at(document: Mapping[str, Any], *path: str) -> Mapping[str, Any]:
     """The object at a path, {} if there is none."""
-    found: Any = document
+    value: Any = document
     for part in path:
-        found = found.get(part) if isinstance(found, Mapping) else None
-    return found if isinstance(found, Mapping) else {}
+        value = value.get(part) if isinstance(value, Mapping) else None
+    return value if isinstance(value, Mapping) else {}
 
 
 def _served(client: Client) -> list[tuple[str, str, bool]]:
     """(kind, path, computed) of the kinds it serves; before Kuma 2.9, which does not list them, those we know."""
-    answer = client.call("GET", "/_resources", missing_ok=True)
-    listed = served_kinds(answer.body)
-    if answer.status == 404 or listed is None:
+    response = client.call("GET", "/_resources", missing_ok=True)
+    listed = served_kinds(response.body)
+    if response.status == 404 or listed is None:
         return [(kind.name, kind.path, kind.read_only) for kind in KINDS.values() if kind.path]
     # On Kubernetes, and in a zone with a Global, Kuma calls every kind read-only, also those that users write.
     is_flag_useful = not all(each.get("readOnly") for each in listed)

@@ -63,25 +63,25 @@ def kuma(flags: MigrateFlags, output: str, connection: Connection) -> int:
 
 def _copy(flags: MigrateFlags, source: Client, target: Client) -> Result:
     with Progress() as progress:
-        found = take_inventory(source, progress.show)
-        present = settings_of(target, found)
-        made = plan(target, found, progress.show)
-    print(f"plan: from {found.product} ({found.mode}) at {source.addresses[0]}")
-    for line in plan_lines(found, made, verbose=flags.verbose):
+        inventory = take_inventory(source, progress.show)
+        present = settings_of(target, inventory)
+        migration = plan(target, inventory, progress.show)
+    print(f"plan: from {inventory.product} ({inventory.mode}) at {source.addresses[0]}")
+    for line in plan_lines(inventory, migration, verbose=flags.verbose):
         print_coloured(line)
-    for line in settings_lines(kept_settings(found.config, found.version), present, flags.settings):
+    for line in settings_lines(kept_settings(inventory.config, inventory.version), present, flags.settings):
         print(line)
-    writes = made.of("create", "update")
+    writes = migration.of("create", "update")
     if not writes:
         print("nothing to write")
-        return result_of(INCOMPLETE if is_incomplete(found, made) else 0, made)
-    if not may_write(flags, found, made):
-        return result_of(INCOMPLETE if is_incomplete(found, made) else 0, made)
+        return result_of(INCOMPLETE if is_incomplete(inventory, migration) else 0, migration)
+    if not may_write(flags, inventory, migration):
+        return result_of(INCOMPLETE if is_incomplete(inventory, migration) else 0, migration)
     reason = flags.reason or f"migrated from {source.addresses[0]}"[:200]
     with Progress() as progress:
-        outcome = write(target, made, reason_headers(reason), progress.show)
-    for line in report_lines(found, made, outcome):
+        outcome = write(target, migration, reason_headers(reason), progress.show)
+    for line in report_lines(inventory, migration, outcome):
         print(line)
     if outcome.failed or outcome.differing:
-        return result_of(1, made)
-    return result_of(INCOMPLETE if is_incomplete(found, made) else 0, made)
+        return result_of(1, migration)
+    return result_of(INCOMPLETE if is_incomplete(inventory, migration) else 0, migration)

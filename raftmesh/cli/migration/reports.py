@@ -114,8 +114,8 @@ def settings_of(target: Client, found: Inventory) -> dict[str, Any]:
     index = target.call("GET", "/").body
     if not isinstance(index, dict) or "raftmesh" not in index:
         raise CommandError("--cp-address: the target is not a control plane of raftmesh")
-    answer = target.call("GET", "/config").body
-    config = answer if isinstance(answer, dict) else {}
+    response = target.call("GET", "/config").body
+    config = response if isinstance(response, dict) else {}
     mode = config.get("mode", "zone")
     if mode != found.mode:
         raise CommandError(
@@ -148,13 +148,13 @@ def settings_lines(kept: dict[str, Any], present: dict[str, Any], file: Path | N
 
 def _missing_settings(kept: dict[str, Any], present: dict[str, Any]) -> dict[str, Any]:
     """The part of `kept` that differs from the present settings. Both are trees."""
-    found = {}
+    missing = {}
     for name, value in kept.items():
         if isinstance(value, dict):
             value = _missing_settings(value, present.get(name) or {})
         if value not in ({}, present.get(name)):
-            found[name] = value
-    return found
+            missing[name] = value
+    return missing
 
 
 # --- the plan ---------------------------------------------------------------------------

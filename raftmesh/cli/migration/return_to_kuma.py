@@ -47,13 +47,13 @@ class Change(NamedTuple):
 def copy_back(flags: MigrateFlags, source: Client, target: Client) -> Result:
     """Show what differs, and write what is confirmed to the source."""
     with Progress() as progress:
-        found = read_global(source, progress.show)
-        if found.is_alone:
+        inventory = read_global(source, progress.show)
+        if inventory.is_alone:
             raise CommandError("--back: the source must be a global control plane")
         if flags.manifests:
-            add_manifests(found, flags.manifests)
-        changes = list(changes_of(found, _own(target, found, progress)))
-    if denied := sorted({"Secret", "GlobalSecret"} & found.own.denied.keys()):
+            add_manifests(inventory, flags.manifests)
+        changes = list(changes_of(inventory, _own(target, inventory, progress)))
+    if denied := sorted({"Secret", "GlobalSecret"} & inventory.own.denied.keys()):
         raise CommandError(
             f"--token: the source denies access to {' and '.join(denied)}, so zones that return could lose keys and "
             "CAs; use the token of an administrator, or --manifests"
@@ -61,8 +61,8 @@ def copy_back(flags: MigrateFlags, source: Client, target: Client) -> Result:
     for change in changes:
         print_coloured(f"{change.action} {_name(change)} at the source")
     plan = [plan_entry(change.action, change.key) for change in changes]
-    if found.namespace and changes:
-        return Result(_for_kubectl(found, changes, flags.output_dir), plan)
+    if inventory.namespace and changes:
+        return Result(_for_kubectl(inventory, changes, flags.output_dir), plan)
     if changes and not confirm_write(flags.yes):
         return Result(0, plan)
     failed = [problem for change in changes if (problem := _write(source, change))]
@@ -122,8 +122,8 @@ def _differing(source: Client, target: Client, written: Sequence[Change]) -> lis
 
 
 def _changes(source: Client, target: Client, progress: Progress) -> list[Change]:
-    found = read_global(source, progress.show)
-    return list(changes_of(found, _own(target, found, progress)))
+    inventory = read_global(source, progress.show)
+    return list(changes_of(inventory, _own(target, inventory, progress)))
 
 
 def _name(change: Change) -> str:

@@ -1,6 +1,6 @@
 """Plan which of another control plane's resources to write here and in which order, then write them.
 
-The plan comes from dry runs on the target, by the code that writes the resources, so a fault is known before
+The plan comes from dry runs on the target, by the code that writes the resources, so an error is known before
 anything is written. Labels that a control plane computes are not copied: the target computes its own. Copies
 that belong to another control plane (a zone's on Global, Global's in a zone) come by synchronisation instead.
 """
@@ -59,12 +59,12 @@ class Migration:
 
 def plan(target: Client, found: Inventory, report: Callable[[str], None]) -> Migration:
     """Plan an action for each resource, by dry runs. Raises CommandError if the target cannot do them."""
-    made = Migration()
+    migration = Migration()
     present = {mesh["name"]: mesh for mesh in target.items("/meshes")}
     wanted: list[Document] = []
     for document in found.documents:
         if reason := _skip_reason(document, found):
-            made.items.append(Item(key_of(document), "skip", reason))
+            migration.items.append(Item(key_of(document), "skip", reason))
         else:
             wanted.append(document)
     if found.is_taken_over:
@@ -77,10 +77,10 @@ def plan(target: Client, found: Inventory, report: Callable[[str], None]) -> Mig
         operations = [{"op": "put", "resource": copy_document(each, present)} for each in documents]
     meshes = [each for each in operations if each["resource"]["type"] == "Mesh"]
     for batch in batches(operations, count_max=DRY_RUN_BATCH):
-        report(f"planning {len(made.items)} of {len(found.documents)}")
-        made.items += _planned(target, batch, [mesh for mesh in meshes if mesh not in batch])
-    made.only_here = list(_only_here(target, found))
-    return made
+        report(f"planning {len(migration.items)} of {len(found.documents)}")
+        migration.items += _planned(target, batch, [mesh for mesh in meshes if mesh not in batch])
+    migration.only_here = list(_only_here(target, found))
+    return migration
 
 
 def _for_proxy(document: Document) -> Document:
@@ -134,19 +134,19 @@ def copy_document(document: Document, present: Mapping[str, Mapping[str, Any]]) 
     labels = {
         name: value for name, value in (document.get("labels") or {}).items() if name not in _COMPUTED_LABELS
     }
-    made = {name: value for name, value in document.items() if name not in _NOT_COPIED | {"labels"}}
-    if made["type"] == "Mesh":
+    copy = {name: value for name, value in document.items() if name not in _NOT_COPIED | {"labels"}}
+    if copy["type"] == "Mesh":
         # Its policies are copied; those that somebody deleted must not come back by themselves.
-        skipped = present.get(made["name"], {_SKIP: ["*"]}).get(_SKIP)
-        made.pop(_SKIP, None)
-        made |= {_SKIP: skipped} if skipped else {}
-    return made | ({"labels": labels} if labels else {})
+        skipped = present.get(copy["name"], {_SKIP: ["*"]}).get(_SKIP)
+        copy.pop(_SKIP, None)
+        copy |= {_SKIP: skipped} if skipped else {}
+    return copy | ({"labels": labels} if labels else {})
 
 
 def takeover_operation(document: Document) -> Document:
     """The operation that writes a document as its zones know it: with the same labels, and without further policies."""
-    made = {name: value for name, value in document.items() if name not in _NOT_COPIED}
-    return {"op": "put", "resource": made, "initialPolicies": False, "addLabels": False}
+    copy = {name: value for name, value in document.items() if name not in _NOT_COPIED}
+    return {"op": "put", "resource": copy, "initialPolicies": False, "addLabels": False}
 
 
 # --- dry runs -------------------------------------------------------------------------------
@@ -158,7 +158,7 @@ def _planned(target: Client, batch: list[Document], first: list[Document]) -> It
     first: meshes that the plan creates elsewhere, without which their resources would be rejected.
     """
     try:
-        answer = _dry_run(target, [*first, *batch])
+        response = _dry_run(target, [*first, *batch])
     except CommandError as error:
         if error.status not in (400, 405, 412, 413):
             raise
@@ -171,7 +171,7 @@ def _planned(target: Client, batch: list[Document], first: list[Document]) -> It
             reason = " ".join(str(error).split())
             yield Item(key_of(batch[0]["resource"]), "refuse", reason)
         return
-    results = answer["results"][len(first) : len(first) + len(batch)]
+    results = response["results"][len(first) : len(first) + len(batch)]
     for operation, result in zip(batch, results, strict=True):
         changes = tuple(result["changes"]) if result["outcome"] == "updated" else ()
         warnings = tuple(result.get("warnings") or ())

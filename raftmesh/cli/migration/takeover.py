@@ -79,54 +79,56 @@ class Takeover(NamedTuple):
 def take_over(flags: MigrateFlags, source: Client, target: Client) -> Result:
     """Show the plan, write what is confirmed, and show how to move the zones."""
     with Progress() as progress:
-        found = read_global(source, progress.show, translates=flags.translate)
+        inventory = read_global(source, progress.show, translates=flags.translate)
         if flags.manifests:
-            add_manifests(found, flags.manifests)
-        settings = settings_of(target, found.own)
-        if found.is_alone and _other_zones(found, target):  # their zone tokens must stay valid
-            found.own.documents = [each for each in found.own.documents if each["type"] != "GlobalSecret"]
-        made = plan(target, found.own, progress.show)
-        takeover = _planned(found, made, target, settings)
-    if found.is_alone:
+            add_manifests(inventory, flags.manifests)
+        settings = settings_of(target, inventory.own)
+        if inventory.is_alone and _other_zones(inventory, target):  # their zone tokens must stay valid
+            inventory.own.documents = [
+                each for each in inventory.own.documents if each["type"] != "GlobalSecret"
+            ]
+        migration = plan(target, inventory.own, progress.show)
+        takeover = _planned(inventory, migration, target, settings)
+    if inventory.is_alone:
         _require_no_conflict(takeover, target)
     _print_plan(flags, takeover, settings, source.addresses[0])
-    if denied := sorted({"Secret", "GlobalSecret"} & found.own.denied.keys()):
+    if denied := sorted({"Secret", "GlobalSecret"} & inventory.own.denied.keys()):
         raise CommandError(
             f"--token: the source denies access to {' and '.join(denied)}, without which the zones would lose their "
             "keys and CAs; use the token of an administrator, or --manifests"
         )
-    status = INCOMPLETE if is_incomplete(found.own, made) else 0
+    status = INCOMPLETE if is_incomplete(inventory.own, migration) else 0
     if takeover.is_complete:
         print("\n".join(next_lines(takeover.moves, takeover.address)))
-        return result_of(status, made)
-    if not may_write(flags, found.own, made):
-        return result_of(status, made)
+        return result_of(status, migration)
+    if not may_write(flags, inventory.own, migration):
+        return result_of(status, migration)
     headers = reason_headers(flags.reason or f"taken over from {source.addresses[0]}"[:200])
     with Progress() as progress:
         outcome, copied = _write(target, takeover, headers, progress)
-    for line in chain(report_lines(found.own, made, outcome), _copied_lines(copied)):
+    for line in chain(report_lines(inventory.own, migration, outcome), _copied_lines(copied)):
         print(line)
     if outcome.failed or copied.problems:
-        return result_of(1, made)
+        return result_of(1, migration)
     for zone in takeover.not_admitted:
         print(
             f"next: admit zone {zone}, which has no token: raftmesh zone allow {zone} --without-token --from CIDR"
         )
-    for line in next_lines(takeover.moves, takeover.address, is_alone=found.is_alone):
+    for line in next_lines(takeover.moves, takeover.address, is_alone=inventory.is_alone):
         print(line)
     if flags.follow:
         _follow(source, target, headers)
-    return result_of(status, made)
+    return result_of(status, migration)
 
 
 def _print_plan(flags: MigrateFlags, takeover: Takeover, settings: dict[str, Any], address: str) -> None:
-    found, own = takeover.found, takeover.found.own
+    inventory, own = takeover.found, takeover.found.own
     print(
-        f"plan: from {own.product} ({'a zone without a Global' if found.is_alone else 'global'}) at {address}"
+        f"plan: from {own.product} ({'a zone without a Global' if inventory.is_alone else 'global'}) at {address}"
     )
     for line in chain(plan_lines(own, takeover.made, verbose=flags.verbose), _more_lines(takeover)):
         print_coloured(line)
-    if not found.is_alone:  # which keeps its settings
+    if not inventory.is_alone:  # which keeps its settings
         for line in settings_lines(kept_settings(own.config, own.version), settings, flags.settings):
             print(line)
     elif flags.settings or flags.follow:
@@ -251,9 +253,11 @@ def _follow(source: Client, target: Client, headers: Mapping[str, str]) -> None:
     shown: list[str] = []
     while True:
         try:
-            found = read_global(source, lambda _: None)
-            moves = moves_of(found, target)
-            behind = {move.zone: found.copies.get(move.zone, []) for move in moves if move.newest_is_there}
+            inventory = read_global(source, lambda _: None)
+            moves = moves_of(inventory, target)
+            behind = {
+                move.zone: inventory.copies.get(move.zone, []) for move in moves if move.newest_is_there
+            }
             problems = copy_zones(target, behind, headers, lambda _: None).problems
         except CommandError as error:
             moves, problems = [], (f"{' '.join(str(error).split())}; trying again",)

@@ -40,25 +40,27 @@ def copy_zones(
             gone = [{"mesh": mesh, "name": name} for k, mesh, name in stored[zone] - wanted if k == kind]
             for body in _bodies(kind, [each for each in documents if each["type"] == kind], gone):
                 try:
-                    answer = target.call("PUT", f"/zone-links/{zone}/copies", body=body, headers=headers).body
+                    response = target.call(
+                        "PUT", f"/zone-links/{zone}/copies", body=body, headers=headers
+                    ).body
                 except CommandError as error:
                     problems.append(f"{kind} of zone {zone}: {' '.join(str(error).split())}")
                     continue
-                changed += answer["changed"]
-                problems += [_problem(kind, zone, each) for each in answer["refused"]]
+                changed += response["changed"]
+                problems += [_problem(kind, zone, each) for each in response["refused"]]
     return Copied(changed, tuple(problems))
 
 
 def _stored(target: Client, zones: Iterable[str]) -> dict[str, set[tuple[str, str, str]]]:
     """What this control plane has of these zones."""
-    found: dict[str, set[tuple[str, str, str]]] = {zone: set() for zone in zones}
+    by_zone: dict[str, set[tuple[str, str, str]]] = {zone: set() for zone in zones}
     for kind in KINDS.values():
         if kind.path and kind.kds:
             for document in target.items(f"/{kind.path}"):
                 labels = document.get("labels") or {}
-                if labels.get(ORIGIN) == "zone" and labels.get(ZONE) in found:
-                    found[labels[ZONE]].add(_key(document))
-    return found
+                if labels.get(ORIGIN) == "zone" and labels.get(ZONE) in by_zone:
+                    by_zone[labels[ZONE]].add(_key(document))
+    return by_zone
 
 
 def _key(document: Mapping[str, Any]) -> tuple[str, str, str]:

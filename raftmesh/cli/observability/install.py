@@ -124,10 +124,10 @@ def write_files(
 
 
 def _address(option: str, text: str, port: int) -> str:
-    found = _ADDRESS.fullmatch(text)
-    if found is None or not 0 < int(found[2] or port) < 65536:
+    match = _ADDRESS.fullmatch(text)
+    if match is None or not 0 < int(match[2] or port) < 65536:
         raise CommandError(f"{option} {text!r}: must be HOST or HOST:PORT, with an IPv6 address in brackets")
-    return f"{found[1]}:{found[2] or port}"
+    return f"{match[1]}:{match[2] or port}"
 
 
 def _url(option: str, text: str) -> str:

@@ -123,14 +123,14 @@ def finish(output: str, connection: Connection) -> None:
     status = client.call("GET", "/cluster").body
     if "version" not in status:
         raise CommandError(f"{status['id']} runs raftmesh {FIRST_RELEASE}: upgrade all replicas first")
-    answer = client.call("POST", "/cluster/finish-upgrade").body
-    if answer["version"] == answer["previousVersion"]:
-        show(output, answer, f"the cluster is already at version {answer['version']}")
+    response = client.call("POST", "/cluster/finish-upgrade").body
+    if response["version"] == response["previousVersion"]:
+        show(output, response, f"the cluster is already at version {response['version']}")
     else:
         show(
             output,
-            answer,
-            f"the cluster is now at version {answer['version']}; older releases are refused from now on",
+            response,
+            f"the cluster is now at version {response['version']}; older releases are refused from now on",
         )
 
 
@@ -139,11 +139,11 @@ def finish(output: str, connection: Connection) -> None:
 @connection_options
 def discard(output: str, connection: Connection) -> None:
     """Delete the records that no replica can read."""
-    answer = connection.client().call("POST", "/cluster/discard-unreadable").body
-    lines = [f"deleted {name}" for name in answer["deleted"]] or ["all records can be read"]
-    if answer["remaining"]:
-        lines.append(f"{answer['remaining']} remain; run this command again")
-    show(output, answer, *lines)
+    response = connection.client().call("POST", "/cluster/discard-unreadable").body
+    lines = [f"deleted {name}" for name in response["deleted"]] or ["all records can be read"]
+    if response["remaining"]:
+        lines.append(f"{response['remaining']} remain; run this command again")
+    show(output, response, *lines)
 
 
 # --- changing --------------------------------------------------------------------------------
@@ -160,9 +160,9 @@ def add(node_id: str, address: str, voter: bool, replaced: str, output: str, con
     """Add a replica that already has its certificate."""
     role = "voter" if voter or replaced else "observer"
     body = {"id": node_id, "address": address, "role": role, "replaces": replaced}
-    answer = connection.client().call("POST", "/cluster/members", body=body).body
+    response = connection.client().call("POST", "/cluster/members", body=body).body
     done = f"{node_id} is added as {'an observer' if role == 'observer' else 'a voter'}"
-    _print_outcome(output, answer, f"{done} and replaces {replaced}" if replaced else done)
+    _print_outcome(output, response, f"{done} and replaces {replaced}" if replaced else done)
 
 
 @cluster.command()
@@ -171,8 +171,8 @@ def add(node_id: str, address: str, voter: bool, replaced: str, output: str, con
 @connection_options
 def promote(node_id: str, output: str, connection: Connection) -> None:
     """Make an observer a voter once it has caught up."""
-    answer = connection.client().call("POST", f"/cluster/members/{quote(node_id, safe='')}/promote").body
-    _print_outcome(output, answer, f"{node_id} is a voter")
+    response = connection.client().call("POST", f"/cluster/members/{quote(node_id, safe='')}/promote").body
+    _print_outcome(output, response, f"{node_id} is a voter")
 
 
 @cluster.command()
@@ -181,8 +181,8 @@ def promote(node_id: str, output: str, connection: Connection) -> None:
 @connection_options
 def remove(node_id: str, output: str, connection: Connection) -> None:
     """Remove a replica; a leader transfers its leadership first."""
-    answer = connection.client().call("DELETE", f"/cluster/members/{quote(node_id, safe='')}").body
-    _print_outcome(output, answer, f"{node_id} is removed; its process can be stopped for good")
+    response = connection.client().call("DELETE", f"/cluster/members/{quote(node_id, safe='')}").body
+    _print_outcome(output, response, f"{node_id} is removed; its process can be stopped for good")
 
 
 @cluster.command("transfer-leader")
@@ -268,11 +268,11 @@ def join_cluster(flags: JoinFlags, output: str) -> None:
                 f"--tls-dir {flags.tls_dir}: already has a key of {flags.node_id}; use another directory"
             )
         request = join_protocol.make_request(found, flags.node_id, flags.address, key)
-        answer = client.call("POST", "/cluster/join", body=request).body
-        if not isinstance(answer, dict):
+        response = client.call("POST", "/cluster/join", body=request).body
+        if not isinstance(response, dict):
             raise CommandError("--cp-address: not the API of a raftmesh control plane")
-        ca, certificate, voters = join_protocol.check_response(found, flags.node_id, key, answer)
-        shared = json.loads(answer.get("settings") or "{}")
+        ca, certificate, voters = join_protocol.check_response(found, flags.node_id, key, response)
+        shared = json.loads(response.get("settings") or "{}")
         save_node(flags.tls_dir, flags.node_id, ca, certificate, private_pem(key))
     except (StoreError, OSError) as error:
         raise CommandError(str(error)) from error
@@ -302,10 +302,10 @@ def join_cluster(flags: JoinFlags, output: str) -> None:
 def recover_cluster(data_dir: Path, unsafe_new_cluster: bool, output: str) -> None:
     """Continue with one replica after a majority of voters is permanently lost."""
     try:
-        found = offline_recovery.verify(data_dir)
-        term, index = found.last
+        report = offline_recovery.verify(data_dir)
+        term, index = report.last
         warning = (
-            f"{found.node_id} has everything up to entry {index} of term {term}. Writes that the cluster "
+            f"{report.node_id} has everything up to entry {index} of term {term}. Writes that the cluster "
             "acknowledged after that, if any, are lost. The other replicas must never start again with the "
             "data that they have: they would form a second cluster. Among several survivors, use the one whose "
             "last entry has the highest term and, among equals, the highest index"
@@ -318,8 +318,8 @@ def recover_cluster(data_dir: Path, unsafe_new_cluster: bool, output: str) -> No
     print(f"Warning: {warning}.", file=sys.stderr)
     show(
         output,
-        {"nodeId": found.node_id, "term": term, "index": index},
-        f"{found.node_id} is now the only voter of a new cluster; start it, then add new replicas",
+        {"nodeId": report.node_id, "term": term, "index": index},
+        f"{report.node_id} is now the only voter of a new cluster; start it, then add new replicas",
     )
 
 

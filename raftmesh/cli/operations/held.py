@@ -67,9 +67,9 @@ def confirm(yes: bool, output: str, connection: Connection) -> int:
 def _lines(items: list[dict[str, Any]]) -> Iterator[str]:
     """The plan, with proxies that have the same changes together."""
     groups: dict[tuple[str, int, bool, tuple[str, ...]], list[str]] = {}
-    for each in items:
-        name = f"{each['mesh']}/{each['name']}" if each["mesh"] else f"{each['type']} {each['name']}"
-        groups.setdefault((each["reason"], each["count"], each["renews"], tuple(each["changes"])), []).append(
+    for item in items:
+        name = f"{item['mesh']}/{item['name']}" if item["mesh"] else f"{item['type']} {item['name']}"
+        groups.setdefault((item["reason"], item["count"], item["renews"], tuple(item["changes"])), []).append(
             name
         )
     for (reason, count, renews, changes), names in sorted(groups.items()):

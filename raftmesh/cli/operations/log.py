@@ -35,21 +35,21 @@ def log_group() -> None:
 def verify_command(data_dir: Path, output: str) -> None:
     """Check every byte of the log and the snapshots."""
     try:
-        found = offline_recovery.verify(data_dir)
+        report = offline_recovery.verify(data_dir)
     except StoreError as error:
         raise CommandError(str(error)) from error
-    log, (term, index) = found.log, found.last
+    log, (term, index) = report.log, report.last
     document = {
-        "nodeId": found.node_id,
-        "cluster": found.cluster_id,
+        "nodeId": report.node_id,
+        "cluster": report.cluster_id,
         "firstIndex": log.first_index,
         "commitIndex": log.commit_index,
         "lastEntry": {"index": index, "term": term},
-        "snapshots": [header.index for header in found.snapshots],
+        "snapshots": [header.index for header in report.snapshots],
         "tornTail": bool(log.torn),
-        "recovering": found.recovering,
+        "recovering": report.recovering,
     }
-    show(output, document, *_verified_lines(found))
+    show(output, document, *_verified_lines(report))
 
 
 def _verified_lines(found: offline_recovery.Found) -> Iterator[str]:

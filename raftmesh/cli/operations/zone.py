@@ -135,9 +135,9 @@ def details(link: Document, now: datetime) -> Iterator[str]:
         yield f"received:    {link['received']} resources"
     yield f"behind:      {link['lagEvents']} events, {link['lagSeconds']:.1f} s"
     yield f"not copied:  {link['withheld']} withheld, {link['refused']} refused"
-    for each in link["problems"]:
-        side = "the peer: " if each["side"] == "peer" else ""
-        yield f"  {_named(each)}: {side}{each['reason']}"
+    for problem in link["problems"]:
+        side = "the peer: " if problem["side"] == "peer" else ""
+        yield f"  {_named(problem)}: {side}{problem['reason']}"
     yield f"held:        {zone_confirm.count_of(link)} differences"
     yield from zone_confirm.plan_lines(link)
 
@@ -201,11 +201,11 @@ def enable(zone: str, output: str, connection: Connection) -> None:
 
 def _switch(client: Client, zone: str, output: str, *, enabled: bool) -> None:
     path = f"/zones/{quote(zone, safe='')}"
-    answer = client.call("GET", path, missing_ok=True)
-    if answer.status == 404:
+    response = client.call("GET", path, missing_ok=True)
+    if response.status == 404:
         raise _unknown(zone, client)
-    headers = {"If-Match": answer.headers["ETag"]}
-    client.call("PUT", path, body={**answer.body, "enabled": enabled}, headers=headers)
+    headers = {"If-Match": response.headers["ETag"]}
+    client.call("PUT", path, body={**response.body, "enabled": enabled}, headers=headers)
     outcome = "others can use its services" if enabled else "others cannot use its services any more"
     text = f"{zone} is {'enabled' if enabled else 'disabled'}: {outcome}"
     show(output, {"zone": zone, "enabled": enabled}, text)

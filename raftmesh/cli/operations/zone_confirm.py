@@ -91,11 +91,11 @@ def plan_lines(link: Document) -> Iterator[str]:
     """What a confirmation would do. It names fields but no values, so it has no secrets."""
     for side, held in sides(link):
         yield f"  held {side} (- delete, ~ change, + create):"
-        for each in held:
-            lines = [*(f"- {name}" for name in each["names"]), *each.get("changes", ())]
-            yield from (f"    {line[:2]}{each['kind']} {line[2:]}" for line in lines)
-            if (more := each["deleted"] + each.get("changed", 0) - len(lines)) > 0:
-                yield f"      and {more} more of the kind {each['kind']}"
+        for hold in held:
+            lines = [*(f"- {name}" for name in hold["names"]), *hold.get("changes", ())]
+            yield from (f"    {line[:2]}{hold['kind']} {line[2:]}" for line in lines)
+            if (more := hold["deleted"] + hold.get("changed", 0) - len(lines)) > 0:
+                yield f"      and {more} more of the kind {hold['kind']}"
             if any("-token-revocations" in line for line in lines):
                 yield "      tokens that were revoked would be valid again; revoke them again first"
 
@@ -182,8 +182,8 @@ def _confirm(
     )
     if (asks_for_deletions or not only_deletes) and not confirm_write(flags.yes):
         return []
-    for each in returns:
-        each.trust(flags.wait_s, force=flags.force)
+    for returning in returns:
+        returning.trust(flags.wait_s, force=flags.force)
     for name in zones:
         client.call("PUT", _path(name, "/takeover"), body={})
     for link in holding:
@@ -193,9 +193,9 @@ def _confirm(
             _path(link["zone"], "/confirmation"),
             body=body | ({"kinds": kinds} if kinds else {}),
         )
-    for each in returns:
-        _await_zones(client, each, 0.0 if flags.force else flags.wait_s)
-        each.finish(flags.wait_s, force=flags.force)
+    for returning in returns:
+        _await_zones(client, returning, 0.0 if flags.force else flags.wait_s)
+        returning.finish(flags.wait_s, force=flags.force)
     names = sorted({*zones, *(link["zone"] for link in holding)})
     print(f"confirmed: {', '.join(names)}" if names else "done")
     return names
@@ -228,12 +228,12 @@ def _returns(
                 "Global, which changes it in steps, or here with --force"
             )
         return []
-    found = returns_of(client, every)
-    if zone and not force and any(each.zones - {zone} for each in found):
+    returns = returns_of(client, every)
+    if zone and not force and any(each.zones - {zone} for each in returns):
         raise CommandError(
             "other zones hold the same CA; confirm all zones together, or this one with --force"
         )
-    return [] if zone and force else found
+    return [] if zone and force else returns
 
 
 def _print_plan(
@@ -247,8 +247,8 @@ def _print_plan(
             waits.append("  it goes on waiting until it is confirmed by name")
         if lines := [*waits, *plan_lines(link)]:
             print(f"zone {link['zone']}:", *lines, sep="\n")
-    for each in returns:
-        print(f"mesh {each.mesh!r}: all zones change to the CA that Global has, in three steps")
+    for returning in returns:
+        print(f"mesh {returning.mesh!r}: all zones change to the CA that Global has, in three steps")
         print("  if it was retired because it leaked, see `raftmesh docs zones#after-a-restore` first")
     if zones:
         meshes = ", ".join(str(each["name"]) for each in client.items("/meshes")) or "none"

@@ -4,7 +4,7 @@ Both sides are compared first, and nothing is written without a confirmation. Ea
 an interrupted command is continued by running it again:
 
 1. Global issues a token for the zone, and the zone checks that it reaches Global, which admits it.
-2. What the zone's proxies need, and Global lacks, is copied there: meshes with their authorities and signing keys.
+2. What the zone's proxies need, and Global lacks, is copied there: meshes with their CAs and signing keys.
 3. The zone records the link. Its replicas follow at once.
 4. The command waits until both sides are connected.
 """
@@ -153,8 +153,8 @@ def _sides(connection: Connection, global_api: str, flags: JoinFlags) -> Sides:
     overview = global_.call("GET", f"/zones+insights/{name}", missing_ok=True)
     joined = zone.call("GET", "/global-link").body.get("cluster") == index.get("clusterId")
     insight = None if overview.status == 404 or joined else overview.body
-    if faults := join_errors(index, config, name, insight):
-        raise CommandError("\n* ".join([f"{name} cannot join {global_api}:", *faults]))
+    if errors := join_errors(index, config, name, insight):
+        raise CommandError("\n* ".join([f"{name} cannot join {global_api}:", *errors]))
     kds = config["multizone"]["global"]["kds"]
     return Sides(
         zone,
@@ -186,15 +186,15 @@ def _compared(flags: JoinFlags, sides: Sides) -> Comparison:
     """Print what joining changes. Raises CommandError if the operator has to decide something first."""
     served = {each["name"] for each in served_kinds(sides.global_.call("GET", "/_resources").body) or ()}
     kinds = [KINDS[name] for name in KINDS_TO_COPY if name in served]
-    made = compare(read(sides.zone, kinds), read(sides.global_, kinds), sides.version)
-    for line in _lines(made):
+    comparison = compare(read(sides.zone, kinds), read(sides.global_, kinds), sides.version)
+    for line in _lines(comparison):
         print(line)
-    if made.differing and not flags.prefer:
+    if comparison.differing and not flags.prefer:
         raise CommandError(
             "both sides have other resources of these names; repeat with --prefer global to keep those of Global, "
             "or with --prefer zone to replace them there, for all its zones"
         )
-    return made
+    return comparison
 
 
 def _lines(made: Comparison) -> Iterator[str]:
@@ -241,10 +241,10 @@ def _copy(sides: Sides, documents: Sequence[Any]) -> None:
         operations = [{"op": "put", "resource": each} for each in documents]
         sides.global_.call("POST", "/transactions", body={"operations": operations})
         return
-    for each in documents:
-        kind = KINDS[each["type"]]
-        base = f"/meshes/{each['mesh']}" if kind.scope == "mesh" else ""
-        sides.global_.call("PUT", f"{base}/{kind.path}/{each['name']}", body=each)
+    for document in documents:
+        kind = KINDS[document["type"]]
+        base = f"/meshes/{document['mesh']}" if kind.scope == "mesh" else ""
+        sides.global_.call("PUT", f"{base}/{kind.path}/{document['name']}", body=document)
 
 
 def _token(flags: JoinFlags, sides: Sides) -> str:
@@ -267,11 +267,11 @@ def _wait(sides: Sides, timeout_s: float) -> None:
     deadline, reason = time.monotonic() + timeout_s, "no attempt was made yet"
     with Progress() as progress:
         while time.monotonic() < deadline:
-            answer = sides.zone.call("GET", f"/zone-links/{sides.name}", missing_ok=True)
-            if answer.status == 200:
-                if answer.body["connected"]:
+            response = sides.zone.call("GET", f"/zone-links/{sides.name}", missing_ok=True)
+            if response.status == 200:
+                if response.body["connected"]:
                     return
-                reason = answer.body["lastError"] or reason
+                reason = response.body["lastError"] or reason
             progress.show(f"waiting for the connection: {reason}")
             time.sleep(POLL_S)
     raise CommandError(f"{sides.name} has joined, but is not connected after {timeout_s:g} s: {reason}")

@@ -69,12 +69,12 @@ def print_version(detailed: bool, output: str) -> None:
 
 def variables_without_effect(environ: Mapping[str, str]) -> list[str]:
     """The environment variables for proxies that neither this runner nor kuma-dp has."""
-    found = []
+    variables = []
     for variable in environ.keys() - entries_of(f"{KUMA_DP} run").keys():
         name = variable.removeprefix("RAFTMESH_").removeprefix("KUMA_")
         if name != variable and name.startswith(OTHER_COMMANDS) and name not in VARIABLES:
-            found.append(variable)
-    return sorted(found)
+            variables.append(variable)
+    return sorted(variables)
 
 
 def _with_redirection(options: Options, flags: RunFlags) -> Options:

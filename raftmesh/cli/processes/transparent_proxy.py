@@ -154,11 +154,11 @@ FLAGS: Final = (
 
 def _setting_options(function: Function) -> Function:
     """Add --config and FLAGS. A switch may have a value, as in kumactl: `--redirect-dns=false`."""
-    for each in reversed(FLAGS):
+    for flag in reversed(FLAGS):
         switch: dict[str, Any] = (
-            {"is_flag": False, "flag_value": "true", "metavar": "[BOOL]"} if each.is_switch else {}
+            {"is_flag": False, "flag_value": "true", "metavar": "[BOOL]"} if flag.is_switch else {}
         )
-        function = click.option(each.name, each.parameter, multiple=each.is_list, help=each.help, **switch)(
+        function = click.option(flag.name, flag.parameter, multiple=flag.is_list, help=flag.help, **switch)(
             function
         )
     text = "settings; - for standard input"
@@ -191,11 +191,11 @@ def settings_from(paths: Sequence[str], given: Mapping[str, Any], environ: Mappi
         )
         documents.append(read_file(text, path))
     flags: dict[str, Any] = {}
-    for each in FLAGS:
-        if (value := given[each.parameter]) not in (None, ()):
-            if each.is_list:
-                value = list(value) if each.path.endswith("UIDs") else ",".join(value)
-            flags[each.path] = value
+    for flag in FLAGS:
+        if (value := given[flag.parameter]) not in (None, ()):
+            if flag.is_list:
+                value = list(value) if flag.path.endswith("UIDs") else ",".join(value)
+            flags[flag.path] = value
     if flags.get("redirect.dns.enabled") == flags.get("redirect.dns.captureAll") == "true":
         raise BadInput("--redirect-dns: excludes --redirect-all-dns-traffic; name one of them")
     settings = merge_settings(documents, environ, flags)
@@ -259,8 +259,8 @@ def uninstall_redirection(paths: Sequence[str], if_unused: bool, **given: Any) -
     if if_unused and _is_used(settings):
         print("the proxy accepts connections, so the redirection stays")
         return
-    found = uninstall(settings)
-    print("the redirection was removed" if found else "there was no redirection")
+    removed = uninstall(settings)
+    print("the redirection was removed" if removed else "there was no redirection")
 
 
 def _is_used(settings: Settings) -> bool:

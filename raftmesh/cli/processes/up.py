@@ -69,8 +69,8 @@ def _demo(directory: Path, zones_count: int | None, *, script: bool, is_fixed: b
     if zones_count is None:
         mesh = LocalMesh(directory, ports=ports(LocalMesh.PORTS, [ZONE_PORTS] * 3))
         return mesh, lambda: demo.run_script(mesh) if script else demo.run_until_stopped(mesh)
-    found = ports(LocalZones.ports_count(zones_count), LocalZones.known_ports(zones_count))
-    zones = LocalZones(directory, ports=found, zones=zones_count)
+    chosen_ports = ports(LocalZones.ports_count(zones_count), LocalZones.known_ports(zones_count))
+    zones = LocalZones(directory, ports=chosen_ports, zones=zones_count)
     return zones, lambda: zone_demo.run_script(zones) if script else zone_demo.run_until_stopped(zones)
 
 

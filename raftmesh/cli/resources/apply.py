@@ -264,7 +264,7 @@ def _existing(client: Client, keys: Sequence[Key], ignore_not_found: bool) -> li
     """Return the keys of existing resources, each once. Raises CommandError for another, unless it is ignored."""
     unique = list(dict.fromkeys(keys))
     index = client.index()
-    found = [
+    existing = [
         key
         for key in unique
         if client.call(
@@ -272,12 +272,12 @@ def _existing(client: Client, keys: Sequence[Key], ignore_not_found: bool) -> li
         ).status
         != 404
     ]
-    if len(found) < len(unique) and not ignore_not_found:
-        kind, _, name = next(key for key in unique if key not in found)
+    if len(existing) < len(unique) and not ignore_not_found:
+        kind, _, name = next(key for key in unique if key not in existing)
         raise CommandError(
             f'there is no {kind} with name "{name}", so nothing was deleted; use --ignore-not-found'
         )
-    return found
+    return existing
 
 
 def _delete_named(
@@ -285,17 +285,17 @@ def _delete_named(
 ) -> tuple[Result, ...]:
     if not name:
         raise CommandError("NAME: is required, unless --silent is given")
-    answer = client.call("DELETE", path_of(kind, mesh, name), headers=headers, missing_ok=True)
-    if answer.status == 404 and (copy := copy_name(client, kind, mesh, name)) != name:
+    response = client.call("DELETE", path_of(kind, mesh, name), headers=headers, missing_ok=True)
+    if response.status == 404 and (copy := copy_name(client, kind, mesh, name)) != name:
         if kind.name not in INSIGHT_OF_KIND and copy.startswith(f"{name}-"):
             remedy = f'to delete the copy from another cluster, name it "{copy}"'
             raise CommandError(f'there is no {kind.name} with name "{name}"; {remedy}')
-        answer = client.call("DELETE", path_of(kind, mesh, copy), headers=headers, missing_ok=True)
-    if answer.status == 404 and not ignore_not_found:
+        response = client.call("DELETE", path_of(kind, mesh, copy), headers=headers, missing_ok=True)
+    if response.status == 404 and not ignore_not_found:
         raise CommandError(
             f'there is no {kind.name} with name "{name}"{similar_name(client, kind, mesh, name)}'
         )
-    return () if answer.status == 404 else (Result(kind.name, mesh, name, "deleted"),)
+    return () if response.status == 404 else (Result(kind.name, mesh, name, "deleted"),)
 
 
 def _delete_silent(client: Client, kind: Kind, mesh: str, reason: str) -> tuple[Result, ...]:

@@ -120,12 +120,12 @@ def read(client: Client, kinds: Iterable[Kind], at: str = "") -> list[Document]:
     first = client.call("GET", "/meshes", params={"at": at, "size": "1"} if at else {"size": "1"})
     index = first.headers.get(INDEX_HEADER, "")
     params = {"at": index} if index else {}
-    found: list[Document] = []
+    documents: list[Document] = []
     with Progress() as progress:
         for kind in kinds:
-            progress.show(f"reading {kind.path} ({len(found)} resources so far)")
-            found += map(dict, client.items(f"/{kind.path}", params))
-    return found
+            progress.show(f"reading {kind.path} ({len(documents)} resources so far)")
+            documents += map(dict, client.items(f"/{kind.path}", params))
+    return documents
 
 
 def arrange_documents(documents: Iterable[Document], profile: str = "all") -> list[Document]:
@@ -152,16 +152,16 @@ def _rank(document: Document) -> tuple[int, str, str, str]:
 
 
 def _exported(document: Document, profile: str, secrets: set[tuple[str, str]]) -> Document:
-    made = dict(document)
-    if made["type"] == "Mesh":
-        made["skipCreatingInitialPolicies"] = ["*"]
+    copy = dict(document)
+    if copy["type"] == "Mesh":
+        copy["skipCreatingInitialPolicies"] = ["*"]
     if profile in _FEDERATION:
-        labels = {name: value for name, value in made.get("labels", {}).items() if name != ORIGIN}
-        made.pop("labels", None)
-        made |= {"labels": labels} if labels else {}
-        if made["type"] == "Mesh" and made.get("mtls"):
-            made["mtls"] = _provided(made["name"], made["mtls"], secrets)
-    return made
+        labels = {name: value for name, value in copy.get("labels", {}).items() if name != ORIGIN}
+        copy.pop("labels", None)
+        copy |= {"labels": labels} if labels else {}
+        if copy["type"] == "Mesh" and copy.get("mtls"):
+            copy["mtls"] = _provided(copy["name"], copy["mtls"], secrets)
+    return copy
 
 
 def _provided(mesh: str, mtls: Document, secrets: set[tuple[str, str]]) -> Document:

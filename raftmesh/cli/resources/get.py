@@ -146,26 +146,26 @@ def _kinds_and_name(argument: str, name: str) -> tuple[list[Kind], str]:
 
 def _get_one(client: Client, kind: Kind, mesh: str, name: str, output: str, if_none_match: str) -> str:
     headers = {"If-None-Match": f'"{version_of(if_none_match, "--if-none-match")}"'} if if_none_match else {}
-    answer = client.call("GET", path_of(kind, mesh, name), headers=headers, missing_ok=True)
-    if answer.status == 404 and (copy := copy_name(client, kind, mesh, name)) != name:
-        answer = client.call("GET", path_of(kind, mesh, copy), headers=headers, missing_ok=True)
-    if answer.status == NOT_MODIFIED:
+    response = client.call("GET", path_of(kind, mesh, name), headers=headers, missing_ok=True)
+    if response.status == 404 and (copy := copy_name(client, kind, mesh, name)) != name:
+        response = client.call("GET", path_of(kind, mesh, copy), headers=headers, missing_ok=True)
+    if response.status == NOT_MODIFIED:
         print(f"{kind.name} {name!r} is still at version {if_none_match}", file=sys.stderr)
         return ""
-    if answer.status == 404:
+    if response.status == 404:
         where, hint = (
             f" in {mesh} mesh" if kind.scope == "mesh" else "",
             similar_name(client, kind, mesh, name),
         )
         raise CommandError(f"No resources found{where}: there is no {kind.name} with name {name!r}{hint}")
     if output == "etag":
-        return answer.headers["ETag"].strip('"') + "\n"
+        return response.headers["ETag"].strip('"') + "\n"
     if output == "yaml":
-        return resource_yaml(kind, answer.body)
+        return resource_yaml(kind, response.body)
     return (
-        render(answer.body, output)
+        render(response.body, output)
         if output == "json"
-        else _formatted([kind], {"items": [answer.body]}, output)
+        else _formatted([kind], {"items": [response.body]}, output)
     )
 
 

@@ -123,11 +123,11 @@ def _print_events(events: Iterable[Document], output: str) -> None:
 
 
 def _export(client: Client, params: Mapping[str, str], count: int) -> None:
-    answer = client.call("GET", "/history", params={**params, "format": "jsonl"})
+    response = client.call("GET", "/history", params={**params, "format": "jsonl"})
     # The client has decoded a response of a single line.
-    text = answer.body if isinstance(answer.body, str) else orjson.dumps(answer.body).decode() + "\n"
+    text = response.body if isinstance(response.body, str) else orjson.dumps(response.body).decode() + "\n"
     sys.stdout.write("".join(text.splitlines(keepends=True)[: count or None]))
-    oldest = answer.headers.get(OLDEST_HEADER, "0")
+    oldest = response.headers.get(OLDEST_HEADER, "0")
     if "since" not in params and oldest != "0":
         warn(f"changes before index {oldest} were compacted")
 
@@ -206,8 +206,8 @@ def diff(
 
 
 def _document(client: Client, kind: Kind, mesh: str, name: str) -> Any:
-    answer = client.call("GET", path_of(kind, mesh, name), missing_ok=True)
-    return None if answer.status == 404 else answer.body
+    response = client.call("GET", path_of(kind, mesh, name), missing_ok=True)
+    return None if response.status == 404 else response.body
 
 
 @command()

@@ -48,7 +48,7 @@ VALID, INVALID, UNREADABLE = 0, 1, 2
 
 
 class LintResult(NamedTuple):
-    """The faults and warnings of one document. key: None if it is not a resource."""
+    """The errors and warnings of one document. key: None if it is not a resource."""
 
     position: int
     key: ResourceKey | None
@@ -85,16 +85,16 @@ def lint(
     except CommandError as error:
         print(f"Error: {error}", file=sys.stderr)
         return UNREADABLE if isinstance(error, Unreadable) else INVALID
-    found = lint_documents(documents, _config(mode, zone))
-    failed = sum(bool(each.title) for each in found)
-    warned = sum(bool(each.warnings) for each in found)
+    results = lint_documents(documents, _config(mode, zone))
+    failed = sum(bool(each.title) for each in results)
+    warned = sum(bool(each.warnings) for each in results)
     if output == "json":
         sys.stdout.write(
-            orjson.dumps([_document(each, documents[each.position]) for each in found]).decode() + "\n"
+            orjson.dumps([_document(each, documents[each.position]) for each in results]).decode() + "\n"
         )
     else:
-        for each in found:
-            _print(each, documents[each.position])
+        for result in results:
+            _print(result, documents[result.position])
         print(f"{len(documents)} checked, {failed} invalid, {warned} with warnings")
     return INVALID if failed or (strict and (warned or gaps)) else VALID
 
@@ -106,7 +106,7 @@ def _config(mode: str, zone: str) -> Config:
 
 
 def lint_documents(documents: Sequence[Mapping[str, Any]], config: Config) -> list[LintResult]:
-    """The documents with faults or warnings, in their order."""
+    """The documents with errors or warnings, in their order."""
     return sorted(_lint_each(documents, config), key=lambda found: found.position)
 
 
@@ -115,12 +115,12 @@ def _lint_each(documents: Sequence[Mapping[str, Any]], config: Config) -> Iterat
     seen: dict[ResourceKey, int] = {}
     for n, document in sorted(enumerate(documents), key=_meshes_first):
         try:
-            made: Plan = plan(view, [PutOp(document)], config, allowed=allow_everything)
+            write_plan: Plan = plan(view, [PutOp(document)], config, allowed=allow_everything)
         except Problem as problem:
-            faults = tuple((each.field, each.reason) for each in problem.invalid)
-            yield LintResult(n, _key(document), problem.detail, faults, ())
+            errors = tuple((each.field, each.reason) for each in problem.invalid)
+            yield LintResult(n, _key(document), problem.detail, errors, ())
             continue
-        view, result = made.view, made.results[0]
+        view, result = write_plan.view, write_plan.results[0]
         warnings = result.warnings
         if result.key in seen:
             warnings += (f"the same resource as resource[{seen[result.key]}]; the later one takes effect",)

@@ -3,7 +3,7 @@
 *Pre-vote* (thesis 9.6). Before a node increments its term, it asks whether it would win. It
 would not while a majority hears a leader or has newer entries. So a node that was partitioned,
 or that cannot receive, returns without deposing a leader. The core calls
-`may_campaign` when its timer expires; the answer is no until a pre-vote was won.
+`may_campaign` when its timer expires; it returns False until a pre-vote was won.
 
 *Leader stickiness* (4.2.3). A follower that heard its leader within the minimum election timeout
 ignores votes of higher terms, and so does a leader that hears a quorum. A leadership transfer

@@ -7,7 +7,7 @@ yet committed an entry of its own term does not know the commit index: its reads
 
 A follower forwards the request to its leader. The result None means: not confirmed; retry.
 
-Answers are matched by number, and a late answer must not match a request of a later
+Answers are matched by number, and a late response must not match a request of a later
 process: numbers start at a random epoch, because a restarted node does not know which it used.
 """
 

@@ -225,12 +225,12 @@ class Receiver:
             # been requested: the leader would take this offset for the request, and start at the wrong one.
             if at < offer.size and current.accepting:
                 self._send_offset(current.peer, offer.index, at)
-        found = current.reader.finish()
-        if found.header.index != offer.index:
+        decoded = current.reader.finish()
+        if decoded.header.index != offer.index:
             raise Corrupt(
-                f"the snapshot was offered with index {offer.index}, but has index {found.header.index}"
+                f"the snapshot was offered with index {offer.index}, but has index {decoded.header.index}"
             )
-        return found
+        return decoded
 
     async def _install(self, current: _Receiving, found: Snapshot) -> None:
         header = found.header

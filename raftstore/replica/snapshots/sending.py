@@ -30,7 +30,7 @@ class _Sending:
     """The transfer of the snapshot in file `name` to one follower.
 
     offset: the next byte to send; -1 until the follower has sent its offset. confirmed: bytes that it has.
-    heard_at: when its last answer arrived.
+    heard_at: when its last response arrived.
     """
 
     name: str

@@ -63,15 +63,15 @@ def parts_of(resource: Resource) -> list[Part]:
 
 def ordered_parts(view: View, policies: Iterable[Item]) -> list[Part]:
     """The parts of policies, least important first; elements of `to` are also ordered by their targets."""
-    found: list[Part] = []
+    ordered: list[Part] = []
     outbound: list[Item] = []
     for policy in policies:
         stored = view.get(*policy.meta.key)
         assert stored is not None, "policies come from the view"
-        found += [part for part in parts_of(stored) if part.field != "to"]
+        ordered += [part for part in parts_of(stored) if part.field != "to"]
         outbound.append(policy)
     entries = sort_outbound(outbound_entries(outbound))
-    return found + [
+    return ordered + [
         Part(ResourceKey(*entry.source.meta.key), "to", entry.source.rule_index) for entry in entries
     ]
 
@@ -163,20 +163,20 @@ class Probe:
 
     def _find(self) -> PlanItem | None:
         """Search for the resource where it was before, then everywhere."""
-        found = None
+        query = None
         if self._within is not None:
-            found = find_within(self.engine, self.plan, self._within, self.type_url, self.name)
-        return found or find_item(self.engine, self.plan, self.type_url, self.name)
+            query = find_within(self.engine, self.plan, self._within, self.type_url, self.name)
+        return query or find_item(self.engine, self.plan, self.type_url, self.name)
 
     def _derive(self) -> Encoded | None:
         item = self._find()
         if item is None:
             return None
         try:
-            found: Encoded | None = self.engine.get(item.query.derivation, *item.query.args)
+            encoded: Encoded | None = self.engine.get(item.query.derivation, *item.query.args)
         except DerivationFailed:
             return None
-        return found
+        return encoded
 
     def _json(self, encoded: Encoded | None) -> Any:
         if encoded is None:
@@ -199,19 +199,19 @@ def find_needed(
     value_without: returns the value without some parts. limit: the most parts to return.
     """
     gone: list[Part] = []
-    found: list[Part] = []
+    needed: list[Part] = []
     waiting = [list(parts)]
     while waiting:
-        if len(found) == limit:
-            return Needed(tuple(found), complete=False)
+        if len(needed) == limit:
+            return Needed(tuple(needed), complete=False)
         block = waiting.pop()
         if not block:
             continue
         if value_without([*gone, *block]) == value:
             gone += block
         elif len(block) == 1:
-            found += block
+            needed += block
         else:
             half = len(block) // 2
             waiting += [block[half:], block[:half]]
-    return Needed(tuple(found), complete=True)
+    return Needed(tuple(needed), complete=True)

@@ -25,18 +25,18 @@ def render(snapshot: Snapshot) -> Json:
     result: Json = {}
     for type_url in sorted(snapshot):
         resources = snapshot[type_url]
-        found = {name: _rendered(type_url, resources[name]) for name in sorted(resources)}
+        rendered = {name: _rendered(type_url, resources[name]) for name in sorted(resources)}
         if type_url == LISTENER:
-            for name in {naming.admin_name(), naming.admin_name(unified=True)} & found.keys():
-                _hide_admin(found[name])
+            for name in {naming.admin_name(), naming.admin_name(unified=True)} & rendered.keys():
+                _hide_admin(rendered[name])
         if type_url == SECRET:
-            found = {
+            rendered = {
                 name: _hidden(value)
-                for name, value in found.items()
+                for name, value in rendered.items()
                 if not name.startswith((IDENTITY_PREFIX, ADMIN_SECRET))
             }
-        if found:
-            result[type_url] = found
+        if rendered:
+            result[type_url] = rendered
     return result
 
 

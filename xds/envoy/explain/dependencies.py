@@ -2,7 +2,7 @@
 
 The resource itself often reads nothing, since all that it depends on is in its arguments. So the walk
 starts at the plan and goes down as long as a result still holds the resource: the deepest such
-derivation is the one that decided about it, and what it and everything below it read is the answer.
+derivation is the one that decided about it, and what it and everything below it read is the explanation.
 """
 
 from __future__ import annotations
@@ -42,8 +42,8 @@ def explain(engine: Engine, plan: Query, type_url: str, name: str) -> Explanatio
 
 def find_item(engine: Engine, plan: Query, type_url: str, name: str) -> Item | None:
     """What the plan has under that type and name."""
-    found = (_item(engine, start, type_url, name) for start in (plan, *_groups(engine, plan)))
-    return next((item for item in found if item is not None), None)
+    candidates = (_item(engine, start, type_url, name) for start in (plan, *_groups(engine, plan)))
+    return next((item for item in candidates if item is not None), None)
 
 
 class Within(NamedTuple):
@@ -71,19 +71,19 @@ def find_within(engine: Engine, plan: Query, place: Within, type_url: str, name:
     for group in _groups(engine, plan):
         if group.derivation is place.group and group.args:
             part = Query(place.part.derivation, (group.args[0], *place.part.args[1:]))
-            if (found := _item(engine, part, type_url, name)) is not None:
-                return found
+            if (item := _item(engine, part, type_url, name)) is not None:
+                return item
     return None
 
 
 def item_names(engine: Engine, plan: Query) -> set[tuple[str, str]]:
     """(type URL, name) of all that a plan has. Raises DerivationFailed."""
     engine.get(plan.derivation, *plan.args)
-    found: set[tuple[str, str]] = set()
+    names: set[tuple[str, str]] = set()
     for start in (plan, *_groups(engine, plan)):
         items = (item for item in _items(engine, start) if isinstance(item, Item))
-        found.update((item.type_url, item.name) for item in items)
-    return found
+        names.update((item.type_url, item.name) for item in items)
+    return names
 
 
 def queries_below(engine: Engine, queries: Iterable[Query]) -> set[Query]:
@@ -133,9 +133,9 @@ def _items(engine: Engine, query: Query) -> tuple[object, ...]:
 
 
 def _item(engine: Engine, query: Query, type_url: str, name: str) -> Item | None:
-    for found in _items(engine, query):
-        if isinstance(found, Item) and (found.type_url, found.name) == (type_url, name):
-            return found
+    for item in _items(engine, query):
+        if isinstance(item, Item) and (item.type_url, item.name) == (type_url, name):
+            return item
     return None
 
 

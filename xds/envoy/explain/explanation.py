@@ -71,10 +71,10 @@ class Why:
 def why(view: View, probe: Probe, proxy: Proxy, past: Iterable[Undone], *, shadow: bool = False) -> Why:
     """Explain the value of a probe, which must exist. past: commits, newest first."""
     decided = verdicts(view, proxy, shadow=shadow)
-    found = explain(probe.engine, probe.plan, probe.type_url, probe.name)
-    assert found is not None, "the resource exists"
+    explanation = explain(probe.engine, probe.plan, probe.type_url, probe.name)
+    assert explanation is not None, "the resource exists"
     policies = _policy_causes(view, probe, [policy for policy, _ in decided.chosen])
-    others = find_needed(probe.without, probe.value, _others(view, found.keys, found.index_keys))
+    others = find_needed(probe.without, probe.value, _others(view, explanation.keys, explanation.index_keys))
     parts = (*reversed(policies.parts), *others.parts)
     causes = tuple(_cause(view, probe, key, parts) for key in dict.fromkeys(part.key for part in parts))
     passed = (
@@ -88,7 +88,7 @@ def why(view: View, probe: Probe, proxy: Proxy, past: Iterable[Undone], *, shado
         _since(view, probe, past),
         causes,
         tuple(each for each in passed if each.rule or each.policy.key not in used),
-        found.derivations,
+        explanation.derivations,
         policies.complete and others.complete,
     )
 
@@ -108,11 +108,11 @@ def _policy_causes(view: View, probe: Probe, selected: Sequence[Item]) -> Needed
 
 def _others(view: View, keys: Iterable[tuple[str, str, str]], index_keys: Iterable[Any]) -> list[Part]:
     """The resources other than policies that were read, individually or in a list."""
-    found = dict.fromkeys(ResourceKey(*key) for key in keys)
+    distinct = dict.fromkeys(ResourceKey(*key) for key in keys)
     for index, *rest in index_keys:
         if index == "kind":
-            found.update(dict.fromkeys(each.key for each in view.list(*rest)))
-    present = [key for key in found if key.kind not in POLICY_KINDS and view.get(*key) is not None]
+            distinct.update(dict.fromkeys(each.key for each in view.list(*rest)))
+    present = [key for key in distinct if key.kind not in POLICY_KINDS and view.get(*key) is not None]
     return [Part(key) for key in present[:CANDIDATES_MAX]]
 
 

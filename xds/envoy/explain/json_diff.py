@@ -22,8 +22,8 @@ def diff(before: Any, after: Any, *, tested: bool = False) -> list[Operation]:
 
     tested: add a `test` before each removal, as Kuma does.
     """
-    found = sorted(operations(before, after), key=lambda found: (found["path"], found["op"] == "add"))
-    return found if not tested else [each for operation in found for each in _with_test(operation)]
+    ordered = sorted(operations(before, after), key=lambda found: (found["path"], found["op"] == "add"))
+    return ordered if not tested else [each for operation in ordered for each in _with_test(operation)]
 
 
 def _with_test(operation: Operation) -> Iterator[Operation]:
@@ -88,17 +88,17 @@ def _aligned(before: Sequence[Any], after: Sequence[Any]) -> list[tuple[int, int
                 lengths[i][j] = lengths[i + 1][j + 1] + 1
             else:
                 lengths[i][j] = max(lengths[i + 1][j], lengths[i][j + 1])
-    found = []
+    pairs = []
     i = j = 0
     while i < len(before) and j < len(after):
         if before[i] == after[j]:
-            found.append((i, j))
+            pairs.append((i, j))
             i, j = i + 1, j + 1
         elif lengths[i + 1][j] >= lengths[i][j + 1]:
             i += 1
         else:
             j += 1
-    return found
+    return pairs
 
 
 def _equal_ends(before: Sequence[Any], after: Sequence[Any]) -> list[tuple[int, int]]:

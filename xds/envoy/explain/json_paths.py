@@ -51,12 +51,12 @@ def _dotted(text: str) -> list[Step]:
     steps: list[Step] = []
     at = 0
     while at < len(text):
-        found = _PART.match(text, at)
-        if found is None or (found.start() == 0 and text.startswith(".")):
+        match = _PART.match(text, at)
+        if match is None or (match.start() == 0 and text.startswith(".")):
             raise ValueError(f'{text[at : at + 20]!r} is neither .field, [number] nor ["key"]')
-        name, number, key = found.groups()
+        name, number, key = match.groups()
         steps.append(_step(name) if name is not None else int(number) if number is not None else key)
-        at = found.end()
+        at = match.end()
     return steps
 
 

@@ -128,13 +128,13 @@ def _model(item: Item) -> object:
 
 def _upstreams(engine: Engine, items: list[Item]) -> dict[str, Upstream]:
     assignments = {item.name: _result(engine, item.query) for item in items if item.type_url == ENDPOINT}
-    found = {}
+    by_name = {}
     for item in items:
         if item.type_url == CLUSTER:
             model, assignment = _model(item), assignments.get(item.name)
             sni = model.tls.sni if isinstance(model, Backend) and model.tls is not None else ""
-            found[item.name] = Upstream(item.name, sni, None if assignment is None else assignment.body)
-    return found
+            by_name[item.name] = Upstream(item.name, sni, None if assignment is None else assignment.body)
+    return by_name
 
 
 def _outbounds(items: list[Item], upstreams: Mapping[str, Upstream]) -> Iterator[tuple[Socket, Path]]:
@@ -144,9 +144,9 @@ def _outbounds(items: list[Item], upstreams: Mapping[str, Upstream]) -> Iterator
             names = [split.cluster for split in outbound.splits or ()]
             names += [split.cluster for route in routes for split in route.splits]
             names += [cluster for route in routes for cluster, _ in route.mirrors]
-            found = tuple(upstreams[name] for name in dict.fromkeys(names) if name in upstreams)
+            reached = tuple(upstreams[name] for name in dict.fromkeys(names) if name in upstreams)
             addressed = outbound.route_config if outbound.resource else outbound.service
-            yield (outbound.address, outbound.port), Path(addressed, found)
+            yield (outbound.address, outbound.port), Path(addressed, reached)
 
 
 def _sockets(assignment: bytes | None) -> tuple[Socket, ...]:

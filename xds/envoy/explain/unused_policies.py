@@ -114,9 +114,9 @@ def _elsewhere(view: View, proxy: Proxy) -> Iterator[PassedOver]:
 
 
 def _stored(view: View, policy: Item) -> Resource:
-    found = view.get(*policy.meta.key)
-    assert found is not None, "policies come from the view"
-    return found
+    resource = view.get(*policy.meta.key)
+    assert resource is not None, "policies come from the view"
+    return resource
 
 
 def find_unused(
@@ -125,26 +125,26 @@ def find_unused(
     """The policies that select the proxy but have no effect on the value of the probe, with the reasons."""
     place = served_traffic(probe)
     used = set(causes)
-    found: list[PassedOver] = []
+    unused: list[PassedOver] = []
     candidates: list[tuple[Resource, Part]] = []
     for policy, verdict in chosen:
         stored = _stored(view, policy)
         whole = _whole(policy, verdict, place)
         parts = [part for part in parts_of(stored) if part not in used]
         if whole and len(parts) == len(parts_of(stored)):
-            found.append(PassedOver(stored, "", whole))
+            unused.append(PassedOver(stored, "", whole))
             continue
         for part in parts:
             reason = _of_part(view, policy, part, place)
             if part.field == "to" and not POLICY_KINDS[policy.meta.kind].has_to_for(proxy.gateway):
                 reason = "only applies to builtin gateways"
             if reason:
-                found.append(PassedOver(stored, part.rule, reason))
+                unused.append(PassedOver(stored, part.rule, reason))
             else:
                 candidates.append((stored, part))
     order = {part: at for at, part in enumerate(ordered_parts(view, [policy for policy, _ in chosen]))}
     candidates.sort(key=lambda each: order.get(each[1], 0))
-    return found + list(_overridden(probe, candidates, used))
+    return unused + list(_overridden(probe, candidates, used))
 
 
 def _whole(policy: Item, verdict: Selection, place: ServedTraffic) -> str:
@@ -183,10 +183,10 @@ def _of_part(view: View, policy: Item, part: Part, place: ServedTraffic) -> str:
 
 def _of_target(view: View, policy: Item, target: Any, place: ServedTraffic) -> str:
     if target["kind"] in REAL_KINDS:
-        found = resolve(view, policy.meta, target)
-        if not found and not _names_service(target, place):
+        resolved = resolve(view, policy.meta, target)
+        if not resolved and not _names_service(target, place):
             return f"targets {_shown(target)}, which does not exist"
-        wanted = {each.kri for each in found}
+        wanted = {each.kri for each in resolved}
         if place.outbound and target["kind"] != "MeshHTTPRoute" and not _meets(wanted, place, target):
             return f"targets {_shown(target)}, another destination"
     elif target["kind"] == "MeshServiceSubset" and place.outbound and not _names_service(target, place):

@@ -153,8 +153,8 @@ def nowhere(name: str) -> Draft:
 def http_options(draft: Draft) -> Draft:
     """The HttpProtocolOptions of a cluster, to be edited. They are created if missing."""
     options = draft.setdefault("typed_extension_protocol_options", {})
-    found: Draft = options.setdefault(HTTP_OPTIONS, Typed(HTTP_OPTIONS))
-    return found
+    http: Draft = options.setdefault(HTTP_OPTIONS, Typed(HTTP_OPTIONS))
+    return http
 
 
 def set_http_version(draft: Draft, *, http2: bool) -> None:
@@ -165,8 +165,8 @@ def set_http_version(draft: Draft, *, http2: bool) -> None:
 
 def thresholds(draft: Draft) -> Draft:
     """The default circuit-breaker thresholds of a cluster, to be edited."""
-    found: Draft = draft["circuit_breakers"]["thresholds"][0]
-    return found
+    first: Draft = draft["circuit_breakers"]["thresholds"][0]
+    return first
 
 
 def set_common_http(draft: Draft, **durations_ns: int | None) -> None:

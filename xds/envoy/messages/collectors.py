@@ -91,10 +91,10 @@ def _mapping(value: Mapping[str, Any], fill: Callable[[str], str]) -> Draft:
             return {name: kind(inner)}
         if key == "kvlistValue":
             pairs = inner.get("values") or []
-            found = [{"key": pair["key"], "value": any_value(pair["value"], fill)} for pair in pairs]
-            return {"kvlist_value": {"values": found}}
+            entries = [{"key": pair["key"], "value": any_value(pair["value"], fill)} for pair in pairs]
+            return {"kvlist_value": {"values": entries}}
         if key == "arrayValue":
             values = inner.get("values") or []
             return {"array_value": {"values": [any_value(item, fill) for item in values]}}
-    found = [{"key": str(key), "value": any_value(inner, fill)} for key, inner in value.items()]
-    return {"kvlist_value": {"values": found}}
+    entries = [{"key": str(key), "value": any_value(inner, fill)} for key, inner in value.items()]
+    return {"kvlist_value": {"values": entries}}

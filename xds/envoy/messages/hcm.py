@@ -135,9 +135,9 @@ def serve_silent_clients(draft: Draft) -> None:
 def filters_of(draft: Draft, name: str) -> Iterator[Draft]:
     """The configurations of all network filters called `name` in a listener, to be edited."""
     for chain in draft["filter_chains"]:
-        for found in chain["filters"]:
-            if found["name"] == name:
-                config: Typed = found["typed_config"]
+        for network_filter in chain["filters"]:
+            if network_filter["name"] == name:
+                config: Typed = network_filter["typed_config"]
                 yield config
 
 

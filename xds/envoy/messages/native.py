@@ -52,11 +52,11 @@ def _known(full_name: str, value: Any, path: str, unknown: list[str]) -> Any:
         return _seconds(value)
     if not isinstance(value, Mapping):
         return value
-    found: dict[str, Any] = {}
+    known: dict[str, Any] = {}
     if full_name == _ANY:
         if not isinstance(value.get("@type"), str):
             raise ValueError(f"{path}.@type: must be set to the type of the configuration")
-        found["@type"] = value["@type"]
+        known["@type"] = value["@type"]
         full_name = value["@type"].rpartition("/")[2]
     if full_name.startswith(_WELL_KNOWN):
         return value
@@ -65,10 +65,10 @@ def _known(full_name: str, value: Any, path: str, unknown: list[str]) -> Any:
     for name, inner in value.items():
         at = f"{path}.{name}" if path else str(name)
         if name in by_name:
-            found[name] = _field(by_name[name], inner, at, unknown)
+            known[name] = _field(by_name[name], inner, at, unknown)
         elif name != "@type":
             unknown.append(at)
-    return found
+    return known
 
 
 def _field(field: Any, value: Any, path: str, unknown: list[str]) -> Any:

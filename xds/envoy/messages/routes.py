@@ -40,8 +40,8 @@ def _drafts(route: Route) -> Iterator[Draft]:
             "timeout": seconds(REQUEST_S),
             "idle_timeout": seconds(ROUTE_IDLE_S),
         }
-        for found in filters:
-            _FILTERS[found["type"]](draft, found, prefix)
+        for route_filter in filters:
+            _FILTERS[route_filter["type"]](draft, route_filter, prefix)
         action = draft.get("route")
         if action and "host_rewrite_literal" not in action and any(split.external for split in route.splits):
             action["auto_host_rewrite"] = wrap_value(True)

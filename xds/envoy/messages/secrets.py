@@ -33,7 +33,7 @@ def _secret(name: str, draft: Draft) -> Encoded:
 
 @derivation
 def authorities(ctx: Context, name: str, mesh: str) -> Encoded | None:
-    """The secret `name`: the authority of a mesh, or of all (ALL_MESHES). None while none is known."""
+    """The secret `name`: the CA of a mesh, or of all (ALL_MESHES). None while none is known."""
     meshes = secured_meshes(ctx) if mesh == ALL_MESHES else (mesh,)
     known = [roots for one in meshes if (roots := mesh_roots(ctx, one))]
     joined = b"".join(roots if roots.endswith(b"\n") else roots + b"\n" for roots in known)

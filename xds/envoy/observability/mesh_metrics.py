@@ -43,8 +43,8 @@ class Scrape(NamedTuple):
 @derivation
 def scrape_of(ctx: Context, mesh: str, name: str) -> Scrape | None:
     """The settings for a Dataplane; None if its mesh does not enable them."""
-    found, dataplane = MESH.get(ctx, "", mesh), DATAPLANE.get(ctx, mesh, name)
-    conf = prometheus_of(found and found.spec, dataplane and dataplane.spec)
+    resource, dataplane = MESH.get(ctx, "", mesh), DATAPLANE.get(ctx, mesh, name)
+    conf = prometheus_of(resource and resource.spec, dataplane and dataplane.spec)
     if conf is None:
         return None
     mode = conf.tls.mode if conf.tls is not None else "disabled" if conf.skip_mtls else "activeMTLSBackend"

@@ -104,12 +104,14 @@ def metric_items(
 
 
 def _pushed(endpoint: str, client: Client) -> Iterator[Item]:
-    found = otel_collector(endpoint)
-    name = f"{'system_meshmetric_otel_' if client.unified else '_kuma:metrics:opentelemetry:'}{found.name}"
-    socket = client.socket(f"kuma-otel-{found.name}")
-    http2 = not found.over_http
+    collector = otel_collector(endpoint)
+    name = (
+        f"{'system_meshmetric_otel_' if client.unified else '_kuma:metrics:opentelemetry:'}{collector.name}"
+    )
+    socket = client.socket(f"kuma-otel-{collector.name}")
+    http2 = not collector.over_http
     yield collector_item(
-        CollectorCluster(name, found.host, found.port, http2, breakers=False, ipv6=client.ipv6)
+        CollectorCluster(name, collector.host, collector.port, http2, breakers=False, ipv6=client.ipv6)
     )
     yield _listener_item(MetricListener(name, socket, 0, grpc=True))
 

@@ -43,22 +43,22 @@ def pipes_of(ctx: Context, mesh: str, client: Client) -> Pipes:
     """The collectors that a proxy reaches through its runner."""
     if not client.otel:
         return {}
-    found = [
+    pipes = [
         Pipe(name, endpoint, client.socket(f"kuma-otel-{name}"), *env)
         for name, endpoint, *env in _known(ctx, mesh)
     ]
-    return {pipe.endpoint: pipe for pipe in found}
+    return {pipe.endpoint: pipe for pipe in pipes}
 
 
 @derivation
 def _known(ctx: Context, mesh: str) -> tuple[Any, ...]:
-    found = []
+    known = []
     for resource in ctx.list(BACKEND, mesh):
         endpoint, env = address_of(resource.spec), resource.spec.env or OtelEnv()
         if endpoint and not endpoint.startswith(OVER_HTTP):
             allows = env.allow_signal_overrides is not False
-            found.append((resource.name, endpoint, env.mode, env.precedence, allows))
-    return tuple(found)
+            known.append((resource.name, endpoint, env.mode, env.precedence, allows))
+    return tuple(known)
 
 
 def otel_document(client: Client, pipes: Pipes, proxy: KindConfigs, log_clusters: Pairs) -> str:

@@ -104,21 +104,21 @@ def trace_items(proxy: KindConfigs, pipes: Pipes, *, ipv6: bool, unified: bool) 
 
 def log_clusters(all_configs: Iterable[KindConfigs], *, unified: bool) -> Pairs:
     """(endpoint, name of its cluster) of each collector of log records. unified: named by address, not by number."""
-    found: dict[str, None] = {}
+    clusters: dict[str, None] = {}
     for configs in all_configs:
         for _, text in (pair for pair in configs if pair[0] == meshaccesslog.KIND.name):
             backends = decode_config(meshaccesslog.KIND, text).backends or ()
-            found.update(
+            clusters.update(
                 {required(b.open_telemetry).endpoint: None for b in backends if b.type == "OpenTelemetry"}
             )
     if unified:
-        return tuple((each, f"system_meshaccesslog_otel_{otel_collector(each).name}") for each in found)
-    return tuple((endpoint, f"meshaccesslog:opentelemetry:{n}") for n, endpoint in enumerate(found))
+        return tuple((each, f"system_meshaccesslog_otel_{otel_collector(each).name}") for each in clusters)
+    return tuple((endpoint, f"meshaccesslog:opentelemetry:{n}") for n, endpoint in enumerate(clusters))
 
 
 def log_items(clusters: Pairs, pipes: Pipes, *, ipv6: bool) -> Iterator[Item]:
     """The clusters of the collectors that receive log records."""
     for endpoint, name in clusters:
-        found = otel_collector(endpoint)
-        host, port = (pipes[endpoint].socket, 0) if endpoint in pipes else (found.host, found.port)
-        yield collector_item(CollectorCluster(name, host, port, not found.over_http, ipv6=ipv6))
+        collector = otel_collector(endpoint)
+        host, port = (pipes[endpoint].socket, 0) if endpoint in pipes else (collector.host, collector.port)
+        yield collector_item(CollectorCluster(name, host, port, not collector.over_http, ipv6=ipv6))

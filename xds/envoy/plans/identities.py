@@ -1,4 +1,4 @@
-"""The part of a plan that gets a proxy its certificate and the authorities that it trusts."""
+"""The part of a plan that gets a proxy its certificate and the CAs that it trusts."""
 
 from __future__ import annotations
 

@@ -45,13 +45,13 @@ def _configs(ctx: Context, policies: PolicySet, zone: str) -> _Configs:
 
 def inbound_items(ctx: Context, plain: Inbound, policies: PolicySet, zone: str) -> Iterator[Item]:
     """The listener and the cluster of an inbound, each with only what it depends on. plain: without policy configs."""
-    found = _configs(ctx, policies, zone)
-    source = plain.source if found.logs or plain.proxy else None
+    configs = _configs(ctx, policies, zone)
+    source = plain.source if configs.logs or plain.proxy else None
     if source is not None:
         source = dataclasses.replace(
-            source, address="", log_socket=source.log_socket if found.log_socket else ""
+            source, address="", log_socket=source.log_socket if configs.log_socket else ""
         )
-    listener = replace(plain, configs=found.configs, rules=found.rules, source=source)
+    listener = replace(plain, configs=configs.configs, rules=configs.rules, source=source)
     yield Item(LISTENER, plain.listener_name, inbound_listener.query(listener))
-    cluster = replace(plain, configs=found.of_cluster, security=None, proxy=(), source=None)
+    cluster = replace(plain, configs=configs.of_cluster, security=None, proxy=(), source=None)
     yield Item(CLUSTER, plain.cluster_name, inbound_cluster.query(cluster))

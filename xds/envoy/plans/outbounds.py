@@ -123,19 +123,19 @@ def declared_outbounds(
     taken: set[tuple[str, int]] = set()
     named: set[tuple[Any, ...]] = set()
     items: list[Item] = []
-    for found in declared:
-        if (found.address, found.port) in taken:
+    for outbound in declared:
+        if (outbound.address, outbound.port) in taken:
             continue
-        query = _declared(ctx, profile, origin, found)
+        query = _declared(ctx, profile, origin, outbound)
         if query is not None and profile.unified and query.derivation is outbound_items:
             # In the unified naming scheme, the name only depends on the destination, so there can only be one such
             # listener.
             place = query.args[1:4]
             if place in named or not profile.bind:
-                query = _declared(ctx, msgspec.structs.replace(profile, unified=False), origin, found)
+                query = _declared(ctx, msgspec.structs.replace(profile, unified=False), origin, outbound)
             named.add(place)
         if query is not None:
-            taken.add((found.address, found.port))
+            taken.add((outbound.address, outbound.port))
             items += ctx.derive(query)
     return tuple(items)
 

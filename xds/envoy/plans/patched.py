@@ -103,8 +103,8 @@ def _relevant(patch: str, type_url: str, origin: str) -> str:
     config = msgspec.json.decode(patch, type=meshproxypatch.PolicyConfig)
     texts = msgspec.json.decode(patch).get("appendModifications") or ()
     changes = zip(config.append_modifications or (), texts, strict=True)
-    found = [text for change, text in changes if proxypatch.concerns(change, type_url, origin)]
-    return text_of({"appendModifications": found}) if found else ""
+    relevant = [text for change, text in changes if proxypatch.concerns(change, type_url, origin)]
+    return text_of({"appendModifications": relevant}) if relevant else ""
 
 
 @derivation
@@ -129,8 +129,8 @@ def patched_resource(ctx: Context, query: Query, type_url: str, origin: str, pat
     # Converting it to JSON and back, and going through it for each modification.
     spend(len(plain.body) // 2 + len(plain.body) * patch.count('"operation"') // 16 + len(patch) // 4)
     message = proto.parse(proto.msg_of_url(type_url), plain.body)
-    found = _patched(type_url, plain.name, origin, proto.to_json(message), patch)
-    return with_checks(found) if found is not None and is_checked else found
+    patched = _patched(type_url, plain.name, origin, proto.to_json(message), patch)
+    return with_checks(patched) if patched is not None and is_checked else patched
 
 
 @derivation
@@ -143,12 +143,12 @@ def added_resource(ctx: Context, type_url: str, name: str, text: str, patch: str
 def _patched(type_url: str, name: str, origin: str, resource: dict[str, Any], patch: str) -> Encoded | None:
     config = msgspec.json.decode(patch, type=meshproxypatch.PolicyConfig)
     before = _regexes_in(resource)
-    found = proxypatch.patch_resource(type_url, origin, resource, config)
-    if found is None:
+    result = proxypatch.patch_resource(type_url, origin, resource, config)
+    if result is None:
         return None
     full_name = type_url.rpartition("/")[2]
-    message = proto.from_json(full_name, found)
-    if added := _regexes_in(found) - before:
+    message = proto.from_json(full_name, result)
+    if added := _regexes_in(result) - before:
         _check_regexes(name, message, added)
     return encode(type_url, name, message)
 

@@ -168,9 +168,9 @@ def _inbounds(
     proxy: KindConfigs,
     source: TelemetrySource,
 ) -> Iterator[Inbound]:
-    for found in facts.inbounds:
+    for inbound in facts.inbounds:
         yield Inbound(
-            facts=found,
+            facts=inbound,
             mesh=facts.mesh,
             unified=client.unified,
             transparent=facts.transparent is not None,
@@ -178,7 +178,7 @@ def _inbounds(
             security=security,
             proxy=proxy,
             source=source,
-            kafka=client.kafka_filter and found.protocol == "kafka",
+            kafka=client.kafka_filter and inbound.protocol == "kafka",
         )
 
 

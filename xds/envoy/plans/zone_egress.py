@@ -115,8 +115,8 @@ def remote_assignment(
     ctx: Context, cluster: str, kind: str, mesh: str, name: str, port: int, zone: str
 ) -> Encoded:
     """The zone ingresses through which one port of a destination in other zones is reached."""
-    found = remote_endpoints(ctx, kind, mesh, name, port, zone)
-    return locality_assignment(cluster, found, ClientLocality(zone))
+    endpoints = remote_endpoints(ctx, kind, mesh, name, port, zone)
+    return locality_assignment(cluster, endpoints, ClientLocality(zone))
 
 
 @derivation
@@ -140,8 +140,8 @@ def external_exits(ctx: Context, mesh: str, zone: str, client: Client, security:
     resource = MESH.get(ctx, "", mesh)
     routing = resource.spec.routing if resource is not None else None
     closed = routing is not None and routing.default_forbid_mesh_external_service_access
-    found = list(_external(ctx, mesh, zone, client, security, DENY_ALL if closed else ALLOW_ALL))
-    return tuple(chain for chain, _ in found), tuple(item for _, items in found for item in items)
+    exits = list(_external(ctx, mesh, zone, client, security, DENY_ALL if closed else ALLOW_ALL))
+    return tuple(chain for chain, _ in exits), tuple(item for _, items in exits for item in items)
 
 
 @derivation

@@ -120,24 +120,24 @@ def offered_tags(ctx: Context, mesh: str) -> tuple[Pairs, ...]:
 
 def asked_tags(ctx: Context, mesh: str, services: Collection[str]) -> tuple[Pairs, ...]:
     """The services by their own tag, and with all sets of tags by which routes of the mesh split their traffic."""
-    found: dict[Pairs, None] = {}
+    subsets: dict[Pairs, None] = {}
     for service in services:
-        found[(SERVICE_TAG, service),] = None
+        subsets[(SERVICE_TAG, service),] = None
     known = set(services)
-    found |= dict.fromkeys(tags for tags in route_subsets(ctx, mesh) if dict(tags)[SERVICE_TAG] in known)
-    return tuple(found)
+    subsets |= dict.fromkeys(tags for tags in route_subsets(ctx, mesh) if dict(tags)[SERVICE_TAG] in known)
+    return tuple(subsets)
 
 
 @derivation
 def route_subsets(ctx: Context, mesh: str) -> tuple[Pairs, ...]:
     """The sets of tags, each with its service, by which routes of the mesh split traffic."""
-    found: dict[Pairs, None] = {}
+    subsets: dict[Pairs, None] = {}
     for kind in sorted(ROUTE_KINDS):
         for resource in ctx.list(kind, mesh):
             for ref in _refs(item_of(resource).spec):
                 if ref.get("kind") == "MeshServiceSubset" and ref.get("name"):
-                    found[pairs({SERVICE_TAG: ref["name"], **(ref.get("tags") or {})})] = None
-    return tuple(found)
+                    subsets[pairs({SERVICE_TAG: ref["name"], **(ref.get("tags") or {})})] = None
+    return tuple(subsets)
 
 
 def _refs(spec: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:

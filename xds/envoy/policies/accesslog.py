@@ -245,9 +245,9 @@ def logger(backend: Backend, default_format: str, values: Values, source: Teleme
             file = required(backend.file)
             return file_logger(file.path, log_format(file.format, default_format, values))
         case "Tcp":
-            found = required(backend.tcp)
+            tcp = required(backend.tcp)
             return file_logger(
-                source.log_socket, wrapped_format(found.address, found.format, default_format, values)
+                source.log_socket, wrapped_format(tcp.address, tcp.format, default_format, values)
             )
         case _:
             return _otel_logger(required(backend.open_telemetry), default_format, values, source)

@@ -62,7 +62,7 @@ class Rule(NamedTuple):
 def rules_of(kind: str, texts: KindConfigs) -> list[Rule]:
     """The rules of a kind in order; none if its config does not depend on the client."""
     text = dict(texts).get(kind, "")
-    found: list[Rule] = []
+    rules: list[Rule] = []
     # The earlier matches as sorted (SPIFFE ID, position), by their server name ("": any), and all of them under None.
     earlier: dict[str | None, list[tuple[str, int]]] = defaultdict(list)
     for position, rule in enumerate((msgspec.json.decode(text) if text else {}).get("rules") or ()):
@@ -72,14 +72,14 @@ def rules_of(kind: str, texts: KindConfigs) -> list[Rule]:
         lists = (earlier[""], earlier[sni]) if sni else (earlier[None],)
         taken = sorted(at for each in lists for at in _covered(spiffe, each))
         spend(len(taken))
-        found.append(
+        rules.append(
             Rule(
-                str(position), rule["kri"], match, tuple(found[at].match or {} for at in taken), rule["conf"]
+                str(position), rule["kri"], match, tuple(rules[at].match or {} for at in taken), rule["conf"]
             )
         )
         for name in () if match is None else (None, sni):
             insort(earlier[name], (spiffe["value"], position))
-    return found
+    return rules
 
 
 def _covered(spiffe: Json, earlier: Sequence[tuple[str, int]]) -> Iterator[int]:

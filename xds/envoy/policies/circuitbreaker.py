@@ -54,12 +54,12 @@ def _edit(draft: Draft, config: PolicyConfig | None) -> None:
     if config.connection_limits is not None:
         for name in _LIMITS:
             cluster.set_wrapped(cluster.thresholds(draft), name, getattr(config.connection_limits, name))
-    found = config.outlier_detection
-    if found is None or found.disabled:
+    detection = config.outlier_detection
+    if detection is None or detection.disabled:
         return
-    draft["outlier_detection"] = _outlier_detection(found)
-    if found.healthy_panic_threshold is not None:
-        cluster.set_panic_threshold(draft, number(found.healthy_panic_threshold))
+    draft["outlier_detection"] = _outlier_detection(detection)
+    if detection.healthy_panic_threshold is not None:
+        cluster.set_panic_threshold(draft, number(detection.healthy_panic_threshold))
 
 
 def _outlier_detection(found: OutlierDetection) -> Draft:

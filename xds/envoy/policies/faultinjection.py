@@ -53,16 +53,16 @@ class _ByTags(msgspec.Struct):
 def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
     """Add the faults of an inbound to its HTTP connection managers."""
     text = dict(inbound.rules).get(KIND.name, "")
-    found = msgspec.json.decode(text, type=_ByTags) if text else _ByTags()
+    by_tags = msgspec.json.decode(text, type=_ByTags) if text else _ByTags()
     rules = callers.rules_of(KIND.name, inbound.rules)
     for manager in hcm.managers(draft):
         _insert(manager, rules, inbound.callers_mesh)
-        for tags, faults in found.disjoint:
+        for tags, faults in by_tags.disjoint:
             for fault in faults or ():
                 hcm.insert_http_filter(
                     manager, named_extension(FAULT_FILTER, FAULT, _fault(fault) | _by_tags(tags))
                 )
-        for each in _first_match([(tags, faults or ()) for tags, faults in found.ordered]):
+        for each in _first_match([(tags, faults or ()) for tags, faults in by_tags.ordered]):
             hcm.insert_http_filter(manager, each)
 
 
@@ -109,10 +109,10 @@ def _fault(fault: Json) -> Draft:
 
 def kilobits(limit: str) -> int:
     """A bandwidth such as "50Mbps" in kilobits per second. Raises ValueError."""
-    found = _LIMIT.fullmatch(limit)
-    if found is None:
+    match = _LIMIT.fullmatch(limit)
+    if match is None:
         raise ValueError(f"responseBandwidth.limit: {limit!r} is no bandwidth such as 50Mbps")
-    return int(found[1] or 0) * _KBPS[found[2]]
+    return int(match[1] or 0) * _KBPS[match[2]]
 
 
 # --- by tags -------------------------------------------------------------------------------------

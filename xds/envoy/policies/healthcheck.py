@@ -123,8 +123,8 @@ def _headers(header: HeaderKeyValue, *, append: bool) -> list[Draft]:
 
 
 def _grpc(config: Grpc) -> Draft:
-    found = {"service_name": config.service_name, "authority": config.authority}
-    return {name: value for name, value in found.items() if value}
+    fields = {"service_name": config.service_name, "authority": config.authority}
+    return {name: value for name, value in fields.items() if value}
 
 
 def _tcp(config: Tcp) -> Draft:

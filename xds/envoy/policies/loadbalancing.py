@@ -114,12 +114,12 @@ def _hash_policies(configs: KindConfigs) -> list[HashPolicy]:
     if config.hash_policies is not None:
         return list(config.hash_policies)
     balancer = config.load_balancer
-    found: Iterable[HashPolicy] = ()
+    policies: Iterable[HashPolicy] = ()
     if balancer is not None and balancer.type == "RingHash" and balancer.ring_hash is not None:
-        found = balancer.ring_hash.hash_policies or ()
+        policies = balancer.ring_hash.hash_policies or ()
     elif balancer is not None and balancer.type == "Maglev" and balancer.maglev is not None:
-        found = balancer.maglev.hash_policies or ()
-    return list(found)
+        policies = balancer.maglev.hash_policies or ()
+    return list(policies)
 
 
 def _hash_policy(policy: HashPolicy) -> Draft:

@@ -53,8 +53,8 @@ def allowed_of(configs: KindConfigs, mesh_open: bool) -> Allowed:
         return Allowed(mesh_open)
     if config.passthrough_mode in ("All", "None"):
         return Allowed(config.passthrough_mode == "All")
-    found = {Match(m.type, m.value.lower(), m.port or 0, m.protocol) for m in config.append_match or ()}
-    return Allowed(False, tuple(sorted(_repeated(found), key=_precision)))
+    matches = {Match(m.type, m.value.lower(), m.port or 0, m.protocol) for m in config.append_match or ()}
+    return Allowed(False, tuple(sorted(_repeated(matches), key=_precision)))
 
 
 def _repeated(matches: set[Match]) -> set[Match]:
@@ -62,7 +62,7 @@ def _repeated(matches: set[Match]) -> set[Match]:
 
     All hosts of a port use the same HTTP version, including those of matches for all ports.
     """
-    found = set(matches)
+    distinct = set(matches)
     dialects = {match.port: match.protocol for match in sorted(matches) if match.by_host}
     http = {match[:3] for match in matches if match.protocol in HTTP_PROTOCOLS}
     for match in matches:
@@ -73,8 +73,8 @@ def _repeated(matches: set[Match]) -> set[Match]:
             if match.by_host:
                 repeated = repeated._replace(protocol=dialects.get(port, match.protocol))
             if match.protocol not in HTTP_PROTOCOLS or repeated[:3] not in http:
-                found.add(repeated)
-    return found
+                distinct.add(repeated)
+    return distinct
 
 
 def _precision(match: Match) -> tuple[Any, ...]:

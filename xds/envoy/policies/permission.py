@@ -79,13 +79,13 @@ def guards(text: str, mesh: str, security: Security) -> Sequence[Draft]:
 @lru_cache(maxsize=PERMISSIONS_KEPT)
 def _guards(text: str, mesh: str, has_id: bool, has_mesh_ca: bool, trusts_ids: bool) -> Sequence[Draft]:
     """The values are finished messages: each TCP inbound has a filter of its own, but all share these."""
-    found = _decoded(text)
+    permissions = _decoded(text)
     filters = []
-    if found.rules is not None or (not text and has_id):
-        fields = by_identity(found.rules or (), mesh if has_mesh_ca else "")
+    if permissions.rules is not None or (not text and has_id):
+        fields = by_identity(permissions.rules or (), mesh if has_mesh_ca else "")
         filters.append({name: message(MATCHER, draft) for name, draft in fields.items()})
-    if found.by_tags is not None or not filters:
-        decided = found.by_tags or ByTags()
+    if permissions.by_tags is not None or not filters:
+        decided = permissions.by_tags or ByTags()
         fields = by_tags(decided, mesh, needs_tags=decided.denies and trusts_ids)
         filters.append({name: message(RULES, draft) for name, draft in fields.items()})
     return tuple(filters)
@@ -98,16 +98,16 @@ def _decoded(text: str) -> Permissions:
 
 def allows(text: str, mesh: str, security: Security | None, uris: Sequence[str], sni: str) -> bool:
     """The decision of the filters of `guards` for a client with these URIs in its certificate, and this server name."""
-    found = _decoded(text)
-    if found.rules is not None:
-        configs = [rule["conf"] for rule in found.rules]
+    permissions = _decoded(text)
+    if permissions.rules is not None:
+        configs = [rule["conf"] for rule in permissions.rules]
         denied = any(_matches(match, uris, sni) for config in configs for match in config.get("deny") or ())
         if denied or not any(_matches(match, uris, sni) for config in configs for match in _allowed(config)):
             return False
-    if found.by_tags is None:
-        return found.rules is not None
+    if permissions.by_tags is None:
+        return permissions.rules is not None
     own = set(uris)
-    needs_tags = found.by_tags.denies and security is not None and security.trusts_spiffe_ids
+    needs_tags = permissions.by_tags.denies and security is not None and security.trusts_spiffe_ids
     is_unknown = needs_tags and not any(uri.startswith(TAG_SCHEME) for uri in uris)
 
     def has(tags: Subset) -> bool:
@@ -121,7 +121,7 @@ def allows(text: str, mesh: str, security: Security | None, uris: Sequence[str],
             return False
         return not clients.any_of or any(map(is_among, clients.any_of))
 
-    return any(map(is_among, found.by_tags.allowed))
+    return any(map(is_among, permissions.by_tags.allowed))
 
 
 def _matches(match: Json, uris: Sequence[str], sni: str) -> bool:
@@ -150,13 +150,17 @@ def _policies(conditions: Sequence[Clients], mesh: str, needs_tags: bool) -> Dra
 
 
 def _principal(clients: Clients, mesh: str, needs_tags: bool) -> Draft:
-    found = [_tag_principal(tag, mesh) for tag in clients.tags]
+    principals = [_tag_principal(tag, mesh) for tag in clients.tags]
     if clients.any_of:
-        found.append({"or_ids": {"ids": [_principal(each, mesh, needs_tags) for each in clients.any_of]}})
-    found += [{"not_id": _all_of([_tag_principal(tag, mesh) for tag in tags])} for tags in clients.unless]
+        principals.append(
+            {"or_ids": {"ids": [_principal(each, mesh, needs_tags) for each in clients.any_of]}}
+        )
+    principals += [
+        {"not_id": _all_of([_tag_principal(tag, mesh) for tag in tags])} for tags in clients.unless
+    ]
     if needs_tags and _excludes(clients):
-        found.append({"authenticated": {"principal_name": {"prefix": TAG_SCHEME}}})
-    return _all_of(found)
+        principals.append({"authenticated": {"principal_name": {"prefix": TAG_SCHEME}}})
+    return _all_of(principals)
 
 
 def _excludes(clients: Clients) -> bool:
@@ -230,7 +234,7 @@ def predicate(match: Json, mesh: str = "") -> Draft:
     mesh: set if certificates are issued by the mesh's own CA. They contain tags in addition to identities, and Envoy
     matches the comma-separated list of all of them.
     """
-    found = []
+    predicates = []
     if spiffe := match.get("spiffeID"):
         prefix, value = spiffe["type"] == "Prefix", spiffe["value"]
         text: Draft = {"prefix" if prefix else "exact": value}
@@ -238,10 +242,10 @@ def predicate(match: Json, mesh: str = "") -> Draft:
         if mesh and value.startswith(domain_prefix(mesh)) and len(value) <= REGEX_LITERAL_CHARS_MAX:
             rest = ".*" if prefix else "(,.*)?"
             text = {"safe_regex": {"google_re2": {}, "regex": f"(.*,)?{re.escape(value)}{rest}"}}
-        found.append(_single("envoy.matching.inputs.uri_san", URI_SAN, text))
+        predicates.append(_single("envoy.matching.inputs.uri_san", URI_SAN, text))
     if sni := match.get("sni"):
-        found.append(_single("envoy.matching.inputs.server_name", SERVER_NAME, {"exact": sni["value"]}))
-    return found[0] if len(found) == 1 else {"and_matcher": {"predicate": found}}
+        predicates.append(_single("envoy.matching.inputs.server_name", SERVER_NAME, {"exact": sni["value"]}))
+    return predicates[0] if len(predicates) == 1 else {"and_matcher": {"predicate": predicates}}
 
 
 def _single(name: str, input_type: str, value: Draft) -> Draft:

@@ -42,10 +42,10 @@ Json = dict[str, Any]
 def patch_resource(type_url: str, origin: str, resource: Json, config: PolicyConfig) -> Json | None:
     """A resource after all modifications of a config; None if one removes it. Raises PatchError, ValueError."""
     for change in config.append_modifications or ():
-        found = _patched(type_url, origin, resource, change)
-        if found is None:
+        result = _patched(type_url, origin, resource, change)
+        if result is None:
             return None
-        resource = found
+        resource = result
     return resource
 
 
@@ -124,8 +124,8 @@ def _whole(resource: Json, mod: ClusterMod | ListenerMod, origin: str, message: 
 
 def _changed(resource: Json, mod: AnyMod, message: str) -> Json:
     if mod.json_patches is not None:
-        found: Json = apply(resource, [_operation(patch) for patch in mod.json_patches])
-        return found
+        patched: Json = apply(resource, [_operation(patch) for patch in mod.json_patches])
+        return patched
     result: Json = merge_messages(resource, value_of(message, mod.value or "{}"))
     return result
 
@@ -146,9 +146,9 @@ def _network_filters(listener: Json) -> Iterator[list[Any]]:
 
 def _managers(listener: Json) -> Iterator[Json]:
     for filters in _network_filters(listener):
-        for found in filters:
-            if found.get("name") == HCM_FILTER:
-                yield found["typedConfig"]
+        for network_filter in filters:
+            if network_filter.get("name") == HCM_FILTER:
+                yield network_filter["typedConfig"]
 
 
 def _http_filters(listener: Json) -> Iterator[list[Any]]:
@@ -189,9 +189,9 @@ def _edit_filters(filters: list[Any], mod: FilterMod, message: str) -> None:
         case "AddAfter" if at is not None:
             filters.insert(at + 1, value_of(message, required(mod.value)))
         case "Patch":
-            for index, found in enumerate(filters):
-                if name in (None, found.get("name")):
-                    filters[index] = _patch_filter(found, mod, message)
+            for index, existing in enumerate(filters):
+                if name in (None, existing.get("name")):
+                    filters[index] = _patch_filter(existing, mod, message)
 
 
 def _patch_filter(found: Json, mod: FilterMod, message: str) -> Json:

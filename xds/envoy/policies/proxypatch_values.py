@@ -48,13 +48,13 @@ def validation_errors(patch: MeshProxyPatch, budget: Budget | None = None) -> It
         return
     for path, mod, value in _values(patch):
         if isinstance(value, str):
-            found = [value]
+            errors = [value]
             budget.left -= len(required(mod.value)) // 4
         else:
-            found = list(violations(value.message, partial=mod.operation == "Patch"))
+            errors = list(violations(value.message, partial=mod.operation == "Patch"))
             budget.left -= value.size
-        if found:
-            yield FieldError(path, f"native Envoy resource is not valid: {'; '.join(found)}")
+        if errors:
+            yield FieldError(path, f"native Envoy resource is not valid: {'; '.join(errors)}")
 
 
 def warnings(patch: MeshProxyPatch) -> Iterator[str]:

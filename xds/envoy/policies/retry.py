@@ -66,9 +66,9 @@ def edit_route(draft: Draft, route: Route, outbound: Outbound) -> None:
     action = draft.get("route")
     if config is None or action is None:
         return
-    found = config.grpc if outbound.protocol == "grpc" else config.http
-    if found is not None and found.num_retries != 0:
-        action["retry_policy"] = _grpc(found) if isinstance(found, Grpc) else _http(found)
+    retry = config.grpc if outbound.protocol == "grpc" else config.http
+    if retry is not None and retry.num_retries != 0:
+        action["retry_policy"] = _grpc(retry) if isinstance(retry, Grpc) else _http(retry)
 
 
 def _common(config: Http | Grpc) -> Draft:

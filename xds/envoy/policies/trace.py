@@ -86,27 +86,27 @@ def _sampling(sampling: Sampling | None) -> Draft:
 
 def _tags(config: PolicyConfig, source: TelemetrySource) -> list[Draft]:
     own = {"kuma.mesh": source.mesh, "kuma.zone": source.zone, "kuma.workload": source.workload}
-    found: list[Draft] = [{"tag": name, "literal": {"value": value}} for name, value in own.items() if value]
+    tags: list[Draft] = [{"tag": name, "literal": {"value": value}} for name, value in own.items() if value]
     for tag in config.tags or ():
         if tag.header is not None:
             header = {"name": tag.header.name, "default_value": tag.header.default or ""}
-            found.append({"tag": tag.name, "request_header": header})
+            tags.append({"tag": tag.name, "request_header": header})
         else:
-            found.append({"tag": tag.name, "literal": {"value": tag.literal or ""}})
-    return found
+            tags.append({"tag": tag.name, "literal": {"value": tag.literal or ""}})
+    return tags
 
 
 def _provider(backend: Backend, source: TelemetrySource, place: str) -> Draft:
     name, collector = collector_of(backend, unified=source.unified)
     if backend.type == "Zipkin":
-        found = required(backend.zipkin)
+        zipkin = required(backend.zipkin)
         fields: Draft = {
             "collector_cluster": name,
             "collector_endpoint": collector.path or "/",
-            "collector_endpoint_version": _VERSIONS[found.api_version],
+            "collector_endpoint_version": _VERSIONS[zipkin.api_version],
             "collector_hostname": collector.authority,
-            "shared_span_context": {"value": found.shared_span_context},
-            "trace_id_128bit": found.trace_id128bit,
+            "shared_span_context": {"value": zipkin.shared_span_context},
+            "trace_id_128bit": zipkin.trace_id128bit,
         }
         return named_extension(ZIPKIN_TRACER, ZIPKIN, fields)
     service = source.service
@@ -129,5 +129,5 @@ def collector_of(backend: Backend, *, unified: bool) -> tuple[str, Collector]:
         return f"{start}zipkin", http_collector(required(backend.zipkin).url, ZIPKIN_PORT)
     if backend.type == "Datadog":
         return f"{start}datadog", http_collector(required(backend.datadog).url, DATADOG_PORT)
-    found = otel_collector(required(backend.open_telemetry).endpoint)
-    return f"{start}otel_{found.name}" if unified else f"{start}opentelemetry", found
+    collector = otel_collector(required(backend.open_telemetry).endpoint)
+    return f"{start}otel_{collector.name}" if unified else f"{start}opentelemetry", collector

@@ -43,7 +43,7 @@ def audit(
 ) -> list[Difference] | None:
     """The differences; None if the Dataplane does not exist any more, or a derivation fails.
 
-    In both cases a proxy keeps its configuration, as intended. Secrets that come from an authority are not
+    In both cases a proxy keeps its configuration, as intended. Secrets that come from a CA are not
     derived, and not compared. The other arguments are those of the source that derived `have`.
     """
     source = DerivedConfigSource(view, zone=zone, restrict_outbound=restrict_outbound, log_dirs=log_dirs)
@@ -53,20 +53,20 @@ def audit(
         return None
     if fresh is None or source.failures:
         return None
-    found: list[Difference] = []
+    differences: list[Difference] = []
     for type_url in sorted({*have, *fresh}):
-        found += _of_type(type_url, have.get(type_url, {}), fresh.get(type_url, {}))
-    return found
+        differences += _of_type(type_url, have.get(type_url, {}), fresh.get(type_url, {}))
+    return differences
 
 
 def _of_type(type_url: str, have: Mapping[str, Encoded], fresh: Mapping[str, Encoded]) -> list[Difference]:
-    found = []
+    differences = []
     for name in sorted({*have, *fresh}):
         if name not in have:
-            found.append(Difference(type_url, name, "missing"))
+            differences.append(Difference(type_url, name, "missing"))
         elif name not in fresh:
             if type_url != SECRET:
-                found.append(Difference(type_url, name, "left over"))
+                differences.append(Difference(type_url, name, "left over"))
         elif have[name].body != fresh[name].body:
-            found.append(Difference(type_url, name, "stale"))
-    return found
+            differences.append(Difference(type_url, name, "stale"))
+    return differences

@@ -212,8 +212,8 @@ class DerivedConfigSource:
         proxies = list(self._by_dataplane.get(("Dataplane", mesh, name), ()))
         secrets = dict(proxies[0].secrets.resources.get(SECRET, {})) if proxies else {}
         client = replace(self._client(mesh, name), shadow=shadow)
-        found = derive_snapshot(self.engine, mesh, name, client, secrets)
-        return None if found is None else render(found)
+        snapshot = derive_snapshot(self.engine, mesh, name, client, secrets)
+        return None if snapshot is None else render(snapshot)
 
     def certificate_names(self, key: Key) -> set[str]:
         """The names of the secrets with the certificates that are issued to a connected proxy."""

@@ -65,13 +65,13 @@ def _otel(metadata: Mapping[str, Any]) -> tuple[OtelSettings, ...]:
     }
     if not present:
         return ()
-    faults = [fault.partition(".") for fault in _texts(sent, "validationErrors")]
+    errors = [fault.partition(".") for fault in _texts(sent, "validationErrors")]
     return tuple(
         OtelSettings(
             signal,
             bool(present & {"shared", signal}),
             _texts(layers.get(signal, {}), "overrideKinds"),
-            tuple(sorted({field for layer, _, field in faults if layer in ("shared", signal)})),
+            tuple(sorted({field for layer, _, field in errors if layer in ("shared", signal)})),
         )
         for signal in ("traces", "logs", "metrics")
     )

@@ -1,4 +1,4 @@
-"""Gives each proxy the certificates and trusted authorities of its identities, also when they are renewed."""
+"""Gives each proxy the certificates and trusted CAs of its identities, also when they are renewed."""
 
 from __future__ import annotations
 

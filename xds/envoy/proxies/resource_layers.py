@@ -66,16 +66,16 @@ class Stack(Mapping[str, Encoded]):
 
     def __getitem__(self, name: str) -> Encoded:
         for part in self._parts:
-            found = part.get(name)
-            if found is not None:
-                return found
+            resource = part.get(name)
+            if resource is not None:
+                return resource
         raise KeyError(name)
 
     def get(self, name: str, default: Any = None) -> Any:
         for part in self._parts:
-            found = part.get(name)
-            if found is not None:
-                return found
+            resource = part.get(name)
+            if resource is not None:
+                return resource
         return default
 
     def __contains__(self, name: object) -> bool:
@@ -108,10 +108,10 @@ class Change:
     def deltas(self) -> list[Delta]:
         """The change as deltas, one per type, in the order of sending."""
         changed = {kind for kind, _ in self.upserts} | {kind for kind, _ in self.removed}
-        found = []
+        result = []
         for type_url in TYPES:
             if type_url in changed:
                 upserts = tuple(r for (kind, _), r in self.upserts.items() if kind == type_url)
                 removed = tuple(name for kind, name in self.removed if kind == type_url)
-                found.append(Delta(type_url, upserts, removed))
-        return found
+                result.append(Delta(type_url, upserts, removed))
+        return result

@@ -17,10 +17,10 @@ def assignment(
 ) -> Encoded:
     """The assignment of one port of a destination."""
     if kind == "MeshExternalService":
-        found = external_endpoints(ctx, mesh, name, place.zone, False)
+        endpoints = external_endpoints(ctx, mesh, name, place.zone, False)
     else:
-        found = endpoints_for_zone(ctx, kind, mesh, name, port, place.zone, place.cross_zone)
-    return locality_assignment(cluster, found, place)
+        endpoints = endpoints_for_zone(ctx, kind, mesh, name, port, place.zone, place.cross_zone)
+    return locality_assignment(cluster, endpoints, place)
 
 
 @derivation
@@ -32,8 +32,8 @@ def egress_assignment(ctx: Context, cluster: str, mesh: str, name: str, zone: st
 @derivation
 def service_assignment(ctx: Context, cluster: str, mesh: str, tags: Pairs, place: ClientLocality) -> Encoded:
     """The assignment of a service known by tags."""
-    found = service_endpoints_for_zone(ctx, mesh, tags, place.zone, place.cross_zone)
-    return locality_assignment(cluster, found, place)
+    endpoints = service_endpoints_for_zone(ctx, mesh, tags, place.zone, place.cross_zone)
+    return locality_assignment(cluster, endpoints, place)
 
 
 @derivation

@@ -87,8 +87,8 @@ def _items(
         latency=profile.latency,
     )
     backends = Backends(ctx, profile, legacy=True)
-    found, splits = routes_to(ctx, profile, policies, "http", routes.Split(name), backends)
-    if not found and splits is None:
+    http_routes, splits = routes_to(ctx, profile, policies, "http", routes.Split(name), backends)
+    if not http_routes and splits is None:
         return
     outbound = Outbound(
         name=naming.outbound_listener_name(address, port),
@@ -102,7 +102,7 @@ def _items(
         tags=((SERVICE_TAG, target.service), (MESH_TAG, target.mesh)),
         bind=profile.bind,
         dynamic_routes=profile.dynamic_routes,
-        routes=found,
+        routes=http_routes,
         splits=splits,
         configs=policy_config.only(policies, hooks.outbound_kinds()),
         proxy=profile.proxy,

@@ -103,10 +103,10 @@ def outbound_items(
     policies = policy_sets.destination_configs(ctx, profile.policies, facts.kri, port.section)
     backends = Backends(ctx, profile, legacy=False)
     own = routes.Split(cluster_name(facts, port, profile), external=kind == "MeshExternalService")
-    found, splits = routes_to(ctx, profile, policies, port.protocol, own, backends)
-    if not found and splits is None:
+    matched_routes, splits = routes_to(ctx, profile, policies, port.protocol, own, backends)
+    if not matched_routes and splits is None:
         return ()
-    if _uses(own, found, splits):
+    if _uses(own, matched_routes, splits):
         backends.add_port(facts, port)
     kri = with_section(facts.kri, port.section)
     outbound = Outbound(
@@ -121,13 +121,13 @@ def outbound_items(
         tags=(("kuma.io/unified-name", kri),),
         bind=profile.bind,
         dynamic_routes=profile.dynamic_routes,
-        routes=found,
+        routes=matched_routes,
         splits=splits,
         configs=policy_config.only(policies, hooks.outbound_kinds()),
         proxy=_without_trace(profile.proxy)
         if profile.proxy and is_traced_by_egress(ctx, profile, facts)
         else profile.proxy,
-        source=_source(profile, policies, found),
+        source=_source(profile, policies, matched_routes),
         client_tags=profile.client_tags,
         kafka=profile.kafka and port.protocol == "kafka",
         latency=profile.latency,
@@ -147,10 +147,10 @@ def service_items(
     protocol = service_protocol(ctx, profile.mesh, service)
     backends = Backends(ctx, profile, legacy=True)
     own = routes.Split(tagged_cluster_name(dict(tags)))
-    found, splits = routes_to(ctx, profile, policies, protocol, own, backends)
-    if not found and splits is None:
+    matched_routes, splits = routes_to(ctx, profile, policies, protocol, own, backends)
+    if not matched_routes and splits is None:
         return ()
-    if _uses(own, found, splits):
+    if _uses(own, matched_routes, splits):
         backends.add_service(tags)
     outbound = Outbound(
         name=naming.outbound_listener_name(address, listen_port),
@@ -164,11 +164,11 @@ def service_items(
         tags=tags,
         bind=profile.bind,
         dynamic_routes=profile.dynamic_routes,
-        routes=found,
+        routes=matched_routes,
         splits=splits,
         configs=policy_config.only(policies, hooks.outbound_kinds()),
         proxy=profile.proxy,
-        source=_source(profile, policies, found),
+        source=_source(profile, policies, matched_routes),
         client_tags=profile.client_tags,
         kafka=profile.kafka and protocol == "kafka",
         latency=profile.latency,
@@ -263,21 +263,21 @@ def _splits(
     backends: Backends, kri: str, refs: Iterable[Mapping[str, Any]], *, http: bool = False
 ) -> tuple[routes.Split, ...]:
     """The clusters of backendRefs, without those that have weight 0 or whose destination does not exist."""
-    found = []
+    splits = []
     for ref in refs:
         weight = int(ref.get("weight", 1))
         cluster = backends.add_ref(kri, ref, http=http) if weight else ""
         if cluster:
-            found.append(routes.Split(cluster, weight, external=ref["kind"] == "MeshExternalService"))
-    return routes.merged_splits(found)
+            splits.append(routes.Split(cluster, weight, external=ref["kind"] == "MeshExternalService"))
+    return routes.merged_splits(splits)
 
 
 def mirrors_of(
     backends: Backends, kri: str, filters: Iterable[Mapping[str, Any]]
 ) -> Iterator[tuple[str, str]]:
     """(cluster, percentage) of each mirror in the filters of a rule."""
-    for found in filters:
-        mirror = found.get("requestMirror")
+    for route_filter in filters:
+        mirror = route_filter.get("requestMirror")
         cluster = backends.add_ref(kri, mirror["backendRef"]) if mirror else ""
         if mirror and cluster:
             percentage = mirror.get("percentage")

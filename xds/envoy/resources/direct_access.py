@@ -41,14 +41,14 @@ def direct_items(
 
     logged, source: the log settings of the client's policies, and its name in logs; None without logs.
     """
-    found: dict[tuple[str, int], None] = {}
+    addresses: dict[tuple[str, int], None] = {}
     for name in services:
-        found.update(dict.fromkeys(_addresses(ctx, mesh, own, name)))
-    if not found:
+        addresses.update(dict.fromkeys(_addresses(ctx, mesh, own, name)))
+    if not addresses:
         return ()
     items = [
         Item(LISTENER, listener_name(address, port), direct_listener.query(address, port, logged, source))
-        for address, port in sorted(found)
+        for address, port in sorted(addresses)
     ]
     return (*items, Item(CLUSTER, CLUSTER_NAME, direct_cluster.query(security)))
 

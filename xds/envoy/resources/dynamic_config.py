@@ -107,8 +107,8 @@ def _routes(value: Dynamic, key: str, body: str) -> Iterator[Draft]:
 @derivation
 def name_records(ctx: Context, names: Names) -> str:
     """The names of destinations with their virtual addresses, as a JSON list. It is long, and many proxies share it."""
-    found = addresses_by_name(ctx, names)
-    return _text([{"name": name, "ips": list(addresses)} for name, addresses in found])
+    by_name = addresses_by_name(ctx, names)
+    return _text([{"name": name, "ips": list(addresses)} for name, addresses in by_name])
 
 
 def name_labels(facts: DataplaneFacts) -> Pairs:
@@ -205,9 +205,9 @@ def tag_labels(tags: Pairs) -> dict[str, str]:
     for key, value in tags:
         values.setdefault(key, []).append(value)
     labels = {}
-    for key, found in values.items():
-        labels[_NOT_IN_LABELS.sub("_", key)] = found[0]
-        labels[_NOT_IN_LABELS.sub("_", f"{key}s")] = f",{','.join(found)},"
+    for key, tag_values in values.items():
+        labels[_NOT_IN_LABELS.sub("_", key)] = tag_values[0]
+        labels[_NOT_IN_LABELS.sub("_", f"{key}s")] = f",{','.join(tag_values)},"
     return labels
 
 

@@ -75,11 +75,11 @@ def egresses(ctx: Context, mesh: str, zone: str) -> tuple[tuple[str, str, int], 
 def egress_ids(ctx: Context, mesh: str, zone: str) -> tuple[str, ...]:
     """The SPIFFE IDs that the egresses of a mesh in a zone may present, of a MeshIdentity or of `Mesh.mtls`."""
     names = dict.fromkeys(name for name, _, _ in egresses(ctx, mesh, zone))
-    found = [each for name in names for each in spiffe_ids_of(ctx, mesh, name, zone)]
+    ids = [each for name in names for each in spiffe_ids_of(ctx, mesh, name, zone)]
     settings = mesh_facts(ctx, mesh)
     for facts in (dataplane_facts(ctx, mesh, name) for name in names if settings and settings.ca):
-        found += [service_id(mesh, service) for service in facts.services] if facts else []
-    return tuple(dict.fromkeys(found))
+        ids += [service_id(mesh, service) for service in facts.services] if facts else []
+    return tuple(dict.fromkeys(ids))
 
 
 @derivation
@@ -182,12 +182,12 @@ def client_secret(ctx: Context, mesh: str, service: str) -> Encoded | None:
     resource = MESH_EXTERNAL_SERVICE.get(ctx, mesh, service)
     if resource is None or not presents_certificate(ctx, mesh, service):
         return None
-    found = required(required(resource.spec.tls).verification)
-    if _missing_secret(ctx, mesh, found) is not None:
+    verification = required(required(resource.spec.tls).verification)
+    if _missing_secret(ctx, mesh, verification) is not None:
         return None
     chain, key = (
-        _content(ctx, mesh, required(found.client_cert)),
-        _content(ctx, mesh, required(found.client_key)),
+        _content(ctx, mesh, required(verification.client_cert)),
+        _content(ctx, mesh, required(verification.client_key)),
     )
     return certificate_secret(client_secret_name(mesh, service), without_private_keys(chain), key)
 

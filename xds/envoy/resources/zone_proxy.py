@@ -114,15 +114,15 @@ def zone_proxy_items(
     source: TelemetrySource | None,
 ) -> Iterator[Item]:
     """The listeners, clusters and assignments for a Dataplane's ingress and egress listeners."""
-    for found in facts.listeners:
-        if found.kind == "ZoneIngress":
-            chains, items = _ingress(ctx, facts, security, matched, found)
+    for listener in facts.listeners:
+        if listener.kind == "ZoneIngress":
+            chains, items = _ingress(ctx, facts, security, matched, listener)
         else:
-            chains, items = _egress(ctx, facts, client, security, matched, found)
+            chains, items = _egress(ctx, facts, client, security, matched, listener)
         value = ZoneListener(
-            name=naming.zone_proxy_listener(found.kind, found.section),
-            address=found.address,
-            port=found.port,
+            name=naming.zone_proxy_listener(listener.kind, listener.section),
+            address=listener.address,
+            port=listener.port,
             mesh=facts.mesh,
             proxy_name=facts.name,
             zone=facts.zone or client.zone,

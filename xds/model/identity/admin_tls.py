@@ -56,9 +56,9 @@ def admin_tls(ctx: Context, proxy: ResourceKey) -> AdminTls | None:
     if secret is None:
         return None
     certificates, keys = split_pem(secret.spec.value())
-    if not certificates or not keys or (authority := _load_ca(certificates[0], keys[0])) is None:
+    if not certificates or not keys or (ca := _load_ca(certificates[0], keys[0])) is None:
         return None
-    name, (issuer, signer) = admin_name(proxy), authority
+    name, (issuer, signer) = admin_name(proxy), ca
     # 31 bytes: less than the order of the curve.
     number = int.from_bytes(hmac.digest(keys[0], name.encode(), "sha256")[:31])
     key = ec.derive_private_key(number, ec.SECP256R1())

@@ -98,9 +98,9 @@ def permissions_by_sni(ctx: Context, mesh: str, names: Names, zone: str) -> Mapp
     its own and for any name. Otherwise it gets all, as in Kuma.
     """
     text = permission_rules(ctx, mesh, names, zone)
-    found = msgspec.json.decode(text or "{}", type=Permissions)
+    permissions = msgspec.json.decode(text or "{}", type=Permissions)
     by_sni: dict[str, dict[int, Json]] = {"": {}}
-    for at, rule in enumerate(found.rules or ()):
+    for at, rule in enumerate(permissions.rules or ()):
         for field, matches in rule["conf"].items():
             for match in matches or ():
                 own = by_sni.setdefault(_key(match)[0], {}).setdefault(at, rule | {"conf": {}})
@@ -109,7 +109,7 @@ def permissions_by_sni(ctx: Context, mesh: str, names: Names, zone: str) -> Mapp
         return {"": text}
     general = list(by_sni[""].values())
     return {
-        sni: text_of(Permissions([*own.values(), *general] if sni else general, found.by_tags))
+        sni: text_of(Permissions([*own.values(), *general] if sni else general, permissions.by_tags))
         for sni, own in by_sni.items()
     }
 
@@ -121,12 +121,12 @@ def permissions_by_sni(ctx: Context, mesh: str, names: Names, zone: str) -> Mapp
 def _elements_of(ctx: Context, mesh: str, name: str, zone: str) -> tuple[_Element, ...]:
     """The `from` of one policy. A derivation of its own, so that another policy does not repeat the look-ups."""
     policy = policy_of(ctx, KIND, mesh, name)
-    found = []
+    elements = []
     for entry in from_entries([policy] if policy is not None else []):
         action = entry.config.get("action", DENY)
         targets = _denied_targets(ctx, entry, zone) if action == DENY else [entry.target]
-        found += [_Element(subset_of(target), action, entry.top["kind"] != "Mesh") for target in targets]
-    return tuple(found)
+        elements += [_Element(subset_of(target), action, entry.top["kind"] != "Mesh") for target in targets]
+    return tuple(elements)
 
 
 def _denied_targets(ctx: Context, entry: Entry, zone: str) -> list[TargetRef]:
@@ -136,10 +136,10 @@ def _denied_targets(ctx: Context, entry: Entry, zone: str) -> list[TargetRef]:
     targets: list[TargetRef] = [] if target.get("labels") else [{**target, "tags": tags}]
     if target["kind"] == "MeshService":
         services = resolve(ctx, meta, {**target, "sectionName": ""})
-        found = {
+        denied = {
             each for service in services for each in identities_of(ctx, meta.mesh, service.meta.name, zone)
         }
-        names = {value for kind, value in found if kind == "ServiceTag"} - {target.get("name")}
+        names = {value for kind, value in denied if kind == "ServiceTag"} - {target.get("name")}
         targets += [{"kind": "MeshService", "name": name} for name in sorted(names)]
         if services and not targets:  # its proxies are in another zone, and their names are unknown
             targets = [MESH]
@@ -166,11 +166,13 @@ def _by_tags(elements: Sequence[_Element]) -> ByTags:
     allows, shadows = [each != DENY for each in actions], [each == SHADOW_DENY for each in actions]
     start = max((at for at, subset in enumerate(selectors) if not subset and allows[at]), default=-1)
     denies = any(each.subset and each.action == DENY for each in elements[start + 1 :])
-    found = small_alternatives(selectors)
-    if found is None or not (are_exact(found, selectors, allows) and are_exact(found, selectors, shadows)):
+    alternatives = small_alternatives(selectors)
+    if alternatives is None or not (
+        are_exact(alternatives, selectors, allows) and are_exact(alternatives, selectors, shadows)
+    ):
         return ByTags(chosen_clients(selectors, allows), chosen_clients(selectors, shadows), denies)
     allowed, shadow_denied = (
-        [Clients(subset) for subset, positions in found if actions[positions[-1]] == action]
+        [Clients(subset) for subset, positions in alternatives if actions[positions[-1]] == action]
         for action in (ALLOW, SHADOW_DENY)
     )
     return ByTags([*allowed, *shadow_denied], shadow_denied, denies)
@@ -252,13 +254,13 @@ def _of_mesh(ctx: Context, mesh: str, zone: str) -> Aliases:
 
 def _aliases(ctx: Context, mesh: str, zone: str, proxies: Iterable[str], services: Iterable[str]) -> Aliases:
     """Of some Dataplanes, and of those MeshServices that stand for proxies of other zones."""
-    found = {_of_proxy(ctx, mesh, name, zone) for name in proxies}
+    aliases = {_of_proxy(ctx, mesh, name, zone) for name in proxies}
     for facts in (destination(ctx, "MeshService", mesh, name) for name in services):
         if facts is not None and facts.zone not in ("", zone):
             own = _domains_of(ctx, mesh, facts.zone)
             old = (service_id(mesh, value) for kind, value in facts.identities if kind == "ServiceTag")
-            found.add((*old, *(value for _, value in facts.identities if value.startswith(own))))
-    return tuple(sorted((each, ids) for ids in found for each in ids))
+            aliases.add((*old, *(value for _, value in facts.identities if value.startswith(own))))
+    return tuple(sorted((each, ids) for ids in aliases for each in ids))
 
 
 @derivation

@@ -73,13 +73,13 @@ def service_ids(ctx: Context, mesh: str, service: str, zone: str) -> tuple[str, 
     The tag of a Kubernetes service contains the name and namespace of its MeshService.
     """
     proxies = ctx.lookup("dataplane_by_service", mesh, service)
-    found = {each for key in proxies for each in spiffe_ids_of(ctx, mesh, key.name, zone)}
+    ids = {each for key in proxies for each in spiffe_ids_of(ctx, mesh, key.name, zone)}
     name, namespace, _ = parse_service_tag(service) or (service, "", 0)
     for key in ctx.lookup("by_display_name", "MeshService", mesh, name):
         facts = destination(ctx, *key)
         if facts is not None and facts.zone not in ("", zone) and namespace in ("", facts.namespace):
-            found |= {value for kind, value in facts.identities if kind == "SpiffeID"}
-    return tuple(sorted(found))
+            ids |= {value for kind, value in facts.identities if kind == "SpiffeID"}
+    return tuple(sorted(ids))
 
 
 @derivation
@@ -90,8 +90,8 @@ def identities_of(ctx: Context, mesh: str, name: str, zone: str) -> Pairs:
     if facts is None or facts.identities or selector is None:
         return facts.identities if facts is not None else ()
     names = candidates(ctx, mesh, selector)
-    found = {identity for each in names for identity in _identities_at(ctx, mesh, each, selector, zone)}
-    return tuple(sorted(found))
+    identities = {identity for each in names for identity in _identities_at(ctx, mesh, each, selector, zone)}
+    return tuple(sorted(identities))
 
 
 @derivation

@@ -32,10 +32,10 @@ def server_names(
     Envoy replaces a cluster whose server name changes.
     """
     facts = destination(ctx, kind, mesh, name)
-    found = facts.port(port) if facts is not None else None
-    if facts is None or found is None:
+    service_port = facts.port(port) if facts is not None else None
+    if facts is None or service_port is None:
         return None
-    hashed, readable = tls.hashed_sni(facts, found), tls.readable_sni(facts, found)
+    hashed, readable = tls.hashed_sni(facts, service_port), tls.readable_sni(facts, service_port)
     by_zone = {
         zone: hashed if _knows_hashed(ctx, mesh, zone, spiffe) else readable
         for zone in offering_zones(ctx, kind, mesh, name, port, own)

@@ -68,13 +68,13 @@ def trusts(ctx: Context, mesh: str) -> tuple[tuple[str, bytes], ...]:
 
     What is no certificate is left out: Envoy would refuse the whole bundle.
     """
-    found: dict[str, list[bytes]] = {}
+    by_domain: dict[str, list[bytes]] = {}
     for resource in MESH_TRUST.list(ctx, mesh):
         pems = [bundle.pem.value.encode() for bundle in resource.spec.ca_bundles if bundle.pem is not None]
-        found.setdefault(resource.spec.trust_domain, []).extend(pems)
-    if found and (roots := mesh_roots(ctx, mesh)):
-        found.setdefault(mesh, []).append(roots)
-    return tuple((domain, b"".join(certificates_in(*found[domain]))) for domain in sorted(found))
+        by_domain.setdefault(resource.spec.trust_domain, []).extend(pems)
+    if by_domain and (roots := mesh_roots(ctx, mesh)):
+        by_domain.setdefault(mesh, []).append(roots)
+    return tuple((domain, b"".join(certificates_in(*by_domain[domain]))) for domain in sorted(by_domain))
 
 
 @derivation

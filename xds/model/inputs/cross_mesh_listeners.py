@@ -52,12 +52,12 @@ class CrossMeshListener(NamedTuple):
 @derivation
 def cross_mesh_listeners(ctx: Context, mesh: str) -> tuple[CrossMeshListener, ...]:
     """The cross-mesh listeners of all other meshes that have mTLS; one for each host name and port."""
-    found: dict[tuple[str, int], CrossMeshListener] = {}
+    listeners: dict[tuple[str, int], CrossMeshListener] = {}
     for resource in MESH.list(ctx, ""):
         if resource.name != mesh and resource.spec.enabled_ca is not None:
             for listener in _listeners_of(ctx, resource.name):
-                found.setdefault((listener.hostname, listener.port), listener)
-    return tuple(sorted(found.values()))
+                listeners.setdefault((listener.hostname, listener.port), listener)
+    return tuple(sorted(listeners.values()))
 
 
 @derivation
@@ -80,7 +80,7 @@ def _listeners(gateway: Resource[MeshGateway]) -> Iterator[CrossMeshListener]:
 @derivation
 def cross_mesh_endpoints(ctx: Context, listener: CrossMeshListener, zone: str) -> tuple[Endpoint, ...]:
     """The gateway proxies in a zone that serve a cross-mesh listener."""
-    found = []
+    endpoints = []
     for key in ctx.lookup("dataplane_by_service", listener.mesh, listener.service):
         resource = DATAPLANE.get(ctx, listener.mesh, key.name)
         if resource is None or not resource.spec.is_builtin_gateway:
@@ -96,21 +96,21 @@ def cross_mesh_endpoints(ctx: Context, listener: CrossMeshListener, zone: str) -
             continue
         frame = socket_endpoint_frame(address, listener.port, endpoint_rest((), ()))
         silent = is_silent(ctx, *key)
-        found.append(Endpoint(tagged_zone, frame, pairs(tags), address, listener.port, silent))
-    return tuple(found)
+        endpoints.append(Endpoint(tagged_zone, frame, pairs(tags), address, listener.port, silent))
+    return tuple(endpoints)
 
 
-# --- authorities ---------------------------------------------------------------------------------
+# --- CAs ---------------------------------------------------------------------------------
 
 
 @derivation
 def mesh_roots(ctx: Context, mesh: str) -> bytes:
-    """The authorities of `Mesh.mtls` (PEM): the enabled one, and both while it is rotated."""
+    """The CAs of `Mesh.mtls` (PEM): the enabled one, and both while it is rotated."""
     return rotating_roots(ctx, mesh) or enabled_roots(ctx, mesh)
 
 
 def enabled_roots(ctx: Reader, mesh: str) -> bytes:
-    """The authority of a mesh (PEM); b"" while it is not known. Those in files of a control plane are not."""
+    """The CA of a mesh (PEM); b"" while it is not known. Those in files of a control plane are not."""
     resource = MESH.get(ctx, "", mesh)
     backend = resource.spec.enabled_ca if resource is not None else None
     if backend is None:

@@ -144,8 +144,8 @@ class DataplaneFacts:
     def services(self) -> tuple[str, ...]:
         """All its services, sorted and without duplicates; its workload if it names none in tags."""
         gateway = [dict(self.gateway_tags).get(SERVICE_TAG, "")]
-        found = {*gateway, *(inbound.service for inbound in self.inbounds)} - {""}
-        return tuple(sorted(found or {dict(self.labels).get(WORKLOAD, "")} - {""}))
+        services = {*gateway, *(inbound.service for inbound in self.inbounds)} - {""}
+        return tuple(sorted(services or {dict(self.labels).get(WORKLOAD, "")} - {""}))
 
     @property
     def tags(self) -> Pairs:
@@ -239,8 +239,8 @@ def _outbound(outbound: Outbound) -> OutboundFacts:
 
 def is_redirected(networking: Networking, reported: Redirect | None) -> bool:
     """Whether a proxy has listeners for redirected traffic, by its Dataplane's networking and its runner's report."""
-    found = _reported(_transparent(networking.transparent_proxying), reported)
-    return found is not None and bool(found.outbound_port)
+    redirection = _reported(_transparent(networking.transparent_proxying), reported)
+    return redirection is not None and bool(redirection.outbound_port)
 
 
 def _reported(declared: TransparentProxy | None, reported: Redirect | None) -> TransparentProxy | None:

@@ -72,7 +72,7 @@ def dataplane_endpoints(ctx: Context, mesh: str, name: str, selector: Selector) 
     labels = tuple((key, value) for key, value in facts.labels if key != DISPLAY_NAME)
     silent = is_silent(ctx, "Dataplane", mesh, name)
     taken = _taken_ports(ctx, mesh, name) if silent else ()
-    found = []
+    endpoints = []
     spend(len(facts.inbounds))
     for inbound in facts.inbounds:
         if inbound.port in taken or not selector.takes(inbound):
@@ -81,8 +81,8 @@ def dataplane_endpoints(ctx: Context, mesh: str, name: str, selector: Selector) 
             tags = tuple(pair for pair in inbound.tags if pair[0] != SERVICE_TAG)
             address, port = inbound.advertised, inbound.port
             frame = socket_endpoint_frame(address, port, endpoint_rest(tags, labels, selector.weight))
-            found.append(Endpoint(dict(tags).get(ZONE_TAG, ""), frame, tags, address, port, silent))
-    return tuple(found)
+            endpoints.append(Endpoint(dict(tags).get(ZONE_TAG, ""), frame, tags, address, port, silent))
+    return tuple(endpoints)
 
 
 def _taken_ports(ctx: Reader, mesh: str, name: str) -> set[int]:
@@ -117,28 +117,28 @@ def merge_addresses(endpoints: Iterable[Endpoint]) -> list[Endpoint]:
     Envoy 1.40 uses the first of several endpoints of an EDS assignment with equal addresses, and ignores the others
     with their weights (findings/envoy-drops-repeated-endpoints-of-eds.sh).
     """
-    found: dict[tuple[str, int], Endpoint] = {}
+    merged: dict[tuple[str, int], Endpoint] = {}
     repeated: dict[tuple[str, int], list[bytes]] = {}
     for endpoint in endpoints:
         address = endpoint.address, endpoint.port
-        first = found.setdefault(address, endpoint)
+        first = merged.setdefault(address, endpoint)
         if first.silent and not endpoint.silent:
-            found[address] = endpoint
+            merged[address] = endpoint
             repeated.pop(address, None)
         elif first is not endpoint and first.silent == endpoint.silent:
-            repeated.setdefault(address, [found[address].frame]).append(endpoint.frame)
+            repeated.setdefault(address, [merged[address].frame]).append(endpoint.frame)
     for address, frames in repeated.items():
-        found[address] = found[address]._replace(frame=merged_frame(frames))
-    return list(found.values())
+        merged[address] = merged[address]._replace(frame=merged_frame(frames))
+    return list(merged.values())
 
 
 @derivation
 def selected_endpoints(ctx: Context, mesh: str, selector: Selector) -> tuple[Endpoint, ...]:
     """All endpoints in the local zone that a selector matches, ordered by the names of their Dataplanes."""
-    found: list[Endpoint] = []
+    endpoints: list[Endpoint] = []
     for name in candidates(ctx, mesh, selector):
-        found.extend(dataplane_endpoints(ctx, mesh, name, selector))
-    return tuple(found)
+        endpoints.extend(dataplane_endpoints(ctx, mesh, name, selector))
+    return tuple(endpoints)
 
 
 def candidates(ctx: Reader, mesh: str, selector: Selector) -> Sequence[str]:
@@ -166,11 +166,11 @@ def candidates(ctx: Reader, mesh: str, selector: Selector) -> Sequence[str]:
 def service_endpoints(ctx: Context, mesh: str, name: str, port: int) -> tuple[Endpoint, ...]:
     """The endpoints of one port of a MeshService whose Dataplanes are stored in this zone."""
     facts = destination(ctx, "MeshService", mesh, name)
-    found = facts.port(port) if facts is not None else None
+    service_port = facts.port(port) if facts is not None else None
     selector = service_selector(ctx, mesh, name)
-    if found is None or selector is None:
+    if service_port is None or selector is None:
         return ()
-    return selected_endpoints(ctx, mesh, _targeting(selector, found))
+    return selected_endpoints(ctx, mesh, _targeting(selector, service_port))
 
 
 def _targeting(selector: Selector, port: DestinationPort) -> Selector:
@@ -202,5 +202,5 @@ def multi_zone_members(ctx: Context, mesh: str, name: str) -> tuple[str, ...]:
     wanted = pairs(resource.spec.selector.mesh_service.match_labels)
     if not wanted:
         return ()
-    found = [set(ctx.lookup("by_label", "MeshService", mesh, label, value)) for label, value in wanted]
-    return tuple(key.name for key in sorted(set.intersection(*found)))
+    matches = [set(ctx.lookup("by_label", "MeshService", mesh, label, value)) for label, value in wanted]
+    return tuple(key.name for key in sorted(set.intersection(*matches)))

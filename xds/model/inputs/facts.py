@@ -203,8 +203,8 @@ def _hostnames(resource: Resource) -> tuple[str, ...]:
 
 
 def _identities(resource: Resource) -> Pairs:
-    found = getattr(resource.spec, "identities", None) or ()
-    return tuple((identity.type, identity.value) for identity in found)
+    identities = getattr(resource.spec, "identities", None) or ()
+    return tuple((identity.type, identity.value) for identity in identities)
 
 
 def _tls_ready(resource: Resource) -> bool:

@@ -38,11 +38,11 @@ def _resolved(ctx: Context, mesh: str, value: Any) -> Any:
         return [_resolved(ctx, mesh, item) for item in value]
     if not isinstance(value, Mapping):
         return value
-    found = {key: _resolved(ctx, mesh, inner) for key, inner in value.items() if key != "backends"}
+    resolved = {key: _resolved(ctx, mesh, inner) for key, inner in value.items() if key != "backends"}
     if "backends" in value:
         backends = (_backend(ctx, mesh, backend) for backend in value["backends"] or ())
-        found["backends"] = [backend for backend in backends if backend is not None]
-    return found
+        resolved["backends"] = [backend for backend in backends if backend is not None]
+    return resolved
 
 
 def _backend(ctx: Context, mesh: str, backend: Json) -> Json | None:

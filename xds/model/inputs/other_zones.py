@@ -83,10 +83,12 @@ def zone_ingresses(ctx: Context, mesh: str, zone: str) -> tuple[tuple[str, int],
 @derivation
 def _open_addresses(ctx: Context, zone: str) -> tuple[tuple[str, int], ...]:
     """The distinct (address, port) pairs of a zone's ZoneIngresses behind which one of them takes traffic."""
-    found = (
+    addresses = (
         (address, port, ctx.get("ZoneIngress", "", name)) for address, port, name, _ in ingresses(ctx, zone)
     )
-    return tuple(dict.fromkeys((address, port) for address, port, each in found if each and is_serving(each)))
+    return tuple(
+        dict.fromkeys((address, port) for address, port, each in addresses if each and is_serving(each))
+    )
 
 
 @derivation
@@ -129,30 +131,30 @@ def _silent_ingresses(ctx: Context, zone: str) -> frozenset[tuple[str, int]]:
 @derivation
 def silent_egresses(ctx: Context, mesh: str, zone: str) -> frozenset[tuple[str, int]]:
     """The (address, port) pairs of the egresses of a mesh, and of its zone, behind which all are silent."""
-    found = []
+    silent = []
     for resource in ZONE_EGRESS.list(ctx, ""):
         networking = resource.spec.networking
         if zone_of_proxy(resource) in ("", zone) and networking is not None:
             address = ip_of(ctx, networking.address) or networking.address
-            found.append(((address, networking.port), is_silent(ctx, *resource.key)))
+            silent.append(((address, networking.port), is_silent(ctx, *resource.key)))
     for key in ctx.lookup("by_label", "Dataplane", mesh, ZONE_EGRESS_LISTENER, "enabled"):
         facts = dataplane_facts(ctx, mesh, key.name)
         for listener in facts.listeners if facts is not None else ():
-            found.append(((listener.address, listener.port), is_silent(ctx, *key)))
-    return _all_silent(found)
+            silent.append(((listener.address, listener.port), is_silent(ctx, *key)))
+    return _all_silent(silent)
 
 
 def _all_silent(proxies: Iterable[tuple[T, bool]]) -> frozenset[T]:
     """The places at which everything is silent. proxies: (place, whether it is silent)."""
-    found = set(proxies)
-    return frozenset(at for at, _ in found if (at, False) not in found)
+    remaining = set(proxies)
+    return frozenset(at for at, _ in remaining if (at, False) not in remaining)
 
 
 @derivation
 def other_zones(ctx: Context, own: str) -> tuple[str, ...]:
     """All zones with a ZoneIngress except `own`."""
-    found = {zone_of_proxy(resource) for resource in ctx.list("ZoneIngress", "")}
-    return tuple(sorted(found - {"", own}))
+    zones = {zone_of_proxy(resource) for resource in ctx.list("ZoneIngress", "")}
+    return tuple(sorted(zones - {"", own}))
 
 
 class RemoteEndpoint(NamedTuple):
@@ -202,15 +204,15 @@ def egress_addresses(ctx: Context, mesh: str, zone: str) -> tuple[tuple[str, int
 @derivation
 def zone_egresses(ctx: Context, zone: str) -> tuple[tuple[str, int], ...]:
     """(address, port) of the ZoneEgresses of a zone, which all its meshes use for external services."""
-    found = []
+    egresses = []
     for resource in ZONE_EGRESS.list(ctx, ""):
         networking = resource.spec.networking
         if zone_of_proxy(resource) in ("", zone) and networking is not None:
             # One whose address is not known yet still counts: traffic must not pass it by.
-            found.append(
+            egresses.append(
                 (resource.name, ip_of(ctx, networking.address) or networking.address, networking.port)
             )
-    return open_egresses(ctx, "ZoneEgress", "", found)
+    return open_egresses(ctx, "ZoneEgress", "", egresses)
 
 
 def open_egresses(
@@ -260,21 +262,21 @@ def endpoints_for_zone(
     local = (
         service_endpoints(ctx, mesh, member, port) for member in members if _is_local(ctx, mesh, member, zone)
     )
-    found = list(itertools.chain.from_iterable(local))
+    endpoints = list(itertools.chain.from_iterable(local))
     if cross_zone and zone:
         remote = _through_egresses(ctx, mesh, zone, _remote(ctx, kind, mesh, name, port, zone))
-        found.extend(each.endpoint() for each in remote)
-    return _distinct(found)
+        endpoints.extend(each.endpoint() for each in remote)
+    return _distinct(endpoints)
 
 
 def _distinct(endpoints: Iterable[Endpoint]) -> tuple[Endpoint, ...]:
     """Each address of a zone once: its last endpoint, unless only that one is silent."""
-    found: dict[tuple[str, str, int], Endpoint] = {}
-    for each in endpoints:
-        at = each.zone, each.address, each.port
-        if not each.silent or found.get(at, each).silent:
-            found[at] = each
-    return tuple(found.values())
+    by_address: dict[tuple[str, str, int], Endpoint] = {}
+    for endpoint in endpoints:
+        at = endpoint.zone, endpoint.address, endpoint.port
+        if not endpoint.silent or by_address.get(at, endpoint).silent:
+            by_address[at] = endpoint
+    return tuple(by_address.values())
 
 
 def _is_local(ctx: Context, mesh: str, name: str, zone: str) -> bool:
@@ -287,8 +289,8 @@ def remote_endpoints(
     ctx: Context, kind: str, mesh: str, name: str, port: int, zone: str
 ) -> tuple[Endpoint, ...]:
     """The zone ingresses through which an egress reaches a destination in other zones."""
-    found = (remote.endpoint() for remote in _remote(ctx, kind, mesh, name, port, zone))
-    return _distinct(found)
+    endpoints = (remote.endpoint() for remote in _remote(ctx, kind, mesh, name, port, zone))
+    return _distinct(endpoints)
 
 
 def _members(ctx: Context, kind: str, mesh: str, name: str) -> tuple[str, ...]:
@@ -321,9 +323,9 @@ def serving_zones(ctx: Context, kind: str, mesh: str, name: str, port: int, own:
 
     A MeshMultiZoneService has alternatives to a zone without healthy proxies, so such zones are left out there.
     """
-    found = _remote_members(ctx, kind, mesh, name, port, own)
+    members = _remote_members(ctx, kind, mesh, name, port, own)
     return tuple(
-        {zone: None for zone, member in found if kind == "MeshService" or _is_available(ctx, mesh, member)}
+        {zone: None for zone, member in members if kind == "MeshService" or _is_available(ctx, mesh, member)}
     )
 
 
@@ -393,11 +395,11 @@ def remote_services(ctx: Context, mesh: str, own: str) -> tuple[str, ...]:
 @derivation
 def remote_protocols(ctx: Context, mesh: str, service: str) -> tuple[tuple[str, bool], ...]:
     """(protocol, whether only silent proxies have it) of a service, as the ingresses of all zones report them."""
-    found = {
+    protocols = {
         (protocol_of(dict(tags).get(PROTOCOL_TAG, "tcp")), not instances)
         for *_, tags, instances in _offers_of(ctx, mesh, "", service)
     }
-    return tuple(sorted(found))
+    return tuple(sorted(protocols))
 
 
 def _remote_service(ctx: Context, mesh: str, tags: Pairs, own: str) -> Iterator[RemoteEndpoint]:
@@ -432,18 +434,18 @@ def _offers_of(ctx: Context, mesh: str, own: str, service: str) -> tuple[_Offer,
 @derivation
 def _offers_apart(ctx: Context, mesh: str, own: str) -> dict[str, dict[str, list[tuple[Pairs, int]]]]:
     """(tags, instances) in the ZoneServices of other zones, by service and zone."""
-    found: dict[str, dict[str, list[tuple[Pairs, int]]]] = {}
+    by_service: dict[str, dict[str, list[tuple[Pairs, int]]]] = {}
     zones = {zone for zone in other_zones(ctx, own) if zone_enabled(ctx, zone)}
     for part in ctx.list("ZoneServices", mesh):
         for service, offer in _offers_in(ctx, mesh, part.name) if part.zone in zones else ():
-            found.setdefault(service, {}).setdefault(part.zone, []).append(offer)
-    return found
+            by_service.setdefault(service, {}).setdefault(part.zone, []).append(offer)
+    return by_service
 
 
 @derivation
 def _offers(ctx: Context, mesh: str, own: str) -> dict[str, list[_Offer]]:
     """What the ingresses of other zones offer in a mesh, by service."""
-    found: dict[str, list[_Offer]] = {}
+    by_service: dict[str, list[_Offer]] = {}
     for zone in other_zones(ctx, own):
         if not zone_enabled(ctx, zone):
             continue
@@ -451,8 +453,8 @@ def _offers(ctx: Context, mesh: str, own: str) -> dict[str, list[_Offer]]:
             for offered_mesh, tags, instances in services:
                 if offered_mesh == mesh:
                     service = next((value for key, value in tags if key == SERVICE_TAG), "")
-                    found.setdefault(service, []).append((zone, address, port, tags, instances))
-    return found
+                    by_service.setdefault(service, []).append((zone, address, port, tags, instances))
+    return by_service
 
 
 @derivation

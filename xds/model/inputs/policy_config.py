@@ -130,15 +130,15 @@ def match_all(ctx: Context, proxy: Proxy, shadow: bool) -> Matched:
     to: list[tuple[str, Names]] = []
     inbound: dict[str, list[tuple[str, Names]]] = {}
     for kind in POLICY_KINDS:
-        found = match_policies(ctx, proxy, kind, selectors_of(ctx, kind, proxy.meta.mesh), shadow=shadow)
-        if found.key:
-            to.append((kind, found.key))
-        for (address, port), policies in found.by_socket().items():
+        matched = match_policies(ctx, proxy, kind, selectors_of(ctx, kind, proxy.meta.mesh), shadow=shadow)
+        if matched.key:
+            to.append((kind, matched.key))
+        for (address, port), policies in matched.by_socket().items():
             names = tuple(policy.meta.name for policy in policies)
             inbound.setdefault(f"{address}:{port}", []).append((kind, names))
-        for endpoint in found.by_endpoint if proxy.gateway_meta is not None else ():
+        for endpoint in matched.by_endpoint if proxy.gateway_meta is not None else ():
             key = f"{endpoint.address}:{endpoint.port}:{endpoint.hostname}"
-            inbound.setdefault(key, []).append((kind, found.endpoint_key(endpoint)))
+            inbound.setdefault(key, []).append((kind, matched.endpoint_key(endpoint)))
     return Matched(tuple(to), tuple((key, tuple(found)) for key, found in inbound.items()))
 
 
@@ -151,8 +151,8 @@ def policy_of(ctx: Context, kind: str, mesh: str, name: str) -> Item | None:
 
 def _items(ctx: Context, kind: str, mesh: str, names: Names) -> list[Item]:
     """The policies with these names, which are sorted by priority."""
-    found = (policy_of(ctx, kind, mesh, name) for name in names)
-    return [policy for policy in found if policy is not None]
+    policies = (policy_of(ctx, kind, mesh, name) for name in names)
+    return [policy for policy in policies if policy is not None]
 
 
 # --- outbound ------------------------------------------------------------------------------------
@@ -218,9 +218,9 @@ def by_route_config(ctx: Context, kind: str, mesh: str, names: Names, route: str
 @derivation
 def _entries_for_routes(ctx: Context, kind: str, mesh: str, names: Names) -> tuple[Entry, ...]:
     """The `to` elements that may be for a MeshHTTPRoute, sorted. Otherwise each route would go through all policies."""
-    found = outbound_entries(_items(ctx, kind, mesh, names))
+    entries = outbound_entries(_items(ctx, kind, mesh, names))
     return tuple(
-        sort_outbound(each for each in found if "MeshHTTPRoute" in (each.top["kind"], each.target["kind"]))
+        sort_outbound(each for each in entries if "MeshHTTPRoute" in (each.top["kind"], each.target["kind"]))
     )
 
 
@@ -259,8 +259,8 @@ def to_configs(
     ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]], destination: str, section: str
 ) -> KindConfigs:
     """The configs of all kinds for one port of a destination."""
-    found = ((kind, to_config(ctx, kind, mesh, names, destination, section)) for kind, names in matched)
-    return tuple((kind, text) for kind, text in found if text)
+    configs = ((kind, to_config(ctx, kind, mesh, names, destination, section)) for kind, names in matched)
+    return tuple((kind, text) for kind, text in configs if text)
 
 
 def mesh_configs(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]]) -> KindConfigs:
@@ -296,8 +296,8 @@ def service_subsets(ctx: Context, kind: str, mesh: str, names: Names) -> Mapping
 @derivation
 def service_text(ctx: Context, kind: str, mesh: str, names: Names, position: int) -> str:
     """The config of one of the `service_rules`."""
-    found = service_rules(ctx, kind, mesh, names)[position]
-    return _text_of_rule(kind, found.rule, found.config_index)
+    rule = service_rules(ctx, kind, mesh, names)[position]
+    return _text_of_rule(kind, rule.rule, rule.config_index)
 
 
 @derivation
@@ -312,8 +312,8 @@ def service_configs(
     ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]], service: str
 ) -> KindConfigs:
     """The configs of all kinds for a service known by tags."""
-    found = ((kind, service_config(ctx, kind, mesh, names, service)) for kind, names in matched)
-    return tuple((kind, text) for kind, text in found if text)
+    configs = ((kind, service_config(ctx, kind, mesh, names, service)) for kind, names in matched)
+    return tuple((kind, text) for kind, text in configs if text)
 
 
 def listener_configs(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]]) -> KindConfigs:
@@ -351,29 +351,29 @@ def single_config(ctx: Context, kind: str, mesh: str, names: Names) -> str:
 
 def inbound_configs(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]]) -> KindConfigs:
     """The configs of all kinds for all traffic into one inbound."""
-    found = ((kind, inbound_config(ctx, kind, mesh, names)) for kind, names in matched)
-    return tuple((kind, text) for kind, text in found if text)
+    configs = ((kind, inbound_config(ctx, kind, mesh, names)) for kind, names in matched)
+    return tuple((kind, text) for kind, text in configs if text)
 
 
 @derivation
 def caller_rules(ctx: Context, kind: str, mesh: str, names: Names) -> str:
     """The configs of a kind for traffic into one inbound that depend on the client, as JSON. The first matching rule
     applies; a rule without a match is for all other clients. "" if the config does not depend on the client."""
-    found = _ordered(from_rules(ctx, kind, mesh, names))
-    return text_of({"rules": found}) if any("match" in rule for rule in found) else ""
+    rules = _ordered(from_rules(ctx, kind, mesh, names))
+    return text_of({"rules": rules}) if any("match" in rule for rule in rules) else ""
 
 
 def _ordered(rules: InboundRules, sni: str | None = None) -> list[dict[str, Any]]:
     """sni: leave out the rules for other server names."""
-    found = [
+    ordered = [
         {"kri": rule.origins[-1].meta.kri, "match": match, "conf": rule.config}
         for match, rule in rules.matched()
         if sni is None or (asked := match.get("sni")) is None or asked.get("value") == sni
     ]
     catch_all = rules.catch_all()
     if catch_all is not None:
-        found.append({"kri": catch_all.origins[-1].meta.kri, "conf": catch_all.config})
-    return found
+        ordered.append({"kri": catch_all.origins[-1].meta.kri, "conf": catch_all.config})
+    return ordered
 
 
 def configs_by_caller(ctx: Context, kind: str, mesh: str, names: Names) -> KindConfigs:
@@ -387,7 +387,7 @@ def configs_by_caller(ctx: Context, kind: str, mesh: str, names: Names) -> KindC
 def fault_rules(ctx: Context, mesh: str, names: Names) -> str:
     """The faults of one inbound as JSON: "rules" as in `caller_rules`, and those by tags as pairs of a subset and its
     faults. These are "disjoint" if a client matches at most one, otherwise "ordered": the first match applies."""
-    found = {"rules": _ordered(from_rules(ctx, "MeshFaultInjection", mesh, names))}
+    document = {"rules": _ordered(from_rules(ctx, "MeshFaultInjection", mesh, names))}
     entries = list(from_entries(_items(ctx, "MeshFaultInjection", mesh, names)))
     selectors = [subset_of(entry.target) for entry in entries]
     faults = {at: entry.config["http"] for at, entry in enumerate(entries) if "http" in entry.config}
@@ -395,21 +395,23 @@ def fault_rules(ctx: Context, mesh: str, names: Names) -> str:
     if small is None or not are_disjoint(small):
         last = {selectors[at]: at for at in faults}
         return text_of(
-            found | {"ordered": [(selectors[at], faults[at]) for at in sorted(last.values())[::-1]]}
+            document | {"ordered": [(selectors[at], faults[at]) for at in sorted(last.values())[::-1]]}
         )
     deciding = ((subset, max(faults.keys() & positions, default=None)) for subset, positions in small)
-    return text_of(found | {"disjoint": [(subset, faults[at]) for subset, at in deciding if at is not None]})
+    return text_of(
+        document | {"disjoint": [(subset, faults[at]) for subset, at in deciding if at is not None]}
+    )
 
 
 def inbound_rules_by_client(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]]) -> KindConfigs:
     """The configs that depend on the client, per kind, as JSON; without permissions (identity/permissions.py)."""
-    found: list[tuple[str, str]] = []
+    rules: list[tuple[str, str]] = []
     for kind, names in matched:
         if kind == "MeshFaultInjection":
-            found.append((kind, fault_rules(ctx, mesh, names)))
+            rules.append((kind, fault_rules(ctx, mesh, names)))
         elif POLICY_KINDS[kind].by_caller and (text := caller_rules(ctx, kind, mesh, names)):
-            found.append((kind, text))
-    return tuple(found)
+            rules.append((kind, text))
+    return tuple(rules)
 
 
 @derivation
@@ -425,37 +427,37 @@ def sni_config(ctx: Context, kind: str, mesh: str, names: Names, sni: str) -> st
 
 def sni_configs(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]], sni: str) -> KindConfigs:
     """The configs of all kinds for traffic into a listener with a certain server name (SNI)."""
-    found = ((kind, sni_config(ctx, kind, mesh, names, sni)) for kind, names in matched)
-    return tuple((kind, text) for kind, text in found if text)
+    configs = ((kind, sni_config(ctx, kind, mesh, names, sni)) for kind, names in matched)
+    return tuple((kind, text) for kind, text in configs if text)
 
 
 @derivation
 def sni_rules(ctx: Context, kind: str, mesh: str, names: Names, sni: str) -> str:
     """As `caller_rules`, for traffic with a certain server name (SNI); also if the config does not depend on the
     client."""
-    found = []
+    rules = []
     for rule in _ordered(from_rules(ctx, kind, mesh, names), sni):
         match = dict(rule.pop("match", {}))
         match.pop("sni", None)
-        found.append(rule | {"match": match} if match else rule)
+        rules.append(rule | {"match": match} if match else rule)
         if not match:
             break
-    return text_of({"rules": found}) if found else ""
+    return text_of({"rules": rules}) if rules else ""
 
 
 def sni_rules_by_client(
     ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]], sni: str
 ) -> KindConfigs:
     """As `inbound_rules_by_client`, for traffic into a listener with a certain server name (SNI)."""
-    found = (
+    rules = (
         (kind, sni_rules(ctx, kind, mesh, names, sni))
         for kind, names in matched
         if POLICY_KINDS[kind].by_caller
     )
-    return tuple((kind, text) for kind, text in found if text)
+    return tuple((kind, text) for kind, text in rules if text)
 
 
 def single_configs(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]]) -> KindConfigs:
     """The configs of all kinds for a proxy as a whole."""
-    found = ((kind, single_config(ctx, kind, mesh, names)) for kind, names in matched)
-    return tuple((kind, text) for kind, text in found if text)
+    configs = ((kind, single_config(ctx, kind, mesh, names)) for kind, names in matched)
+    return tuple((kind, text) for kind, text in configs if text)

@@ -121,10 +121,10 @@ def general_policies(ctx: Context, mesh: str, scope: Scope) -> tuple[Selector, .
     proxy = Proxy(
         Meta("Dataplane", mesh, "", {ZONE: scope.zone, K8S_NAMESPACE: scope.namespace}), (), scope.gateway
     )
-    found = filter(None, (selector_of(ctx, *key) for key in ctx.lookup("general_policy", mesh)))
+    selectors = filter(None, (selector_of(ctx, *key) for key in ctx.lookup("general_policy", mesh)))
     return tuple(
         policy
-        for policy in found
+        for policy in selectors
         if policy.spec[scope.direction] and consider(ctx, policy, proxy, shadow=scope.shadow).selected
     )
 

@@ -40,8 +40,8 @@ def service_vips(ctx: Context, mesh: str, zone: str) -> Pairs:
 @derivation
 def cross_mesh_vips(ctx: Context, mesh: str, zone: str) -> Pairs:
     """(host name, virtual address) of all cross-mesh listeners of other meshes."""
-    found = (pair for pair in _vips(ctx, mesh, zone) if pair[0].startswith(_CROSS_MESH))
-    return tuple((name.removeprefix(_CROSS_MESH), address) for name, address in found)
+    vips = (pair for pair in _vips(ctx, mesh, zone) if pair[0].startswith(_CROSS_MESH))
+    return tuple((name.removeprefix(_CROSS_MESH), address) for name, address in vips)
 
 
 @derivation

@@ -75,11 +75,11 @@ def _add_redirect_ports(
 ) -> None:
     """A redirect of the older kind without a port leads to the port of its listener."""
     ports = sorted({each["port"] for each in listeners if each.get("protocol") in ("HTTP", "HTTPS")})
-    for each in (each for rule in rules for each in rule["default"].get("filters") or ()):
-        if each["type"] != "RequestRedirect" or "port" in each["requestRedirect"]:
+    for redirect in (each for rule in rules for each in rule["default"].get("filters") or ()):
+        if redirect["type"] != "RequestRedirect" or "port" in redirect["requestRedirect"]:
             continue
         if len(ports) == 1:
-            each["requestRedirect"]["port"] = ports[0]
+            redirect["requestRedirect"]["port"] = ports[0]
         elif ports:
             text = (
                 "a redirect without a port no longer leads to that of its listener "

@@ -89,9 +89,11 @@ def _is_external(mesh: OldMesh, choice: Choice) -> bool:
 
 def _identities(mesh: OldMesh) -> Iterator[Document]:
     """The MeshIdentities in the form of policies."""
-    for each in mesh.of("MeshIdentity"):
-        if (selector := (each["spec"].get("selector") or {}).get("dataplane")) is not None:
-            yield each | {"spec": {"targetRef": {"kind": "Dataplane", "labels": selector.get("matchLabels")}}}
+    for identity in mesh.of("MeshIdentity"):
+        if (selector := (identity["spec"].get("selector") or {}).get("dataplane")) is not None:
+            yield identity | {
+                "spec": {"targetRef": {"kind": "Dataplane", "labels": selector.get("matchLabels")}}
+            }
 
 
 def _item(document: Given, spec: Given) -> Item:
@@ -110,7 +112,7 @@ def _without_inbounds_of(mesh: OldMesh, choices: Sequence[Choice], newer: Sequen
         selected = {each for policy in policies for each in consider(view, policy, proxy).endpoints}
         for endpoint in proxy.endpoints:
             (taken if endpoint in selected else free).append(endpoint.tags)
-    found = []
+    kept = []
     for tags in free:
         choice = next((each for each in reversed(choices) if has_tags(each.tags, tags)), None)
         if choice is None or SERVICE_TAG not in tags:
@@ -125,16 +127,16 @@ def _without_inbounds_of(mesh: OldMesh, choices: Sequence[Choice], newer: Sequen
                 "breaks", choice.old, f"{text} those with a newer policy; write a {PERMISSION} for them"
             )
         else:
-            found.append(replace(choice, tags=narrow))
+            kept.append(replace(choice, tags=narrow))
     # Future instances of these services, for which a more specific choice decides.
-    found += [
+    kept += [
         replace(choice, tags={**choice.tags, **each.tags})
-        for each in rank_choices(found)
+        for each in rank_choices(kept)
         for choice in choices
         if choice.rank >= each.rank and choice.old is not each.old and agree(choice.tags, each.tags)
     ]
     for choice in choices:
-        services = format_names(each.tags[SERVICE_TAG] for each in found if each.old is choice.old) or "none"
+        services = format_names(each.tags[SERVICE_TAG] for each in kept if each.old is choice.old) or "none"
         text = (
             f"is translated only for the present services that {format_names(map(title, newer))} leave to it "
             f"({services})"
@@ -142,7 +144,7 @@ def _without_inbounds_of(mesh: OldMesh, choices: Sequence[Choice], newer: Sequen
         mesh.report(
             "differs", choice.old, f"{text}; other services deny its clients until they get a {PERMISSION}"
         )
-    return rank_choices(found)
+    return rank_choices(kept)
 
 
 # --- rate limits and faults, of which all that match apply ---------------------------------------------
@@ -165,7 +167,7 @@ def _by_server(mesh: OldMesh, kind: str) -> Iterator[tuple[Choice, Tags]]:
 
 def translate_rate_limits(mesh: OldMesh) -> None:
     """A client gets the limit whose source is the most specific. MeshRateLimit knows clients by their identity."""
-    found = []
+    translated = []
     for choice, source in _by_server(mesh, "RateLimit"):
         if source.keys() - {SERVICE_TAG} or (source and (not mesh.has_mtls or mesh.of("MeshIdentity"))):
             clients = ", ".join(f"{tag}={value}" for tag, value in source.items())
@@ -173,8 +175,8 @@ def translate_rate_limits(mesh: OldMesh) -> None:
             remedy = "with mTLS, write one whose `rules` match the IDs; until then they get the limit for all clients"
             mesh.report("breaks", choice.old, f"{text}; {remedy}")
         elif not _is_external(mesh, choice):
-            found.append(replace(choice, service=source.get(SERVICE_TAG, "")))
-    choices = rank_choices(found)
+            translated.append(replace(choice, service=source.get(SERVICE_TAG, "")))
+    choices = rank_choices(translated)
     for position, choice in enumerate(choices):
         http = (choice.old.get("conf") or {}).get("http") or {}
         limited = http.get("onRateLimit") or {}

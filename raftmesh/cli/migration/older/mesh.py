@@ -45,8 +45,8 @@ class OldMesh:
         self.document = document
         self.name = str(document["name"])
         self._by_kind: dict[str, list[Document]] = defaultdict(list)
-        for each in resources:
-            self._by_kind[each["type"]].append(each)
+        for resource in resources:
+            self._by_kind[resource["type"]].append(resource)
         self.translations: list[Document] = []
         self.sources: set[tuple[str, str]] = set()
         self.differences: dict[Difference, None] = {}
@@ -95,21 +95,21 @@ class OldMesh:
     @cached_property
     def offered(self) -> list[Tags]:
         """The different sets of tags of all inbounds and gateways, also in other zones."""
-        found = [tags for dataplane in self.of("Dataplane") for tags in tags_of(dataplane)]
+        offered = [tags for dataplane in self.of("Dataplane") for tags in tags_of(dataplane)]
         for ingress in self.of("ZoneIngress"):
             services = ingress.get("availableServices") or ()
-            found += [each.get("tags") or {} for each in services if each.get("mesh") == self.name]
-        return list({tuple(sorted(tags.items())): tags for tags in found}.values())
+            offered += [each.get("tags") or {} for each in services if each.get("mesh") == self.name]
+        return list({tuple(sorted(tags.items())): tags for tags in offered}.values())
 
     @cached_property
     def protocols(self) -> Mapping[str, str]:
         """The protocol of each service that is offered now, external ones included."""
-        found: dict[str, str] = {}
+        protocols: dict[str, str] = {}
         for tags in (*self.offered, *(each["tags"] for each in self.of("ExternalService"))):
             protocol, service = tags.get(PROTOCOL_TAG, "tcp").lower(), tags.get(SERVICE_TAG, "")
-            found[service] = protocol if found.get(service, protocol) == protocol else "tcp"
-        found.pop("", None)
-        return found
+            protocols[service] = protocol if protocols.get(service, protocol) == protocol else "tcp"
+        protocols.pop("", None)
+        return protocols
 
     @cached_property
     def redirected(self) -> list[str]:
@@ -187,9 +187,9 @@ def title(resource: Given) -> str:
 
 def format_names(names: Iterable[str]) -> str:
     """Names without repetitions, at most NAMED_MAX of them."""
-    found = list(dict.fromkeys(names))
-    more = len(found) - NAMED_MAX
-    return ", ".join(found[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
+    distinct = list(dict.fromkeys(names))
+    more = len(distinct) - NAMED_MAX
+    return ", ".join(distinct[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
 
 
 def some(**fields: Any) -> Document:
@@ -199,11 +199,11 @@ def some(**fields: Any) -> Document:
 
 def header_changes(added: Iterable[Given]) -> Document:
     """Headers to add, or to set in place of others."""
-    found: dict[str, list[Document]] = {"add": [], "set": []}
+    changes: dict[str, list[Document]] = {"add": [], "set": []}
     for each in added:
         header = each.get("header") or each
         name = header.get("key") or header["name"]
-        found["add" if each.get("append") else "set"].append(
+        changes["add" if each.get("append") else "set"].append(
             {"name": name.lower(), "value": header.get("value", "")}
         )
-    return some(**found)
+    return some(**changes)

@@ -91,13 +91,15 @@ def proxies(mesh: OldMesh, old: Given, selector: Tags) -> list[Tags]:
     open_tags = [tag for tag, value in selector.items() if value == ANY and tag != SERVICE_TAG]
     if not open_tags:
         return [exact(selector)]
-    found = {tuple(tags[tag] for tag in open_tags) for tags in mesh.offered if has_tags(selector, tags)}
-    values = format_names("/".join(each) for each in sorted(found)) or "none"
+    combinations = {
+        tuple(tags[tag] for tag in open_tags) for tags in mesh.offered if has_tags(selector, tags)
+    }
+    values = format_names("/".join(each) for each in sorted(combinations)) or "none"
     text = (
         f"selects any value of {', '.join(open_tags)}, but its translation only the present ones ({values})"
     )
     mesh.report("differs", old, f"{text}; copy the translation for each new value")
-    return [exact(selector) | dict(zip(open_tags, each, strict=True)) for each in sorted(found)]
+    return [exact(selector) | dict(zip(open_tags, each, strict=True)) for each in sorted(combinations)]
 
 
 def by_proxy(mesh: OldMesh, kind: str, field: str) -> list[Choice]:
@@ -112,7 +114,7 @@ def by_proxy(mesh: OldMesh, kind: str, field: str) -> list[Choice]:
 
 def by_connection(mesh: OldMesh, policies: Iterable[Given]) -> list[Choice]:
     """The ranked choices of policies of which one applies to the requests of a proxy to a service."""
-    found = []
+    choices = []
     for old in policies:
         for destination in selectors(old, "destinations"):
             if others := sorted(destination.keys() - {SERVICE_TAG}):
@@ -122,8 +124,8 @@ def by_connection(mesh: OldMesh, policies: Iterable[Given]) -> list[Choice]:
             service = exact(destination).get(SERVICE_TAG, "")
             for source in selectors(old, "sources"):
                 rank = rank_of(source, destination)
-                found += [Choice(old, tags, service, rank) for tags in proxies(mesh, old, source)]
-    return rank_choices(found)
+                choices += [Choice(old, tags, service, rank) for tags in proxies(mesh, old, source)]
+    return rank_choices(choices)
 
 
 def for_service(choices: Sequence[Choice], service: str) -> list[Choice]:

@@ -83,14 +83,14 @@ def _is_direct(old: Given) -> bool:
 
 
 def _refs(mesh: OldMesh, choice: Choice, conf: Given) -> list[Document]:
-    found = []
+    refs = []
     for split in _splits(conf):
         tags = {SERVICE_TAG: choice.service} | exact(split["destination"])
         if tags.pop(MESH, mesh.name) != mesh.name:
             text = f"leads to {tags[SERVICE_TAG]} in another mesh, which a route cannot; call its gateway directly"
             mesh.report("breaks", choice.old, text)
-        found.append(backend_ref(mesh, choice.old, tags) | {"weight": split["weight"]})
-    return found
+        refs.append(backend_ref(mesh, choice.old, tags) | {"weight": split["weight"]})
+    return refs
 
 
 def _add(mesh: OldMesh, choice: Choice, target: Given, rules: list[Document]) -> None:

@@ -186,10 +186,10 @@ def _backend(mesh: OldMesh, old: Given, section: str) -> Given | None:
     """The backend that the Mesh defines for a TrafficLog or TrafficTrace."""
     defined = mesh.document.get(section) or {}
     name = (old.get("conf") or {}).get("backend") or defined.get("defaultBackend")
-    found = next((each for each in defined.get("backends") or () if each["name"] == name), None)
-    if found is None:
+    backend = next((each for each in defined.get("backends") or () if each["name"] == name), None)
+    if backend is None:
         mesh.report("unused", old, f"the Mesh has no backend {name or ''!r} in `{section}`")
-    return found
+    return backend
 
 
 def _log(mesh: OldMesh, choice: Choice) -> Document:
@@ -292,9 +292,9 @@ def _destinations(mesh: OldMesh, choices: Sequence[Choice], position: int) -> It
     named = [service] if service else [each.service for each in below(choices, position)]
     if service not in mesh.references:
         yield {"kind": "MeshService", "name": service} if service else {"kind": "Mesh"}
-    for each in dict.fromkeys(named):
-        if each in mesh.references:
-            yield {"kind": "MeshExternalService", "name": mesh.references[each]}
+    for destination in dict.fromkeys(named):
+        if destination in mesh.references:
+            yield {"kind": "MeshExternalService", "name": mesh.references[destination]}
 
 
 def _report_gateways(mesh: OldMesh, choice: Choice) -> None:

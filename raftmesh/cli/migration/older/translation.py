@@ -35,8 +35,8 @@ class Translation(NamedTuple):
 def translate(documents: Sequence[Document], older: Sequence[Document]) -> Translation:
     """The documents of a source with what replaces its older resources, as Kuma's API lists both."""
     by_mesh: dict[str, list[Document]] = defaultdict(list)
-    for each in (*documents, *older):
-        by_mesh[each.get("mesh", "")].append(each)
+    for document in (*documents, *older):
+        by_mesh[document.get("mesh", "")].append(document)
     meshes = {each["name"]: each for each in documents if each["type"] == "Mesh"}
     result = Translation([], Counter(), [])
     for name in sorted({each["mesh"] for each in older}):

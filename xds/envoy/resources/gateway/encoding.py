@@ -93,10 +93,10 @@ def _virtual_host(value: Routes, host: Host) -> Draft:
             routes.header_option("Strict-Transport-Security", HSTS, append=False)
         ]
     if host.misdirected:
-        answer = {"match": {"prefix": "/"}, "direct_response": {"status": MISDIRECTED_STATUS}}
-        return draft | {"routes": [answer]}
-    found = [pair for group in host.routes for pair in sorted(routes.route_drafts(group), key=_position)]
-    return draft | {"routes": [_route(route, each, value, host) for route, each in found]}
+        response = {"match": {"prefix": "/"}, "direct_response": {"status": MISDIRECTED_STATUS}}
+        return draft | {"routes": [response]}
+    pairs = [pair for group in host.routes for pair in sorted(routes.route_drafts(group), key=_position)]
+    return draft | {"routes": [_route(route, each, value, host) for route, each in pairs]}
 
 
 _PATHS = ("path", "prefix", "safe_regex")

@@ -43,12 +43,12 @@ def served_gateway(ctx: Context, mesh: str, name: str) -> Gateway | None:
         return None
     item = item_of(resource)
     tags = item.spec["networking"]["gateway"].get("tags") or {}
-    found = gateway_for(ctx, item.meta, tags)
-    if found is None:
+    gateway = gateway_for(ctx, item.meta, tags)
+    if gateway is None:
         return None
-    listeners = (found.spec.get("conf") or {}).get("listeners") or ()
-    common = {**tags, **(found.spec.get("tags") or {})}
-    return Gateway(found.meta.display_name, tuple(_entry(listener, common) for listener in listeners))
+    listeners = (gateway.spec.get("conf") or {}).get("listeners") or ()
+    common = {**tags, **(gateway.spec.get("tags") or {})}
+    return Gateway(gateway.meta.display_name, tuple(_entry(listener, common) for listener in listeners))
 
 
 def _entry(listener: Mapping[str, Any], common: Mapping[str, str]) -> Entry:

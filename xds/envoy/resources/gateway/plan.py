@@ -177,12 +177,12 @@ class _Planner:
         """The virtual hosts of each route configuration, by host name: one for all listeners of the port, or with
         HTTPS, one for each."""
         served = {normalize_hostname(entry.hostname): self._served(entry) for entry in entries}
-        found = virtual_hosts([ListenerRoutes(name, each.hostnames()) for name, each in served.items()])
+        hosts = virtual_hosts([ListenerRoutes(name, each.hostnames()) for name, each in served.items()])
         if listener.protocol == "HTTP" or listener.security is not None:
-            yield ANY_HOST, tuple(self._host(each, served[each.listener]) for each in found)
+            yield ANY_HOST, tuple(self._host(each, served[each.listener]) for each in hosts)
             return
         for name, each in served.items():
-            own = [host for host in found if host.listener == name]
+            own = [host for host in hosts if host.listener == name]
             others = [Host(host.hostname, (), misdirected=True) for host in foreign_hosts(list(served), own)]
             yield each.entry.hostname, (*(self._host(host, each) for host in own), *others)
 
@@ -209,7 +209,7 @@ class _Planner:
     def _configs_of_route(self, served: _Served, kri: str) -> KindConfigs:
         """The configs of the policies for one MeshHTTPRoute."""
         base = dict(served.policies)
-        found = (
+        configs = (
             (
                 kind,
                 policy_config.config_of_route(
@@ -219,7 +219,7 @@ class _Planner:
             for kind, names in served.names
             if kri and kind in hooks.ROUTE.kinds | hooks.GATEWAY_ROUTE.kinds
         )
-        return tuple((kind, text) for kind, text in found if text)
+        return tuple((kind, text) for kind, text in configs if text)
 
     # --- TCP and TLS ---
 
@@ -227,9 +227,9 @@ class _Planner:
         """The destinations of connections by server name. Connections without TLS have none."""
         for entry in entries if entries[0].protocol == "TLS" else entries[:1]:
             served = self._served(entry)
-            found = policy_config.raw_config("MeshTCPRoute", served.policies)
-            refs = ((found or {}).get("conf", {}).get("default") or {}).get("backendRefs") or ()
-            splits = shares(served.backends, (found or {}).get("origin", ""), refs)
+            config = policy_config.raw_config("MeshTCPRoute", served.policies)
+            refs = ((config or {}).get("conf", {}).get("default") or {}).get("backendRefs") or ()
+            splits = shares(served.backends, (config or {}).get("origin", ""), refs)
             yield entry.hostname, tuple(split for split in splits if split.weight)
 
     # --- policies ---

@@ -38,16 +38,16 @@ def virtual_hosts(listeners: Sequence[ListenerRoutes[Routes]]) -> list[VirtualHo
 
     Envoy uses the most specific virtual host for a request, and answers 404 if none of its routes matches.
     """
-    found: list[VirtualHost[Routes]] = []
+    hosts: list[VirtualHost[Routes]] = []
     isolated: list[str] = []
     for listener in sorted(listeners, key=lambda listener: specificity(listener.hostname)):
         for host in _hosts_of(listener):
             spend(len(isolated) // 2)
             if not any(covers(hostname, host.hostname) for hostname in isolated):
-                found.append(host)
+                hosts.append(host)
         isolated.append(listener.hostname)
-    found.extend(foreign_hosts(isolated, found))
-    return sorted(found, key=lambda host: host.hostname)
+    hosts.extend(foreign_hosts(isolated, hosts))
+    return sorted(hosts, key=lambda host: host.hostname)
 
 
 def _hosts_of(listener: ListenerRoutes[Routes]) -> Iterator[VirtualHost[Routes]]:
