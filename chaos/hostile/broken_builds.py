@@ -7,6 +7,7 @@ Each puts a fault of an earlier version back (docs/known-faults.md).
 
 from __future__ import annotations
 
+import dataclasses
 import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -51,6 +52,13 @@ def _overlooking_rules(meets: Any) -> Any:
         return meets(when, kind, replace(spec, rules=()) if getattr(spec, "rules", None) else spec)
 
     return overlooking
+
+
+def _with_access_logs_of_producers(kinds: Any) -> Any:
+    return {
+        **kinds,
+        "MeshAccessLog": dataclasses.replace(kinds["MeshAccessLog"], producer_fields=("backends",)),
+    }
 
 
 def _without_zone(labels_of: Any) -> Any:
@@ -106,7 +114,7 @@ _PATCHES: dict[tuple[str, str], dict[str, Mapping[str, Callable[[Any], Any]]]] =
     },
     ("zone-contents", "ZoneContained"): {
         "access-logs-of-a-zone-apply-in-others": {
-            "mesh.policy.producers:SETTINGS": lambda kinds: kinds | {"MeshAccessLog": ("backends",)}
+            "mesh.registry:POLICY_KINDS": _with_access_logs_of_producers
         },
         "producer-policy-reaches-foreign-services": {"mesh.policy.producers:_labels": _without_zone},
     },
