@@ -28,10 +28,10 @@ help: ## this list
 
 # The demo installs only run-time dependencies into the virtual environment; all other targets also install linters
 # and test tools. The versions are those of requirements/. When these files change, the environment is updated.
-$(VENV)/.run: pyproject.toml requirements/run.txt requirements/uv.txt requirements/build.txt
+$(VENV)/.run: scripts/install.sh pyproject.toml requirements/run.txt requirements/uv.txt requirements/build.txt
 	@PYTHON=$(PYTHON) scripts/install.sh $(VENV) run
 	@touch $@
-$(VENV)/.ready: pyproject.toml requirements/develop.txt requirements/uv.txt requirements/build.txt
+$(VENV)/.ready: scripts/install.sh pyproject.toml requirements/develop.txt requirements/uv.txt requirements/build.txt
 	@PYTHON=$(PYTHON) scripts/install.sh $(VENV) develop
 	@touch $(VENV)/.run $@
 

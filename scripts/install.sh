@@ -30,7 +30,8 @@ index=$(setting index-url) certificates=$(setting cert)
 [[ -z $certificates ]] || export SSL_CERT_FILE=${SSL_CERT_FILE:-$certificates}
 
 export VIRTUAL_ENV=$venv
-install() { "$venv/bin/uv" pip install --quiet --no-build-isolation "$@"; }
+# The mode puts the whole checkout on the path, with chaos/ and tests/, which are not part of the package.
+install() { "$venv/bin/uv" pip install --quiet --no-build-isolation --config-settings editable_mode=compat "$@"; }
 if [[ $what == newest ]]; then
     echo "installing the newest versions into $venv"
     install --upgrade setuptools --editable '.[test]'

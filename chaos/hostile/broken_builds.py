@@ -7,7 +7,6 @@ Each puts a fault of an earlier version back (docs/known-faults.md).
 
 from __future__ import annotations
 
-import dataclasses
 import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -55,10 +54,8 @@ def _overlooking_rules(meets: Any) -> Any:
 
 
 def _with_access_logs_of_producers(kinds: Any) -> Any:
-    return {
-        **kinds,
-        "MeshAccessLog": dataclasses.replace(kinds["MeshAccessLog"], producer_fields=("backends",)),
-    }
+    object.__setattr__(kinds["MeshAccessLog"], "producer_fields", ("backends",))  # the kind is frozen
+    return kinds
 
 
 def _without_zone(labels_of: Any) -> Any:
