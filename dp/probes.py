@@ -38,7 +38,7 @@ class ProbeProxy:
 
     host: str
 
-    def answer(self, asked: Request) -> ServerResponse:
+    def respond(self, asked: Request) -> ServerResponse:
         """The state of the application that a path names."""
         kind, _, rest = asked.path.removeprefix("/").partition("/")
         text, is_http = (rest, False) if kind in ("tcp", "grpc") else (kind, True)

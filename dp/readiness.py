@@ -36,7 +36,7 @@ class Readiness:
         except Failed:
             return False
 
-    def answer(self, asked: Request) -> ServerResponse:
+    def respond(self, asked: Request) -> ServerResponse:
         """Envoy's own state, unless the runner knows better."""
         if asked.path.partition("?")[0] != "/ready":
             return ServerResponse(404, "only /ready exists\n", headers=HEADERS)

@@ -92,7 +92,7 @@ async def _serve(options: Options, signals: Signals) -> None:
         redirection = await stack.enter_async_context(Redirection(options, directory, readiness))
         if probed is not None:
             log.info("readiness: http://127.0.0.1:%d/ready", port)
-            stack.enter_context(serve_http(probed, readiness.answer))
+            stack.enter_context(serve_http(probed, readiness.respond))
         cache = None
         if options.cache_dir is not None:
             from dp.cache import relay, store

@@ -61,7 +61,7 @@ async def services(
 
         metrics = _WhenNeeded(make)
         listening = unix_socket(_socket(directory, f"kuma-mh-{stem}"))
-        stack.enter_context(serve_http(listening, lambda asked: metrics.get().answer(asked)))
+        stack.enter_context(serve_http(listening, lambda asked: metrics.get().respond(asked)))
         receivers: dict[str, Receiver] = {METRICS_PATH: lambda body: metrics.get().publish(body)}
         if options.otel:
             from dp.otel.forwarder import Forwarder
@@ -101,7 +101,7 @@ def _probe_proxy(options: Options, host: str) -> contextlib.AbstractContextManag
 
     address = "::" if has_ipv6() else "0.0.0.0"
     listening = tcp_socket(address, options.probe_port, "--application-probe-proxy-port")
-    return serve_http(listening, ProbeProxy(host or "127.0.0.1").answer)
+    return serve_http(listening, ProbeProxy(host or "127.0.0.1").respond)
 
 
 def _socket(directory: Path, stem: str) -> str:

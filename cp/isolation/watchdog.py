@@ -130,7 +130,7 @@ class Watchdog:
         now_s = time.thread_time()
         if self._unanswered_since_s is None:
             self._unanswered_since_s, self._is_reported = now_s, False
-            loop.call_soon_threadsafe(self._answer)
+            loop.call_soon_threadsafe(self._respond)
         elif (blocked_s := now_s - self._unanswered_since_s) >= RESTART_AFTER_S:
             text = (
                 "watchdog: the event loop is blocked for %.0f s of CPU time; restarting the worker, at:\n%s"
@@ -144,7 +144,7 @@ class Watchdog:
             text = "watchdog: the event loop is blocked for %.1f s of CPU time, at:\n%s"
             log.error(text, blocked_s, stack_of(frame))
 
-    def _answer(self) -> None:
+    def _respond(self) -> None:
         self._unanswered_since_s = None
 
 

@@ -216,9 +216,9 @@ class Worker:
 
     def _serve_worker_queries(self) -> None:
         if (workers := self.context.workers) is not None:
-            response = self.unreadable.wrap_query_handler(make_query_handler(self.live, self.traffic.answer))
+            handler = self.unreadable.wrap_query_handler(make_query_handler(self.live, self.traffic.respond))
             self.background.keep("unreadable records", self.unreadable.run)
-            self.background.keep("queries of workers", lambda: workers.answer_queries(response))
+            self.background.keep("queries of workers", lambda: workers.answer_queries(handler))
 
     def _check_view(self) -> None:
         self.background.keep("view checks", self.context.view_check.run)

@@ -117,7 +117,7 @@ class Replay:
         self._resources = resources
         self._started: set[str] = set()
 
-    def answer(self, message: bytes) -> bytes | None:
+    def respond(self, message: bytes) -> bytes | None:
         """The response to a request; None if it needs none."""
         asked = Request.FromString(message)
         have = self._resources.get(asked.type_url, {})

@@ -9,20 +9,21 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import random
 import time
+from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
-from dp.cache.bootstrap import RETRY_S_MAX, control_planes_in, point_at_relay
+from dp.cache.bootstrap import RETRY_S_MAX, ControlPlanes, control_planes_in, point_at_relay
 from dp.cache.mirror import Replay, epoch_note
 from dp.cache.store import Cache
-from dp.cache.upstream import Upstream
 from dp.control_plane import Bootstrap
 from dp.envoy.admin import Admin, admin_address, parse_bootstrap
 from dp.http.client import Failed
 from dp.options import Options
-from dp.rpc import UNAVAILABLE, RpcError, Stream, serve_grpc
+from dp.rpc import UNAVAILABLE, Channel, RpcError, Stream, serve_grpc, tcp, tls
 from mesh.tasks.concurrency import race
 
 log = logging.getLogger("raftmesh.dp")
@@ -122,7 +123,7 @@ class Relay:
         replay = Replay(self._cache.resources)
         try:
             async with asyncio.timeout(REPLAY_S):
-                await race(_copy(envoy, envoy, replay.answer), self._initialization())
+                await race(_copy(envoy, envoy, replay.respond), self._initialization())
             self._patience_s = PATIENCE_S
         except TimeoutError:
             log.error("cache: Envoy is not ready after %g s; see its log", REPLAY_S)
@@ -155,3 +156,41 @@ async def run_relay(cache: Cache, bootstrap: Bootstrap, options: Options) -> Asy
         socket, {ADS: relay.configuration} | {each: partial(relay.reports, each) for each in REPORTS}
     ):
         yield point_at_relay(config, socket, outlives_runner=options.keep_envoy)
+
+
+class Upstream:
+    """Opens streams to control planes on behalf of Envoy.
+
+    It takes them in turn, as Envoy does: a stream that one has ended goes to another.
+    """
+
+    def __init__(self, control_planes: ControlPlanes, options: Options) -> None:
+        self._credentials = tls(control_planes.ca.encode())
+        self._addresses = list(control_planes.addresses)
+        random.shuffle(self._addresses)
+        self._next: dict[str, deque[tuple[str, int]]] = {}
+        self._token = options.current_token
+
+    @contextlib.asynccontextmanager
+    async def stream(self, method: str) -> AsyncIterator[Stream]:
+        """A stream to the first control plane that can be reached. Raises RpcError, also when the block is left."""
+        addresses = self._next.setdefault(method, deque(self._addresses))
+        reasons = []
+        for host, port in list(addresses):
+            addresses.rotate(-1)
+            async with contextlib.AsyncExitStack() as stack:
+                channel = stack.enter_context(
+                    contextlib.closing(Channel(tcp(host, port), self._credentials, pings=True))
+                )
+                try:
+                    stream = await stack.enter_async_context(channel.stream(method, self._headers()))
+                except RpcError as error:
+                    reasons.append(f"{host}:{port}: {error.detail}")
+                else:
+                    yield stream
+                    return
+        raise RpcError(UNAVAILABLE, "; ".join(sorted(reasons)))
+
+    def _headers(self) -> dict[str, str]:
+        token = self._token()
+        return {"authorization": token} if token else {}

@@ -87,7 +87,7 @@ class Endpoint:
     published: Published = field(default_factory=Published)
     _shared: dict[str, set[str]] = field(default_factory=dict)
 
-    def answer(self, asked: Request) -> ServerResponse:
+    def respond(self, asked: Request) -> ServerResponse:
         """All sources at once, in the text format. One that fails or is late is left out: the others are of use."""
         path, _, query = asked.path.partition("?")
         timeout_s = _timeout_s(asked.headers)

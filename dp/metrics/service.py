@@ -37,9 +37,9 @@ class Metrics:
         self._pushes = Pushes(self._endpoint)
         self._forwarded = Pushes(self._endpoint)
 
-    def answer(self, asked: Request) -> ServerResponse:
+    def respond(self, asked: Request) -> ServerResponse:
         """The metrics, for whoever scrapes them."""
-        return self._endpoint.answer(asked)
+        return self._endpoint.respond(asked)
 
     def publish(self, body: bytes) -> None:
         """Take the control plane's document. Raises ValueError."""

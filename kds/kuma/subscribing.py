@@ -76,7 +76,7 @@ class SubscribingSession:
             raise CallRefused("INVALID_ARGUMENT", str(error)) from None
         kind, nonce = response.type_url, response.nonce
         if kind not in self._kinds:
-            return [self._answer(kind, nonce, [f"{kind} was not requested"])]
+            return [self._acknowledge(kind, nonce, [f"{kind} was not requested"])]
         copies: list[Resource] = []
         refused: list[Problem] = []
         unreadable: list[ResourceKey] = []
@@ -111,11 +111,11 @@ class SubscribingSession:
                 f"{held.deleted} of {held.present} resources were missing and are kept until an operator allows "
                 f"their deletion: {', '.join(held.names)}"
             )
-        return [self._answer(kind, received.nonce, reasons)]
+        return [self._acknowledge(kind, received.nonce, reasons)]
 
     # --- requests ------------------------------------------------------------------------
 
-    def _answer(self, kind: str, nonce: str, reasons: Sequence[str]) -> Send:
+    def _acknowledge(self, kind: str, nonce: str, reasons: Sequence[str]) -> Send:
         """An ACK, or a NACK if there are reasons."""
         node = {"id": self._node.id}
         if not reasons:

@@ -13,7 +13,6 @@ from typing import Any, Literal
 import msgspec
 
 from mesh.admission import between_zones, kuma_lines, labels, removed_forms, sizes
-from mesh.admission.available_services import with_available_services, with_serving_kept
 from mesh.admission.backend_settings import with_backend_settings
 from mesh.admission.effects import selecting_by_tags, without_effect
 from mesh.admission.inbound_state import states_without_effect, with_probed_states
@@ -23,10 +22,12 @@ from mesh.admission.zone_label import with_zone
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid
 from mesh.kinds.mesh import MESH, Mesh
+from mesh.kinds.proxies.zoneproxy import ZONE_INGRESS
+from mesh.kinds.services.others import MESH_ZONE_ADDRESS
 from mesh.limits import NAME_CHARS_MAX
 from mesh.reader import NoResources, Reader
 from mesh.registry import KINDS
-from mesh.resource import Resource
+from mesh.resource import SERVING, Resource
 
 Step = Literal["request", "document", "resource"]
 
@@ -141,3 +142,22 @@ def _name_errors(resource: Resource, control_plane: ControlPlane) -> Iterator[Fi
     """On Global, a resource of a zone is named `<zone>.<name>`, which must not be too long either."""
     if control_plane.federated and len(f"{control_plane.zone}.{resource.name}") >= NAME_CHARS_MAX:
         yield FieldError("name", "the length of the name must be shorter")
+
+
+def with_serving_kept(resource: Resource, stored: Resource) -> Resource:
+    """A ZoneIngress, or a MeshZoneAddress that has not changed, with the stored label of mesh/proxies/serving.py."""
+    keeps = ZONE_INGRESS.owns(resource) or (MESH_ZONE_ADDRESS.owns(resource) and resource.spec == stored.spec)
+    if not keeps or SERVING not in stored.labels:
+        return resource
+    return replace(resource, labels={**resource.labels, SERVING: stored.labels[SERVING]})
+
+
+def with_available_services(resource: Resource, stored: Resource | None) -> Resource:
+    """A ZoneIngress that names no services with those that are stored. Others are returned unchanged.
+
+    A proxy sends its document each time that it connects, without the services; other zones must not lose them then.
+    """
+    if not ZONE_INGRESS.owns(resource) or stored is None or resource.spec.available_services:
+        return resource
+    services = stored.spec.available_services
+    return replace(resource, spec=msgspec.structs.replace(resource.spec, available_services=services))

@@ -19,7 +19,6 @@ from mesh.registry import KINDS
 
 Schema = dict[str, Any]
 
-_DRAFT = "https://json-schema.org/draft/2020-12/schema"
 # Not "duration", by which JSON Schema means ISO 8601.
 _GO_DURATION = "go-duration"
 _BOUNDS = (("ge", "minimum"), ("le", "maximum"), ("gt", "exclusiveMinimum"), ("lt", "exclusiveMaximum"))

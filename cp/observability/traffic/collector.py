@@ -104,12 +104,12 @@ class Collector:
         now = self.clock()
         return [each.sample for each in self.reporters if each.sample is not None and now < each.due]
 
-    def answer(self, query: Query) -> Part:
+    def respond(self, query: Query) -> Part:
         """This worker's part of the response."""
         now = self.clock()
         if query.live:
             self._watch(now)
-        part = self.table.answer(query, self.newest(), now)
+        part = self.table.respond(query, self.newest(), now)
         part.started = self._started
         sources = (each.source for each in self.reporters if each.source is not None and now < each.due)
         part.proxies = list(Counter(each for each in sources if query.mesh in ("", each.mesh)).items())

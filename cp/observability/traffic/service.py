@@ -93,15 +93,15 @@ class Traffic:
         summary.warnings += warnings
         return summary
 
-    def answer(self, query: bytes) -> bytes:
+    def respond(self, query: bytes) -> bytes:
         """This worker's encoded Part for an encoded Query. Raises msgspec.DecodeError."""
-        part = self.collector.answer(msgspec.msgpack.decode(query, type=Query))
+        part = self.collector.respond(msgspec.msgpack.decode(query, type=Query))
         part.workers, part.has_restarted = self._config.workers, self._has_restarted
         return encode_part(part)
 
     async def save(self) -> None:
         """Write the calls to this worker's file. A failure is logged, and the former file stays."""
-        part = self.collector.answer(Query())
+        part = self.collector.respond(Query())
         if self._saves and part.observed:
             try:
                 await asyncio.to_thread(self._write, encode_part(part))
@@ -125,7 +125,7 @@ class Traffic:
         return await self._workers.query_workers(msgspec.msgpack.encode(query))
 
     def _own(self, query: Query) -> Mapping[str, Sequence[bytes]]:
-        return {self._config.raft.node_id: [self.answer(msgspec.msgpack.encode(query))]}
+        return {self._config.raft.node_id: [self.respond(msgspec.msgpack.encode(query))]}
 
     async def _maintain(self) -> None:
         table, loop = self.collector.table, asyncio.get_running_loop()

@@ -100,7 +100,7 @@ class Table:
             if not self._rows[source]:
                 del self._rows[source]
 
-    def answer(self, query: Query, newest: Sequence[Sample], now: float) -> Part:
+    def respond(self, query: Query, newest: Sequence[Sample], now: float) -> Part:
         """The edges that a query asks for. newest: the last report of each proxy that still reports."""
         if query.series:
             return self._series(query, newest, now)

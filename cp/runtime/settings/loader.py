@@ -16,9 +16,9 @@ from typing import Any
 from cp.runtime.settings import kuma_names
 from cp.runtime.settings.external_services import check_external_services, credential_files
 from cp.runtime.settings.federation import addresses_of
-from cp.runtime.settings.login import login_errors
-from cp.runtime.settings.schema import Config
+from cp.runtime.settings.schema import ApiAuthn, Config, Oidc
 from mesh.formats.settings import PREFIXES, Loader, Schema, SettingsError, variable_name
+from mesh.formats.urls import is_confidential
 
 FILE_BYTES_MAX = 1 << 20  # a settings file has a page or two; a larger one is a wrong file
 SCHEMA = Schema(
@@ -224,3 +224,23 @@ def _check_source_dir(config: Config) -> list[str]:
 
 _ADDRESS = re.compile(r"^(\[[0-9a-fA-F:.]+\]|[^\[\]:\s]+):\d{1,5}$")
 _NAME = re.compile(r"^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$")
+
+
+def login_errors(authn: ApiAuthn) -> Iterator[str]:
+    """Yield one message for each error in the settings for logins; none if nothing is set."""
+    oidc, path = authn.oidc, "apiServer.authn.oidc"
+    if oidc == Oidc():
+        return
+    if not is_confidential(oidc.issuer):
+        yield f"{path}.issuer: {oidc.issuer!r} must be the https URL of the provider"
+    if not oidc.client_id:
+        yield f"{path}.clientId: must be the id of a client of the provider that may use the device flow"
+    if oidc.ca_cert_file and not Path(oidc.ca_cert_file).is_file():
+        yield f"{path}.caCertFile: file does not exist: {oidc.ca_cert_file}"
+    if not oidc.mappings:
+        yield f"{path}.mappings: must list who may log in, e.g. [{{group: platform, memberOf: [ops]}}]"
+    for position, mapping in enumerate(oidc.mappings):
+        if bool(mapping.group) == bool(mapping.user):
+            yield f"{path}.mappings[{position}]: exactly one of group and user must be set"
+    if not (authn.tokens.enable_issuer and authn.tokens.validator.use_secrets):
+        yield f"{path}: a login issues a token, so enableIssuer and useSecrets of apiServer.authn.tokens must be true"

@@ -123,7 +123,7 @@ class Clock:
                 next((each for time_s in earlier for each in clocks if _agree(each, time_s)), earlier[0])
             )
         else:
-            self._doubt(clocks, asked_at)
+            self._check_agreement(clocks, asked_at)
         problem = self.problem()
         if problem and not self._was_off:
             log.warning("clock: %s", problem)
@@ -134,7 +134,7 @@ class Clock:
     def _settle(self, agreed: float) -> None:
         self._range, self._before, self._has_majority = (agreed, agreed), agreed, True
 
-    def _doubt(self, clocks: list[float], now: float) -> None:
+    def _check_agreement(self, clocks: list[float], now: float) -> None:
         own = clocks[0]
         if self._doubted_at is not None and now >= self._doubted_at + DOUBT_S:
             self._before, self._floor = own, -math.inf
@@ -166,7 +166,7 @@ class Clock:
         if self._workers is not None and not self._has_majority:
             await self._compare()
 
-    def answer(self) -> bytes:
+    def respond(self) -> bytes:
         """The response to QUERY."""
         return msgspec.json.encode(Reading(self._system(), self.now() if self._has_majority else None))
 

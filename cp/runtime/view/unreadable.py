@@ -45,7 +45,7 @@ class UnreadableRecords:
 
     def wrap_query_handler(self, other: Callable[[bytes], bytes]) -> Callable[[bytes], bytes]:
         """The function that answers the queries of workers. other: answers those that are not about records."""
-        return lambda query: self._answer(query) if query.startswith(_QUERY) else other(query)
+        return lambda query: self._respond(query) if query.startswith(_QUERY) else other(query)
 
     async def run(self) -> None:
         """Withdraw if a replica that can read a skipped record appears later. Runs until cancelled."""
@@ -89,7 +89,7 @@ class UnreadableRecords:
             return {}
         return {member: set(found) for member, found in responses.items()}
 
-    def _answer(self, query: bytes) -> bytes:
+    def _respond(self, query: bytes) -> bytes:
         asked = msgspec.json.decode(query.removeprefix(_QUERY), type=list[tuple[ResourceKey, int]])
         view = self._live.view
         if any((held := view.get(*key)) is not None and held.version == version for key, version in asked):

@@ -31,7 +31,7 @@ def application() -> Iterator[int]:
 
 def probe(path: str, **settings: str) -> tuple[int, str | bytes]:
     headers = {f"x-kuma-probes-{name}": value for name, value in settings.items()}
-    found = PROXY.answer(Request(path, {"host": "probe.test", **headers}))
+    found = PROXY.respond(Request(path, {"host": "probe.test", **headers}))
     return found.status, found.body
 
 

@@ -138,7 +138,7 @@ async def rig(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Rig]:
 
 async def text_of(endpoint: Endpoint, path: str, timeout_s: float = 15) -> bytes:
     headers = {"accept-encoding": "br, gzip", "x-prometheus-scrape-timeout-seconds": str(timeout_s)}
-    answer = await asyncio.to_thread(endpoint.answer, Request(path, headers))
+    answer = await asyncio.to_thread(endpoint.respond, Request(path, headers))
     assert answer.headers["Content-Encoding"] == "gzip" and isinstance(answer.body, bytes)
     return gzip.decompress(answer.body)
 
@@ -239,7 +239,7 @@ async def test_prometheus_with_native_histograms_stores_each_series(rig: Rig, tm
         *command, f"--web.listen-address={address}", cwd=tmp_path
     )
     try:
-        with serve_http(listening, rig.endpoint(*TEXTS).answer):
+        with serve_http(listening, rig.endpoint(*TEXTS).respond):
             async with aiohttp.ClientSession() as client:
                 await until("Prometheus has all series", has_all)
     finally:

@@ -57,11 +57,11 @@ def test_what_only_a_former_envoy_had_goes_once_the_control_plane_has_answered(r
 def test_a_replay_adds_what_envoy_lacks(resources: Resources) -> None:
     replay = Replay(resources)
 
-    def answer(type_url: str, **fields: object) -> tuple[list[str], list[str]]:
-        found = Response.FromString(replay.answer(request(type_url, **fields)))
+    def respond(type_url: str, **fields: object) -> tuple[list[str], list[str]]:
+        found = Response.FromString(replay.respond(request(type_url, **fields)))
         return [each.name for each in found.resources], list(found.removed_resources)
 
-    assert answer(LISTENER, initial_resource_versions={"a": "newer", "c": "1"}) == (["b"], [])
-    assert replay.answer(request(LISTENER, response_nonce="cache")) is None
-    assert answer(SECRET, resource_names_subscribe=["own", "missing"]) == (["own"], [])
-    assert answer(ROUTE, resource_names_subscribe=["missing"]) == ([], ["missing"])
+    assert respond(LISTENER, initial_resource_versions={"a": "newer", "c": "1"}) == (["b"], [])
+    assert replay.respond(request(LISTENER, response_nonce="cache")) is None
+    assert respond(SECRET, resource_names_subscribe=["own", "missing"]) == (["own"], [])
+    assert respond(ROUTE, resource_names_subscribe=["missing"]) == ([], ["missing"])

@@ -49,7 +49,7 @@ def test_a_proxy_that_moved_to_another_worker_does_not_count_twice() -> None:
     former.now, present.now = START + 60, START + 45
     present.report(15, web=[load(API, 150)])
     answers = {
-        f"n{n}": [encode_part(each.collector.answer(query))] for n, each in enumerate((former, present))
+        f"n{n}": [encode_part(each.collector.respond(query))] for n, each in enumerate((former, present))
     }
     assert [each.rate for each in summarise(query, answers, present.now).edges.values()] == pytest.approx(
         [10]

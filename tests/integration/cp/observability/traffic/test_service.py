@@ -58,7 +58,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
                 stack.push_async_callback(store.close)
                 workers.append(worker(tmp_path / name, store, number))
                 workers[-1].start(tasks)
-                tasks.keep("queries", partial(store.answer_queries, workers[-1].answer))
+                tasks.keep("queries", partial(store.answer_queries, workers[-1].respond))
         stack.push_async_callback(tasks.stop)
         await replicas.leader()
         await eventually(

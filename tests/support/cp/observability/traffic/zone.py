@@ -87,7 +87,7 @@ class Zone:
 
     def summary(self, window_s: float = 0, **more: Any) -> Summary:
         query = Query(START, window_s=window_s, **more)
-        return summarise(query, {"n1": [encode_part(self.collector.answer(query))]}, self.now)
+        return summarise(query, {"n1": [encode_part(self.collector.respond(query))]}, self.now)
 
     def reachability(self) -> Reachability:
         return Reachability(self.view, Derivation(self.view, Config()).paths(["default"]), "default")

@@ -25,7 +25,7 @@ def test_a_full_table_warns_and_later_reuses_the_oldest_rows() -> None:
     call(table, now := START + 7200, "b")
     table.expire_calls(now)
     call(table, now, "c")
-    found = summarise(query, {"n1": [encode_part(table.answer(query, [], now))]}, now)
+    found = summarise(query, {"n1": [encode_part(table.respond(query, [], now))]}, now)
     assert {edge[1].name: round(values.rate * 60) for edge, values in found.calls()} == {"b": 1, "c": 120}
     assert list(table.totals[0]) == [60, 120] and "may be missing" in found.warnings[0]
 
@@ -39,4 +39,4 @@ def test_memory_does_not_grow_with_time() -> None:
             sizes.append(len(pickle.dumps(table)))
     assert sizes[0] == sizes[1]
     table.expire_calls(START + 36_000 + CALLS_KEPT_S)
-    assert not table and not table.answer(Query(), [], START).observed
+    assert not table and not table.respond(Query(), [], START).observed
