@@ -34,7 +34,7 @@ class Problem(Exception):
         self.extra = dict(extra or {})
 
     def body(self) -> dict[str, Any]:
-        """The JSON object of the response."""
+        """Return the JSON object of the response."""
         return problem(self.status, self.title, self.detail, self.invalid) | self.extra
 
 
@@ -51,11 +51,11 @@ def not_valid(title: str, invalid: Sequence[FieldError]) -> Problem:
 
 
 def too_many_rules(reason: str) -> Problem:
-    """The error for an inspection that would list too many rules by tags."""
+    """Return the error for an inspection that would list too many rules by tags."""
     remedy = "They still apply; `raftmesh inspect dataplane NAME --type=config` shows the result."
     return Problem(422, "Too many rules to list", f"{reason}. {remedy}")
 
 
 def bad_parameter(name: str, reason: str) -> Problem:
-    """The error for an invalid query parameter or header."""
+    """Return the error for an invalid query parameter or header."""
     return Problem(400, "Bad Request", f"invalid {name}", [FieldError(name, reason)])

@@ -14,5 +14,5 @@ BASED_ON_KUMA = "2.14.3"
 
 @cache
 def version() -> str:
-    """The installed version; `dev` if the package is not installed."""
+    """Return the installed version; `dev` if the package is not installed."""
     return installed_version("raftmesh") or "dev"

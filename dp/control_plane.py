@@ -101,7 +101,7 @@ def _integers(value: object) -> Iterator[int]:
 
 
 def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[str, Any]:
-    """The body of `POST /bootstrap`, as Kuma 2.14 defines it."""
+    """Return the body of `POST /bootstrap`, as Kuma 2.14 defines it."""
     request: dict[str, Any] = {
         "mesh": options.mesh,
         "name": options.name,

@@ -110,7 +110,7 @@ class Options:
         return self.redirection is not None or (is_stored and bool(self.dns_port))
 
     def current_token(self) -> str:
-        """The token to present now; the given one if no runner has written that file."""
+        """Return the token to present now; the given one if no runner has written that file."""
         try:
             return token_in_file(str(self.current_token_path), "")
         except BadInput:
@@ -118,12 +118,12 @@ class Options:
 
 
 def is_token(text: str) -> bool:
-    """Whether a text can be sent as a token."""
+    """Return whether a text can be sent as a token."""
     return bool(_TOKEN.fullmatch(text))
 
 
 def token_in_file(path: str, what: str, *, may_be_pipe: bool = False) -> str:
-    """The token in a file. what: the option that names it. Raises BadInput."""
+    """Return the token in a file. what: the option that names it. Raises BadInput."""
     if not may_be_pipe and not os.path.isfile(path):
         raise BadInput(f"{what} {path}: is not a regular file")
     token = read_limited(path, TOKEN_FILE_BYTES_MAX, what).decode(errors="replace").strip()
@@ -148,7 +148,7 @@ def check_addresses(addresses: Sequence[str]) -> tuple[str, ...]:
 
 
 def parse_variables(pairs: Sequence[str]) -> dict[str, str]:
-    """The variables of `-v name=value` options. Raises BadInput."""
+    """Return the variables of `-v name=value` options. Raises BadInput."""
     variables = {}
     for pair in pairs:
         name, separator, value = pair.partition("=")
@@ -169,7 +169,7 @@ def render_template(text: str, variables: Mapping[str, str]) -> str:
 
 
 def load_resource(text: str, variables: Mapping[str, str], proxy_type: str) -> dict[str, Any]:
-    """The resource of --dataplane-file. Raises BadInput.
+    """Return the resource of --dataplane-file. Raises BadInput.
 
     The control plane checks it, and `check_resource` if there is no bootstrap for it.
     """
@@ -204,7 +204,7 @@ def check_resource(document: Mapping[str, Any]) -> None:
 
 
 def read_limited(path: str, limit: int, what: str) -> bytes:
-    """The content of a file. Raises BadInput with the option, the path and the reason."""
+    """Return the content of a file. Raises BadInput with the option, the path and the reason."""
     try:
         with open(path, "rb") as file:
             content = file.read(limit + 1)
@@ -216,7 +216,7 @@ def read_limited(path: str, limit: int, what: str) -> bytes:
 
 
 def default_work_dir(mesh: str, name: str) -> Path:
-    """The private directory of a proxy, for Envoy's admin socket and the bootstrap, which contains the token."""
+    """Return the private directory of a proxy, for Envoy's admin socket and the bootstrap, which contains the token."""
     base = Path(os.environ.get("XDG_RUNTIME_DIR") or os.environ.get("TMPDIR") or "/tmp")
     directory = base / f"raftmesh-dp-{os.getuid()}-{mesh or 'zone'}-{name}"
     if len(os.fsencode(directory)) <= PATH_BYTES_MAX:

@@ -57,7 +57,7 @@ def free_among(candidates: Iterable[int], count: int) -> list[int]:
 
 
 def free_port() -> int:
-    """One free port. Raises OSError."""
+    """Return one free port. Raises OSError."""
     return free_ports(1)[0]
 
 
@@ -86,7 +86,7 @@ def _first_ephemeral() -> int:
 
 
 def has_ipv6() -> bool:
-    """Whether this host has an IPv6 address that other hosts can reach."""
+    """Return whether this host has an IPv6 address that other hosts can reach."""
     try:
         interfaces = [line.split()[-1] for line in ADDRESSES_IPV6.read_text().splitlines()]
     except OSError:

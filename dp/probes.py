@@ -39,7 +39,7 @@ class ProbeProxy:
     host: str
 
     def respond(self, asked: Request) -> ServerResponse:
-        """The state of the application that a path names."""
+        """Return the state of the application that a path names."""
         kind, _, rest = asked.path.removeprefix("/").partition("/")
         text, is_http = (rest, False) if kind in ("tcp", "grpc") else (kind, True)
         if not text.isdecimal() or not 1 <= int(text[:6]) <= 65535:

@@ -28,7 +28,7 @@ class Readiness:
     problem: str | None = None
 
     def is_live(self) -> bool:
-        """Whether Envoy has opened its listeners, and goes on serving."""
+        """Return whether Envoy has opened its listeners, and goes on serving."""
         if self.envoy is None or self.is_stopping:
             return False
         try:

@@ -46,7 +46,7 @@ REJECTED: Final = r"/stats?usedonly&type=Counters&filter=_manager\.[lc]ds\.updat
 
 
 def run_id_of(secret: str) -> str:
-    """The public name of one Envoy process, from the secret of its runner."""
+    """Return the public name of one Envoy process, from the secret of its runner."""
     return hashlib.sha256(secret.encode()).hexdigest()[:32]
 
 

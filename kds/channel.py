@@ -71,7 +71,7 @@ class GlobalAddress:
 
 
 async def open_channel(address: GlobalAddress, user_agent: str = "") -> grpc.aio.Channel:
-    """A channel that is connected. Raises CannotConnect."""
+    """Return a channel that is connected. Raises CannotConnect."""
     host, port = address.host_port
     target = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     options = [

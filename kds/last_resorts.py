@@ -62,7 +62,7 @@ class LastResorts:
         ] = {}  # of the last view, so that only changed records are read
 
     def spared(self, source: Resource, view: View) -> Resource:
-        """The resource without what is withdrawn; the same object if nothing is."""
+        """Return the resource without what is withdrawn; the same object if nothing is."""
         if source.kind not in ("ZoneIngress", "MeshService") or source.key not in self._withdrawn(view):
             return source
         if MESH_SERVICE.owns(source):
@@ -72,7 +72,7 @@ class LastResorts:
         return replace(source, spec=msgspec.structs.replace(source.spec, available_services=kept))
 
     def affected(self, before: View, after: View, changes: Changes) -> Iterator[ResourceKey]:
-        """The keys of the resources of which something else is withdrawn after a change."""
+        """Yield the keys of the resources of which something else is withdrawn after a change."""
         if any(key.kind in _READ for key in changes.keys):
             was, now = self._withdrawn(before), self._withdrawn(after)
             yield from (key for key in was.keys() | now.keys() if was.get(key) != now.get(key))
@@ -167,7 +167,7 @@ class _Zones:
     # --- MeshServices ---
 
     def services(self) -> Iterator[ResourceKey]:
-        """The withdrawn MeshServices."""
+        """Yield the withdrawn MeshServices."""
         view = self._view
         if not view.count("MeshMultiZoneService"):
             return

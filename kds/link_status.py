@@ -31,23 +31,23 @@ def epoch_of(index: int) -> int:
 
 
 def is_current(view: View, key: ResourceKey) -> bool:
-    """Whether a record exists, and was written since the last restore of this cluster."""
+    """Return whether a record exists, and was written since the last restore of this cluster."""
     stored = view.get(*key)
     return stored is not None and epoch_of(stored.version) == epoch_of(view.index)
 
 
 def truncate_problem(kind: str, mesh: str, name: str, reason: str) -> tuple[str, str, str, str]:
-    """The parts of a problem, truncated for records and messages: a peer chooses them."""
+    """Return the parts of a problem, truncated for records and messages: a peer chooses them."""
     return kind[:KEY_CHARS_MAX], mesh[:KEY_CHARS_MAX], name[:KEY_CHARS_MAX], reason[:_REASON_CHARS_MAX]
 
 
 def count_of(held: Iterable[Held]) -> int:
-    """The number of held deletions and changes."""
+    """Return the number of held deletions and changes."""
     return sum(each.deleted + each.changed for each in held)
 
 
 def newly_held(before: LinkStatus, link: LinkStatus) -> str:
-    """The line for the log when a link begins to hold differences of a kind; "" otherwise."""
+    """Return the line for the log when a link begins to hold differences of a kind; "" otherwise."""
     held, known = (*link.held, *link.held_by_peer), (*before.held, *before.held_by_peer)
     if {each.kind for each in held} <= {each.kind for each in known}:
         return ""
@@ -56,12 +56,12 @@ def newly_held(before: LinkStatus, link: LinkStatus) -> str:
 
 
 def urgent(link: LinkStatus) -> tuple[object, ...]:
-    """The fields that are recorded as soon as they change."""
+    """Return the fields that are recorded as soon as they change."""
     return link.connected, link.held, link.held_by_peer, link.peer_epoch, link.roots, link.notice
 
 
 def plan_of(link: LinkStatus) -> str:
-    """The id of what both sides hold; a confirmation that names another one is refused."""
+    """Return the id of what both sides hold; a confirmation that names another one is refused."""
     sides = [
         [(each.kind, each.deleted, each.digest) for each in held] for held in (link.held, link.held_by_peer)
     ]
@@ -74,7 +74,7 @@ def holder_of(reader: Reader, zone: str) -> Holder:
 
 
 def permissions_of(reader: Reader, zone: str) -> Permissions:
-    """The permissions of a zone, which need not exist."""
+    """Return the permissions of a zone, which need not exist."""
     permissions = ZONE_PERMISSIONS.get(reader, zone) or _DEFAULT_PERMISSIONS
     if ZONE_WITHOUT_TOKEN.stored(reader, zone) is None:
         return permissions
@@ -82,7 +82,7 @@ def permissions_of(reader: Reader, zone: str) -> Permissions:
 
 
 def read_allowed(view: View, zone: str, record: Record[Allowed] = CONFIRMATION) -> Allowed:
-    """What the operator has confirmed. A confirmation that a backup has brought back does not count.
+    """Return what the operator has confirmed. A confirmation that a backup has brought back does not count.
 
     record: CONFIRMATION_FOR_ZONE for what Global passes on to the zone.
     """
@@ -91,5 +91,5 @@ def read_allowed(view: View, zone: str, record: Record[Allowed] = CONFIRMATION) 
 
 
 def allowed_deletions(view: View, zone: str) -> dict[str, int]:
-    """How many deletions of each kind the operator allows from the peer; see Allowed."""
+    """Return how many deletions of each kind the operator allows from the peer; see Allowed."""
     return read_allowed(view, zone).deletions

@@ -28,7 +28,7 @@ class History(Protocol):
         ...
 
     def oldest_first(self, after: int) -> Iterator[tuple[View, Entry]]:
-        """The entries later than `after`, each with the view before it. Raises Compacted."""
+        """Yield the entries later than `after`, each with the view before it. Raises Compacted."""
         ...
 
 

@@ -63,18 +63,18 @@ def takeover_of(reader: Reader, zone: str) -> Takeover | None:
 
 
 def is_of_earlier_release(reader: Reader, zone: str) -> bool:
-    """Whether a zone was served before there were takeovers, when every zone got the private keys for tokens."""
+    """Return whether a zone was served before there were takeovers, when every zone got the private keys for tokens."""
     takeover = takeover_of(reader, zone)
     return takeover is not None and (takeover.earlier_release or ZONE_TAKEOVER.stored(reader, zone) is None)
 
 
 def confirm_takeover(reader: Reader, zone: str, *, restored: bool = False) -> Takeover:
-    """The record of a zone that is taken over."""
+    """Return the record of a zone that is taken over."""
     return Takeover("confirmed", restored=restored, earlier_release=is_of_earlier_release(reader, zone))
 
 
 def zones_ahead(view: View) -> list[str]:
-    """The zones that may know more than this Global: it was restored, and has not caught up with them."""
+    """Return the zones that may know more than this Global: it was restored, and has not caught up with them."""
     epoch = epoch_of(view.index)
 
     def is_ahead(zone: str) -> bool:
@@ -90,7 +90,7 @@ def zones_ahead(view: View) -> list[str]:
 
 
 def why_refused(reader: Reader, zone: str) -> str:
-    """Why the zone waits for the operator, with the remedy; "" if it does not."""
+    """Return why the zone waits for the operator, with the remedy; "" if it does not."""
     takeover = takeover_of(reader, zone)
     if takeover is not None and takeover.restored:
         why = (
@@ -112,7 +112,7 @@ def why_refused(reader: Reader, zone: str) -> str:
 
 
 def as_new(view: View) -> Takeover:
-    """The finding for a zone without meshes."""
+    """Return the finding for a zone without meshes."""
     if ahead := zones_ahead(view):
         reason = f"is new, and would get CAs and policies that zone {ahead[0]} may have replaced since"
         return Takeover("unknown", reason, restored=True)
@@ -120,7 +120,7 @@ def as_new(view: View) -> Takeover:
 
 
 def takeover_from_metadata(reader: View, headers: Mapping[str, str]) -> Takeover:
-    """What follows from the metadata of a zone of raftmesh."""
+    """Return what follows from the metadata of a zone of raftmesh."""
     meshes, own = headers.get(MESHES_HEADER), CLUSTER_ID.get(reader)
     if meshes is None:
         return Takeover("unknown", "runs a release that does not report whether it has meshes")
@@ -175,7 +175,7 @@ class Takeovers:
         self._actor = actor
 
     def is_decided(self, zone: str) -> bool:
-        """Whether the zone is taken over, or only the operator can change that."""
+        """Return whether the zone is taken over, or only the operator can change that."""
         known = takeover_of(self._live.view, zone)
         return known is not None and known.state != "unknown"
 
@@ -226,7 +226,7 @@ class Takeovers:
             )
 
     def is_held(self, zone: str) -> bool:
-        """Whether the zone must get nothing, because Global was restored."""
+        """Return whether the zone must get nothing, because Global was restored."""
         known = takeover_of(self._live.view, zone)
         return known is not None and known.restored
 

@@ -48,7 +48,7 @@ def problem(
     *,
     instance: str | None = None,
 ) -> dict[str, Any]:
-    """The JSON body of an error response.
+    """Return the JSON body of an error response.
 
     status: HTTP status; title: the step that failed, e.g. "Could not process a resource";
     detail: one sentence; instance: trace id, if there is one.

@@ -42,11 +42,11 @@ class Feature(Enum):
         self.title = title
 
     def is_enabled(self, reader: Reader) -> bool:
-        """Whether all replicas have the feature. Once true, it stays true."""
+        """Return whether all replicas have the feature. Once true, it stays true."""
         return cluster_version(reader) >= self.version
 
     def refusal(self, reader: Reader) -> str:
-        """Why a request for the feature is refused, with the remedy; "" if it is enabled."""
+        """Return why a request for the feature is refused, with the remedy; "" if it is enabled."""
         if self.is_enabled(reader):
             return ""
         return (
@@ -56,7 +56,7 @@ class Feature(Enum):
 
 
 def cluster_version(reader: Reader) -> int:
-    """The cluster version in a view."""
+    """Return the cluster version in a view."""
     return CLUSTER_VERSION.get(reader) or FIRST
 
 
@@ -64,5 +64,5 @@ NEWEST = max(feature.version for feature in Feature)
 
 
 def version_record(version: int = NEWEST) -> Resource:
-    """The record of a cluster version; by default of one that has all features."""
+    """Return the record of a cluster version; by default of one that has all features."""
     return CLUSTER_VERSION.resource(version)

@@ -32,7 +32,7 @@ class Hostname:
 
 
 def selects(generator: Resource[HostnameGenerator], service: Resource, labels: Mapping[str, str]) -> bool:
-    """Whether a generator selects a service that has these labels."""
+    """Return whether a generator selects a service that has these labels."""
     selector = generator.spec.selector
     chosen = getattr(selector, SELECTORS[service.kind]) if selector is not None else None
     if chosen is None:
@@ -42,7 +42,7 @@ def selects(generator: Resource[HostnameGenerator], service: Resource, labels: M
 
 
 def render(generator: Resource[HostnameGenerator], service: Resource, zone: str) -> str:
-    """The host name that a generator gives to a service. zone: used if the service has none.
+    """Return the host name that a generator gives to a service. zone: used if the service has none.
 
     Raises TemplateError.
     """
@@ -58,7 +58,7 @@ def render(generator: Resource[HostnameGenerator], service: Resource, zone: str)
 
 
 def hostnames(reader: Reader, service: Resource, *, on_global: bool) -> list[Hostname]:
-    """All host names of a service, sorted.
+    """Return all host names of a service, sorted.
 
     A zone sees the service as it is stored there; Global sees it both as its own zone and as the other zones do.
     Raises TemplateError.

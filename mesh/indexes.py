@@ -223,5 +223,5 @@ def _rules(kind: str) -> tuple[tuple[Parts, Rule], ...]:
 
 
 def entries(resource: Resource) -> frozenset[tuple[str, ...]]:
-    """All index keys that list a resource: (index name, *parts)."""
+    """Return all index keys that list a resource: (index name, *parts)."""
     return frozenset([name + parts for name, rule in _rules(resource.kind) for parts in rule(resource)])

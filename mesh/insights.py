@@ -61,7 +61,7 @@ class _Tally(dict[str, _Counts]):
 
 
 def all_services_name(mesh: str) -> str:
-    """The name of the one ServiceInsight of a mesh."""
+    """Return the name of the one ServiceInsight of a mesh."""
     return f"all-services-{mesh}"
 
 
@@ -69,7 +69,7 @@ def all_services_name(mesh: str) -> str:
 
 
 def mesh_insight(reader: Reader, mesh: str) -> Resource:
-    """The MeshInsight of a mesh."""
+    """Return the MeshInsight of a mesh."""
     return reader.get("MeshInsight", "", mesh) or Resource("MeshInsight", "", mesh, {}, _mesh(reader, mesh))
 
 
@@ -133,7 +133,7 @@ def _service_stat(insight: Resource) -> ServiceStat:
 
 
 def service_insight(reader: Reader, mesh: str) -> Resource:
-    """The ServiceInsight of a mesh: the services by tags of its proxies, by name.
+    """Return the ServiceInsight of a mesh: the services by tags of its proxies, by name.
 
     A mesh that has only MeshServices has none but its delegated gateways, which get no MeshService.
     """
@@ -162,7 +162,7 @@ def _is_exclusive(reader: Reader, mesh: str) -> bool:
 
 
 def one_service(reader: Reader, mesh: str, service: str) -> Service | None:
-    """A service as in the ServiceInsight, read from its own proxies only; None if it has none."""
+    """Return a service as in the ServiceInsight, read from its own proxies only; None if it has none."""
     keys = reader.lookup("dataplane_by_service", mesh, service)
     proxies = [(dataplane, insight_of(dataplane, reader)) for key in keys if (dataplane := reader.get(*key))]
     return _service(service, proxies) if proxies else None
@@ -215,7 +215,7 @@ def _zones(dataplane: Resource[Dataplane], service: str) -> Iterator[str]:
 
 
 def global_insight(reader: Reader, now: str) -> Json:
-    """The body of `/global-insight`. now: the time of the response, RFC 3339."""
+    """Return the body of `/global-insight`. now: the time of the response, RFC 3339."""
     meshes = [mesh_insight(reader, mesh.name).spec for mesh in MESH.list(reader)]
     services = [service_insight(reader, mesh.name).spec for mesh in MESH.list(reader)]
     resources = _added((insight.resources for insight in meshes), reader)

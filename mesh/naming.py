@@ -40,7 +40,7 @@ _SERVICE_TAG = re.compile(r"(?P<name>.+)_(?P<namespace>.+)_svc(?:_(?P<port>[0-9]
 
 
 def fnv1a64(text: str) -> int:
-    """The 64-bit FNV-1a hash of the UTF-8 bytes of `text`."""
+    """Return the 64-bit FNV-1a hash of the UTF-8 bytes of `text`."""
     value = _FNV64_OFFSET
     for byte in text.encode():
         value = ((value ^ byte) * _FNV64_PRIME) & 0xFFFFFFFFFFFFFFFF
@@ -65,12 +65,12 @@ class Kri(NamedTuple):
 
 
 def kri(short: str, mesh: str, name: str, *, zone: str = "", namespace: str = "", section: str = "") -> str:
-    """The KRI of a resource, or of one section (port, inbound, listener) of it."""
+    """Return the KRI of a resource, or of one section (port, inbound, listener) of it."""
     return str(Kri(short, mesh, zone, namespace, name, section))
 
 
 def identify(kind: str, mesh: str, name: str, labels: Mapping[str, str], section: str = "") -> Kri:
-    """The identifier of the resource with this key and these labels, from which all its other names are made.
+    """Return the identifier of the resource with this key and these labels, from which all its other names are made.
 
     Raises KeyError for a kind without a short name.
     """
@@ -85,7 +85,7 @@ def identifier_of(resource: Resource, section: str = "") -> Kri:
 
 
 def kri_of(resource: Resource, section: str = "") -> str:
-    """The KRI of a resource. Raises KeyError for a kind without a short name."""
+    """Return the KRI of a resource. Raises KeyError for a kind without a short name."""
     return str(identifier_of(resource, section))
 
 
@@ -96,7 +96,7 @@ def parse_service_tag(tag: str) -> tuple[str, str, int] | None:
 
 
 def short_name(kind: str) -> str:
-    """The short name of a kind ("msvc"). Raises KeyError if it has none."""
+    """Return the short name of a kind ("msvc"). Raises KeyError if it has none."""
     short = KINDS[kind].short
     if not short:
         raise KeyError(kind)
@@ -126,7 +126,7 @@ def parse_kri(text: str) -> Kri:
 
 
 def hashed_name(mesh: str, display_name: str, *, zone: str = "", namespace: str = "") -> str:
-    """The name under which a copy is stored, at most 253 characters. Kuma computes the same one.
+    """Return the name under which a copy is stored, at most 253 characters. Kuma computes the same one.
 
     It is not unique: the parts are joined without a separator, and the hash is not cryptographic.
     """
@@ -143,12 +143,12 @@ def copy_name(resource: Resource) -> str:
 
 
 def domain_prefix(trust_domain: str) -> str:
-    """How all SPIFFE IDs of a trust domain begin. The trust domain of `Mesh.mtls` is the name of its mesh."""
+    """Return how all SPIFFE IDs of a trust domain begin. The trust domain of `Mesh.mtls` is the name of its mesh."""
     return f"spiffe://{trust_domain}/"
 
 
 def service_id(mesh: str, service: str) -> str:
-    """The SPIFFE ID of a service in certificates of `Mesh.mtls`."""
+    """Return the SPIFFE ID of a service in certificates of `Mesh.mtls`."""
     return domain_prefix(mesh) + service
 
 
@@ -158,7 +158,7 @@ _OLD_SNI_KINDS: Mapping[str, str] = {"msvc": "ms", "extsvc": "mes", "mzsvc": "mz
 
 
 def sni_of_tags(tags: Mapping[str, str], mesh: str = "") -> str:
-    """The old form for a set of tags: `<service>` or `<service>{key=value,...}`, keys sorted."""
+    """Return the old form for a set of tags: `<service>` or `<service>{key=value,...}`, keys sorted."""
     service = tags.get(SERVICE_TAG, "")
     pairs = {key: value for key, value in tags.items() if key != SERVICE_TAG}
     if mesh:
@@ -169,7 +169,7 @@ def sni_of_tags(tags: Mapping[str, str], mesh: str = "") -> str:
 
 
 def hashed_sni(destination: Kri, port: int) -> str:
-    """The 2.14 form for a destination: `a<hash>.<name>.<port>.<mesh>.<ms|mes|mzms>`.
+    """Return the 2.14 form for a destination: `a<hash>.<name>.<port>.<mesh>.<ms|mes|mzms>`.
 
     The name of a MeshService in a namespace is `<name>.<namespace>`, as Kubernetes zones store it.
     """
@@ -182,13 +182,13 @@ def hashed_sni(destination: Kri, port: int) -> str:
 
 
 def sni(destination: Kri, section: str) -> str:
-    """The new form: `sni.<short>.<mesh>[.<zone>[.<namespace>]].<name>.<section>`."""
+    """Return the new form: `sni.<short>.<mesh>[.<zone>[.<namespace>]].<name>.<section>`."""
     place = filter(None, (destination.zone, destination.zone and destination.namespace))
     return ".".join(("sni", destination.short, destination.mesh, *place, destination.name, section))
 
 
 def snis(resource: Resource) -> list[dict[str, Any]]:
-    """The server name of each port of a destination, as the API returns it; [] without ports."""
+    """Return the server name of each port of a destination, as the API returns it; [] without ports."""
     match = getattr(resource.spec, "match", None)
     ports = (match,) if match is not None else getattr(resource.spec, "ports", None) or ()
     own = identifier_of(resource)
@@ -199,13 +199,13 @@ def snis(resource: Resource) -> list[dict[str, Any]]:
 
 
 def cluster_name(destination: Kri, port: int) -> str:
-    """The cluster of a port, unless names are KRIs: `<mesh>_<name>_<namespace>_<zone>_<short>_<port>`."""
+    """Return the cluster of a port, unless names are KRIs: `<mesh>_<name>_<namespace>_<zone>_<short>_<port>`."""
     short, mesh, zone, namespace, name, _ = destination
     return "_".join((mesh, name, namespace, zone, short, str(port)))
 
 
 def local_cluster_name(port: int, section: str = "", *, unified: bool = False) -> str:
-    """The cluster of the application behind an inbound."""
+    """Return the cluster of the application behind an inbound."""
     return contextual("inbound", section_of(section, port)) if unified else f"localhost:{port}"
 
 
@@ -233,17 +233,17 @@ def passthrough_name(direction: str, ip_version: int, *, unified: bool = False) 
 
 
 def contextual(part: str, section: str) -> str:
-    """A unified name that is only unique within one proxy: `self_<part>_dp_<section>`."""
+    """Return a unified name that is only unique within one proxy: `self_<part>_dp_<section>`."""
     return f"self_{part}_dp_{section}"
 
 
 def zone_proxy_listener(kind: str, section: str) -> str:
-    """The name of a Dataplane's listener of kind ZoneIngress or ZoneEgress."""
+    """Return the name of a Dataplane's listener of kind ZoneIngress or ZoneEgress."""
     return contextual(kind.lower(), section)
 
 
 def shared_zone_proxy_listener(kind: str, address: str, port: int, *, unified: bool = False) -> str:
-    """The name of the listener of a ZoneIngress or ZoneEgress, which serve all meshes."""
+    """Return the name of the listener of a ZoneIngress or ZoneEgress, which serve all meshes."""
     if unified:
         return f"self_inbound_{short_name(kind)}_{port}"
     return inbound_listener_name(address, port)
@@ -269,7 +269,7 @@ def admin_name(*, unified: bool = False) -> str:
 
 
 def draining_name(*, unified: bool = False) -> str:
-    """The health check that passes while Envoy is being stopped."""
+    """Return the health check that passes while Envoy is being stopped."""
     return "system_envoy_draining" if unified else "kuma:envoy:draining"
 
 

@@ -28,13 +28,13 @@ class Status(StrEnum):
 
 
 def insight_of(resource: Resource, reader: Reader) -> Resource | None:
-    """The insight of a resource; None if there is none, or if its kind has none."""
+    """Return the insight of a resource; None if there is none, or if its kind has none."""
     kind = KINDS[resource.kind].has_insight
     return reader.get(kind, resource.mesh, resource.name) if kind else None
 
 
 def to_overview(resource: Resource, insight: Resource | None) -> dict[str, Any]:
-    """The JSON object of an overview. Raises KeyError for a kind without insights."""
+    """Return the JSON object of an overview. Raises KeyError for a kind without insights."""
     kind = KINDS[resource.kind]
     if not kind.has_insight:
         raise KeyError(resource.kind)
@@ -59,7 +59,7 @@ def _member(kind: str) -> str:
 
 
 def dataplane_status(dataplane: Resource[Dataplane], insight: Resource | None) -> tuple[Status, list[str]]:
-    """The status of a proxy, and a sentence for each inbound that is not ready.
+    """Return the status of a proxy, and a sentence for each inbound that is not ready.
 
     Offline: not connected, or no inbound is ready. For gateways, and proxies without inbounds, only
     the connection counts.
@@ -82,11 +82,11 @@ def _not_ready(inbounds: list[Any], insight: Resource | None) -> Iterator[str]:
 
 
 def zone_status(zone: Resource[Zone], insight: Resource | None) -> Status:
-    """The status of a zone: online while it is connected and enabled."""
+    """Return the status of a zone: online while it is connected and enabled."""
     online = zone.spec.is_enabled and insight is not None and insight.spec.is_online
     return Status.ONLINE if online else Status.OFFLINE
 
 
 def zone_proxy_status(insight: Resource | None) -> Status:
-    """The status of a ZoneIngress or ZoneEgress: online while it is connected."""
+    """Return the status of a ZoneIngress or ZoneEgress: online while it is connected."""
     return Status.ONLINE if insight is not None and insight.spec.is_online else Status.OFFLINE

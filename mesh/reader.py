@@ -16,7 +16,7 @@ class Reader(Protocol):
     """Reads of one state of the mesh. Resources of global scope have mesh ""."""
 
     def get(self, kind: str, mesh: str, name: str) -> Resource | None:
-        """The resource with that key; depends on the key."""
+        """Return the resource with that key; depends on the key."""
 
     def list(self, kind: str, mesh: str | None = None) -> Sequence[Resource]:
         """All resources of a kind, in (mesh, name) order; depends on the index key ("kind", kind, mesh)."""

@@ -68,12 +68,12 @@ def _hidden_key(found: str) -> str:
 
 
 def may_hold_keys(kind: str) -> bool:
-    """Whether resources of a kind can contain key material."""
+    """Return whether resources of a kind can contain key material."""
     return _walk_of(KINDS[kind].model) is not None
 
 
 def redact_resource(resource: Resource, *, stays_valid: bool = False) -> Resource:
-    """The resource without key material; the same object if it has none.
+    """Return the resource without key material; the same object if it has none.
 
     stays_valid: the placeholder is in base64 where a data source needs that.
     """

@@ -69,10 +69,10 @@ _BY_ARG = {name: kind for kind in _ALL for name in _args(kind)} | {
 
 
 def kind_by_path(path: str) -> Kind | None:
-    """The kind that is served under `/<path>` or `/meshes/{mesh}/<path>`."""
+    """Return the kind that is served under `/<path>` or `/meshes/{mesh}/<path>`."""
     return _BY_PATH.get(path)
 
 
 def kind_by_arg(arg: str) -> Kind | None:
-    """The kind for a command-line argument: "meshtimeout", "meshtimeouts", "mt", "MeshTimeout"."""
+    """Return the kind for a command-line argument: "meshtimeout", "meshtimeouts", "mt", "MeshTimeout"."""
     return KINDS.get(arg) or _BY_ARG.get(arg.lower())

@@ -47,17 +47,17 @@ _NO_SPEC: Any = None
 
 
 def display_name_in(labels: Mapping[str, str], stored_name: str) -> str:
-    """The name of a resource in the cluster that wrote it; the stored names of copies have a suffix."""
+    """Return the name of a resource in the cluster that wrote it; the stored names of copies have a suffix."""
     return labels.get(DISPLAY_NAME) or stored_name
 
 
 def zone_in(labels: Mapping[str, str]) -> str:
-    """The zone in the identity of a resource; "" if it has none."""
+    """Return the zone in the identity of a resource; "" if it has none."""
     return labels.get(ZONE, "")
 
 
 def namespace_in(labels: Mapping[str, str]) -> str:
-    """The Kubernetes namespace of a resource; "" if it has none."""
+    """Return the Kubernetes namespace of a resource; "" if it has none."""
     return labels.get(K8S_NAMESPACE, "")
 
 

@@ -20,12 +20,12 @@ _CAS = ("Mesh", "MeshIdentity")
 
 
 def builtin_key(mesh: str, backend: str) -> str:
-    """The name of the Secret that holds a builtin CA's private key."""
+    """Return the name of the Secret that holds a builtin CA's private key."""
     return f"{mesh}.ca-builtin-key-{backend}"
 
 
 def signs(reader: Reader, mesh: str, name: str) -> str:
-    """What the Secret signs: "tokens of proxies", "certificates of proxies", or "" for other Secrets."""
+    """Return what the Secret signs: "tokens of proxies", "certificates of proxies", or "" for other Secrets."""
     if name.startswith(TOKEN_KEY):
         return "tokens of proxies"
     is_authority = name.startswith(builtin_key(mesh, "")) or name in _ca_keys(reader, mesh)

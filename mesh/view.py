@@ -200,7 +200,7 @@ class View:
         return _Resources(self._kinds.get((kind, mesh), _EMPTY_BUCKET).ordered())
 
     def count(self, kind: str, mesh: str | None = None) -> int:
-        """The length of `list`."""
+        """Return the length of `list`."""
         return len(self._kinds.get((kind, mesh), _EMPTY_BUCKET).members)
 
     def lookup(self, index: str, *parts: str) -> tuple[ResourceKey, ...]:
@@ -212,11 +212,11 @@ class View:
         return listed if isinstance(listed, tuple) else tuple(key for key, _ in listed.ordered())
 
     def keys(self) -> Iterable[ResourceKey]:
-        """The keys of all resources, in any order."""
+        """Return the keys of all resources, in any order."""
         return self._records.keys()
 
     def everything(self) -> Changes:
-        """The difference from the empty view."""
+        """Return the difference from the empty view."""
         kinds = ((KIND, *bucket) for bucket in self._kinds)
         return Changes(frozenset(self._records), frozenset((*kinds, *self._entries)))
 
@@ -230,7 +230,7 @@ class View:
     # --- the next view ---------------------------------------------------------------
 
     def with_changes(self, index: int, changes: Iterable[Change]) -> tuple[View, Changes]:
-        """The view after `changes`, at `index`, and the differences. The last change of a key counts.
+        """Return the view after `changes`, at `index`, and the differences. The last change of a key counts.
 
         None instead of a resource deletes the key; deleting an absent key changes nothing.
         """

@@ -116,7 +116,7 @@ pack: Callable[[object], bytes] = msgspec.msgpack.Encoder().encode
 
 
 def unpack(data: bytes, what: str) -> Any:
-    """The msgpack value in `data`. Raises CodecError for anything else."""
+    """Return the msgpack value in `data`. Raises CodecError for anything else."""
     try:
         return msgpack.unpackb(data, use_list=False, strict_map_key=True)
     except Exception as error:  # noqa: BLE001 - msgpack raises many types of exceptions for invalid bytes
@@ -258,12 +258,12 @@ def decode_txn(data: bytes) -> Txn:
 
 
 def join_batch(time_ms: int, encoded: Iterable[bytes]) -> bytes:
-    """One entry from transactions that are already encoded (encode_txn)."""
+    """Return one entry from transactions that are already encoded (encode_txn)."""
     return pack((BATCH_VERSION, time_ms, tuple(encoded)))
 
 
 def encode_batch(time_ms: int, txns: Iterable[Txn]) -> bytes:
-    """One entry. time_ms: Unix milliseconds by the leader's clock; it becomes the events' time."""
+    """Return one entry. time_ms: Unix milliseconds by the leader's clock; it becomes the events' time."""
     return join_batch(time_ms, (encode_txn(txn) for txn in txns))
 
 
@@ -379,7 +379,7 @@ def event_from_wire(wire: object) -> Event:
 
 
 def item_to_wire(item: FeedItem) -> Wire:
-    """A feed item as (tag, ...): S start, R records, E end, C commit, B bookmark."""
+    """Return a feed item as (tag, ...): S start, R records, E end, C commit, B bookmark."""
     match item:
         case SnapshotStart(index, records):
             return ("S", index, records)

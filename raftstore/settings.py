@@ -82,7 +82,7 @@ class StoreConfig:
                 raise BadConfig(f"{name}: {getattr(self, name)} must be at least 1")
 
     def raft(self) -> RaftConfig:
-        """The settings of the Raft core. Raises ValueError naming an invalid one."""
+        """Return the settings of the Raft core. Raises ValueError naming an invalid one."""
         if self.election_timeout_min_s < ELECTION_S_MIN:
             raise ValueError(
                 f"election_timeout_min_s = {self.election_timeout_min_s:g}: must be at least {ELECTION_S_MIN} s, "
@@ -96,7 +96,7 @@ class StoreConfig:
         )
 
     def others(self) -> dict[str, Address]:
-        """The addresses of the other replicas."""
+        """Return the addresses of the other replicas."""
         return {n: parse_address(n, a) for n, a in self.peers.items() if n != self.node_id}
 
     def first_voters(self) -> list[str]:

@@ -57,7 +57,7 @@ class ProxyHandle(Protocol):
         """Everything the proxy should have now; None while that is not known yet."""
 
     def pending_secrets(self) -> Collection[str]:
-        """The names of the secrets that are being issued and not yet in the snapshot."""
+        """Return the names of the secrets that are being issued and not yet in the snapshot."""
 
     def close(self) -> None:
         """The stream ended: `on_change` is not called again. Idempotent."""

@@ -48,7 +48,7 @@ def _constraints() -> Mapping[str, Mapping[str, Any]]:
 
 
 def violations(message: Message, *, partial: bool = False, path: str = "") -> Iterator[str]:
-    """What Envoy would say of a message, as `field: must …`.
+    """Yield what Envoy would say of a message, as `field: must …`.
 
     partial: the message is merged into another one, so what it lacks may be there.
     """

@@ -32,7 +32,7 @@ _VARINT = tuple(bytes((n,)) if n < 0x80 else bytes((n & 0x7F | 0x80, n >> 7)) fo
 
 
 def varint(number: int) -> bytes:
-    """A non-negative integer in protobuf's base-128 encoding."""
+    """Return a non-negative integer in protobuf's base-128 encoding."""
     if number < 1 << 14:
         return _VARINT[number]
     out = bytearray()
@@ -44,12 +44,12 @@ def varint(number: int) -> bytes:
 
 
 def field(number: int, body: bytes) -> bytes:
-    """A length-delimited field (message, string or bytes) with its tag. `number` is below 16."""
+    """Return a length-delimited field (message, string or bytes) with its tag. `number` is below 16."""
     return b"%c%b%b" % (number << 3 | 2, varint(len(body)), body)
 
 
 def version_of(body: bytes) -> str:
-    """The content hash that serves as a resource's version: 16 hex digits."""
+    """Return the content hash that serves as a resource's version: 16 hex digits."""
     return blake2b(body, digest_size=_VERSION_BYTES).hexdigest()
 
 
@@ -68,12 +68,12 @@ def _framed(type_url: str, name: str, body: bytes, version: str) -> Encoded:
 
 
 def with_version(type_url: str, resource: Encoded, version: str) -> Encoded:
-    """The resource under another version than its hash."""
+    """Return the resource under another version than its hash."""
     return _framed(type_url, resource.name, resource.body, version)
 
 
 def any_bytes(type_url: str, body: bytes) -> bytes:
-    """The bytes of a google.protobuf.Any. An empty value is absent, as protobuf has it."""
+    """Return the bytes of a google.protobuf.Any. An empty value is absent, as protobuf has it."""
     return field(1, type_url.encode()) + (field(2, body) if body else b"")
 
 
@@ -84,7 +84,7 @@ def delta_response(
     removed: Iterable[str] = (),
     control_plane: str = "",
 ) -> bytes:
-    """The bytes of a DeltaDiscoveryResponse."""
+    """Return the bytes of a DeltaDiscoveryResponse."""
     parts = [resource.frame for resource in resources]
     parts.append(field(4, type_url.encode()))
     parts.append(field(5, nonce.encode()))
@@ -97,7 +97,7 @@ def delta_response(
 def sotw_response(
     type_url: str, version: str, nonce: str, resources: Iterable[Encoded], control_plane: str = ""
 ) -> bytes:
-    """The bytes of a DiscoveryResponse (state of the world)."""
+    """Return the bytes of a DiscoveryResponse (state of the world)."""
     parts = [field(1, version.encode())]
     parts.extend(field(2, any_bytes(type_url, resource.body)) for resource in resources)
     parts.append(field(4, type_url.encode()))
@@ -111,7 +111,7 @@ def sotw_response(
 
 
 def socket_endpoint_frame(address: str, port: int, rest: bytes = b"") -> bytes:
-    """An LbEndpoint at address:port as an entry of LocalityLbEndpoints.lb_endpoints.
+    """Return an LbEndpoint at address:port as an entry of LocalityLbEndpoints.lb_endpoints.
 
     Hand-encoded: 0.7 us where objects take 11.
 
@@ -125,7 +125,7 @@ def socket_endpoint_frame(address: str, port: int, rest: bytes = b"") -> bytes:
 
 @lru_cache(maxsize=4096)
 def endpoint_rest(tags: _Pairs, labels: _Pairs, weight: int = 1) -> bytes:
-    """The bytes of an LbEndpoint after its address: metadata and weight."""
+    """Return the bytes of an LbEndpoint after its address: metadata and weight."""
     spend(_WORK_PER_TAG * (3 + 2 * len(tags) + len(labels)))
     sections = {LB_METADATA: tags, SOCKET_METADATA: tags, LABELS_METADATA: labels}
     fields: dict[str, Any] = {"load_balancing_weight": {"value": weight}}
@@ -135,7 +135,7 @@ def endpoint_rest(tags: _Pairs, labels: _Pairs, weight: int = 1) -> bytes:
 
 
 def merged_frame(frames: Sequence[bytes]) -> bytes:
-    """The first of several frames of endpoints, with the sum of their weights."""
+    """Return the first of several frames of endpoints, with the sum of their weights."""
     locality = msg("envoy.config.endpoint.v3.LocalityLbEndpoints").FromString(b"".join(frames))
     first = locality.lb_endpoints[0]
     first.load_balancing_weight.value = sum(
@@ -186,7 +186,7 @@ def _locality_tail(weight: int | None, priority: int) -> bytes:
 def encode_assignment(
     cluster_name: str, localities: Sequence[LocalityEndpoints], rest: bytes = b""
 ) -> Encoded:
-    """The ClusterLoadAssignment of a cluster, spliced from the frames of its localities.
+    """Return the ClusterLoadAssignment of a cluster, spliced from the frames of its localities.
 
     rest: bytes of the fields after `endpoints` (policy), usually none.
     """
@@ -195,12 +195,12 @@ def encode_assignment(
 
 
 def renamed_assignment(assignment: Encoded, cluster_name: str) -> Encoded:
-    """An assignment of `encode_assignment` under another name."""
+    """Return an assignment of `encode_assignment` under another name."""
     rest = assignment.body.removeprefix(field(1, assignment.name.encode()))
     return encode_assignment(cluster_name, (), rest)
 
 
 @lru_cache(maxsize=4096)
 def empty_assignment(cluster_name: str) -> Encoded:
-    """A service without endpoints. Sent in place of a removal, which Envoy acknowledges and ignores."""
+    """Return a service without endpoints. Sent in place of a removal, which Envoy acknowledges and ignores."""
     return encode_assignment(cluster_name, ())

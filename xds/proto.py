@@ -69,14 +69,14 @@ class _Files:
 
 @cache
 def pool() -> descriptor_pool.DescriptorPool:
-    """The private pool. For protobuf helpers that take a `descriptor_pool` argument."""
+    """Return the private pool. For protobuf helpers that take a `descriptor_pool` argument."""
     data = zlib.decompress(_DESCRIPTORS.read_bytes())
     return descriptor_pool.DescriptorPool(_Files(descriptor_pb2.FileDescriptorSet.FromString(data)))
 
 
 @cache
 def msg(full_name: str) -> type[Any]:
-    """The message class called `full_name`, e.g. "envoy.config.cluster.v3.Cluster".
+    """Return the message class called `full_name`, e.g. "envoy.config.cluster.v3.Cluster".
 
     Raises UnknownMessage. The class is a google.protobuf.message.Message; it is typed as Any
     because its fields are known at run time only.
@@ -89,27 +89,27 @@ def msg(full_name: str) -> type[Any]:
 
 
 def msg_of_url(type_url: str) -> type[Any]:
-    """The message class that a type URL (".../full.Name") names. Raises UnknownMessage."""
+    """Return the message class that a type URL (".../full.Name") names. Raises UnknownMessage."""
     return msg(type_url.rpartition("/")[2])
 
 
 def type_url(message: Message | type[Message]) -> str:
-    """The type URL by which an Any names this message or message class."""
+    """Return the type URL by which an Any names this message or message class."""
     return TYPE_PREFIX + str(message.DESCRIPTOR.full_name)
 
 
 def serialize(message: Message) -> bytes:
-    """The message's bytes; equal content gives equal bytes, in every process."""
+    """Return the message's bytes; equal content gives equal bytes, in every process."""
     return message.SerializeToString(deterministic=True)
 
 
 def pack_any(message: Message) -> Any:
-    """A google.protobuf.Any (of the private pool) that holds `message`."""
+    """Return a google.protobuf.Any (of the private pool) that holds `message`."""
     return msg("google.protobuf.Any")(type_url=type_url(message), value=serialize(message))
 
 
 def unpack_any(packed: Any) -> Any:
-    """The message inside an Any. Raises UnknownMessage or ValueError (not that message's bytes)."""
+    """Return the message inside an Any. Raises UnknownMessage or ValueError (not that message's bytes)."""
     return parse(msg_of_url(packed.type_url), packed.value)
 
 
@@ -122,14 +122,14 @@ def parse(cls: type[Any], data: bytes) -> Any:
 
 
 def struct(fields: Mapping[str, Any]) -> Any:
-    """A google.protobuf.Struct with the JSON value `fields`."""
+    """Return a google.protobuf.Struct with the JSON value `fields`."""
     result = msg("google.protobuf.Struct")()
     result.update(dict(fields))
     return result
 
 
 def duration(seconds: float) -> Any:
-    """A google.protobuf.Duration; exact to the microsecond."""
+    """Return a google.protobuf.Duration; exact to the microsecond."""
     micros = round(seconds * 1_000_000)
     sign = -1 if micros < 0 else 1
     whole, rest = divmod(abs(micros), 1_000_000)
@@ -137,12 +137,12 @@ def duration(seconds: float) -> Any:
 
 
 def to_json(message: Message) -> dict[str, Any]:
-    """The message as proto3 JSON (camelCase), each Any opened as `{"@type": ...}`."""
+    """Return the message as proto3 JSON (camelCase), each Any opened as `{"@type": ...}`."""
     return json_format.MessageToDict(message, descriptor_pool=pool())
 
 
 def from_json(full_name: str, value: Mapping[str, Any] | str) -> Any:
-    """The message that a proto3 JSON value (or its text) describes.
+    """Return the message that a proto3 JSON value (or its text) describes.
 
     Field names may be camelCase or snake_case. Raises UnknownMessage, or ValueError with
     protobuf's reason, e.g. an unknown field and its path.

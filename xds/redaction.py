@@ -21,7 +21,7 @@ _WELL_KNOWN = "google.protobuf."
 
 
 def redact_message(full_name: str, value: Json) -> Json:
-    """The proto3 JSON of a message of that type, without sensitive fields; `value` itself stays as it is."""
+    """Return the proto3 JSON of a message of that type, without sensitive fields; `value` itself stays as it is."""
     shown: Json = _message(full_name, value)
     return shown
 

@@ -28,7 +28,7 @@ access_log = logging.getLogger("cp.access")
 
 
 def create_app(context: Context) -> web.Application:
-    """The API over one worker's view and log."""
+    """Return the API over one worker's view and log."""
     cors = Cors(context.config.api_server.cors_allowed_domains)
     prefix = context.config.api_server.base_path.rstrip("/")
     routes = served_routes(context)

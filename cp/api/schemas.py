@@ -22,7 +22,7 @@ LABELS: Spec = {"type": "object", "additionalProperties": TEXT}
 
 
 def obj(required: Mapping[str, Spec] | None = None, optional: Mapping[str, Spec] | None = None) -> Spec:
-    """An object with required and optional members."""
+    """Return an object with required and optional members."""
     schema: Spec = {"type": "object", "properties": {**(required or {}), **(optional or {})}}
     return schema | {"required": list(required)} if required else schema
 
@@ -40,20 +40,20 @@ def ref(name: str) -> Spec:
 
 
 def page(items: Spec, *, next_always: bool = True) -> Spec:
-    """A list in pages. next: the URL of the following page, null (or absent) on the last one."""
+    """Return a list in pages. next: the URL of the following page, null (or absent) on the last one."""
     following = {"next": {"type": ["string", "null"]}}
     always = {"total": NUMBER, "items": array(items)}
     return obj(always | following) if next_always else obj(always, following)
 
 
 def describe_json(schema: Spec, description: str = "done", headers: Spec | None = None) -> Spec:
-    """A JSON response."""
+    """Return a JSON response."""
     response: Spec = {"description": description, "content": {"application/json": {"schema": schema}}}
     return response | {"headers": headers} if headers else response
 
 
 def describe_media(media: str, description: str, schema: Spec | None = None) -> Spec:
-    """A response of another media type."""
+    """Return a response of another media type."""
     return {"description": description, "content": {media: {"schema": schema or TEXT}}}
 
 

@@ -65,7 +65,7 @@ _METADATA = "access the configuration of the control plane"
 
 
 def permits(subjects: Subjects, user: User) -> bool:
-    """Whether the user has the right, by name or by a group."""
+    """Return whether the user has the right, by name or by a group."""
     return user.name in subjects.users or any(group in subjects.groups for group in user.groups)
 
 
@@ -76,7 +76,7 @@ def require(subjects: Subjects, user: User, what: str) -> None:
 
 
 def access_denied(user: User, what: str) -> Problem:
-    """The refusal, in Kuma's words."""
+    """Return the refusal, in Kuma's words."""
     return Problem(403, "Access Denied", f'user "{user}" cannot {what}')
 
 

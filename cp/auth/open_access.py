@@ -31,7 +31,7 @@ class Grant(NamedTuple):
 
 
 def grants(config: Config, reader: Reader) -> Iterator[Grant]:
-    """What the settings and roles allow to groups of clients."""
+    """Yield what the settings and roles allow to groups of clients."""
     authn, dp_authn = config.api_server.authn, config.dp_server.authn
     if authn.open_to_network:
         what = "read and write everything except secrets, roles and tokens (apiServer.authn.openToNetwork is true)"
@@ -90,7 +90,7 @@ def _by_role(reader: Reader) -> Iterator[Grant]:
 
 
 def is_loopback(host: str) -> bool:
-    """Whether a port on this interface can only be reached from the same machine."""
+    """Return whether a port on this interface can only be reached from the same machine."""
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
@@ -98,7 +98,7 @@ def is_loopback(host: str) -> bool:
 
 
 def summary(found: Iterable[Grant]) -> str:
-    """All grants as one sentence."""
+    """Return all grants as one sentence."""
     return "open access: " + "; ".join(f"{grant.who} may {grant.what}" for grant in found)
 
 

@@ -20,7 +20,7 @@ RSA_BITS_FAST_MAX = 4096
 
 
 def load_private_key(pem: bytes) -> PrivateKey:
-    """The RSA or ECDSA key in a PEM text. Raises ValueError with what is wrong, without the text."""
+    """Return the RSA or ECDSA key in a PEM text. Raises ValueError with what is wrong, without the text."""
     if len(pem) > KEY_BYTES_MAX:
         raise ValueError(f"the private key is longer than {KEY_BYTES_MAX} bytes of PEM")
     try:

@@ -51,7 +51,7 @@ class Description(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def describe(dataplane: Resource[Dataplane], reader: Reader) -> Description:
-    """What decides who the proxy of a Dataplane is."""
+    """Return what decides who the proxy of a Dataplane is."""
     claimed = dict(claimed_labels(dataplane))
     labels = claimed.pop("labels", {})
     tag_sets = sorted({tuple(sorted(tags.items())) for tags in claimed.values() if tags})
@@ -76,17 +76,17 @@ def bound_claims(dataplane: Resource[Dataplane], *, any_name: bool = False) -> d
 
 
 def names_something(claims: Claims) -> bool:
-    """Whether Kuma's claims limit a token to some of the proxies of its mesh."""
+    """Return whether Kuma's claims limit a token to some of the proxies of its mesh."""
     return any(map(claims.get, ("Name", "Tags", "Workload"))) or claims.get("Type") not in (None, "", SIDECAR)
 
 
 def services_of(claims: Claims) -> set[str]:
-    """The services that a new token admits."""
+    """Return the services that a new token admits."""
     return _description(claims).services if claims["Binding"] == "dataplane" else _services(claims)
 
 
 def grants(claims: Claims) -> dict[str, list[str]] | None:
-    """The values of labels and tags that a new token gives to a sidecar; None if it gives more than that."""
+    """Return the values of labels and tags that a new token gives to a sidecar; None if it gives more than that."""
     if claims["Binding"] == "dataplane":
         own = _description(claims)
         types, pairs, services = set(own.types), own.pairs, own.services
@@ -102,7 +102,7 @@ def grants(claims: Claims) -> dict[str, list[str]] | None:
 
 
 def binding_of(claims: Claims, setting: str) -> Binding:
-    """The binding that applies to a token. setting: `dpServer.authn.dpProxy.tokenBinding`."""
+    """Return the binding that applies to a token. setting: `dpServer.authn.dpProxy.tokenBinding`."""
     binding = claims.get("Binding", "none")
     if binding not in get_args(Binding):
         raise InvalidToken(

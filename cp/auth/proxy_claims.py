@@ -131,7 +131,7 @@ def _equal(what: str, asked: str, claim: Any) -> None:
 
 
 def types_of(dataplane: Resource[Dataplane]) -> set[str]:
-    """The types of a Dataplane's proxy: sidecar (or gateway), ingress, egress, or several."""
+    """Return the types of a Dataplane's proxy: sidecar (or gateway), ingress, egress, or several."""
     networking = dataplane.spec.networking
     if networking is None:
         return {SIDECAR}

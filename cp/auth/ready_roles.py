@@ -38,7 +38,7 @@ _FOR_OWN_PROXIES = (*_FOR_CALLERS, *policies_with(lambda kind: kind.service_owne
 
 
 def group_of(role: str, mesh: str, service: str) -> str:
-    """The group that carries a role. The mesh and the service count only for the roles that have them."""
+    """Return the group that carries a role. The mesh and the service count only for the roles that have them."""
     return PREFIX + ":".join((role, mesh, service)[: ROLES.index(role) + 1])
 
 
@@ -48,13 +48,13 @@ def is_limited(user: User) -> bool:
 
 
 def rules_of(user: User) -> Rules:
-    """The rules of the user's ready roles. A group that has the prefix but names no role grants nothing."""
+    """Return the rules of the user's ready roles. A group that has the prefix but names no role grants nothing."""
     matches = filter(None, map(_GROUP.fullmatch, user.groups))
     return tuple(rule for found in matches for rule in _rules(found[1] or found[2] or "", found[3] or ""))
 
 
 def group_errors(groups: Sequence[str]) -> Iterator[str]:
-    """Why these groups of one token or login would not mean what they say."""
+    """Yield why these groups of one token or login would not mean what they say."""
     roles = [group for group in groups if group.startswith(PREFIX)]
     for group in roles:
         if not _GROUP.fullmatch(group):

@@ -36,7 +36,7 @@ class Renewal:
 def renew(
     reader: Reader, keys: Keys, token: str, now_s: float, verifier: Verifier, *, is_issuer: bool
 ) -> Renewal:
-    """A new token if half of this one's lifetime has passed, otherwise the same one.
+    """Return a new token if half of this one's lifetime has passed, otherwise the same one.
 
     is_issuer: the setting `enableIssuer` for such tokens. Raises InvalidToken, also for an expired or revoked token,
     and NotRenewable.
@@ -58,7 +58,7 @@ def renew(
 def refusal_reason(
     reader: Reader, keys: Keys, token: str, claims: Mapping[str, Any], verifier: Verifier, *, is_issuer: bool
 ) -> str:
-    """Why this control plane cannot renew a verified token; "" if it can."""
+    """Return why this control plane cannot renew a verified token; "" if it can."""
     if keys == USER:
         return "user tokens are not renewed"
     if not is_issuer:

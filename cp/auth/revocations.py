@@ -25,7 +25,7 @@ KEPT_S = 3600
 
 
 def name_in(claims: Mapping[str, Any]) -> str:
-    """The user, Dataplane or zone that a token was issued for; "" if it is valid for any."""
+    """Return the user, Dataplane or zone that a token was issued for; "" if it is valid for any."""
     return str(claims.get("Name") or claims.get("Zone") or "")
 
 
@@ -38,32 +38,32 @@ class Revocations:
     names: Mapping[str, int] = field(default_factory=dict)
 
     def covers(self, claims: Mapping[str, Any]) -> bool:
-        """Whether the token with these claims is revoked. One without a time of issue counts as old."""
+        """Return whether the token with these claims is revoked. One without a time of issue counts as old."""
         if str(claims.get("jti", "")) in self.ids:
             return True
         until_s, issued_s = self.names.get(name_in(claims)), claims.get("iat")
         return until_s is not None and not (isinstance(issued_s, int | float) and issued_s > until_s)
 
     def issue_time(self, name: str, now_s: int) -> int:
-        """The `iat` of a new token for this name: after its revocation, even if that was in the same second."""
+        """Return the `iat` of a new token for this name: after its revocation, even if that was in the same second."""
         return max(now_s, self.names.get(name, 0) + 1)
 
     def with_id(self, token_id: str, expires_s: int | None = None) -> Revocations:
-        """The list with one more token. expires_s: only from a verified token, as it ends the revocation."""
+        """Return the list with one more token. expires_s: only from a verified token, as it ends the revocation."""
         expires = {} if expires_s is None else {token_id: expires_s}
         return replace(self, ids=self.ids | {token_id}, expires={**self.expires, **expires})
 
     def with_name(self, name: str, until_s: int) -> Revocations:
-        """The list with all tokens that were issued for this name so far."""
+        """Return the list with all tokens that were issued for this name so far."""
         return replace(self, names={**self.names, name: self.issue_time(name, until_s)})
 
     def pruned(self, now_s: float) -> Revocations:
-        """The list without tokens that are known to have expired."""
+        """Return the list without tokens that are known to have expired."""
         kept = {each: at_s for each, at_s in self.expires.items() if now_s < at_s + KEPT_S}
         return replace(self, ids=self.ids - (self.expires.keys() - kept.keys()), expires=kept)
 
     def encode(self) -> bytes:
-        """The value of the secret."""
+        """Return the value of the secret."""
         entries = sorted(self.ids)
         for form, times in (("expires", self.expires), ("name", self.names)):
             entries += [f"{form}:{quote(each, safe='@')}:{at_s}" for each, at_s in sorted(times.items())]

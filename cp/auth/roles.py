@@ -39,7 +39,7 @@ Rules = tuple[Rule, ...]
 
 
 def rules_of(reader: Reader, user: User) -> Rules:
-    """The rules of all roles that are bound to the user, or to a group of the user."""
+    """Return the rules of all roles that are bound to the user, or to a group of the user."""
     names: dict[str, None] = {}
     for each in ACCESS_ROLE_BINDING.list(reader):
         binding: AccessRoleBinding = each.spec
@@ -69,7 +69,7 @@ class Edit(NamedTuple):
 
 
 def may_write(rules: Rules, edit: Edit) -> bool:
-    """Whether a resource may be created, deleted or changed in this way.
+    """Return whether a resource may be created, deleted or changed in this way.
 
     A change requires the right to both the old and the new contents; otherwise it could take over a resource.
     """
@@ -79,7 +79,7 @@ def may_write(rules: Rules, edit: Edit) -> bool:
 
 
 def may_read_secret(rules: Rules, kind: Kind, key: ResourceKey) -> bool:
-    """Whether a resource of a restricted kind may be read: this requires the right to write it.
+    """Return whether a resource of a restricted kind may be read: this requires the right to write it.
 
     key: without a name for the whole list.
     """
@@ -87,14 +87,14 @@ def may_read_secret(rules: Rules, kind: Kind, key: ResourceKey) -> bool:
 
 
 def may_view(rules: Rules, access: str, kind: Kind, key: ResourceKey) -> bool:
-    """Whether the configuration or statistics of a proxy may be read."""
+    """Return whether the configuration or statistics of a proxy may be read."""
     return any(access in rule.access and not rule.when and _covers(rule, kind, key) for rule in rules)
 
 
 def may_generate(
     rules: Rules, access: str, mesh: str = "", tags: Mapping[str, Sequence[str]] | None = None
 ) -> bool:
-    """Whether a token may be generated. Kinds and names of a rule refer to resources, not to tokens.
+    """Return whether a token may be generated. Kinds and names of a rule refer to resources, not to tokens.
 
     mesh, tags: of a proxy's token.
     """
@@ -107,12 +107,12 @@ def may_generate(
 
 
 def may_access(rules: Rules, *accesses: str) -> bool:
-    """Whether one of the accesses is granted for any resource."""
+    """Return whether one of the accesses is granted for any resource."""
     return any(access in rule.access for rule in rules for access in accesses)
 
 
 def may_everything(rules: Rules) -> bool:
-    """Whether a rule allows writing every resource, which includes the right to operate the cluster."""
+    """Return whether a rule allows writing every resource, which includes the right to operate the cluster."""
     return any(
         set(rule.access) >= WRITES and not (rule.types or rule.names or rule.mesh or rule.when)
         for rule in rules

@@ -31,13 +31,13 @@ class Verifier:
     renews: bool = True
 
     def public_keys(self, keys: Keys) -> dict[str, bytes]:
-        """The keys in the settings for one type of token, by key id."""
+        """Return the keys in the settings for one type of token, by key id."""
         return dict(self.public.get("", {})) | dict(self.public.get(keys.mesh, {}))
 
     def verify(
         self, reader: Reader, keys: Keys, token: str, now_s: float, *, is_open: bool = False
     ) -> dict[str, Any]:
-        """The claims of the token. is_open: it is that of an open stream. Raises InvalidToken."""
+        """Return the claims of the token. is_open: it is that of an open stream. Raises InvalidToken."""
         public, ignore_expiry = self.public_keys(keys), is_open and not self.closes_on_expiry
         if not self.use_secrets and not public:
             raise InvalidToken("no key is configured to verify such tokens")

@@ -85,7 +85,7 @@ class Keys:
         return (own, ResourceKey("GlobalSecret", "", self.revocations)) if self.mesh else (own,)
 
     def exist(self, reader: Reader) -> bool:
-        """Whether there is a key that can sign."""
+        """Return whether there is a key that can sign."""
         return self.newest(reader) is not None
 
     def newest(self, reader: Reader) -> tuple[str, bytes] | None:
@@ -105,12 +105,12 @@ class Keys:
         return [pem for serial, pem in (*self.serials(reader), *self.of_global(reader)) if str(serial) == kid]
 
     def known_to_zone(self, reader: Reader, kid: str) -> str:
-        """The zone that also has the private key with this id; "" if there is none."""
+        """Return the zone that also has the private key with this id; "" if there is none."""
         secret = reader.get(self.kind, self.mesh, f"{self.prefix}-{kid}")
         return secret.labels.get(KNOWN_TO_ZONE, "") if secret is not None else ""
 
     def shared_serials(self, reader: Reader) -> set[int]:
-        """The serials of the private and public keys that are not local."""
+        """Return the serials of the private and public keys that are not local."""
         return {serial for serial, _ in (*self.serials(reader), *self.of_global(reader))}
 
     def serials(self, reader: Reader) -> Iterator[tuple[int, bytes]]:
@@ -136,7 +136,7 @@ ZONE = Keys("GlobalSecret", "", "zone-token-signing-key", "zone-token-revocation
 
 
 def of_dataplanes(mesh: str) -> Keys:
-    """The keys of a mesh's proxy tokens. Each mesh has its own: a token of one is not valid in another."""
+    """Return the keys of a mesh's proxy tokens. Each mesh has its own: a token of one is not valid in another."""
     prefix, revocations = f"dataplane-token-signing-key-{mesh}", f"dataplane-token-revocations-{mesh}"
     return Keys("Secret", mesh, prefix, revocations, _OF_DATAPLANES)
 
@@ -151,7 +151,7 @@ def new_key() -> bytes:
 
 
 def key_document(keys: Keys, pem: bytes, serial: int = 1) -> dict[str, Any]:
-    """The secret that holds a signing key."""
+    """Return the secret that holds a signing key."""
     document = {"type": keys.kind, "name": f"{keys.prefix}-{serial}", "data": base64.b64encode(pem).decode()}
     return document | {"mesh": keys.mesh} if keys.mesh else document
 
@@ -176,7 +176,7 @@ def read_public_key(pem: bytes) -> rsa.RSAPublicKey:
 
 
 def public_pem(pem: bytes) -> str:
-    """The public key of a key, in the format of the settings. Raises ValueError."""
+    """Return the public key of a key, in the format of the settings. Raises ValueError."""
     form = serialization.PublicFormat.PKCS1
     return read_public_key(pem).public_bytes(serialization.Encoding.PEM, form).decode()
 
@@ -191,7 +191,7 @@ def issue(reader: Reader, keys: Keys, claims: Mapping[str, Any], now_s: int, val
 
 
 def signed_with_newest(reader: Reader, keys: Keys, claims: dict[str, Any]) -> str:
-    """A token with exactly these claims. Raises NoSigningKey."""
+    """Return a token with exactly these claims. Raises NoSigningKey."""
     newest = keys.newest(reader)
     if newest is None:
         where = f" in mesh {keys.mesh!r}" if keys.mesh else ""
@@ -226,7 +226,7 @@ def _completed(claims: Mapping[str, Any], now_s: int, valid_s: float) -> dict[st
 def dataplane_claims(
     name: str, mesh: str, tags: Mapping[str, Sequence[str]], proxy_type: str, workload: str = ""
 ) -> dict[str, Any]:
-    """The claims of a proxy's token. An empty claim allows any value."""
+    """Return the claims of a proxy's token. An empty claim allows any value."""
     claims: dict[str, Any] = {
         "Name": name,
         "Mesh": mesh,
@@ -248,12 +248,12 @@ def user_claims(name: str, groups: Sequence[str]) -> dict[str, Any]:
 
 
 def token_in(headers: Mapping[str, str]) -> str:
-    """The token in the metadata of a gRPC call, with or without `Bearer`; "" if there is none."""
+    """Return the token in the metadata of a gRPC call, with or without `Bearer`; "" if there is none."""
     return headers.get("authorization", "").removeprefix("Bearer ").strip()
 
 
 def unverified_claims(token: str) -> dict[str, Any]:
-    """What a token claims, whoever signed it; {} if it is no token."""
+    """Return what a token claims, whoever signed it; {} if it is no token."""
     try:
         return jwt.decode(token, options={"verify_signature": False})
     except (jwt.PyJWTError, ValueError):
@@ -261,7 +261,7 @@ def unverified_claims(token: str) -> dict[str, Any]:
 
 
 def key_id(token: str) -> str:
-    """The id of the key that a token claims to be signed with. Raises jwt.PyJWTError."""
+    """Return the id of the key that a token claims to be signed with. Raises jwt.PyJWTError."""
     return str(jwt.get_unverified_header(token).get("kid", "0"))
 
 
@@ -275,7 +275,7 @@ def verify(
     use_secrets: bool = True,
     ignore_expiry: bool = False,
 ) -> dict[str, Any]:
-    """The claims of a token, if one of the keys signed it and it is not revoked. Raises InvalidToken.
+    """Return the claims of a token, if one of the keys signed it and it is not revoked. Raises InvalidToken.
 
     public_keys: further keys by their `kid`, for tokens that were issued elsewhere.
     use_secrets: whether the keys in the log are used as well.
@@ -329,7 +329,7 @@ def _signed_claims(token: str, pems: Sequence[bytes]) -> dict[str, Any]:
 
 
 def time_for(token: str, bounds: tuple[float, float]) -> float:
-    """The time at which to verify a token while it is only known to be within these bounds (Unix seconds)."""
+    """Return the time at which to verify a token while it is only known to be within these bounds (Unix seconds)."""
     earliest, latest = bounds
     begins = (
         unverified_claims(token).get("nbf") if earliest < latest and len(token) <= TOKEN_CHARS_MAX else None
@@ -351,6 +351,6 @@ def _check_times(claims: Mapping[str, Any], now_s: float) -> None:
 
 
 def read_revocations(reader: Reader, keys: Keys) -> Revocations:
-    """The revoked tokens of this type."""
+    """Return the revoked tokens of this type."""
     secrets = (reader.get(*key) for key in keys.revocation_lists)
     return parse(b",".join(secret.spec.value() for secret in secrets if secret is not None))

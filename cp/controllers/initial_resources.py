@@ -34,7 +34,7 @@ ADMIN_TOKEN = "admin-user-token"
 
 
 def provided_by(config: Config, external_roots: Absent = lambda reader, mesh: ()) -> Absent:
-    """The resources that a control plane with these settings provides."""
+    """Return the resources that a control plane with these settings provides."""
     initial = InitialResources(initial_documents(config))
 
     def absent(reader: Reader, mesh: str) -> Iterator[Need]:

@@ -67,7 +67,7 @@ class Enrollment(NamedTuple):
 
 
 def of_joins(mesh: str) -> Keys:
-    """The keys of a mesh's join tokens."""
+    """Return the keys of a mesh's join tokens."""
     keys = of_dataplanes(mesh)
     return replace(keys, claims=frozenset({"Mesh", "Join"}))
 
@@ -78,12 +78,12 @@ def default_prefix(claims: Mapping[str, Any]) -> str:
 
 
 def join_claims(join: Join) -> dict[str, Any]:
-    """The claims of a join token."""
+    """Return the claims of a join token."""
     return {"Mesh": join.claims["Mesh"], "Name": NO_NAME, "Join": msgspec.to_builtins(join)}
 
 
 def verify_join_token(reader: Reader, mesh: str, token: str, now_s: float) -> tuple[dict[str, Any], Join]:
-    """The claims of a join token of this mesh. Raises InvalidToken."""
+    """Return the claims of a join token of this mesh. Raises InvalidToken."""
     claims = verify(reader, of_joins(mesh), token, now_s)
     try:
         return claims, msgspec.convert(claims.get("Join"), Join)
@@ -94,7 +94,7 @@ def verify_join_token(reader: Reader, mesh: str, token: str, now_s: float) -> tu
 
 
 def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: str, now_s: int) -> Enrollment:
-    """A token for the machine with this Dataplane. Raises InvalidToken, CannotEnroll, NoSigningKey.
+    """Return a token for the machine with this Dataplane. Raises InvalidToken, CannotEnroll, NoSigningKey.
 
     secret: random; a request with the same one and the same join token is a repetition, and no further use.
     """
@@ -138,7 +138,7 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
 
 
 def expired_records(reader: Reader, now_s: float) -> Iterator[Resource]:
-    """The records whose join token has expired, also by the clock of a replica that is behind."""
+    """Yield the records whose join token has expired, also by the clock of a replica that is behind."""
     for record in (JOINED_NAME, JOIN_TOKEN_USES):
         for stored in record.all(reader):
             if (value := record.value_of(stored)) is not None and now_s > value.expires_s + KEPT_S:

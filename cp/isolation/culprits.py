@@ -87,7 +87,7 @@ async def _proxy_or_other(
 async def choose_substitute(
     trial: Trial, culprit: Culprit, view: View, earlier: Sequence[Resource]
 ) -> Failure:
-    """The failure that sets a culprit aside, with the best substitute that passes; else with the last one."""
+    """Return the failure that sets a culprit aside, with the best substitute that passes; else with the last one."""
     failures = [
         failure_of(culprit.resource, culprit.error, each) for each in substitutes(culprit.resource, earlier)
     ]

@@ -15,7 +15,7 @@ from cp.isolation.limits import FROZEN_S, HEARTBEAT_S
 
 
 def signs_of_life(pid: int, activity: Path) -> object | None:
-    """A value that changes while a process uses CPU time, or its event loop touches the activity file.
+    """Return a value that changes while a process uses CPU time, or its event loop touches the activity file.
 
     None if the process wants to run, or if this cannot be known: without Linux's /proc, or without the file.
     """

@@ -70,7 +70,7 @@ class Watchdog:
         self._is_reported = False
 
     def breakers(self) -> Breakers:
-        """The breakers for a new worker of this process. The mesh that ended its predecessor is halted."""
+        """Return the breakers for a new worker of this process. The mesh that ended its predecessor is halted."""
         breakers = Breakers(self._note)
         if self._suspect is not None:
             breakers.halt(self._suspect, ENDED)
@@ -204,7 +204,7 @@ def _innermost_meter(frame: FrameType | None) -> Meter | None:
 
 
 def stack_of(frame: FrameType | None) -> str:
-    """The innermost frames, as files, lines and functions."""
+    """Return the innermost frames, as files, lines and functions."""
     frames = list(traceback.walk_stack(frame))[:FRAMES_LOGGED_MAX] if frame is not None else []
     return "\n".join(
         f"  {each.f_code.co_filename}:{line} in {each.f_code.co_qualname}" for each, line in frames

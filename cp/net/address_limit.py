@@ -48,6 +48,6 @@ class PerAddress:
 
 
 def descriptors(part: int) -> int:
-    """One `part`-th of the file descriptors that this process may open; at least 1."""
+    """Return one `part`-th of the file descriptors that this process may open; at least 1."""
     allowed, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return max(1, allowed // part)

@@ -102,7 +102,7 @@ class ApiClient:
 
 
 async def read_body(response: aiohttp.ClientResponse) -> Any:
-    """The body as JSON, or as text if it is not JSON. Raises ResponseTooLarge."""
+    """Return the body as JSON, or as text if it is not JSON. Raises ResponseTooLarge."""
     content = bytearray()
     async for chunk in response.content.iter_chunked(READ_BYTES):
         content += chunk
@@ -111,7 +111,7 @@ async def read_body(response: aiohttp.ClientResponse) -> Any:
 
 
 async def events(response: aiohttp.ClientResponse) -> AsyncIterator[Event]:
-    """The complete server-sent events of a stream. An event that a broken connection cut off is discarded.
+    """Yield the complete server-sent events of a stream. An event that a broken connection cut off is discarded.
 
     Raises aiohttp.ClientPayloadError for one larger than EVENT_BYTES_MAX.
     """
@@ -126,7 +126,7 @@ async def events(response: aiohttp.ClientResponse) -> AsyncIterator[Event]:
 
 
 def why(error: Exception, *, is_replica: bool = True) -> str:
-    """The reason why a request failed, in the words of the system, e.g. "Connection refused".
+    """Return the reason why a request failed, in the words of the system, e.g. "Connection refused".
 
     is_replica: whether the server is one, so that the remedy for a certificate is a flag of the command line.
     """

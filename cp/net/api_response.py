@@ -80,7 +80,7 @@ def check_size(content: bytearray) -> None:
 
 
 def decoded_body(content: bytearray) -> Any:
-    """The body as JSON, or as text if it is not JSON."""
+    """Return the body as JSON, or as text if it is not JSON."""
     try:
         return orjson.loads(content)
     except orjson.JSONDecodeError:
@@ -88,7 +88,7 @@ def decoded_body(content: bytearray) -> Any:
 
 
 def certificate_problem(error: ssl.SSLCertVerificationError) -> str:
-    """Why a server's certificate was not accepted, and what to do."""
+    """Return why a server's certificate was not accepted, and what to do."""
     if error.verify_code in _WRONG_NAME:
         remedy = (
             "use an address that the certificate is valid for; `raftmesh doctor` on the replica lists them"

@@ -46,7 +46,7 @@ def poller() -> object:
 
 
 def sockets_of(found: object) -> list[socket.socket]:
-    """The pair through which a poller wakes the event loop. Raises Moved."""
+    """Return the pair through which a poller wakes the event loop. Raises Moved."""
     held = [each for each in gc.get_referents(found) if isinstance(each, socket.socket)]
     if len(held) != SOCKETS:
         raise Moved(_moved(f"{POLLER} holds {len(held)} sockets, not {SOCKETS}"))

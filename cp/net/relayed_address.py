@@ -17,17 +17,17 @@ _numbers = itertools.count(1)
 
 
 def socket_name(client: str) -> bytes:
-    """A unique socket name for a connection. client: the client's IP address, e.g. "10.0.0.7"."""
+    """Return a unique socket name for a connection. client: the client's IP address, e.g. "10.0.0.7"."""
     return f"\0{_PREFIX}|{client}|{os.getpid()}|{next(_numbers)}".encode()
 
 
 def name_of(peer: str) -> bytes:
-    """The socket name of a relayed connection, from gRPC's `peer()`."""
+    """Return the socket name of a relayed connection, from gRPC's `peer()`."""
     return b"\0" + unquote(peer.partition(":")[2]).encode()
 
 
 def client_of(peer: str) -> str:
-    """The client's IP address, from gRPC's `peer()`; "" if the connection was not relayed."""
+    """Return the client's IP address, from gRPC's `peer()`; "" if the connection was not relayed."""
     scheme, _, name = peer.partition(":")
     parts = unquote(name).split("|")
     if scheme != "unix-abstract" or parts[0] != _PREFIX:

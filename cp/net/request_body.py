@@ -41,7 +41,7 @@ _YAML_THREAD = ThreadPoolExecutor(max_workers=1, thread_name_prefix="yaml")
 
 
 async def read_object(request: web.Request, title: str = TITLE) -> dict[str, Any]:
-    """The request's body as one JSON object. Raises Problem (400 with that title, 413, 415)."""
+    """Return the request's body as one JSON object. Raises Problem (400 with that title, 413, 415)."""
     try:
         documents = await read_documents(request, limit=BODY_BYTES_MAX)
     except Problem as problem:
@@ -55,7 +55,7 @@ async def read_object(request: web.Request, title: str = TITLE) -> dict[str, Any
 
 
 async def read_json(request: web.Request, limit: int) -> Any:
-    """The body as JSON, whatever its type: for requests without a user, as YAML takes a thousand times as long.
+    """Return the body as JSON, whatever its type: for requests without a user, as YAML takes a thousand times as long.
 
     Raises Problem.
     """
@@ -65,7 +65,7 @@ async def read_json(request: web.Request, limit: int) -> Any:
 
 
 async def read_documents(request: web.Request, limit: int) -> list[Any]:
-    """The documents of the body: one of JSON, any number of YAML. Raises Problem."""
+    """Return the documents of the body: one of JSON, any number of YAML. Raises Problem."""
     is_yaml = _is_yaml(request)
     raw = await _read(request, limit)
     documents = await parse_yaml(raw) if is_yaml else [_parse_json(raw)]

@@ -39,7 +39,7 @@ _GO_ESCAPES = str.maketrans({"<": "\\u003c", ">": "\\u003e", "&": "\\u0026"})
 
 
 def error_response(body: Any, status: int, headers: Mapping[str, str] | None = None) -> web.Response:
-    """The body of an error, formatted exactly as by Kuma, because scripts search for its text."""
+    """Return the body of an error, formatted exactly as by Kuma, because scripts search for its text."""
     text = json.dumps(body, indent=1, ensure_ascii=False).translate(_GO_ESCAPES) + "\n"
     return web.Response(
         status=status,

@@ -202,7 +202,7 @@ class Connection(asyncio.Protocol):
 
 
 def address_of(transport: asyncio.BaseTransport) -> str:
-    """The client's IP address; "" over a Unix socket."""
+    """Return the client's IP address; "" over a Unix socket."""
     peer = transport.get_extra_info("peername")
     return str(peer[0]) if isinstance(peer, tuple) else ""
 
@@ -225,7 +225,7 @@ async def timed(request: web.Request, handler: Handler) -> web.StreamResponse:
 
 
 def connection_of(request: web.Request) -> Connection | None:
-    """The connection of a request; None if it has no timeouts."""
+    """Return the connection of a request; None if it has no timeouts."""
     protocol = request.transport.get_protocol() if request.transport is not None else None
     return protocol if isinstance(protocol, Connection) else None
 

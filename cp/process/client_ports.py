@@ -20,7 +20,7 @@ BACKLOG = 1024  # connections that wait to be accepted; enough for a reconnect o
 
 
 def client_timeouts(limits: Limits, setting: str) -> ClientTimeouts:
-    """The timeouts and limits for the clients of a port. setting: the path of these limits."""
+    """Return the timeouts and limits for the clients of a port. setting: the path of these limits."""
     per_address = min(limits.connections_per_address, descriptors(HTTP_DESCRIPTORS_PART))
     connections = PerAddress(per_address, f"{setting}.connectionsPerAddress")
     return ClientTimeouts(limits.head_timeout, limits.write_timeout, connections)

@@ -56,7 +56,7 @@ def merge(texts: Iterable[tuple[str, str]]) -> bytes:
 
 
 def diagnostics_of(context: Context) -> web.Application:
-    """The diagnostics application of a replica with only this worker."""
+    """Return the diagnostics application of a replica with only this worker."""
     app = web.Application()
     app.add_routes(
         web.get(route.path, route.handler(context)) for route in all_routes() if route.path in HEALTH_PATHS
@@ -65,7 +65,7 @@ def diagnostics_of(context: Context) -> web.Application:
 
 
 def diagnostics_of_workers(sockets: Sequence[str]) -> web.Application:
-    """The diagnostics application of a replica with several workers, which are reached by their Unix sockets."""
+    """Return the diagnostics application of a replica with several workers, which are reached by their Unix sockets."""
     diagnostics = _Diagnostics(sockets)
     app = web.Application()
     app.add_routes(

@@ -105,5 +105,5 @@ class Growth:
 
 
 def resident_bytes() -> int:
-    """The resident memory of this process (proc(5), statm)."""
+    """Return the resident memory of this process (proc(5), statm)."""
     return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")

@@ -22,7 +22,7 @@ _ELECTION_SPREAD = 2.0
 
 
 def store_config(config: Config, socket_path: str = "") -> StoreConfig:
-    """The settings of the store. Raises StoreUnusable with the invalid setting."""
+    """Return the settings of the store. Raises StoreUnusable with the invalid setting."""
     raft = config.raft
     peers = dict(peer.split("=", 1) for peer in raft.peers)
     if raft.advertise:

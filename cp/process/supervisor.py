@@ -56,11 +56,11 @@ class ChildSettings(msgspec.Struct, frozen=True):
         return str(Path(self.run_dir) / "store.sock")
 
     def reason(self, role: str) -> Path:
-        """The file to which a child writes why it cannot run with its settings."""
+        """Return the file to which a child writes why it cannot run with its settings."""
         return Path(self.run_dir) / f"{role}.reason"
 
     def activity(self, role: str) -> Path:
-        """The file in which a worker's watchdog shows that it runs, and what it derives."""
+        """Return the file in which a worker's watchdog shows that it runs, and what it derives."""
         return Path(self.run_dir) / f"{role}.activity"
 
     @property

@@ -47,7 +47,7 @@ class Difference(NamedTuple):
 
 
 def differences(session: Session, snapshot: Snapshot, certificates: Collection[str]) -> list[Difference]:
-    """All differences, the gravest types first. certificates: the names of the proxy's own."""
+    """Return all differences, the gravest types first. certificates: the names of the proxy's own."""
     result = []
     for type_url in _WORDS:
         changes = session.differences(type_url)

@@ -23,22 +23,22 @@ CONFIRMED_MAX = 50_000
 
 
 def first_index(view: View) -> int:
-    """The index below which everything was written in an earlier epoch."""
+    """Return the index below which everything was written in an earlier epoch."""
     return view.index - view.index % RESTORE_EPOCH_GAP
 
 
 def epoch_number(view: View) -> str:
-    """The suffix of the record of the present epoch."""
+    """Return the suffix of the record of the present epoch."""
     return str(view.index // RESTORE_EPOCH_GAP)
 
 
 def epoch_of(view: View) -> Epoch:
-    """The present epoch."""
+    """Return the present epoch."""
     return RESTORE_EPOCH.get(view, epoch_number(view)) or Epoch()
 
 
 def new_epoch(reader: Reader) -> Iterator[Need]:
-    """The record of the present epoch, if it is absent."""
+    """Yield the record of the present epoch, if it is absent."""
     if isinstance(reader, View) and not epoch_of(reader).id:
         yield Need("id of the restore epoch", "", partial(_with_new_id, epoch_number(reader)))
 

@@ -36,7 +36,7 @@ class Facts(NamedTuple):
     has_given_up: bool
 
     def expects_proxies(self, mesh: str) -> bool:
-        """Whether proxies that were connected when the backup was made may still return."""
+        """Return whether proxies that were connected when the backup was made may still return."""
         return not self.has_given_up and self.witnesses.unreturned(mesh) > 0
 
     def confirms(self, held: HeldChanges, mesh: str) -> bool:
@@ -64,7 +64,7 @@ class RunningProxy:
         return type_url == CLUSTER and name in self._clusters
 
     def evaluate(self, snapshot: Snapshot, certificates: Collection[str], facts: Facts) -> HeldChanges | None:
-        """What is still held; None if nothing is. certificates: the names of the proxy's own."""
+        """Return what is still held; None if nothing is. certificates: the names of the proxy's own."""
         everything = differences(self._session, snapshot, certificates)
         changes = [each for each in everything if each.change != "switched"]
         assignments = {name.removesuffix(CHECKED): each for name, each in snapshot.get(ENDPOINT, {}).items()}
@@ -120,7 +120,7 @@ class NewProxy:
         return True
 
     def evaluate(self, snapshot: Snapshot, certificates: Collection[str], facts: Facts) -> HeldChanges | None:
-        """What it waits for; None if it need not."""
+        """Return what it waits for; None if it need not."""
         if self._has_cache:
             return self._before or HeldChanges(WAITS, "", ("starts from the cache of its runner",), 1)
         if self._before is not None:  # a restart is no confirmation

@@ -20,7 +20,7 @@ from mesh.view import View
 
 
 def with_first_report(status: LinkStatus, before: LinkStatus | None, view: View) -> LinkStatus:
-    """The status of a connected zone with the revocations that count. before: the recorded status."""
+    """Return the status of a connected zone with the revocations that count. before: the recorded status."""
     epoch = epoch_of(view.index)
     if before is not None and before.revoked_epoch == epoch:
         holds = any(each.kind == "GlobalSecret" for each in status.held_by_peer)
@@ -33,7 +33,7 @@ def with_first_report(status: LinkStatus, before: LinkStatus | None, view: View)
 
 
 def witness_against(view: View, zone: str, claims: Mapping[str, Any]) -> str:
-    """A zone that reports the revocation of a token of `zone`; "" if none does."""
+    """Return a zone that reports the revocation of a token of `zone`; "" if none does."""
     epoch = epoch_of(view.index)
     if not epoch:
         return ""

@@ -29,7 +29,7 @@ def last_held(insight: Resource | None, view: View) -> HeldChanges | None:
 
 
 def held_proxies(view: View) -> Iterator[tuple[ResourceKey, HeldChanges]]:
-    """The connected proxies of this cluster that are held."""
+    """Yield the connected proxies of this cluster that are held."""
     for kind in PROXIES:
         for insight in view.list(kind):
             if is_open(newest(insight)) and (held := last_held(insight, view)):
@@ -63,11 +63,11 @@ class Witnesses:
                 self._unreturned.get(key.mesh, set()).discard(proxy)
 
     def unreturned(self, mesh: str) -> int:
-        """How many proxies of a mesh ("": of all) may still be running with a newer configuration."""
+        """Return how many proxies of a mesh ("": of all) may still be running with a newer configuration."""
         return sum(len(keys) for name, keys in self._unreturned.items() if mesh in ("", name))
 
     def staleness_reason(self, key: ResourceKey) -> str:
-        """Why the configuration of a new proxy is probably older than that of the running ones; "" if it is not.
+        """Return why the configuration of a new proxy is probably older than that of the running ones; "" if it is not.
 
         Services are counted, not proxies: one that lies speaks for its own service only.
         """

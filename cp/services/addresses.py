@@ -15,7 +15,7 @@ from mesh.resource import ResourceKey
 
 
 def ranges_of(ipam: Ipam) -> Mapping[str, IPv4Network]:
-    """The networks of virtual addresses, by kind."""
+    """Return the networks of virtual addresses, by kind."""
     return {
         "MeshService": IPv4Network(ipam.mesh_service.cidr),
         "MeshExternalService": IPv4Network(ipam.mesh_external_service.cidr),

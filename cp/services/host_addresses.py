@@ -47,7 +47,7 @@ class _Response(NamedTuple):
 
 
 def look_up(name: str) -> list[str]:
-    """The addresses of a host, IPv4 first; [] if there are none."""
+    """Return the addresses of a host, IPv4 first; [] if there are none."""
     try:
         addresses = {str(info[4][0]) for info in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)}
     except OSError:

@@ -35,7 +35,7 @@ class Names(NamedTuple):
 
 @derivation
 def names_of(ctx: Context, kind: str, mesh: str, name: str) -> Names:
-    """The host names of a destination, and a condition for each generator that selects it."""
+    """Return the host names of a destination, and a condition for each generator that selects it."""
     addresses: list[Address] = []
     statuses: list[HostnameGeneratorStatus] = []
     key = ResourceKey(kind, mesh, name)
@@ -59,7 +59,7 @@ def _condition(reason: str, message: str) -> Condition:
 
 @derivation
 def given_names(ctx: Context, kind: str, mesh: str, name: str) -> tuple[Given, ...]:
-    """The result of each generator that selects a destination."""
+    """Return the result of each generator that selects a destination."""
     service = ctx.get(kind, mesh, name)
     if service is None:
         return ()
@@ -88,14 +88,14 @@ def given_names(ctx: Context, kind: str, mesh: str, name: str) -> tuple[Given, .
 
 @derivation
 def owner_of(ctx: Context, mesh: str, hostname: str) -> ResourceKey:
-    """The destination that owns a host name. At least one destination must claim it."""
+    """Return the destination that owns a host name. At least one destination must claim it."""
     owner: ResourceKey = owners(ctx, mesh)[hostname]
     return owner
 
 
 @derivation
 def owners(ctx: Context, mesh: str) -> dict[str, ResourceKey]:
-    """All host names of a mesh, with their owners."""
+    """Return all host names of a mesh, with their owners."""
     best: dict[str, tuple[tuple[bool, bool, int, str, int], ResourceKey]] = {}
     for kind in SELECTORS:
         for name in names_in(ctx, kind, mesh):
@@ -108,5 +108,5 @@ def owners(ctx: Context, mesh: str) -> dict[str, ResourceKey]:
 
 @derivation
 def names_in(ctx: Context, kind: str, mesh: str) -> tuple[str, ...]:
-    """The names of all resources of a kind, independent of their contents."""
+    """Return the names of all resources of a kind, independent of their contents."""
     return tuple(resource.name for resource in ctx.list(kind, mesh))

@@ -65,7 +65,7 @@ class _OfMesh(NamedTuple):
 
 @derivation
 def services_behind(ctx: Context, ingress: str) -> Offers | None:
-    """The services behind an ingress of the local zone: each set of tags with its number of instances.
+    """Return the services behind an ingress of the local zone: each set of tags with its number of instances.
     Silent ones are not counted, so 0 means that the zone is a last resort for these tags.
 
     None if its proxy has ended: the record must not change then, because it is removed after a time without changes.
@@ -90,7 +90,7 @@ def _has_ended(ctx: Context, ingress: str) -> bool:
 
 @derivation
 def all_services(ctx: Context) -> Offers:
-    """The services of all meshes, sorted."""
+    """Return the services of all meshes, sorted."""
     apart = _meshes_apart(ctx)
     # A mesh stays in the ZoneIngress until its parts are stored.
     by_mesh = {mesh: _of_mesh(ctx, mesh) for mesh in _meshes(ctx) if not _has_parts(ctx, mesh)}
@@ -116,7 +116,7 @@ def _meshes_apart(ctx: Context) -> tuple[str, ...]:
 
 @derivation
 def services_of_part(ctx: Context, mesh: str, part: str) -> tuple[AvailableService, ...]:
-    """The services of one ZoneServices of the local zone."""
+    """Return the services of one ZoneServices of the local zone."""
     if mesh not in _meshes(ctx):
         return ()
     return tuple(each for service in _names_of_part(ctx, mesh, part) for each in _offered(ctx, mesh, service))

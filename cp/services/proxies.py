@@ -44,7 +44,7 @@ class Behind(NamedTuple):
 
 @derivation
 def proxies_behind(ctx: Context, mesh: str, selector: Selector, ports: Ports = ()) -> Behind:
-    """The proxies that a selector matches."""
+    """Return the proxies that a selector matches."""
     names = candidates(ctx, mesh, selector)
     proxies = [each for name in names if (each := one_behind(ctx, mesh, name, selector, ports)) is not None]
     counts = [each.counts for each in proxies]
@@ -59,7 +59,7 @@ def proxies_behind(ctx: Context, mesh: str, selector: Selector, ports: Ports = (
 
 @derivation
 def one_behind(ctx: Context, mesh: str, name: str, selector: Selector, ports: Ports) -> Behind | None:
-    """The contribution of one proxy; None if it is not selected."""
+    """Return the contribution of one proxy; None if it is not selected."""
     dataplane = DATAPLANE.get(ctx, mesh, name)
     if dataplane is None or not _is_selected(dataplane, selector):
         return None
@@ -86,7 +86,7 @@ def one_behind(ctx: Context, mesh: str, name: str, selector: Selector, ports: Po
 
 @derivation
 def is_online(ctx: Context, mesh: str, name: str) -> bool | None:
-    """Whether a proxy is connected to any replica; None if it never was."""
+    """Return whether a proxy is connected to any replica; None if it never was."""
     insight = DATAPLANE_INSIGHT.get(ctx, mesh, name)
     return None if insight is None else insight.spec.is_online
 

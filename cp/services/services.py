@@ -43,7 +43,7 @@ class Offer:
 
 @derivation
 def wanted_service(ctx: Context, mesh: str, service: str) -> MeshService | None:
-    """The desired MeshService of a service; None if there should be none."""
+    """Return the desired MeshService of a service; None if there should be none."""
     if not generates(ctx, mesh) or not is_1035_label(service):
         return None
     selector = Selector(dataplane_tags={SERVICE_TAG: service})
@@ -87,21 +87,21 @@ def _belongs_to_workload(ctx: Context, mesh: str, service: str) -> bool:
 
 @derivation
 def selects_workload(ctx: Context, mesh: str, service: str) -> bool:
-    """Whether the stored MeshService selects by labels."""
+    """Return whether the stored MeshService selects by labels."""
     stored = MESH_SERVICE.get(ctx, mesh, service)
     return stored is not None and stored.spec.selector.dataplane_labels is not None
 
 
 @derivation
 def generates(ctx: Context, mesh: str) -> bool:
-    """Whether MeshServices are generated in a mesh."""
+    """Return whether MeshServices are generated in a mesh."""
     resource = MESH.get(ctx, "", mesh)
     return resource is not None and resource.spec.mesh_services_mode != "Disabled"
 
 
 @derivation
 def offer(ctx: Context, name: str, mesh: str, service: str) -> Offer | None:
-    """The contribution of a Dataplane to a service; None without an inbound of that service. service: "" for the
+    """Return the contribution of a Dataplane to a service; None without an inbound of that service. service: "" for the
     inbounds of a Dataplane that names no services in tags."""
     dataplane = DATAPLANE.get(ctx, mesh, name)
     if dataplane is None:

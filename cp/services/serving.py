@@ -11,7 +11,7 @@ from xds.model.inputs.dataplanes import closed_ports
 
 @derivation
 def is_served(ctx: Context, kind: str, mesh: str, name: str) -> bool:
-    """Whether a proxy takes traffic at a ZoneIngress or MeshZoneAddress, as far as is known.
+    """Return whether a proxy takes traffic at a ZoneIngress or MeshZoneAddress, as far as is known.
 
     Nothing is known about an address that no ingress has as its own, such as that of a load balancer.
     """

@@ -42,7 +42,7 @@ class Found(msgspec.Struct, frozen=True):
 
 @derivation
 def found_of(ctx: Context, kind: str, mesh: str, name: str) -> Found:
-    """The derived status of a destination."""
+    """Return the derived status of a destination."""
     names = names_of(ctx, kind, mesh, name)
     if kind == "MeshService":
         selector = service_selector(ctx, mesh, name)
@@ -61,7 +61,7 @@ def found_of(ctx: Context, kind: str, mesh: str, name: str) -> Found:
 
 @derivation
 def target_ports(ctx: Context, mesh: str, name: str) -> tuple[int | str, ...]:
-    """The ports of its proxies that a MeshService names."""
+    """Return the ports of its proxies that a MeshService names."""
     service = MESH_SERVICE.get(ctx, mesh, name)
     ports = service.spec.ports if service is not None else ()
     return tuple(port.target_port or port.port for port in ports)
@@ -79,7 +79,7 @@ def observe_service(service: MeshService, proxies: Behind) -> MeshService:
 
 @derivation
 def issues_certificates(ctx: Context, mesh: str) -> bool:
-    """Whether proxies of a mesh get certificates: from its CA, or by a MeshIdentity."""
+    """Return whether proxies of a mesh get certificates: from its CA, or by a MeshIdentity."""
     settings = mesh_facts(ctx, mesh)
     return (settings is not None and bool(settings.ca)) or bool(ctx.list("MeshIdentity", mesh))
 
@@ -93,7 +93,7 @@ def _tls(before: str | None, found: Found) -> Tls:
 
 @derivation
 def member(ctx: Context, mesh: str, name: str) -> MatchedMeshService:
-    """A MeshService as listed by a MeshMultiZoneService."""
+    """Return a MeshService as listed by a MeshMultiZoneService."""
     service = ctx.get("MeshService", mesh, name)
     return MatchedMeshService(
         name=service.display_name if service is not None else name,
@@ -104,7 +104,7 @@ def member(ctx: Context, mesh: str, name: str) -> MatchedMeshService:
 
 
 def address_of(resource: Resource) -> str | None:
-    """The virtual address in the status of a destination."""
+    """Return the virtual address in the status of a destination."""
     status = resource.status
     if status is None:
         return None
@@ -114,7 +114,7 @@ def address_of(resource: Resource) -> str | None:
 
 
 def status_of(resource: Resource, found: Found, address: str, *, local: bool) -> Any:
-    """The status to write. Fields that another zone decides are kept: whether TLS is ready, and the proxies of a
+    """Return the status to write. Fields that another zone decides are kept: whether TLS is ready, and the proxies of a
     service that is not local."""
     if resource.kind == "MeshExternalService":
         return MeshExternalServiceStatus(

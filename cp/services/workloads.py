@@ -13,7 +13,7 @@ MANAGER = "workload-generator"
 
 @derivation
 def wanted_workload(ctx: Context, mesh: str, name: str) -> WorkloadStatus | None:
-    """The status of the Workload of a label's value; None if no Dataplane has this label."""
+    """Return the status of the Workload of a label's value; None if no Dataplane has this label."""
     if not ctx.lookup("by_label", "Dataplane", mesh, WORKLOAD, name):
         return None
     count = proxies_behind(ctx, mesh, Selector(labels=((WORKLOAD, name),))).counts

@@ -32,7 +32,7 @@ class Allowed(Protocol):
 
 
 def control_plane_of(config: Config, reader: Reader) -> ControlPlane:
-    """The facts about this control plane that admission needs."""
+    """Return the facts about this control plane that admission needs."""
     zone = config.multizone.zone
     return ControlPlane(
         mode=config.mode,
@@ -87,7 +87,7 @@ def expect_mesh(view: View, mesh: str) -> None:
 
 
 def precondition_failed(key: ResourceKey, current: Resource | None) -> Problem:
-    """The 412 response for a failed precondition: with the current ETag, and the resource without key
+    """Return the 412 response for a failed precondition: with the current ETag, and the resource without key
     material."""
     named = f"{key.kind} {key.mesh}/{key.name}" if key.mesh else f"{key.kind} {key.name}"
     title = "Precondition Failed"

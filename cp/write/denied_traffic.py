@@ -64,7 +64,7 @@ def _sentence(policy: Resource, code: str, message: str) -> str:
 
 
 def format_warning(mesh: str) -> str:
-    """The consequence and the remedy, for the author of the write."""
+    """Return the consequence and the remedy, for the author of the write."""
     return (
         f"mTLS is enabled in mesh {mesh!r}, and it has no {PERMISSION}: its proxies deny all requests with status 403. "
         f"To allow all traffic within the mesh, apply {allow_all(mesh)}"
@@ -72,7 +72,7 @@ def format_warning(mesh: str) -> str:
 
 
 def allow_all(mesh: str) -> str:
-    """A document that allows all traffic within a mesh, as one line of YAML.
+    """Return a document that allows all traffic within a mesh, as one line of YAML.
 
     Without a slash after the name, which kumactl refuses.
     """
@@ -81,5 +81,5 @@ def allow_all(mesh: str) -> str:
 
 
 def denies_everything(mesh: str, view: View) -> bool:
-    """Whether the mesh has mTLS, and nothing that allows traffic."""
+    """Return whether the mesh has mTLS, and nothing that allows traffic."""
     return (has_mesh_ca(view, mesh) or has_issuing_identity(view, mesh)) and not view.list(PERMISSION, mesh)

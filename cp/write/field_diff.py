@@ -37,7 +37,7 @@ class FieldChange(NamedTuple):
         return f"{_SIGNS[self.op]} {self.path}: {text}"
 
     def document(self) -> dict[str, Any]:
-        """The JSON form that the API returns."""
+        """Return the JSON form that the API returns."""
         body: dict[str, Any] = {"op": self.op, "path": self.path}
         if self.op != "add":
             body["before"] = self.before
@@ -47,7 +47,7 @@ class FieldChange(NamedTuple):
 
 
 def of_document(document: Mapping[str, Any]) -> FieldChange:
-    """The inverse of FieldChange.document."""
+    """Return the inverse of FieldChange.document."""
     return FieldChange(document["op"], document["path"], document.get("before"), document.get("after"))
 
 

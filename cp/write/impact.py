@@ -107,7 +107,7 @@ class Derivation:
         self._move(view, [(key, view.get(*key)) for key in keys])
 
     def impact(self, changes: Sequence[Change], meshes: Iterable[str], with_paths: bool = False) -> Impact:
-        """What `changes` would change for the proxies of these meshes."""
+        """Return what `changes` would change for the proxies of these meshes."""
         self._meshes.update(meshes)
         base = self.view
         left_out = self._follow()
@@ -128,7 +128,7 @@ class Derivation:
         )
 
     def paths(self, meshes: Iterable[str]) -> Paths:
-        """The paths of calls between the proxies of these meshes."""
+        """Return the paths of calls between the proxies of these meshes."""
         self._meshes.update(meshes)
         self._follow()
         return self._paths()
@@ -214,7 +214,7 @@ def _op(before: str | None, after: str | None) -> ResourceOp:
 
 
 def meshes_of(view: View, keys: Iterable[ResourceKey]) -> set[str]:
-    """The meshes whose proxies a change of these keys may affect."""
+    """Return the meshes whose proxies a change of these keys may affect."""
     meshes = set()
     for key in keys:
         if key.kind == "Mesh":

@@ -50,7 +50,7 @@ class Unidentified(NamedTuple):
 
 
 def may_matter(before: Reader, key: ResourceKey) -> bool:
-    """Whether the write of a resource can decide about an identity. Cheap: every write asks."""
+    """Return whether the write of a resource can decide about an identity. Cheap: every write asks."""
     if key.kind == "Dataplane":
         return has_issuing_identity(before, key.mesh)
     return key.kind in _FIELDS
@@ -88,7 +88,7 @@ def issuers_of_arrivals(before: Reader, after: Reader, written: Iterable[Resourc
 
 
 def narrowed_meshes(before: Reader, after: Reader, written: Iterable[ResourceKey]) -> list[str]:
-    """The meshes in which a proxy with some labels would have had an issuer, and would have none afterwards."""
+    """Return the meshes in which a proxy with some labels would have had an issuer, and would have none afterwards."""
 
     def selectors(reader: Reader, mesh: str) -> list[dict[str, str]]:
         issuing = (each for each in MESH_IDENTITY.list(reader, mesh) if each.spec.provider is not None)
@@ -187,7 +187,7 @@ def trust_advice(trust: Resource[MeshTrust], after: Reader) -> Iterator[str]:
 
 
 def some_of(names: Sequence[str]) -> str:
-    """The first names, and how many more there are."""
+    """Return the first names, and how many more there are."""
     more = len(names) - NAMED_MAX
     return ", ".join(names[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
 

@@ -101,7 +101,7 @@ def _name_of(operation: Operation) -> tuple[str, str, str]:
 
 
 def locate_problem(problem: Problem, position: int, operation: Operation) -> Problem:
-    """The error of one of many operations, with its position and key added to Kuma's fields."""
+    """Return the error of one of many operations, with its position and key added to Kuma's fields."""
     kind, mesh, name = _name_of(operation)
     where = {"position": position, "type": kind, "mesh": mesh, "name": name}
     return Problem(

@@ -88,7 +88,7 @@ def _data(reader: Reader, mesh: str, source: DataSource) -> bytes | None:
 
 
 def pair_errors(path: str, certificate: bytes, key: bytes) -> Iterator[FieldError]:
-    """Why a certificate chain and a key, both PEM, are no CA."""
+    """Yield why a certificate chain and a key, both PEM, are no CA."""
     if len(certificate) > CERTIFICATES_BYTES_MAX:
         yield FieldError(path, f"must be PEM of at most {CERTIFICATES_BYTES_MAX} bytes")
         return

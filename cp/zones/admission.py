@@ -44,7 +44,7 @@ _REPORTED_MAX = 1_000
 
 
 def is_zone_name(text: str) -> bool:
-    """Whether a zone may have this name."""
+    """Return whether a zone may have this name."""
     return len(text) <= NAME_CHARS_MAX and _NAME.fullmatch(text) is not None
 
 
@@ -60,7 +60,7 @@ class ZoneAdmission:
         self._clock = clock
 
     def admit(self, zone: str, headers: Mapping[str, str], client: str) -> bool:
-        """Whether the zone has a valid token. Raises CallRefused.
+        """Return whether the zone has a valid token. Raises CallRefused.
 
         zone: the name that it announces. client: its IP address.
         """
@@ -89,7 +89,7 @@ class ZoneAdmission:
         return self._is_required and bool(token)
 
     def renew(self, token: str) -> tuple[Renewed, int]:
-        """The token to use instead of an admitted one, and its expiry in Unix seconds. Raises CallRefused."""
+        """Return the token to use instead of an admitted one, and its expiry in Unix seconds. Raises CallRefused."""
         now_s = self._clock()
         try:
             renewal = renew(self._live.view, ZONE, token, now_s, self._tokens, is_issuer=self._is_issuer)
@@ -100,7 +100,7 @@ class ZoneAdmission:
         return Renewed(renewal.token, renewal.due_s - now_s), expiry_of(renewal.token)
 
     def gets_signing_keys(self, zone: str) -> bool:
-        """Whether a zone that speaks Kuma's protocol gets the private keys for dataplane tokens.
+        """Return whether a zone that speaks Kuma's protocol gets the private keys for dataplane tokens.
 
         Any client can speak it. So unless the operator has decided, the zone must be known to run Kuma: it needs no
         token or got the keys from an earlier release, and has never used the protocol of raftmesh.
@@ -155,7 +155,7 @@ class Refusals:
         self.unrecorded: dict[str, str] = {}
 
     def note(self, zone: str, refused: CallRefused, client: str = "") -> bool:
-        """Whether the status must be written. Anybody can cause this, so the same refusal counts once a minute.
+        """Return whether the status must be written. Anybody can cause this, so the same refusal counts once a minute.
 
         client: its address.
         """

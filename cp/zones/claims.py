@@ -152,7 +152,7 @@ class Claims:
 
 
 def is_holder(view: View, zone: str, claimant: Holder) -> bool:
-    """Whether a call is of the cluster of raftmesh that the name belongs to."""
+    """Return whether a call is of the cluster of raftmesh that the name belongs to."""
     known = holder_of(view, zone)
     # An earlier release names no log in its calls, and as Global it has recorded the log only in the position.
     own_log = known.log or position.read(view, zone)[0].cluster
@@ -170,12 +170,12 @@ def may_own(view: View, zone: str, claimant: Holder, *, was_served: bool = False
 
 
 def is_guest(view: View, zone: str, claimant: Holder) -> bool:
-    """Whether a cluster was restored from a backup of the one that the name belongs to."""
+    """Return whether a cluster was restored from a backup of the one that the name belongs to."""
     return holder_of(view, zone).key_hash == claimant.key_hash and not may_own(view, zone, claimant)
 
 
 def why_not_owner(view: View, zone: str, rival: Holder) -> str:
-    """Why a cluster does not get the name, with the remedies."""
+    """Return why a cluster does not get the name, with the remedies."""
     if is_guest(view, zone, rival):
         what = "was restored from a backup of the zone. It gets the resources of Global, but none are taken from it"
     else:
@@ -194,7 +194,7 @@ def waiting_rival(view: View, zone: str) -> str:
 
 
 def is_connected(view: View, zone: str) -> bool:
-    """Whether a connection holds the name."""
+    """Return whether a connection holds the name."""
     insight = ZONE_INSIGHT.get(view, "", zone)
     return insight is not None and holder(insight.spec) is not None
 

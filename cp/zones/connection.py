@@ -71,14 +71,14 @@ class ZoneConnection:
             call.end(code, detail)
 
     def recorded(self, now: str) -> KdsSubscription:
-        """The subscription with the counters of the present."""
+        """Return the subscription with the counters of the present."""
         assert self.subscription is not None
         if (counters := self.link.counters) is not None:
             self.subscription = update_counters(self.subscription, counters, now)
         return self.subscription
 
     def status(self, replica: str) -> LinkStatus:
-        """The state of the link. replica: the name of this one."""
+        """Return the state of the link. replica: the name of this one."""
         return replace(
             self.link.status(),
             connected=True,

@@ -167,7 +167,7 @@ class GlobalSide:
         return self._health_interval_s
 
     def renew_token(self, call: ZoneCall) -> Renewed:
-        """The token that a zone is to use from now on. Raises CallRefused."""
+        """Return the token that a zone is to use from now on. Raises CallRefused."""
         if not call.has_token:
             raise CallRefused(NOT_RENEWABLE, "this zone needs no token")
         renewed, expires_s = self._admission.renew(token_in(call.headers))
@@ -185,7 +185,7 @@ class GlobalSide:
             connection.end(refused.code, refused.detail)
 
     def of(self, zone: str) -> list[ZoneConnection]:
-        """The connections of a zone to this replica."""
+        """Return the connections of a zone to this replica."""
         return [each for each in self.connections.values() if each.zone == zone]
 
     def follow(self, zones: Iterable[str]) -> None:

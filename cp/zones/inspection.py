@@ -56,7 +56,7 @@ class ProxyRequest(msgspec.Struct, frozen=True):
 
 
 def name_in_zone(proxy: Resource) -> str:
-    """The name of a proxy's resource in its zone. On Kubernetes, it contains the namespace."""
+    """Return the name of a proxy's resource in its zone. On Kubernetes, it contains the namespace."""
     namespace = proxy.namespace
     if namespace and proxy.labels.get(ENV) == "kubernetes":
         return f"{proxy.display_name}.{namespace}"
@@ -69,7 +69,7 @@ def name_in_zone(proxy: Resource) -> str:
 async def inspect(
     config: Config, store: Store, reader: Reader, proxy: Resource, aspect: str, options: Mapping[str, str]
 ) -> bytes:
-    """The response of the Envoy of a proxy in a zone. Raises Problem."""
+    """Return the response of the Envoy of a proxy in a zone. Raises Problem."""
     url = await _url(config, store, *_served_by(reader, proxy.zone, aspect))
     request = ProxyRequest(proxy.zone, aspect, proxy.kind, proxy.mesh, name_in_zone(proxy), dict(options))
     body = msgspec.json.encode(request)
@@ -151,7 +151,7 @@ def _is_signed(reader: Reader, body: bytes, signature: str) -> bool:
 
 
 def routes(live: LiveView, side: GlobalSide) -> list[web.RouteDef]:
-    """The route on the port for zones by which other replicas ask."""
+    """Return the route on the port for zones by which other replicas ask."""
 
     async def answer(request: web.Request) -> web.Response:
         body = await request.read()

@@ -141,7 +141,7 @@ def named_as_by_global(view: View) -> list[CopyChange]:
 
 
 def join_errors(index: Document, config: Document, zone: str, insight: Document | None) -> list[str]:
-    """Why a zone cannot join: sentences for the operator.
+    """Return why a zone cannot join: sentences for the operator.
 
     index, config: what Global responds at `/` and `/config`. insight: at `/zones+insights/{zone}`, None if Global does
     not know the zone.

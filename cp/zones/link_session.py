@@ -86,7 +86,7 @@ class LinkSession:
 
     @staticmethod
     def is_expected(error: Exception) -> bool:
-        """Whether the error is the peer's or the network's, so that its message is enough."""
+        """Return whether the error is the peer's or the network's, so that its message is enough."""
         return isinstance(error, _EXPECTED)
 
     async def run(self, address: GlobalAddress, target: LinkTarget) -> None:
@@ -221,7 +221,7 @@ class LinkSession:
         return bool(self._since) and self._link.is_connected
 
     def subscription(self) -> KdsSubscription | None:
-        """The connection as ZoneInsight has it."""
+        """Return the connection as ZoneInsight has it."""
         if self._subscription is None and (known := self._link.status()).peer:
             self._subscription = self._opened(known.peer, KumaCpVersion(version=known.peer_version))
         if self._subscription is not None and (counters := self._link.counters) is not None:
@@ -234,7 +234,7 @@ class LinkSession:
         return self._link.is_complete
 
     def status(self) -> LinkStatus:
-        """The state of the link."""
+        """Return the state of the link."""
         replica = self._config.raft.node_id
         return replace(
             self._link.status(), connected=True, replica=replica, since=self._since, peer=self._address

@@ -40,7 +40,7 @@ class LinkTarget:
         return self.renewed or self.token
 
     def stored_form(self, renewed: str) -> str:
-        """The value of RENEWED_TOKEN for a successor of the configured token."""
+        """Return the value of RENEWED_TOKEN for a successor of the configured token."""
         return f"{hashlib.sha256(self.token.encode()).hexdigest()}:{renewed}"
 
 

@@ -30,7 +30,7 @@ DELETED_PER_TXN = 500
 
 
 def is_being_removed(reader: Reader, zone: str) -> bool:
-    """Whether resources of a deleted zone of this name are still being removed."""
+    """Return whether resources of a deleted zone of this name are still being removed."""
     return ZONE_REMOVAL.stored(reader, zone) is not None
 
 

@@ -27,13 +27,13 @@ SUBSCRIPTIONS_KEPT = 10  # Kuma's metrics.zone.subscriptionLimit
 
 
 def holder(insight: ZoneInsight | None) -> KdsSubscription | None:
-    """The open subscription that holds the name of the zone."""
+    """Return the open subscription that holds the name of the zone."""
     subscriptions = insight.subscriptions if insight is not None else ()
     return next((each for each in reversed(subscriptions) if _is_open(each)), None)
 
 
 def open_subscription(insight: ZoneInsight, subscription: KdsSubscription, now: str) -> ZoneInsight:
-    """The insight with a new subscription; others end. Their configurations, 10 kB each, are dropped."""
+    """Return the insight with a new subscription; others end. Their configurations, 10 kB each, are dropped."""
     ended = [
         replace(each, config="", disconnect_time=each.disconnect_time or now)
         for each in insight.subscriptions
@@ -45,7 +45,7 @@ def open_subscription(insight: ZoneInsight, subscription: KdsSubscription, now: 
 def close_subscriptions(
     insight: ZoneInsight, is_ended: Callable[[KdsSubscription], bool], now: str
 ) -> ZoneInsight:
-    """The insight after the end of open subscriptions."""
+    """Return the insight after the end of open subscriptions."""
     return replace(
         insight,
         subscriptions=tuple(
@@ -71,7 +71,7 @@ def update_subscription(insight: ZoneInsight, subscription: KdsSubscription) -> 
 def update_counters(
     subscription: KdsSubscription, counters: Mapping[str, Counters], now: str
 ) -> KdsSubscription:
-    """The subscription with the present counters of each kind."""
+    """Return the subscription with the present counters of each kind."""
     stat = {
         kind: KdsServiceStats(_number(each.sent), _number(each.acknowledged), _number(each.rejected))
         for kind, each in sorted(counters.items())
@@ -88,7 +88,7 @@ def update_counters(
 
 
 def with_streams(insight: ZoneInsight, node_id: str, streams: Mapping[str, str]) -> ZoneInsight:
-    """The insight with the streams that a replica serves: by field of KdsStreams, the time when each opened."""
+    """Return the insight with the streams that a replica serves: by field of KdsStreams, the time when each opened."""
     known = insight.kds_streams or KdsStreams()
     changed: dict[str, KdsStream | None] = {}
     for name in KdsStreams.__struct_fields__:

@@ -34,7 +34,7 @@ class ControlPlanes(NamedTuple):
 
 
 def control_planes_in(bootstrap: Mapping[str, Any], urls: Sequence[str]) -> ControlPlanes:
-    """Those of the bootstrap; all of `urls` if it only names some of these. Raises BadInput."""
+    """Return those of the bootstrap; all of `urls` if it only names some of these. Raises BadInput."""
     try:
         ads, static = bootstrap["dynamicResources"]["adsConfig"], bootstrap["staticResources"]
         if ads["apiType"] != "DELTA_GRPC":
@@ -66,7 +66,7 @@ def _address(url: str) -> tuple[str, int]:
 def point_at_relay(
     bootstrap: Mapping[str, Any], socket: str, *, outlives_runner: bool = False
 ) -> dict[str, Any]:
-    """The bootstrap with streams to a Unix socket.
+    """Return the bootstrap with streams to a Unix socket.
 
     outlives_runner: while nothing listens there, they go to the control planes, which would remove the proxy otherwise.
     That needs a cluster for them, and no runtime from xDS, which Envoy awaits before it uses an aggregate cluster.

@@ -34,7 +34,7 @@ _UNREADABLE: Final = "is damaged, or was written on another host or with another
 
 
 def host_key(secret_path: Path) -> bytes:
-    """The key for this host; a container without a machine ID is known by its name. Raises BadInput."""
+    """Return the key for this host; a container without a machine ID is known by its name. Raises BadInput."""
     secret = read_limited(str(secret_path), TOKEN_FILE_BYTES_MAX, "--cache-key-file")
     if len(secret) < SECRET_BYTES:
         raise BadInput(f"--cache-key-file {secret_path}: must hold at least {SECRET_BYTES} random bytes")

@@ -31,7 +31,7 @@ Resources = dict[str, dict[str, bytes]]
 
 
 def name_of(resource: bytes) -> str:
-    """The name in an encoded Resource."""
+    """Return the name in an encoded Resource."""
     return str(Resource.FromString(resource).name)
 
 
@@ -118,7 +118,7 @@ class Replay:
         self._started: set[str] = set()
 
     def respond(self, message: bytes) -> bytes | None:
-        """The response to a request; None if it needs none."""
+        """Return the response to a request; None if it needs none."""
         asked = Request.FromString(message)
         have = self._resources.get(asked.type_url, {})
         is_wildcard = asked.type_url.endswith(WILDCARD_TYPES) and asked.type_url not in self._started

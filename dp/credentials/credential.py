@@ -75,7 +75,7 @@ class Credential:
         )
 
     async def obtain(self) -> str:
-        """The token to start with: the kept one if it descends from the given one. Raises RunnerError."""
+        """Return the token to start with: the kept one if it descends from the given one. Raises RunnerError."""
         self._state = self._kept = self._file.load()
         if not self._options.join_token_file:
             self._state = self._newest_of(self._options.token)

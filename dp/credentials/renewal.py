@@ -46,7 +46,7 @@ class Renewer:
         self._context: ssl.SSLContext | None = None
 
     async def renew(self, token: str) -> TokenResponse:
-        """The first token that a control plane returns, which may be the same; otherwise the best reason."""
+        """Return the first token that a control plane returns, which may be the same; otherwise the best reason."""
         urls = random.sample(self._options.cp_addresses, len(self._options.cp_addresses))
         responses: list[TokenResponse] = []
         async with aclosing(hedge((self._ask(url, token) for url in urls), HEDGE_S)) as results:

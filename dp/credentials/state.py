@@ -55,7 +55,7 @@ class StateFile:
         self._saved_s = 0.0
 
     def load(self) -> State:
-        """The newest state; an empty one if there is none. A file that cannot be used is reported in the log."""
+        """Return the newest state; an empty one if there is none. A file that cannot be used is reported in the log."""
         states = [State()]
         for place in self._places:
             try:
@@ -122,7 +122,7 @@ def file_name(options: Options) -> str:
 
 
 def state_file(options: Options, cache_key: bytes | None = None) -> StateFile:
-    """The one of a runner. cache_key: if it has a cache. Raises BadInput if `--state-dir` cannot be written."""
+    """Return the one of a runner. cache_key: if it has a cache. Raises BadInput if `--state-dir` cannot be written."""
     name, places = file_name(options), []
     if options.state_dir is not None:
         with contextlib.suppress(OSError):

@@ -45,7 +45,7 @@ class Invalid(ValueError):
 
 
 def wire(name: str) -> bytes:
-    """A host name as on the wire, in lower case. Raises ValueError if it cannot be one."""
+    """Return a host name as on the wire, in lower case. Raises ValueError if it cannot be one."""
     labels = name.rstrip(".").lower().encode("ascii").split(b".")
     encoded = b"".join(bytes([min(len(label), LABEL_BYTES_MAX + 1)]) + label for label in labels) + b"\0"
     if not all(0 < len(label) <= LABEL_BYTES_MAX for label in labels) or len(encoded) > NAME_BYTES_MAX:
@@ -54,7 +54,7 @@ def wire(name: str) -> bytes:
 
 
 def text(name: bytes) -> str:
-    """A name from the wire, for people."""
+    """Return a name from the wire, for people."""
     labels = []
     while length := name[0]:
         labels.append(name[1 : 1 + length].decode("ascii", "backslashreplace"))
@@ -63,7 +63,7 @@ def text(name: bytes) -> str:
 
 
 def question_of(message: bytes) -> Question:
-    """The first question of a query. Raises Invalid."""
+    """Return the first question of a query. Raises Invalid."""
     total = len(message)
     if total < HEADER_BYTES + 5 or message[2] & _RESPONSE or message[4:6] == b"\0\0":
         raise Invalid("is not a query")
@@ -79,12 +79,12 @@ def question_of(message: bytes) -> Question:
 
 
 def is_lookup(message: bytes) -> bool:
-    """Whether it asks for records, and not for a change of the zone, for example."""
+    """Return whether it asks for records, and not for a change of the zone, for example."""
     return not message[2] & _OPERATION
 
 
 def record(address: bytes, ttl_s: int) -> bytes:
-    """An answer that refers to the name of the question. address: 4 or 16 bytes."""
+    """Return an answer that refers to the name of the question. address: 4 or 16 bytes."""
     kind = A if len(address) == 4 else AAAA
     return _QUESTION_NAME + kind + ttl_s.to_bytes(4, "big") + len(address).to_bytes(2, "big") + address
 
@@ -125,14 +125,14 @@ def _extension(query: bytes, end: int) -> tuple[int, bytes]:
 
 
 def refusal(message: bytes) -> bytes | None:
-    """The answer to what is no valid query; None for responses, which could go back and forth."""
+    """Return the answer to what is no valid query; None for responses, which could go back and forth."""
     if len(message) < HEADER_BYTES or message[2] & _RESPONSE:
         return None
     return message[:2] + bytes((_RESPONSE | message[2] & _OPERATION, FORMAT_ERROR)) + bytes(8)
 
 
 def truncate_for_udp(query: bytes, question: Question, answer: bytes) -> bytes:
-    """A server's answer for a client by UDP: one that is too long becomes a request to ask by TCP."""
+    """Return a server's answer for a client by UDP: one that is too long becomes a request to ask by TCP."""
     end = question.end
     if len(answer) <= UDP_BYTES or len(answer) <= int.from_bytes(_announced(query, end), "big"):
         return answer
@@ -145,17 +145,17 @@ def _announced(query: bytes, end: int) -> bytes:
 
 
 def code_of(message: bytes) -> int:
-    """The response code."""
+    """Return the response code."""
     return message[3] & 0x0F
 
 
 def is_truncated(message: bytes) -> bool:
-    """Whether the whole answer must be requested by TCP."""
+    """Return whether the whole answer must be requested by TCP."""
     return bool(message[2] & _TRUNCATED)
 
 
 def is_response_to(query: bytes, question: Question, message: bytes) -> bool:
-    """Whether a message is the response to this query: the same number and the same question."""
+    """Return whether a message is the response to this query: the same number and the same question."""
     if len(message) < HEADER_BYTES or not message[2] & _RESPONSE or message[:2] != query[:2]:
         return False
     end = question.end

@@ -85,7 +85,7 @@ class DnsServer:
     # --- answers -----------------------------------------------------------------------------------
 
     def answer(self, query: bytes, question: Question, *, by_tcp: bool = False) -> bytes | None:
-        """The answer from the table; None if the query must be forwarded."""
+        """Return the answer from the table; None if the query must be forwarded."""
         started_s = time.perf_counter()
         records = self.table.find(question.name, question.type)
         if records is None or not is_lookup(query):
@@ -209,7 +209,7 @@ def _send(
 
 
 def listening_sockets(addresses: Sequence[str], port: int) -> list[socket.socket]:
-    """A socket for UDP and one for TCP at each address. Raises Busy if another program has the port."""
+    """Return a socket for UDP and one for TCP at each address. Raises Busy if another program has the port."""
     sockets: list[socket.socket] = []
     for address in addresses:
         family = socket.AF_INET6 if ":" in address else socket.AF_INET

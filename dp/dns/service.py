@@ -77,12 +77,12 @@ class NameService:
         self._sockets.close()
 
     def awaited(self) -> str:
-        """What the proxy lacks to be ready; "" if nothing."""
+        """Return what the proxy lacks to be ready; "" if nothing."""
         is_early = time.monotonic() < self._started_s + NAMES_S
         return "the names of the mesh" if is_early and not len(self.server.table) else ""
 
     def missed_server(self, installed: Installed) -> str:
-        """The message if resolv.conf names a server whose queries the rules do not redirect; else ""."""
+        """Return the message if resolv.conf names a server whose queries the rules do not redirect; else ""."""
         if installed.name_servers is None:
             return ""
         for server in self._name_servers.current():

@@ -61,7 +61,7 @@ class Table:
 
 
 def read(body: bytes) -> Table:
-    """The table in the control plane's document. Raises ValueError."""
+    """Return the table in the control plane's document. Raises ValueError."""
     try:
         return Table(msgspec.json.decode(body, type=Document))
     except msgspec.MsgspecError as error:

@@ -100,7 +100,7 @@ class Upstream:
         made.close()
 
     def has_sent(self, query: bytes, client: tuple[Any, ...]) -> bool:
-        """Whether a query is one of ours, which the host redirected back to us."""
+        """Return whether a query is one of ours, which the host redirected back to us."""
         return any(each.query == query and each.is_at(client) for each in self._attempts)
 
     def _ways(self, servers: Iterable[str], *, by_tcp: bool) -> list[Way]:
@@ -135,7 +135,7 @@ class Upstream:
         return sock
 
     async def by_tcp(self, server: str, query: bytes) -> bytes:
-        """The answer of a server by TCP. Raises OSError, IncompleteReadError."""
+        """Return the answer of a server by TCP. Raises OSError, IncompleteReadError."""
         reader, writer = await asyncio.open_connection(server, self._port)
         try:
             writer.write(len(query).to_bytes(2, "big") + query)
@@ -166,7 +166,7 @@ class _Attempt:
         self._failure = b""
 
     def is_at(self, client: tuple[Any, ...]) -> bool:
-        """Whether it waits at this address and port."""
+        """Return whether it waits at this address and port."""
         return any(each.getsockname()[:2] == client[:2] for each in self._sockets.values())
 
     def next(self) -> None:

@@ -18,7 +18,7 @@ REQUEST_TIMEOUT_S = 5.0
 
 @lru_cache(maxsize=1)
 def parse_bootstrap(bootstrap: bytes) -> Mapping[str, Any]:
-    """A bootstrap as JSON values, which must not be changed. Raises EnvoyFailed."""
+    """Return a bootstrap as JSON values, which must not be changed. Raises EnvoyFailed."""
     try:
         document = load(bootstrap.decode())
     except ValueError as error:
@@ -27,7 +27,7 @@ def parse_bootstrap(bootstrap: bytes) -> Mapping[str, Any]:
 
 
 def admin_address(bootstrap: bytes) -> Address:
-    """The admin address in a bootstrap, which the control plane chose. Raises EnvoyFailed."""
+    """Return the admin address in a bootstrap, which the control plane chose. Raises EnvoyFailed."""
     address = (parse_bootstrap(bootstrap).get("admin") or {}).get("address") or {}
     if "pipe" in address:
         return Address(path=address["pipe"]["path"])
@@ -52,12 +52,12 @@ class Admin:
         return response.status, response.text
 
     async def is_initialized(self) -> bool:
-        """Whether Envoy has got its first configuration; it may be draining since. Raises Failed."""
+        """Return whether Envoy has got its first configuration; it may be draining since. Raises Failed."""
         _, state = await self.request("GET", "/ready")
         return state.strip() in ("LIVE", "DRAINING")
 
     async def is_connected(self) -> bool:
-        """Whether Envoy has an open ADS stream."""
+        """Return whether Envoy has an open ADS stream."""
         try:
             _, text = await self.request("GET", "/stats?type=Gauges&filter=control_plane.connected_state")
         except Failed:
@@ -65,7 +65,7 @@ class Admin:
         return "control_plane.connected_state: 1" in text
 
     async def is_live(self) -> bool:
-        """Whether Envoy has finished its initialisation (`/ready` returns 200 LIVE)."""
+        """Return whether Envoy has finished its initialisation (`/ready` returns 200 LIVE)."""
         try:
             status, _ = await self.request("GET", "/ready")
         except Failed:

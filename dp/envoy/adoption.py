@@ -37,7 +37,7 @@ class Running:
     networking: Mapping[str, Any] | None = None
 
     def bootstrap(self, directory: Path) -> Bootstrap:
-        """The bootstrap with which it was started."""
+        """Return the bootstrap with which it was started."""
         config = (directory / "bootstrap.yaml").read_bytes()
         return Bootstrap(config, self.address, self.applications, self.networking)
 
@@ -58,7 +58,7 @@ def record(directory: Path, pid: int, request: str, bootstrap: Bootstrap) -> Non
 
 
 def left_running(directory: Path) -> Running | None:
-    """The Envoy that a former runner left, if it still runs."""
+    """Return the Envoy that a former runner left, if it still runs."""
     with contextlib.suppress(OSError, ValueError, TypeError):
         running = Running(**json.loads((directory / FILE).read_bytes()))
         if started_at(running.pid) == running.started:

@@ -38,7 +38,7 @@ Goodbye = Callable[[float], Awaitable[bool]]
 
 
 async def no_goodbye(timeout_s: float) -> bool:
-    """The Goodbye of an Envoy without a control plane."""
+    """Return the Goodbye of an Envoy without a control plane."""
     return False
 
 
@@ -104,7 +104,7 @@ async def _callers_have_left(admin: Admin) -> bool:
 
 
 def arrivals(statistics: str, listeners: str) -> int:
-    """A number that grows with each connection and response of a listener for other proxies and clients.
+    """Return a number that grows with each connection and response of a listener for other proxies and clients.
 
     statistics, listeners: in Envoy's text formats.
     """
@@ -147,7 +147,7 @@ async def has_reported_health(admin: Admin) -> bool:
 
 
 async def health_reports(admin: Admin) -> str:
-    """The number of health reports that Envoy has sent, as it prints it; "" without health discovery."""
+    """Return the number of health reports that Envoy has sent, as it prints it; "" without health discovery."""
     _, text = await admin.request("GET", "/stats?filter=^hds_delegate\\.responses$")
     return text
 

@@ -71,7 +71,7 @@ class Launcher:
             await self._loaded.stop()
 
     async def bootstrap(self, declare: Declare, cached: Bootstrap | None = None) -> Bootstrap:
-        """The bootstrap of a control plane, or that of the Envoy that goes on. Raises RunnerError.
+        """Return the bootstrap of a control plane, or that of the Envoy that goes on. Raises RunnerError.
 
         declare: returns the options for a Dataplane's networking. cached: for the case that no control plane answers.
         """

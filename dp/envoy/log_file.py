@@ -46,7 +46,7 @@ class Tail:
         self._offset = self._size()
 
     def read(self) -> str:
-        """The new whole lines; of many, only the last TAIL_BYTES_MAX."""
+        """Return the new whole lines; of many, only the last TAIL_BYTES_MAX."""
         size = self._size()
         if size == self._offset:
             return ""
@@ -68,7 +68,7 @@ class Tail:
 
 
 def last_lines(path: Path) -> str:
-    """What Envoy said last."""
+    """Return what Envoy said last."""
     try:
         with open(path, "rb") as file:
             file.seek(max(0, path.stat().st_size - (16 << 10)))

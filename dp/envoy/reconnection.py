@@ -16,7 +16,7 @@ PAUSE_S_MAX: Final = 4
 
 
 def add_retry_policy(bootstrap: Mapping[str, Any]) -> dict[str, Any]:
-    """The bootstrap with short pauses between ADS streams, unless it has a retry policy."""
+    """Return the bootstrap with short pauses between ADS streams, unless it has a retry policy."""
     edited = copy.deepcopy(dict(bootstrap))
     for service in edited.get("dynamicResources", {}).get("adsConfig", {}).get("grpcServices", ()):
         if "envoyGrpc" in service:

@@ -19,7 +19,7 @@ FASTER: Final[Mapping[str, str]] = {
 
 
 def faster(bootstrap: bytes) -> bytes:
-    """The bootstrap with equivalent patterns."""
+    """Return the bootstrap with equivalent patterns."""
     for slow, fast in FASTER.items():
         bootstrap = bootstrap.replace(f"regex: {slow}\n".encode(), f"regex: {fast}\n".encode())
     return bootstrap

@@ -27,13 +27,13 @@ function envoy_on_response(response) end
 
 
 def can_read_token(envoy_version: str) -> bool:
-    """Whether an Envoy of this version, such as "1.40.0", takes the filter."""
+    """Return whether an Envoy of this version, such as "1.40.0", takes the filter."""
     match = re.match(r"(\d{1,4})\.(\d{1,4})", envoy_version)
     return match is not None and (int(match[1]), int(match[2])) >= ENVOY_MIN
 
 
 def reading_token(bootstrap: Mapping[str, Any], path: str, *, keep_header: bool = False) -> dict[str, Any]:
-    """The bootstrap whose streams (ADS, HDS, LRS) have the token that is in the file when they open.
+    """Return the bootstrap whose streams (ADS, HDS, LRS) have the token that is in the file when they open.
 
     keep_header: whether the token in the bootstrap is sent while the file holds none.
     """

@@ -49,7 +49,7 @@ def route_to(cp_address: str) -> Route:
 
 
 def is_loopback(address: str) -> bool:
-    """Whether only this host reaches the address."""
+    """Return whether only this host reaches the address."""
     with contextlib.suppress(ValueError):
         return ip_address(address).is_loopback
     return address == "localhost"

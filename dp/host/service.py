@@ -191,7 +191,7 @@ def _delete_user() -> None:
 
 
 def is_booted() -> bool:
-    """Whether systemd manages this host."""
+    """Return whether systemd manages this host."""
     return Path("/run/systemd/system").is_dir()
 
 

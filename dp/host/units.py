@@ -30,7 +30,7 @@ _STOP: Final = (
 
 
 def proxy(program: str, run: Sequence[str], settings_path: str, user: str, drain_time_s: float) -> str:
-    """The service. program: its absolute path. run: its arguments that run the proxy."""
+    """Return the service. program: its absolute path. run: its arguments that run the proxy."""
     release = [program, "uninstall", "transparent-proxy", "--kuma-dp-user", user, "--if-unused"]
     return _text(
         [
@@ -80,7 +80,7 @@ def proxy(program: str, run: Sequence[str], settings_path: str, user: str, drain
 
 
 def rules(program: str, settings_path: str) -> dict[str, str]:
-    """The units that renew the rules, by file name."""
+    """Return the units that renew the rules, by file name."""
     service = [
         "[Unit]",
         "Description=Renew the redirection to the proxy of the service mesh",
@@ -114,7 +114,7 @@ def _redirect(program: str, settings_path: str) -> str:
 
 
 def quote_command(command: Sequence[str]) -> str:
-    """A command line for a unit: systemd replaces `%` and `$` otherwise."""
+    """Return a command line for a unit: systemd replaces `%` and `$` otherwise."""
     return shlex.join(command).replace("%", "%%").replace("$", "$$")
 
 

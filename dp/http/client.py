@@ -35,7 +35,7 @@ class Address:
 
 
 def pass_address(host: str) -> str:
-    """The address from which to reach an application at `host`: a transparent proxy lets it through."""
+    """Return the address from which to reach an application at `host`: a transparent proxy lets it through."""
     return "::6" if ":" in host else "127.0.0.6"
 
 

@@ -40,7 +40,7 @@ def serve_http(listening: socket.socket, handle: Handler) -> Iterator[None]:
 
 
 def tcp_socket(address: str, port: int, option: str) -> socket.socket:
-    """A listening socket. option: what the user changes if the port is in use. Raises Busy."""
+    """Return a listening socket. option: what the user changes if the port is in use. Raises Busy."""
     listening = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM)
     try:
         listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -55,7 +55,7 @@ def tcp_socket(address: str, port: int, option: str) -> socket.socket:
 
 
 def unix_socket(path: str, mode: int = 0o600) -> socket.socket:
-    """A listening socket at a path; one that a former process left is replaced."""
+    """Return a listening socket at a path; one that a former process left is replaced."""
     with contextlib.suppress(FileNotFoundError):
         os.unlink(path)
     listening = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)

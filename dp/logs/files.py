@@ -26,7 +26,7 @@ _STANDARD: Final = ("0", "1", "2")
 
 
 def appended_files(pid: int) -> Iterator[Path]:
-    """The regular files that a process appends to, except for its standard output and Envoy's own log."""
+    """Yield the regular files that a process appends to, except for its standard output and Envoy's own log."""
     descriptors = list(Path(f"/proc/{pid}/fd").iterdir())
     standard = {
         (found.st_dev, found.st_ino)

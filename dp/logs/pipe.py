@@ -49,7 +49,7 @@ class Lines:
         self._rest = b""
 
     def feed(self, data: bytes) -> Iterator[bytes]:
-        """The lines that are complete now, without their ends."""
+        """Yield the lines that are complete now, without their ends."""
         *complete, self._rest = (self._rest + data).split(b"\n")
         if len(self._rest) > LINE_BYTES_MAX:
             self._rest = b""

@@ -63,7 +63,7 @@ class _Document(msgspec.Struct):
 
 
 def parse_published(body: bytes) -> Published:
-    """What the control plane's document asks for. Raises ValueError."""
+    """Return what the control plane's document asks for. Raises ValueError."""
     try:
         return msgspec.json.decode(body, type=_Document).observability.metrics
     except msgspec.MsgspecError as error:
@@ -106,7 +106,7 @@ class Endpoint:
         return ServerResponse(200, body, TEXT)
 
     def collected(self, timeout_s: float = TIMEOUT_S) -> Iterator[Family]:
-        """The metrics that the MeshMetric publishes, without its labels, but with room for them."""
+        """Yield the metrics that the MeshMetric publishes, without its labels, but with room for them."""
         wanted = self.published
         sidecar = wanted.sidecar or Sidecar()
         query = "" if sidecar.include_unused else "&usedonly"

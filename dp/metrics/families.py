@@ -66,12 +66,12 @@ class Family:
         return [self.name, *(self.name + each for each in suffixes)]
 
     def has(self, sample: str) -> bool:
-        """Whether a sample of this name belongs to the family."""
+        """Return whether a sample of this name belongs to the family."""
         return sample == self.name or any(sample == self.name + end for end in _SUFFIXES.get(self.type, ()))
 
 
 def parse(text: str | bytes) -> Iterator[Family]:
-    """The families in a text, in its order. Lines that cannot be read are left out, as a scraper cannot use them.
+    """Yield the families in a text, in its order. Lines that cannot be read are left out, as a scraper cannot use them.
 
     OpenMetrics, which ends with `# EOF`, becomes what the text format can express.
     """
@@ -151,7 +151,7 @@ def _unescape(text: str) -> str:
 
 
 def write(families: Iterable[Family]) -> str:
-    """The text of families; those without samples are left out."""
+    """Return the text of families; those without samples are left out."""
     lines: list[str] = []
     for family in families:
         if not family.samples:
@@ -184,7 +184,7 @@ def _escape(text: str) -> str:
 
 
 def number_text(value: float) -> str:
-    """The shortest text with the same value; from a million on with an exponent: 9.2e+06."""
+    """Return the shortest text with the same value; from a million on with an exponent: 9.2e+06."""
     value = float(value)
     if value != value or value in (float("inf"), float("-inf")):
         return {"inf": "+Inf", "-inf": "-Inf"}.get(str(value), "NaN")

@@ -65,12 +65,12 @@ def join_families(
 
 
 def add_labels(family: Family, labels: Mapping[str, str]) -> Family:
-    """The family with these labels. A sample's own label of the same name becomes `exported_NAME`."""
+    """Return the family with these labels. A sample's own label of the same name becomes `exported_NAME`."""
     return relabel_family(family, lambda own: making_room(own, labels) | dict(labels)) if labels else family
 
 
 def relabel_family(family: Family, change: Callable[[Labels], Labels]) -> Family:
-    """The family with other labels for each sample."""
+    """Return the family with other labels for each sample."""
     samples = [
         Sample(name, change(labels), value, time_ms) for name, labels, value, time_ms in family.samples
     ]

@@ -18,7 +18,7 @@ _CODES: Final = {0: "noerror", NO_SUCH_NAME: "nxdomain", SERVER_FAILURE: "servfa
 
 
 def name_metrics(dns: DnsServer) -> Iterator[Family]:
-    """All families; their labels are those that the control plane sent with the names."""
+    """Yield all families; their labels are those that the control plane sent with the names."""
     counts, labels = dns.counts, dns.table.labels
     queries = [({"qtype": kind, "source": source}, n) for (kind, source), n in list(counts.queries.items())]
     codes: Counter[str] = Counter()

@@ -59,7 +59,7 @@ class Metric:
 def convert_families(
     families: Iterable[Family], own: Scope, extra: Mapping[str, str]
 ) -> dict[Scope, list[Metric]]:
-    """The metrics by scope. own: the scope of those that name none. extra: attributes for all."""
+    """Return the metrics by scope. own: the scope of those that name none. extra: attributes for all."""
     by_scope: dict[Scope, dict[str, Metric]] = {}
     for family in families:
         for scope, samples in _by_scope(family.samples, own).items():

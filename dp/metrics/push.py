@@ -37,7 +37,7 @@ class Collector(NamedTuple):
 
 
 def collectors_of(published: Published) -> set[Collector]:
-    """The collectors that a MeshMetric names."""
+    """Return the collectors that a MeshMetric names."""
     collectors = set()
     for backend in published.backends or ():
         settings = backend.get("openTelemetry")

@@ -38,7 +38,7 @@ class Metrics:
         self._forwarded = Pushes(self._endpoint)
 
     def respond(self, asked: Request) -> ServerResponse:
-        """The metrics, for whoever scrapes them."""
+        """Return the metrics, for whoever scrapes them."""
         return self._endpoint.respond(asked)
 
     def publish(self, body: bytes) -> None:

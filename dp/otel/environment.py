@@ -70,7 +70,7 @@ def inventory(variables: Variables) -> dict[str, Any]:
 
 
 def pairs(text: str) -> dict[str, str]:
-    """The value of a variable with the form `a=1,b=x%20y`."""
+    """Return the value of a variable with the form `a=1,b=x%20y`."""
     parts = (each.partition("=") for each in text.split(","))
     return {name.strip(): unquote(value).strip() for name, has_value, value in parts if has_value}
 

@@ -31,7 +31,7 @@ class Exporter:
         self._channel = None if target.path else _channel(target)
 
     async def export(self, request: bytes) -> bytes:
-        """The collector's response. Raises RpcError."""
+        """Return the collector's response. Raises RpcError."""
         target = self._target
         try:
             if self._channel is None:

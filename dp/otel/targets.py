@@ -55,7 +55,7 @@ class _Document(msgspec.Struct):
 
 
 def backends_in(body: bytes) -> list[Backend]:
-    """The backends of the document. Raises ValueError."""
+    """Return the backends of the document. Raises ValueError."""
     try:
         return msgspec.json.decode(body, type=_Document).backends or []
     except msgspec.MsgspecError as error:

@@ -25,7 +25,7 @@ class Listening(NamedTuple):
 
 
 def list_listening() -> list[Listening]:
-    """All of them."""
+    """Return all of them."""
     sockets = []
     for path in ("/proc/net/tcp", "/proc/net/tcp6"):
         with contextlib.suppress(OSError):
@@ -72,7 +72,7 @@ def _udp_addresses() -> list[str]:
 
 
 def has_own_resolver(servers: Iterable[str]) -> bool:
-    """Whether one of these name servers runs on this host, such as systemd-resolved: it asks others itself."""
+    """Return whether one of these name servers runs on this host, such as systemd-resolved: it asks others itself."""
     wanted = {
         f"{int.from_bytes(socket.inet_aton(each), sys.byteorder):08X}:0035" for each in servers if "." in each
     }

@@ -31,7 +31,7 @@ class Entry(NamedTuple):
 
 
 def active_rules(filters: Iterable[Filter]) -> str:
-    """The rules of a firewalld that runs, as iptables or nft print them; "" if there is none."""
+    """Return the rules of a firewalld that runs, as iptables or nft print them; "" if there is none."""
     for packet_filter in filters:
         if isinstance(packet_filter, Iptables):
             if ":INPUT_direct " in packet_filter.saved:
@@ -59,7 +59,7 @@ def remove_stored() -> None:
 
 
 def direct_xml(rules: dict[Family, str], existing: str = "") -> str:
-    """The file with the rules, given as input of iptables-restore for each family. What it had before is kept.
+    """Return the file with the rules, given as input of iptables-restore for each family. What it had before is kept.
 
     Raises BadInput if the existing file is not valid.
     """
@@ -76,7 +76,7 @@ def direct_xml(rules: dict[Family, str], existing: str = "") -> str:
 
 
 def without_ours(existing: str) -> str:
-    """The file without our chains and rules."""
+    """Return the file without our chains and rules."""
     root = ElementTree.Element("direct")
     for entry in _existing(existing):
         if "KUMA_MESH_" not in f"{entry.attributes}{entry.text}" and COMMENT not in entry.text:

@@ -59,7 +59,7 @@ _CAPTURED: Final = (
 
 
 def user_id(text: str) -> int:
-    """The UID of the user that runs the proxy: a name, a number, or the default. Raises BadInput."""
+    """Return the UID of the user that runs the proxy: a name, a number, or the default. Raises BadInput."""
     if text.isdecimal():
         if int(text) > UID_MAX:
             raise BadInput(f"kumaDPUser: {text} is not a user ID")
@@ -81,7 +81,7 @@ def user_id(text: str) -> int:
 
 
 def name_servers(path: str) -> list[str]:
-    """The name servers of a resolv.conf, in their order. Raises BadInput."""
+    """Return the name servers of a resolv.conf, in their order. Raises BadInput."""
     try:
         text = Path(path).read_text()
     except OSError as error:
@@ -135,7 +135,7 @@ def without_missing_tcp(settings: Settings) -> Settings:
 
 
 def rules_as_text(settings: Settings, uid: int, *, hardened: bool = False) -> dict[Family, str]:
-    """The rules as input of iptables-restore. hardened: see Host."""
+    """Return the rules as input of iptables-restore. hardened: see Host."""
     servers = name_servers(settings.redirect.dns.resolv_config_path) if settings.redirect.dns.enabled else []
     servers = _redirected_servers(settings) if hardened else servers
     comments = not settings.comments.disabled
@@ -311,7 +311,7 @@ def filters(settings: Settings, family: Family) -> Iterable[Filter]:
 
 
 def is_installed(settings: Settings, uid: int) -> bool:
-    """Whether rules with these settings are in place, for the present name servers and rules of others."""
+    """Return whether rules with these settings are in place, for the present name servers and rules of others."""
     recorded = record.read()
     if recorded is None or recorded != _record(settings, uid, has_ipv6=recorded.has_ipv6):
         return False

@@ -15,7 +15,7 @@ _OURS = re.compile(rf"{COMMENT}|\b{CHAIN}")
 
 
 def restore_text(tables: Iterable[Table], *, comments: bool = True) -> str:
-    """The input of `iptables-restore --noflush`."""
+    """Return the input of `iptables-restore --noflush`."""
     lines: list[str] = []
     for table in tables:
         lines.append(f"*{table.name}")
@@ -33,7 +33,7 @@ def restore_text(tables: Iterable[Table], *, comments: bool = True) -> str:
 
 
 def conditions(rule: Rule) -> Iterator[str]:
-    """The options of iptables for what a rule matches."""
+    """Yield the options of iptables for what a rule matches."""
     if rule.protocol:
         yield f"-p {rule.protocol}"
     if rule.source:
@@ -74,12 +74,12 @@ def _comment(rule: Rule, comments: bool) -> Iterator[str]:
 
 
 def has_ours(saved: str) -> bool:
-    """Whether `iptables-save` printed rules or chains of ours."""
+    """Return whether `iptables-save` printed rules or chains of ours."""
     return _OURS.search(saved) is not None
 
 
 def forwarded_ports(saved: str) -> set[int]:
-    """The TCP ports that rules forward with DNAT. saved: what `iptables-save` printed."""
+    """Return the TCP ports that rules forward with DNAT. saved: what `iptables-save` printed."""
     matches = re.findall(
         r"^-A (?!OUTPUT|DOCKER_OUTPUT).* -p tcp .*--dports? ([\d,:]+) .*-j DNAT ", saved, re.MULTILINE
     )
@@ -87,7 +87,7 @@ def forwarded_ports(saved: str) -> set[int]:
 
 
 def is_last(saved: str) -> bool:
-    """Whether no rule of others follows ours for inbound traffic in the table nat."""
+    """Return whether no rule of others follows ours for inbound traffic in the table nat."""
     nat = saved.partition("*nat\n")[2].partition("\nCOMMIT")[0]
     return all(map(has_ours, re.findall(r"^-A PREROUTING .*", nat, re.MULTILINE)[-1:]))
 

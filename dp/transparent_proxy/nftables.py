@@ -26,7 +26,7 @@ _TARGETS = {"RETURN": "return", "DROP": "drop", "DOCKER_OUTPUT": "return"}
 
 
 def ruleset(tables: Iterable[Table], family: Family) -> str:
-    """The input of `nft -f -`; it replaces what was there before."""
+    """Return the input of `nft -f -`; it replaces what was there before."""
     name = f"{_FAMILIES[family]} {TABLE}"
     lines = [f"table {name}", f"delete table {name}", f"table {name} {{"]
     for table in tables:
@@ -51,13 +51,13 @@ def _chains(table: Table) -> Iterator[tuple[str, list[Rule]]]:
 
 
 def forwarded_ports(listed: str) -> set[int]:
-    """The TCP ports that rules forward with DNAT. listed: what `nft list ruleset` printed."""
+    """Return the TCP ports that rules forward with DNAT. listed: what `nft list ruleset` printed."""
     matches = re.findall(r"tcp dport ([\d-]+|\{[\d, -]+\}) .*\bdnat\b", listed)
     return ports_in(matches)
 
 
 def removal(family: Family) -> str:
-    """The input of `nft -f -` that removes our table, whether it exists or not."""
+    """Return the input of `nft -f -` that removes our table, whether it exists or not."""
     name = f"{_FAMILIES[family]} {TABLE}"
     return f"table {name}\ndelete table {name}\n"
 

@@ -29,12 +29,12 @@ class CannotInstall(RunnerError):
 
 
 def find(program: str) -> str | None:
-    """The path of a program, also if the caller's PATH lacks the administrator's directories."""
+    """Return the path of a program, also if the caller's PATH lacks the administrator's directories."""
     return shutil.which(program) or shutil.which(program, path=os.pathsep.join(PLACES))
 
 
 def call(command: Sequence[str], text: str = "", timeout_s: float = TIMEOUT_S) -> str:
-    """The output of a program. Raises CannotInstall with what it complained about."""
+    """Return the output of a program. Raises CannotInstall with what it complained about."""
     try:
         done = subprocess.run(
             command, input=text, capture_output=True, text=True, timeout=timeout_s, check=False
@@ -130,7 +130,7 @@ Filter = Iptables | Nft
 
 
 def find_filters(family: Family, given: Mapping[str, str], wait_s: int, interval_us: int) -> Iterator[Filter]:
-    """All packet filters of the host that work, for one family. given: paths by name, such as `iptables-save`."""
+    """Yield all packet filters of the host that work, for one family. given: paths by name, such as `iptables-save`."""
     name = NAMES[family]
     names = [given.get(f"{name}{suffix}", "") for suffix in ("", "-save", "-restore")]
     if any(names):

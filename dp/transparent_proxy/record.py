@@ -53,7 +53,7 @@ def write(installed: Installed) -> None:
 
 
 def read() -> Installed | None:
-    """What is installed; None if nothing is, or if another program installed it."""
+    """Return what is installed; None if nothing is, or if another program installed it."""
     try:
         settings = json.loads(path().read_bytes())
     except (OSError, ValueError):

@@ -94,14 +94,14 @@ def overridden(options: Options, networking: Json) -> Iterator[str]:
 
 
 def ports_of(installed: Installed) -> dict[str, int]:
-    """The ports to which the rules lead, by `inbound`, `outbound` and `dns`, if that traffic is redirected."""
+    """Return the ports to which the rules lead, by `inbound`, `outbound` and `dns`, if that traffic is redirected."""
     rules = installed.settings["redirect"]
     ports = {flow: rules[flow]["port"] for flow in (*_FIELDS, "dns") if rules[flow]["enabled"]}
     return ports | ({"dns": rules["dns"]["port"]} if rules["vnet"]["networks"] else {})
 
 
 def wrong_user(installed: Installed | None, uid: int) -> str:
-    """The message if the rules exempt another user, so that Envoy's requests would come back to it; else ""."""
+    """Return the message if the rules exempt another user, so that Envoy's requests would come back to it; else ""."""
     if installed is None or installed.uid == uid:
         return ""
     return (

@@ -198,7 +198,7 @@ def _check_port(where: str, port: int) -> None:
 
 
 def address(where: str, text: str) -> Address:
-    """An address or range. Raises BadInput."""
+    """Return an address or range. Raises BadInput."""
     try:
         return ip_interface(text)
     except ValueError:
@@ -206,7 +206,7 @@ def address(where: str, text: str) -> Address:
 
 
 def virtual_network(text: str) -> tuple[str, Address]:
-    """The interface and the range of `br+:172.18.0.0/16`. Raises BadInput."""
+    """Return the interface and the range of `br+:172.18.0.0/16`. Raises BadInput."""
     where = "redirect.vnet.networks"
     interface, separator, network = text.partition(":")
     if not separator or not re.fullmatch(r"[A-Za-z0-9_.@-]{1,15}\+?", interface):

@@ -52,7 +52,7 @@ def with_open_ssh(settings: Settings, ports: Iterable[int]) -> Settings:
 
 
 def ssh_tests(ports: Iterable[int]) -> Iterator[Callable[[], None]]:
-    """A test for each port on which an SSH daemon answers others now."""
+    """Yield a test for each port on which an SSH daemon answers others now."""
     for port in ports:
         with contextlib.suppress(CannotInstall):
             if _greeting(port) == "SSH-":

@@ -53,7 +53,7 @@ def follows_pods(copy: Resource) -> bool:
 
 
 def meshes_in_use(deleted: Iterable[ResourceKey], reader: Reader) -> set[str]:
-    """The names of the deleted meshes that have proxies here.
+    """Return the names of the deleted meshes that have proxies here.
 
     Global refuses to delete such a mesh, but it does not know of proxies that joined while the zone was cut off.
     """
@@ -61,7 +61,7 @@ def meshes_in_use(deleted: Iterable[ResourceKey], reader: Reader) -> set[str]:
 
 
 def is_suspicious(kind: str, present: int, deleted: int, received: int = 0) -> bool:
-    """Whether the deletions that a complete list of one kind implies must be confirmed by the operator.
+    """Return whether the deletions that a complete list of one kind implies must be confirmed by the operator.
 
     present: stored resources that the sender decides about. deleted: those that the list lacks. received: its length.
 

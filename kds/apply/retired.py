@@ -24,12 +24,12 @@ SHARDS, STATES_PER_RECORD = 64, 256
 
 
 def is_retired(reader: Reader, copy: Resource) -> bool:
-    """Whether Global had this state of a resource before, and has left it."""
+    """Return whether Global had this state of a resource before, and has left it."""
     return _is_remembered(copy) and _fingerprint(copy) in _states(reader, _shard_of(copy))
 
 
 def retirement_records(reader: Reader, replaced: Iterable[Resource]) -> Iterator[Resource]:
-    """The records to write with the transaction that replaces or deletes these resources."""
+    """Yield the records to write with the transaction that replaces or deletes these resources."""
     added: dict[str, list[str]] = {}
     for stored in filter(_is_remembered, replaced):
         added.setdefault(_shard_of(stored), []).append(_fingerprint(stored))

@@ -74,7 +74,7 @@ class CopyWriter:
         self._copies = ReceivedCopies(rules, self.held, hold)
 
     def summary(self) -> tuple[Held, ...]:
-        """The held deletions and changes, by kind."""
+        """Return the held deletions and changes, by kind."""
         summary = dict(self.held)
         for each in self._hold.summary() if self._hold is not None else ():
             deletions = summary.get(each.kind, each)

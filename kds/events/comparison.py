@@ -59,7 +59,7 @@ class Comparison:
             self._received.append(frame)
 
     def taken(self) -> int:
-        """The number of resources that were sent since the last call."""
+        """Return the number of resources that were sent since the last call."""
         taken, self._taken = self._taken, 0
         return taken
 

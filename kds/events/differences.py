@@ -53,7 +53,7 @@ class Differences:
         self._absent = set(filter(get, self._absent))
 
     def next(self) -> list[Frame] | None:
-        """The next response; [] if there is more to do, None if nothing was asked."""
+        """Return the next response; [] if there is more to do, None if nothing was asked."""
         if self._own is None:
             return self._read()
         if not self._asked:

@@ -76,7 +76,7 @@ class Digests:
         return len(self._items)
 
     def sum(self, part: Range = EVERYTHING) -> int:
-        """The sum of the fingerprints in a range; equal for equal sets."""
+        """Return the sum of the fingerprints in a range; equal for equal sets."""
         start, end = self._bounds(part)
         return (self._sums[end] - self._sums[start]) % _MODULUS
 

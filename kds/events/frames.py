@@ -205,7 +205,7 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 def encode_message(frames: Iterable[Frame], *, counted: bool) -> list[bytes]:
-    """One message, in parts. counted: it has frames of the sender of events."""
+    """Return one message, in parts. counted: it has frames of the sender of events."""
     data = _encode([(_NAMES[type(frame)], frame) for frame in frames])
     flags = _COUNTED if counted else 0
     cuts = range(0, len(data), PART_BYTES)
@@ -231,7 +231,7 @@ class Decoder:
         self._bytes_max = MESSAGE_BYTES_MAX
 
     def feed(self, part: bytes) -> Iterator[Frame]:
-        """The frames of the message that this part completes; none if it is not complete.
+        """Yield the frames of the message that this part completes; none if it is not complete.
 
         Raises ProtocolError, also while the frames are read.
         """

@@ -15,12 +15,12 @@ from mesh.view import View
 
 
 def read(reader: Reader, zone: str) -> tuple[Position, int]:
-    """The position and the version of its record; 0 if there is none. An unreadable one means to start again."""
+    """Return the position and the version of its record; 0 if there is none. An unreadable one means to start again."""
     return LINK_POSITION.get(reader, zone) or Position(), LINK_POSITION.version(reader, zone)
 
 
 def current_zones(view: View) -> tuple[str, ...]:
-    """The zones with which a restored Global has caught up; none if it was not restored."""
+    """Return the zones with which a restored Global has caught up; none if it was not restored."""
     zones = (each.name for each in view.list("Zone")) if epoch_of(view.index) else ()
     positions = ((zone, read(view, zone)[0]) for zone in zones if is_current(view, LINK_POSITION.key(zone)))
     return tuple(zone for zone, each in positions if not each.incomplete and not each.held)

@@ -170,7 +170,7 @@ class Receiver:
             self._queue.append(_Queued(frame, end_bytes))
 
     def answers(self, view: View) -> list[Frame] | None:
-        """The next frames for the sender; [] if there is more to do, None if there is nothing."""
+        """Return the next frames for the sender; [] if there is more to do, None if there is nothing."""
         if self._responses:
             responses, self._responses = self._responses, []
             return responses
@@ -211,7 +211,7 @@ class Receiver:
     # --- transactions --------------------------------------------------------------------------
 
     def next_write(self, view: View) -> Txn | None:
-        """The next transaction without a request id; None if there is none, or if `view` lacks the previous one.
+        """Return the next transaction without a request id; None if there is none, or if `view` lacks the previous one.
 
         Its outcome must be passed to `written`.
         """

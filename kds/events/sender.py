@@ -74,7 +74,7 @@ class Sender:
                 self._comparison.received(frame)
 
     def next(self, now: float) -> list[Frame] | None:
-        """The next frames, a few milliseconds of work; [] if there is more to do, None if there is nothing."""
+        """Return the next frames, a few milliseconds of work; [] if there is more to do, None if there is nothing."""
         if self._wanted is not None:
             return self._start(self._wanted)
         if self._comparison is not None:
@@ -231,5 +231,5 @@ def _is_unshared(key: Key) -> bool:
 
 
 def is_due(at: float, now: float) -> bool:
-    """Whether a timer that was set to `at` has expired; event loops may fire it a little early."""
+    """Return whether a timer that was set to `at` has expired; event loops may fire it a little early."""
     return now >= at - 0.001

@@ -113,7 +113,7 @@ class Session:
                 self.receiver.frame(frame, self._decoder.counted_bytes)
 
     def next(self, now: float) -> list[bytes] | None:
-        """The next messages, a few milliseconds of work; [] if there is more to do, None if there is nothing.
+        """Return the next messages, a few milliseconds of work; [] if there is more to do, None if there is nothing.
 
         Raises Silent.
         """
@@ -150,7 +150,7 @@ class Session:
         return messages
 
     def next_write(self) -> Txn | None:
-        """The next transaction for the local log, without a request id.
+        """Return the next transaction for the local log, without a request id.
 
         Frames may be processed without one. So if `processed` has changed, `next` must be called.
         """

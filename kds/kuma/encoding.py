@@ -75,7 +75,7 @@ class Encoded:
 
 
 def wire_name(mesh: str, name: str) -> str:
-    """The name of a resource in `resources` and `removed_resources`; those without a mesh end in a dot."""
+    """Return the name of a resource in `resources` and `removed_resources`; those without a mesh end in a dot."""
     return f"{name}.{mesh}"
 
 
@@ -89,7 +89,7 @@ class Encoder:
         self._known: dict[int, tuple[Resource, Encoded]] = {}
 
     def encode(self, resource: Resource) -> Encoded:
-        """The resource on the wire."""
+        """Return the resource on the wire."""
         known = self._known.get(id(resource))
         if known is not None:
             return known[1]
@@ -103,7 +103,7 @@ class Encoder:
 
 
 def encode(resource: Resource) -> Encoded:
-    """The resource on the wire, encoded anew."""
+    """Return the resource on the wire, encoded anew."""
     message = KumaResource()
     message.meta.name = resource.name
     message.meta.mesh = resource.mesh
@@ -129,7 +129,7 @@ def encode(resource: Resource) -> Encoded:
 def response(
     kind: str, nonce: str, control_plane: str, resources: Iterable[Encoded], removed: Iterable[str] = ()
 ) -> bytes:
-    """The bytes of a DeltaDiscoveryResponse. control_plane: the zone's name, or "global"."""
+    """Return the bytes of a DeltaDiscoveryResponse. control_plane: the zone's name, or "global"."""
     parts = [resource.entry for resource in resources]
     parts += [_field(4, kind.encode()), _field(5, nonce.encode())]
     parts += [_field(6, name.encode()) for name in removed]
@@ -164,7 +164,7 @@ def _to_json(value: Any) -> bytes:
 
 
 def decode(kind: str, entry: Any) -> Resource:
-    """The resource in an entry of a DeltaDiscoveryResponse. Raises UndecodableResource."""
+    """Return the resource in an entry of a DeltaDiscoveryResponse. Raises UndecodableResource."""
     name = entry.name
     try:
         message = parse(KumaResource, entry.resource.value)

@@ -102,7 +102,7 @@ class Zones(Protocol):
     """What the control plane does with zones."""
 
     def admit(self, zone: str, headers: Mapping[str, str], client: str, connection: str) -> bool:
-        """Whether the zone has a valid token. client, connection: see ZoneCall. Raises CallRefused."""
+        """Return whether the zone has a valid token. client, connection: see ZoneCall. Raises CallRefused."""
         ...
 
     def refused(self, zone: str, client: str, refused: CallRefused) -> None:
@@ -176,11 +176,11 @@ class GlobalServer:
             self._server = None
 
     def calls(self, zone: str) -> Iterable[ZoneCall]:
-        """The open calls of a zone."""
+        """Return the open calls of a zone."""
         return [call for call in self._calls if call.zone == zone]
 
     def admitted(self, method: str, context: Any) -> ZoneCall:
-        """The call that a gRPC context belongs to. Raises CallRefused."""
+        """Return the call that a gRPC context belongs to. Raises CallRefused."""
         try:
             call = self._call(method, context)
         except CallRefused:

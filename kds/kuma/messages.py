@@ -36,7 +36,7 @@ _POOL = _load_pool()
 
 
 def message_class(full_name: str) -> type[Any]:
-    """The class of a message, e.g. "kuma.mesh.v1alpha1.Mesh". Raises KeyError.
+    """Return the class of a message, e.g. "kuma.mesh.v1alpha1.Mesh". Raises KeyError.
 
     It is typed as Any because its fields are known at run time only.
     """
@@ -57,12 +57,12 @@ HealthResponse = message_class("kuma.mesh.v1alpha1.ZoneHealthCheckResponse")
 
 
 def serialize(message: Message) -> bytes:
-    """The bytes of a message; equal content has equal bytes in every process."""
+    """Return the bytes of a message; equal content has equal bytes in every process."""
     return message.SerializeToString(deterministic=True)
 
 
 def parse(cls: type[Any], data: bytes) -> Any:
-    """The message in `data`. Raises ValueError that names the message."""
+    """Return the message in `data`. Raises ValueError that names the message."""
     try:
         return cls.FromString(data)
     except DecodeError as error:

@@ -31,7 +31,7 @@ _Node = message_class("envoy.service.discovery.v3.Node")
 def make_node(
     zone: str, *, instance: str, version: str, config: str = "", features: Iterable[str] = ZONE_FEATURES
 ) -> Any:
-    """The node of the first requests. Its id is the zone's name in both directions.
+    """Return the node of the first requests. Its id is the zone's name in both directions.
 
     instance: id of this control plane. version: of Kuma, with which this one is compatible.
     config: the zone's configuration as JSON, without secrets; "" from Global. Global keeps it, and asks for proxies by
@@ -48,7 +48,7 @@ def make_node(
 
 
 def receiver_of(node: Any, zone: str) -> Receiver:
-    """The subscriber that a first request describes. zone: its authenticated name, "" for Global."""
+    """Return the subscriber that a first request describes. zone: its authenticated name, "" for Global."""
     fields = node.metadata.fields
     version = fields["version"].struct_value.fields["kumaCp"].struct_value.fields["version"].string_value
     features = frozenset(value.string_value for value in fields["features"].list_value.values)
@@ -65,7 +65,7 @@ class Introduction:
 
 
 def introduction_of(data: bytes) -> Introduction:
-    """What the first request of a call says about its sender. Raises ValueError if it is not a request."""
+    """Return what the first request of a call says about its sender. Raises ValueError if it is not a request."""
     fields = parse(DeltaRequest, data).node.metadata.fields
     version = fields["version"].struct_value.fields["kumaCp"].struct_value.fields
     return Introduction(

@@ -29,7 +29,7 @@ _ABSENT = {"kuma.mesh.v1alpha1.ServiceInsight.Service.status": "not_available"}
 
 
 def to_message(cls: type[Any], value: Mapping[str, Any]) -> Any:
-    """The message that the JSON form of a spec describes. Fields that the message lacks are left out.
+    """Return the message that the JSON form of a spec describes. Fields that the message lacks are left out.
 
     Raises ValueError that names the message, if a value does not fit.
     """
@@ -40,7 +40,7 @@ def to_message(cls: type[Any], value: Mapping[str, Any]) -> Any:
 
 
 def to_json(message: Message) -> dict[str, Any]:
-    """The JSON form of a spec."""
+    """Return the JSON form of a spec."""
     readers = _readers(message.DESCRIPTOR)
     document = {}
     for field, value in message.ListFields():

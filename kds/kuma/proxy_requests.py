@@ -52,7 +52,7 @@ class ProxyRequests:
         self._writing = asyncio.Lock()
 
     async def ask(self, proxy: ResourceKey, options: Mapping[str, str]) -> bytes:
-        """The response of the proxy's Envoy. proxy: as its zone names it. options: query parameters of the API.
+        """Return the response of the proxy's Envoy. proxy: as its zone names it. options: query parameters of the API.
 
         Raises CannotInspect.
         """

@@ -300,7 +300,7 @@ class RespondingSession:
         return sum(len(known.refused) + (known.refusal is not None) for known in self._subscriptions.values())
 
     def problems(self) -> Iterator[Problem]:
-        """What the peer has refused, and what it does not get."""
+        """Yield what the peer has refused, and what it does not get."""
         for kind, known in self._subscriptions.items():
             if known.refusal is not None:
                 yield known.refusal
@@ -319,7 +319,7 @@ class RespondingSession:
         return self._withheld | {each.key: each.reason for withheld in found for each in withheld}
 
     def lag(self, now: float) -> tuple[int, float]:
-        """The number of unanswered responses, and the age of the oldest in seconds."""
+        """Return the number of unanswered responses, and the age of the oldest in seconds."""
         sent = [known.sent_at for known in self._subscriptions.values() if known.nonce]
         return len(sent), now - min(sent, default=now)
 

@@ -17,7 +17,7 @@ SLICE_S = 0.005
 
 
 def at_once(steps: Steps[T]) -> T:
-    """The result of all steps."""
+    """Return the result of all steps."""
     while True:
         try:
             next(steps)

@@ -121,14 +121,14 @@ class LinkHold:
         return stored is not None and key.kind not in self._confirmed and any(in_use(stored, reader))
 
     def summary(self) -> tuple[Held, ...]:
-        """What is held, by kind."""
+        """Return what is held, by kind."""
         if self._summary is None:
             kinds = sorted({key.kind for key in (*self._changes, *self.deletions)})
             self._summary = tuple(map(self._of_kind, kinds))
         return self._summary
 
     def meshes(self) -> set[str]:
-        """The meshes of which the Mesh or a Secret is held, so that they may have another CA than on Global."""
+        """Return the meshes of which the Mesh or a Secret is held, so that they may have another CA than on Global."""
         keys = (*self._changes, *self.deletions)
         return {key.mesh or key.name for key in keys if key.kind in ("Mesh", "Secret")}
 
@@ -212,17 +212,17 @@ class Age(NamedTuple):
 
 
 def zone_of(copy: Resource) -> str:
-    """The zone whose service or ingress a copy is; "" for the kinds that Global may write itself."""
+    """Return the zone whose service or ingress a copy is; "" for the kinds that Global may write itself."""
     return "" if Kds.GLOBAL_TO_ZONES in KINDS[copy.kind].kds else copy.zone
 
 
 def is_revocation_list(resource: Resource) -> bool:
-    """Whether it is a secret that lists revoked tokens."""
+    """Return whether it is a secret that lists revoked tokens."""
     return resource.kind in _SECRETS and "-token-revocations" in resource.name
 
 
 def name_of(key: ResourceKey) -> str:
-    """The name of a resource in a plan."""
+    """Return the name of a resource in a plan."""
     return f"{key.mesh}/{key.name}" if key.mesh else key.name
 
 

@@ -265,7 +265,7 @@ def _without_generations(spec: Any) -> Any:
 
 
 def may_travel(resource: Resource) -> bool:
-    """Whether it is no internal record or key of one cluster. Those are neither sent nor accepted."""
+    """Return whether it is no internal record or key of one cluster. Those are neither sent nor accepted."""
     if resource.kind == RECORD_KIND:
         return any(record.matches(resource.key) for record in _SYNCED_RECORDS)
     if resource.kind == "GlobalSecret":

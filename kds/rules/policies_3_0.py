@@ -34,7 +34,7 @@ class _NoEqualForm(Exception):
 
 
 def rewritten_policy(policy: Resource) -> Resource | Withheld:
-    """The policy as Kuma 3.0 understands it."""
+    """Return the policy as Kuma 3.0 understands it."""
     spec = plain(policy.spec)
     try:
         if "targetRef" in spec:
@@ -60,7 +60,7 @@ def rewritten_policy(policy: Resource) -> Resource | Withheld:
 
 
 def inbound_part(policy: Resource) -> Resource | None:
-    """The part of a policy for inbound traffic, as a policy of its own; None if it has no other part.
+    """Return the part of a policy for inbound traffic, as a policy of its own; None if it has no other part.
 
     In Kuma 3.0, a policy has either `to` or `rules`.
     """
@@ -80,7 +80,7 @@ def inbound_part(policy: Resource) -> Resource | None:
 
 
 def outbound_part(policy: Resource) -> Resource:
-    """The policy without what `inbound_part` has."""
+    """Return the policy without what `inbound_part` has."""
     if inbound_part(policy) is None:
         return policy
     return replace(policy, spec=msgspec.structs.replace(policy.spec, from_=()))

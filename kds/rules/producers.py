@@ -29,12 +29,12 @@ _CACHED_POLICIES = 2_000
 
 
 def is_of_producer(policy: Resource) -> bool:
-    """Whether a zone asks for a policy to be passed on. On Universal, all policies have the role `system`."""
+    """Return whether a zone asks for a policy to be passed on. On Universal, all policies have the role `system`."""
     return policy.origin == "zone" and policy.labels.get(POLICY_ROLE) == PRODUCER
 
 
 def only_zone(policy: Resource) -> str:
-    """The zone whose proxies the policy selects, "" if it may select others."""
+    """Return the zone whose proxies the policy selects, "" if it may select others."""
     ref = getattr(policy.spec, "target_ref", None)
     if ref is None or ref.kind != "MeshSubset":
         return ""
@@ -42,7 +42,7 @@ def only_zone(policy: Resource) -> str:
 
 
 def forward_policy(policy: Resource, reader: Reader) -> Resource | Withheld:
-    """A producer policy as other zones get it, or why they do not."""
+    """Return a producer policy as other zones get it, or why they do not."""
     zone = policy.zone
     if not permissions_of(reader, zone).producer_policies:
         remedy = f"allow it with `raftmesh zone allow {zone} --producer-policies`"

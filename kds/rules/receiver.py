@@ -16,7 +16,7 @@ _VERSION = re.compile(r"(\d+)\.(\d+)(?:\.(\d+))?")
 
 
 def parse_version(text: str) -> tuple[int, ...]:
-    """The numbers of a release: (2, 14, 3) of "2.14.3" and "2.14.3-preview.v1"; () if there are none."""
+    """Return the numbers of a release: (2, 14, 3) of "2.14.3" and "2.14.3-preview.v1"; () if there are none."""
     match = _VERSION.match(text)
     return tuple(int(part) for part in match.groups("0")) if match else ()
 

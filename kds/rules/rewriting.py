@@ -37,7 +37,7 @@ _SOURCES = ("ca_cert", "client_cert", "client_key")
 
 
 def rewritten(resource: Resource, abilities: Abilities) -> Resource | Withheld:
-    """The resource in a form that the receiver understands; the same object if nothing changes."""
+    """Return the resource in a form that the receiver understands; the same object if nothing changes."""
     if not abilities.is_kuma:
         return resource
     if KINDS[resource.kind].is_policy:

@@ -32,7 +32,7 @@ def all_copies(rules: OutgoingRules, kind: str, view: View) -> Copies:
 
 
 def changed_copies(rules: OutgoingRules, before: View, after: View, changes: Changes) -> Copies:
-    """What a change means for the receiver. changes: the differences between the views."""
+    """Return what a change means for the receiver. changes: the differences between the views."""
     copies, removed, withheld = [], [], []
     for key in sorted(set(rules.affected(before, after, changes))):
         was, now = convert_source(rules, key, before), convert_source(rules, key, after)
@@ -46,6 +46,6 @@ def changed_copies(rules: OutgoingRules, before: View, after: View, changes: Cha
 
 
 def convert_source(rules: OutgoingRules, key: ResourceKey, view: View) -> Outgoing:
-    """The copy of the source with that key."""
+    """Return the copy of the source with that key."""
     resource = rules.sources.get(key, view)
     return rules.convert(resource, view) if resource is not None else None

@@ -27,7 +27,7 @@ _known: WeakKeyDictionary[View, dict[str, Resource | None]] = WeakKeyDictionary(
 
 
 def service_insights(view: View) -> Iterator[Resource]:
-    """The ServiceInsights of all meshes."""
+    """Yield the ServiceInsights of all meshes."""
     for mesh in view.list("Mesh"):
         insight = insight_to_send(view, mesh.name)
         if insight is not None:
@@ -35,7 +35,7 @@ def service_insights(view: View) -> Iterator[Resource]:
 
 
 def insight_to_send(view: View, mesh: str) -> Resource | None:
-    """The ServiceInsight of a mesh, or None if the mesh needs none."""
+    """Return the ServiceInsight of a mesh, or None if the mesh needs none."""
     known = _known.setdefault(view, {})
     if mesh not in known:
         known[mesh] = _computed(view, mesh)
@@ -43,7 +43,7 @@ def insight_to_send(view: View, mesh: str) -> Resource | None:
 
 
 def affected_insights(before: View, after: View, changes: Changes) -> Iterator[ResourceKey]:
-    """The keys of the ServiceInsights that may differ after a change."""
+    """Yield the keys of the ServiceInsights that may differ after a change."""
     touched: dict[str, set[str]] = {key.name: set() for key in changes.keys if key.kind == "Mesh"}
     rewritten = frozenset(touched)
     for key in changes.keys:

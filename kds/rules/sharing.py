@@ -28,7 +28,7 @@ _WITH_ADDRESS = tuple(kind for kind, rows in zone_fields.FIELDS.items() if Rule.
 
 
 def forward_resource(resource: Resource, reader: Reader, receiver: str) -> Resource | Withheld:
-    """A resource of a zone as the zone `receiver` may get it, or why it does not."""
+    """Return a resource of a zone as the zone `receiver` may get it, or why it does not."""
     zone = resource.zone
     permissions = permissions_of(reader, zone)
     if (permitted := permissions.part_of(resource)) is None:
@@ -49,7 +49,7 @@ def forward_resource(resource: Resource, reader: Reader, receiver: str) -> Resou
 
 
 def list_withheld(reader: Reader, zone: str) -> Iterator[Withheld]:
-    """What a zone offers to others and no other zone gets, with the reasons."""
+    """Yield what a zone offers to others and no other zone gets, with the reasons."""
     for kind in sorted(SHARED_KINDS - {"MeshService"}):  # those are many, and have no rule of their own
         for resource in filter(None, (reader.get(*key) for key in reader.lookup("by_zone", kind, zone))):
             if resource.origin != "zone" or (
@@ -66,7 +66,7 @@ def list_withheld(reader: Reader, zone: str) -> Iterator[Withheld]:
 
 
 def affected(before: View, after: View, changes: Changes, receiver: str) -> Iterator[ResourceKey]:
-    """The keys of the resources for which `forward_policy` may have another result after a change."""
+    """Yield the keys of the resources for which `forward_policy` may have another result after a change."""
     yield from producers.affected_keys(before, after, changes)
     for key in changes.keys:
         if key.kind in SHARED_KINDS:

@@ -55,7 +55,7 @@ class Sources:
             yield from (part for part in parts if view.get(*part.key) is None)
 
     def get(self, key: ResourceKey, view: View) -> Resource | None:
-        """The source with that key."""
+        """Return the source with that key."""
         stored = view.get(*key)
         if stored is not None:
             return self._source(stored, view)
@@ -68,7 +68,7 @@ class Sources:
         return None
 
     def affected(self, before: View, after: View, changes: Changes) -> Iterator[ResourceKey]:
-        """The keys of the sources that may differ after a change."""
+        """Yield the keys of the sources that may differ after a change."""
         yield from changes.keys
         if self._last_resorts is not None:
             yield from self._last_resorts.affected(before, after, changes)

@@ -23,7 +23,7 @@ _PRIVATE_PART, _PUBLIC_PART = "-token-signing-key", "-token-signing-public-key"
 
 
 def is_private(resource: Resource) -> bool:
-    """Whether a resource is a private key that signs tokens of any type, also under a name of an older Kuma."""
+    """Return whether a resource is a private key that signs tokens of any type, also under a name of an older Kuma."""
     if resource.kind == "Secret":
         return resource.name.startswith(TOKEN_KEY)
     return resource.kind == "GlobalSecret" and _PRIVATE_PART in resource.name
@@ -40,7 +40,7 @@ def replaced_by(public: Resource, get: Callable[[ResourceKey], Resource | None])
 
 
 def public_key(secret: Resource[SecretSpec]) -> Resource | Withheld:
-    """The secret with the public part of a private key."""
+    """Return the secret with the public part of a private key."""
     pem = _public_pem(secret.spec.value())
     if pem is None:
         return Withheld(secret.key, "holds no RSA key in PEM format; replace it by a new signing key")

@@ -97,7 +97,7 @@ below its path. Zones can send no other kinds. A status is only shown: each zone
 
 
 def stamp_copy(copy: Resource, zone: str) -> Resource:
-    """The copy with the values that Global sets. zone: the authenticated name of the sender."""
+    """Return the copy with the values that Global sets. zone: the authenticated name of the sender."""
     known = {ORIGIN: "zone", ZONE: zone, MESH: copy.mesh}
     labels = {**copy.labels, ORIGIN: "zone", ZONE: zone}
     labels |= {key: known[key] for key, rule in LABELS.items() if rule is Rule.GLOBAL and key in labels}
@@ -110,7 +110,7 @@ def stamp_copy(copy: Resource, zone: str) -> Resource:
 
 
 def label_error(copy: Resource) -> str:
-    """Why the labels of a copy are refused; "" if they are valid."""
+    """Return why the labels of a copy are refused; "" if they are valid."""
     if len(copy.labels) > LABELS_MAX:
         return f"labels: has {len(copy.labels)}; at most {LABELS_MAX} are allowed"
     for key, value in copy.labels.items():
@@ -130,7 +130,7 @@ def _is_label_key(key: str) -> bool:
 
 
 def name_error(copy: Resource) -> str:
-    """Why the name of a stamped copy is refused; "" if it is the one that Global computes."""
+    """Return why the name of a stamped copy is refused; "" if it is the one that Global computes."""
     if copy.name == copy_name(copy):
         return ""
     parts = ", ".join(key for key, rule in LABELS.items() if rule is Rule.NAME)
@@ -138,7 +138,7 @@ def name_error(copy: Resource) -> str:
 
 
 def values(resource: Resource, rule: Rule) -> list[Any]:
-    """The values of the fields of a resource that have this rule."""
+    """Return the values of the fields of a resource that have this rule."""
     found: list[Any] = []
 
     def note(value: Any) -> Any:
@@ -150,7 +150,7 @@ def values(resource: Resource, rule: Rule) -> list[Any]:
 
 
 def for_other_zones(resource: Resource) -> Resource:
-    """The resource without offers of services whose names are reserved; the same object if it has none."""
+    """Return the resource without offers of services whose names are reserved; the same object if it has none."""
 
     def usable(offers: tuple[Any, ...]) -> tuple[Any, ...]:
         kept = tuple(each for each in offers if not _is_reserved(_service_of(each)))
@@ -161,7 +161,7 @@ def for_other_zones(resource: Resource) -> Resource:
 
 
 def reserved_services(resource: Resource) -> Iterator[str]:
-    """The names of the services that `for_other_zones` leaves out."""
+    """Yield the names of the services that `for_other_zones` leaves out."""
     return filter(_is_reserved, map(_service_of, chain.from_iterable(values(resource, Rule.OFFERS))))
 
 

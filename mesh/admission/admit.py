@@ -153,7 +153,7 @@ def with_serving_kept(resource: Resource, stored: Resource) -> Resource:
 
 
 def with_available_services(resource: Resource, stored: Resource | None) -> Resource:
-    """A ZoneIngress that names no services with those that are stored. Others are returned unchanged.
+    """Return a ZoneIngress that names no services with those that are stored. Others are returned unchanged.
 
     A proxy sends its document each time that it connects, without the services; other zones must not lose them then.
     """

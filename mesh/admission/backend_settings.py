@@ -33,7 +33,7 @@ _SETTINGS: Mapping[str, Mapping[str, type[Model]]] = {
 
 
 def with_backend_settings(resource: Resource) -> Resource:
-    """A Mesh whose backends have settings in plain form. Other kinds are returned unchanged."""
+    """Return a Mesh whose backends have settings in plain form. Other kinds are returned unchanged."""
     if not MESH.owns(resource):
         return resource
     changed = {}

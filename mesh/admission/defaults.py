@@ -25,7 +25,7 @@ def default_mesh(name: str = DEFAULT_MESH, mode: MeshServicesMode = "Disabled") 
 
 
 def default_policies(mesh: Resource[Mesh]) -> list[Resource]:
-    """The policies that a new mesh starts with.
+    """Return the policies that a new mesh starts with.
 
     None for a mesh of Kuma 3.0, or one whose `skipCreatingInitialPolicies` contains "*"; otherwise the kinds that it
     names are left out.
@@ -103,7 +103,7 @@ _POLICIES: tuple[tuple[str, str, dict[str, Any]], ...] = (
 
 
 def default_access() -> list[Resource]:
-    """The role that allows everything, the binding that gives it to the administrators, and the marker that this
+    """Return the role that allows everything, the binding that gives it to the administrators, and the marker that this
     was done: a binding that is deleted later is not created again after a restart."""
     administrators = [{"type": "Group", "name": "mesh-system:admin"}]
     role = {"type": "AccessRole", "name": "admin", "rules": [{"access": list(get_args(AccessKind))}]}
@@ -112,7 +112,7 @@ def default_access() -> list[Resource]:
 
 
 def hostname_generators(mode: Mode) -> list[Resource]:
-    """The initial hostname generators: on Global for the services of zones, in a zone for its own."""
+    """Return the initial hostname generators: on Global for the services of zones, in a zone for its own."""
     return list(_on_global() if mode == "global" else _on_zone())
 
 

@@ -20,7 +20,7 @@ _NUMBER = re.compile(r"\[[0-9]+\]")
 
 
 def without_effect(resource: Resource) -> Iterator[str]:
-    """One sentence for each field that is set in a resource, but has no effect."""
+    """Yield one sentence for each field that is set in a resource, but has no effect."""
     for steps, reason in _declared(resource.kind):
         for value in _places(resource.spec, steps, "spec"):
             shown = value if KINDS[resource.kind].wrapped else value.removeprefix("spec.")
@@ -33,7 +33,7 @@ def _declared(kind: str) -> tuple[tuple[list[str], str], ...]:
 
 
 def stored_without_effect(reader: Reader) -> Iterator[str]:
-    """One sentence for each field that some stored resource sets without an effect."""
+    """Yield one sentence for each field that some stored resource sets without an effect."""
     for kind in FIELDS:
         by_reason: dict[str, list[Resource]] = {}
         for resource in reader.list(kind):
@@ -80,7 +80,7 @@ def _fields(struct: type[msgspec.Struct]) -> Mapping[str, msgspec.structs.FieldI
 
 
 def selecting_by_tags(resource: Resource, reader: Reader) -> Iterator[str]:
-    """One sentence for each selector of Dataplanes by a label that is a tag of them, so that none is selected."""
+    """Yield one sentence for each selector of Dataplanes by a label that is a tag of them, so that none is selected."""
     for path, labels in _dataplane_selectors(resource):
         for key, value in (labels or {}).items():
             if reader.lookup("by_label", "Dataplane", resource.mesh, key, value):

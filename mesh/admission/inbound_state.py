@@ -19,7 +19,7 @@ from mesh.resource import Resource
 
 
 def with_probed_states(resource: Resource, stored: Resource | None) -> Resource:
-    """The resource with the states of its probed inbounds as they are stored; NotReady if they are new.
+    """Return the resource with the states of its probed inbounds as they are stored; NotReady if they are new.
 
     An inbound that the document declares as Ignored stays so, and resources without probes are returned unchanged.
     """

@@ -44,7 +44,7 @@ _OF_CONTROL_PLANE = frozenset(
 
 
 def line_of(resource: Resource, reader: Reader, default: KumaLine) -> KumaLine:
-    """The line whose rules apply to a resource: that of its mesh. default: for resources outside of meshes."""
+    """Return the line whose rules apply to a resource: that of its mesh. default: for resources outside of meshes."""
     if isinstance(resource.spec, Mesh):
         return resource.spec.compatibility or "2.14"
     mesh = MESH.get(reader, "", resource.mesh) if resource.mesh else None
@@ -54,7 +54,7 @@ def line_of(resource: Resource, reader: Reader, default: KumaLine) -> KumaLine:
 def validation_errors(
     document: Mapping[str, Any], resource: Resource, previous: Resource | None
 ) -> Iterator[FieldError]:
-    """Why Kuma 3.0 refuses a decoded document. resource: as it will be stored."""
+    """Yield why Kuma 3.0 refuses a decoded document. resource: as it will be stored."""
     if KINDS[resource.kind].wrapped:  # it drops unknown fields of the old kinds
         yield from unknown(document)
     stored = previous.labels if previous is not None else {}
@@ -100,12 +100,12 @@ def _domains_without_port(passthrough: MeshPassthrough) -> Iterator[FieldError]:
 
 
 def unknown(document: Mapping[str, Any]) -> Iterator[FieldError]:
-    """The fields of a decoded document that its kind does not have."""
+    """Yield the fields of a decoded document that its kind does not have."""
     yield from (FieldError(path, "unknown field") for path in unknown_fields(document))
 
 
 def warnings(document: Mapping[str, Any], resource: Resource, line: KumaLine) -> Iterator[str]:
-    """What is accepted without an effect."""
+    """Yield what is accepted without an effect."""
     yield from (f"{path}: {WITHOUT_EFFECT}" for path in unknown_fields(document))
     if isinstance(resource.spec, MeshMetric) and line == "2.14":
         for index, backend in enumerate(resource.spec.default.backends or ()):

@@ -130,7 +130,7 @@ def _well_formed(labels: Mapping[str, str]) -> Iterator[FieldError]:
 def inherit_labels(
     resource: Resource, stored: Resource | None, control_plane: ControlPlane
 ) -> Mapping[str, str]:
-    """The labels of a document, and those that it cannot know.
+    """Return the labels of a document, and those that it cannot know.
 
     A zone that has left its Global may change the copies that it got from there, whose labels still have their origin
     and their name there. On a Global that was taken over from Kuma, resources have the labels from which the zones
@@ -153,7 +153,7 @@ def inherit_labels(
 
 
 def compute_labels(resource: Resource, control_plane: ControlPlane) -> dict[str, str]:
-    """The labels to store: those of the resource, and those that the control plane adds."""
+    """Return the labels to store: those of the resource, and those that the control plane adds."""
     kind = KINDS[resource.kind]
     labels = dict(resource.labels)
     if kind.read_only:  # observations, which nobody selects by labels

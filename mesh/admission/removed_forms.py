@@ -40,7 +40,7 @@ _FIELDS: Mapping[str, tuple[str, ...]] = {
 
 
 def warnings(resource: Resource) -> Iterator[str]:
-    """The removed forms that a decoded document has."""
+    """Yield the removed forms that a decoded document has."""
     yield from (f"{path}: {reason}; it stays in effect here" for path, reason in find_removed_forms(resource))
 
 

@@ -39,13 +39,13 @@ GENERATED = frozenset({"availableServices"})
 
 
 def size_errors(resource: Resource) -> tuple[FieldError, ...]:
-    """What is too large in a resource; () if nothing is."""
+    """Return what is too large in a resource; () if nothing is."""
     excess = islice(_excess(resource), _ERRORS_MAX)
     return tuple(FieldError(field, reason) for field, _, reason in excess)
 
 
 def is_no_larger(resource: Resource, stored: Resource) -> bool:
-    """Whether all that is too large in a resource is at least as large in the stored one."""
+    """Return whether all that is too large in a resource is at least as large in the stored one."""
     before = {field: size for field, size, _ in _excess(stored)}
     return all(size <= before.get(field, 0) for field, size, _ in _excess(resource))
 

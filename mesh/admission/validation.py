@@ -29,7 +29,7 @@ NAMED_AS_LABELS = frozenset({"Mesh", "Zone", "MeshService", "MeshExternalService
 
 
 def validate(resource: Resource, reader: Reader | None = None) -> list[FieldError]:
-    """All errors of a resource that is about to be written, [] when there are none.
+    """Return all errors of a resource that is about to be written, [] when there are none.
 
     `reader` reads the state before the write: an update is compared with the stored resource of the
     same key.  Without a reader, checks against other resources are skipped.
@@ -48,7 +48,7 @@ def validate(resource: Resource, reader: Reader | None = None) -> list[FieldErro
 
 
 def validate_delete(resource: Resource, reader: Reader) -> list[FieldError]:
-    """All reasons why a stored resource must not be deleted, [] when there are none."""
+    """Return all reasons why a stored resource must not be deleted, [] when there are none."""
     if resource.kind == "Secret":
         return list(secrets.in_use(resource, reader))
     if resource.kind == "Mesh" and reader.list("Dataplane", resource.name):

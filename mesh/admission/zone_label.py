@@ -13,7 +13,7 @@ from mesh.resource import ZONE_TAG, Resource
 
 
 def with_zone(resource: Resource, zone: str) -> Resource:
-    """A Dataplane with the local zone in its tags. Other kinds are returned unchanged.
+    """Return a Dataplane with the local zone in its tags. Other kinds are returned unchanged.
 
     The `zone` of a zone proxy stays empty, as in Kuma: there, it names the zone of a copy from elsewhere.
     """

@@ -249,7 +249,7 @@ _HEAD_NAMES = frozenset({"type", "mesh", "name", "labels", "creationTime", "modi
 
 
 def to_document(resource: Resource) -> dict[str, Any]:
-    """The JSON object of the API: type, mesh, name, times, labels, kri, then the spec."""
+    """Return the JSON object of the API: type, mesh, name, times, labels, kri, then the spec."""
     kind = KINDS[resource.kind]
     document: dict[str, Any] = {"type": resource.kind}
     if kind.scope == "mesh":
@@ -291,7 +291,7 @@ class _Document(msgspec.Struct, gc=False, omit_defaults=True, rename="camel"):
 
 
 def to_json(resource: Resource) -> bytes:
-    """The JSON text of `to_document`, in a fifth of the time, as lists may have thousands of them."""
+    """Return the JSON text of `to_document`, in a fifth of the time, as lists may have thousands of them."""
     kind = KINDS[resource.kind]
     labels = resource.labels
     document = _Document(
@@ -347,13 +347,13 @@ _encode_stored = msgspec.json.Encoder(order="deterministic").encode
 
 
 def encode_value(resource: Resource) -> bytes:
-    """What the log stores of a resource. Equal resources have equal bytes."""
+    """Return what the log stores of a resource. Equal resources have equal bytes."""
     stored = _stored_type(resource.kind)
     return _encode_stored(stored(resource.spec, dict(resource.labels), resource.status))
 
 
 def decode_value(key: ResourceKey, value: bytes, version: int, created_ms: int, modified_ms: int) -> Resource:
-    """A resource from its record. `key` may be any (kind, mesh, name).
+    """Return a resource from its record. `key` may be any (kind, mesh, name).
 
     Raises Undecodable for a kind or bytes that this version cannot read.
     """

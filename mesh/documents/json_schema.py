@@ -32,7 +32,7 @@ def components() -> dict[str, Schema]:
 
 
 def document_schema(kind: Kind) -> Schema:
-    """The schema of the whole document: head, spec and status."""
+    """Return the schema of the whole document: head, spec and status."""
     properties: dict[str, Schema] = {"type": {"type": "string", "enum": [kind.name]}}
     required = ["type", "name"]
     if kind.scope == "mesh":
@@ -58,7 +58,7 @@ def document_schema(kind: Kind) -> Schema:
 
 @lru_cache(maxsize=256)
 def schema_of(declared: type[Model]) -> Schema:
-    """The schema of a struct."""
+    """Return the schema of a struct."""
     return _schema(mi.type_info(declared))
 
 
@@ -118,7 +118,7 @@ def _property(field: mi.Field, meaning: str | None) -> Schema:
 
 
 def schema_default(field: mi.Field) -> Any:
-    """The default value of an absent field, or None."""
+    """Return the default value of an absent field, or None."""
     constant = getattr(field.default_factory, "value", None)
     if field.default_factory is not NODEFAULT and constant is not None:
         return constant
@@ -126,12 +126,12 @@ def schema_default(field: mi.Field) -> Any:
 
 
 def description_of(declared: type) -> str:
-    """The docstring of a struct as one line of prose."""
+    """Return the docstring of a struct as one line of prose."""
     return " ".join((declared.__dict__.get("__doc__") or "").split())
 
 
 def meanings(struct: mi.StructType) -> dict[str, str]:
-    """What the docstrings of a struct and its bases say as `name: meaning.`, by the names that users write.
+    """Return what the docstrings of a struct and its bases say as `name: meaning.`, by the names that users write.
 
     The key "" has what its own docstring says before that.
     """

@@ -63,7 +63,7 @@ def from_kubernetes(manifest: dict[str, Any], kind: Kind) -> dict[str, Any]:
 
 
 def to_kubernetes(resource: Resource, system_namespace: str = SYSTEM_NAMESPACE) -> dict[str, Any]:
-    """The manifest of the same resource (`?format=k8s`), without the labels that only concern VMs."""
+    """Return the manifest of the same resource (`?format=k8s`), without the labels that only concern VMs."""
     kind = KINDS[resource.kind]
     labels = {k: v for k, v in resource.labels.items() if k not in _OF_UNIVERSAL}
     metadata: dict[str, Any] = {"name": resource.name}

@@ -6,7 +6,7 @@ from decimal import Decimal, InvalidOperation
 
 
 def decimal(value: int | float | str) -> Decimal:
-    """The exact number. Raises ValueError with the text."""
+    """Return the exact number. Raises ValueError with the text."""
     try:
         return Decimal(str(value))
     except InvalidOperation:
@@ -14,5 +14,5 @@ def decimal(value: int | float | str) -> Decimal:
 
 
 def number(value: int | str) -> float:
-    """The number as a float. Raises ValueError with the text."""
+    """Return the number as a float. Raises ValueError with the text."""
     return float(decimal(value))

@@ -96,5 +96,5 @@ def _decimal(total: int, scale: int) -> str:
 
 
 def canonical(text: str) -> str:
-    """The form in which Go formats a Go duration."""
+    """Return the form in which Go formats a Go duration."""
     return format_ns(parse_ns(text))

@@ -25,14 +25,14 @@ class TemplateError(ValueError):
 
 
 def check_length(text: str) -> str:
-    """The text, unless it is too long for a name."""
+    """Return the text, unless it is too long for a name."""
     if len(text) > TEMPLATE_CHARS_MAX:
         raise TemplateError(f"template: the result is longer than {TEMPLATE_CHARS_MAX} characters")
     return text
 
 
 def format_value(value: Any) -> str:
-    """A value as an action prints it."""
+    """Return a value as an action prints it."""
     if value is None:
         return "<no value>"
     if isinstance(value, bool):

@@ -43,7 +43,7 @@ class Action(NamedTuple):
 
 
 def tokens_at(text: str, start: int) -> Action:
-    """The action that begins at `start`. Raises TemplateError."""
+    """Return the action that begins at `start`. Raises TemplateError."""
     at = start + 2
     trims_before = text.startswith("-", at) and text[at + 1 : at + 2] in tuple(_SPACE)
     at += trims_before

@@ -41,7 +41,7 @@ class Template:
     parts: tuple[_Part, ...]
 
     def render(self, fields: Mapping[str, str], labels: Mapping[str, str]) -> str:
-        """The text with fields and labels filled in.
+        """Return the text with fields and labels filled in.
 
         Raises TemplateError for an unknown field, an absent label, or a wrong argument of a function.
         """

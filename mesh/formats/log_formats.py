@@ -14,7 +14,7 @@ LOG_DIR = "accessLogDir"
 
 
 def log_dirs_of(metadata: Mapping[str, Any], default_dirs: Iterable[str]) -> tuple[str, ...]:
-    """The directories in which a node may write logs: that of its runner, or else those of the settings."""
+    """Return the directories in which a node may write logs: that of its runner, or else those of the settings."""
     named = metadata.get(LOG_DIR)
     return (named,) if named and isinstance(named, str) else tuple(default_dirs)
 

@@ -29,17 +29,17 @@ _BREAKS = str.maketrans("", "", "\r\n")
 
 
 def may_vary(raw: bytes) -> bool:
-    """Whether a JSON text may have spellings that the compiled decoders would silently misread."""
+    """Return whether a JSON text may have spellings that the compiled decoders would silently misread."""
     return _VARIANTS.search(raw) is not None
 
 
 def normalize(declared: Any, value: Any) -> Any:
-    """The JSON value in the plain form of a declared type. Unknown fields of objects are kept."""
+    """Return the JSON value in the plain form of a declared type. Unknown fields of objects are kept."""
     return _plain(_info(declared), value)
 
 
 def read(declared: type[_T], value: Any) -> _T:
-    """The typed value of a JSON value. Raises Invalid with all its faults."""
+    """Return the typed value of a JSON value. Raises Invalid with all its faults."""
     plain = normalize(declared, value)
     if errors := structural.validation_errors(declared, plain, ""):
         raise Invalid(errors)

@@ -31,7 +31,7 @@ _JSON_TYPES: tuple[tuple[type, str], ...] = (
 
 
 def validation_errors(declared: Any, value: Any, path: str) -> list[FieldError]:
-    """All errors of the JSON value `value` against a declared type; [] if there are none."""
+    """Return all errors of the JSON value `value` against a declared type; [] if there are none."""
     errors: list[FieldError] = []
     for error in _walk(_info(declared), value, path):
         errors.append(error)
@@ -60,7 +60,7 @@ def join(path: str, name: str) -> str:
 
 
 def json_type(value: Any) -> str:
-    """The JSON schema type of a value, as the engine names it."""
+    """Return the JSON schema type of a value, as the engine names it."""
     if value is None:
         return "null"
     for python, name in _JSON_TYPES:

@@ -86,7 +86,7 @@ def _authority(text: str) -> tuple[str, str, str]:
 
 
 def is_confidential(url: str) -> bool:
-    """Whether the network cannot read what is sent to a URL: it uses TLS, or leads to this machine."""
+    """Return whether the network cannot read what is sent to a URL: it uses TLS, or leads to this machine."""
     try:
         parts = urlsplit(url)
         host = parts.hostname or ""

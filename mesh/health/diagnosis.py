@@ -28,7 +28,7 @@ _HOLDS = {"last": "no connected proxy can take its place", "many": "many proxies
 
 
 def diagnose_topology(topology: Topology, now_s: float) -> Iterator[Diagnostic]:
-    """The diagnostics of all services and proxies. now_s: Unix seconds."""
+    """Yield the diagnostics of all services and proxies. now_s: Unix seconds."""
     for service in topology.services:
         yield from _of_service(service)
     for key, proxy in topology.proxies.items():
@@ -37,7 +37,7 @@ def diagnose_topology(topology: Topology, now_s: float) -> Iterator[Diagnostic]:
 
 
 def missing_identities(reader: Reader, topology: Topology, *, on_global: bool) -> Iterator[Diagnostic]:
-    """The connected proxies without a certificate that will get none, in meshes with MeshIdentities."""
+    """Yield the connected proxies without a certificate that will get none, in meshes with MeshIdentities."""
     meshes = {mesh.name for mesh in reader.list("Mesh") if has_issuing_identity(reader, mesh.name)}
     for key, proxy in topology.proxies.items() if meshes else ():
         is_suspect = key.mesh in meshes and proxy.status != "offline" and not proxy.certificate_expires
@@ -46,7 +46,7 @@ def missing_identities(reader: Reader, topology: Topology, *, on_global: bool) -
 
 
 def held_removals(reader: Reader, topology: Topology, zone: str) -> Iterator[Diagnostic]:
-    """The silent proxies of a zone that are kept beyond the retention time."""
+    """Yield the silent proxies of a zone that are kept beyond the retention time."""
     for mesh in sorted({key.mesh for key, proxy in topology.proxies.items() if proxy.status == "offline"}):
         for key, _, hold in silent_proxies(reader, mesh, zone):
             if hold is not None:
@@ -65,7 +65,7 @@ def unenforced_policies(reader: Reader) -> Iterator[Diagnostic]:
 
 
 def untrusted_zones(reader: Reader, zone: str) -> Iterator[Diagnostic]:
-    """The zones whose certificates other zones refuse. zone: the own one; "" on Global."""
+    """Yield the zones whose certificates other zones refuse. zone: the own one; "" on Global."""
     for mesh in reader.list("Mesh"):
         for other, domain in untrusted_domains(reader, mesh.name, zone):
             message = (
@@ -75,7 +75,7 @@ def untrusted_zones(reader: Reader, zone: str) -> Iterator[Diagnostic]:
 
 
 def failed_resources(reader: Reader) -> Iterator[Diagnostic]:
-    """The resources that are set aside, or from which something cannot be derived."""
+    """Yield the resources that are set aside, or from which something cannot be derived."""
     for key, failure in failures(reader).items():
         code = "set-aside" if failure.set_aside else "derivation-failed"
         yield diagnostic(code, (*key, ""), failure.message, failure.error)
@@ -98,7 +98,7 @@ def _of_credential(proxy: ProxySummary, credential: Credential) -> Iterator[Diag
 
 
 def unreachable_external_services(reader: Reader) -> Iterator[Diagnostic]:
-    """The MeshExternalServices that have no egress, and allow no direct connections."""
+    """Yield the MeshExternalServices that have no egress, and allow no direct connections."""
     for mesh in reader.list("Mesh"):
         for service in reader.list("MeshExternalService", mesh.name):
             if is_unreachable(reader, service):
@@ -108,7 +108,7 @@ def unreachable_external_services(reader: Reader) -> Iterator[Diagnostic]:
 
 
 def mismatched_references(reader: Reader) -> Iterator[Diagnostic]:
-    """The resources whose references to services do not fit `meshServices.mode` of their mesh."""
+    """Yield the resources whose references to services do not fit `meshServices.mode` of their mesh."""
     for kind in service_modes.KINDS:
         for resource in reader.list(kind):
             mesh = resource.mesh or resource.name
@@ -117,7 +117,7 @@ def mismatched_references(reader: Reader) -> Iterator[Diagnostic]:
 
 
 def unserved_inbounds(reader: Reader) -> Iterator[Diagnostic]:
-    """The services without a MeshService, each once, and the instances to which theirs does not lead."""
+    """Yield the services without a MeshService, each once, and the instances to which theirs does not lead."""
     diagnostics: dict[Diagnostic, None] = {}
     for dataplane in reader.list("Dataplane"):
         for code, service, message in problems_of(reader, dataplane):

@@ -14,12 +14,12 @@ from mesh.resource import Resource, ResourceKey
 
 
 def record_key(key: ResourceKey) -> ResourceKey:
-    """The key of the record about a resource."""
+    """Return the key of the record about a resource."""
     return FAILURE.key(_suffix(key))
 
 
 def record_of(failure: Failure) -> Resource:
-    """The resource that holds a failure in the log."""
+    """Return the resource that holds a failure in the log."""
     return FAILURE.resource(failure, _suffix(failure.key))
 
 
@@ -28,11 +28,11 @@ def _suffix(key: ResourceKey) -> str:
 
 
 def recorded_failures(reader: Reader) -> list[Failure]:
-    """The failures of all records, also those that do not hold any more."""
+    """Return the failures of all records, also those that do not hold any more."""
     records = (reader.get(*key) for key in reader.lookup("failure_record"))
     return [failure for record in records if record and (failure := FAILURE.value_of(record))]
 
 
 def failures(reader: Reader) -> dict[ResourceKey, Failure]:
-    """The present failures, by the key of their resource."""
+    """Return the present failures, by the key of their resource."""
     return {failure.key: failure for failure in recorded_failures(reader) if failure.holds(reader)}

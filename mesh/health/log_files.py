@@ -19,7 +19,7 @@ _KINDS = policies_with(lambda kind: kind.log_files)
 
 
 def log_files(resource: Resource) -> list[str]:
-    """The paths of the files that a resource makes proxies write."""
+    """Return the paths of the files that a resource makes proxies write."""
     kind = POLICY_KINDS.get(resource.kind)
     if kind is None or kind.log_files is None:
         return []
@@ -39,7 +39,7 @@ def log_file_warnings(resource: Resource, default_dirs: Sequence[str]) -> Iterat
 def unwritten_logs(
     reader: Reader, topology: Topology, zone: str, default_dirs: Sequence[str]
 ) -> Iterator[Diagnostic]:
-    """The policies with a file that a connected proxy of this zone does not write."""
+    """Yield the policies with a file that a connected proxy of this zone does not write."""
     for policy in (each for kind in _KINDS for each in reader.list(kind)):
         paths = [path for path in log_files(policy) if not may_write_log(path, ())]
         for key, proxy in topology.proxies.items() if paths else ():

@@ -13,7 +13,7 @@ from mesh.resource import MESH, ZONE, Resource
 
 
 def unreachable_outbounds(resource: Resource, reader: Reader) -> Iterator[str]:
-    """One sentence for each outbound of a Dataplane that cannot work, and for an external service that takes the
+    """Yield one sentence for each outbound of a Dataplane that cannot work, and for an external service that takes the
     outbounds of a service of the mesh; none for other kinds."""
     tag = resource.labels.get(STANDS_FOR) if resource.kind == "MeshExternalService" else None
     if tag and reader.lookup("dataplane_by_service", resource.mesh, tag):

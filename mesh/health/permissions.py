@@ -35,7 +35,7 @@ class Mismatch(NamedTuple):
 
 
 def mismatches(reader: Reader, mesh: str, among: Sequence[Resource] | None = None) -> Iterator[Mismatch]:
-    """The policies of a mesh that its certificates or proxies cannot enforce as they are written. among: the
+    """Yield the policies of a mesh that its certificates or proxies cannot enforce as they are written. among: the
     MeshTrafficPermissions and MeshTLS policies to look at; None: all."""
     has_ca = has_mesh_ca(reader, mesh)
     has_ids = has_issuing_identity(reader, mesh)

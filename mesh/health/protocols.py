@@ -36,7 +36,7 @@ _OF_LISTENERS = KINDS - {"MeshHealthCheck"}
 
 
 def misfits(reader: Reader, policies: Iterable[Resource]) -> Iterator[Mismatch]:
-    """The entries of these policies, which are of KINDS, that have no effect on what they select."""
+    """Yield the entries of these policies, which are of KINDS, that have no effect on what they select."""
     for stored in policies:
         policy = item_of(stored)
         for code, message in () if policy.meta.shadow else _misfits(reader, stored, policy):

@@ -62,12 +62,12 @@ class ProxySummary(Struct, frozen=True, rename="camel", kw_only=True):
     redirection_error: str = ""
 
     def serves(self, service: str) -> bool:
-        """Whether it is connected, and ready for traffic to one of its services."""
+        """Return whether it is connected, and ready for traffic to one of its services."""
         return self.status not in ("offline", "unready") and service not in self.unready_services
 
 
 def summarise(proxy: Resource, insight: Resource | None, own_zone: str) -> ProxySummary:
-    """The row of a proxy. own_zone: for proxies that name no zone."""
+    """Return the row of a proxy. own_zone: for proxies that name no zone."""
     stream = _current_stream(insight)
     is_connected = bool(stream.connect_time and not stream.disconnect_time)
     rejections = _rejections(stream.status) if stream.status and is_connected else ()
@@ -96,7 +96,7 @@ def summarise(proxy: Resource, insight: Resource | None, own_zone: str) -> Proxy
 
 
 def zone_of(resource: Resource, own_zone: str) -> str:
-    """The zone in which a proxy or service runs."""
+    """Return the zone in which a proxy or service runs."""
     return getattr(resource.spec, "zone", "") or resource.zone or own_zone
 
 

@@ -17,7 +17,7 @@ _PREFIX = "service "
 
 
 def is_about_service(warning: str) -> bool:
-    """Whether a warning of a write comes from `problems_of`."""
+    """Return whether a warning of a write comes from `problems_of`."""
     return warning.startswith(_PREFIX)
 
 
@@ -44,7 +44,7 @@ def problems_of(reader: Reader, dataplane: Resource) -> Iterator[tuple[str, str,
 
 
 def format_warning(service: str, predicate: str, remedy: str) -> str:
-    """One of the `problems_of` a Dataplane, for its author."""
+    """Return one of the `problems_of` a Dataplane, for its author."""
     return f"{_PREFIX}{service} {predicate}; {remedy}"
 
 

@@ -70,7 +70,7 @@ class _Services:
 
 
 def services_of(reader: Reader, proxies: Proxies, own_zone: str) -> list[ServiceSummary]:
-    """The services of all meshes, sorted by mesh, name and zone. own_zone: "" on Global."""
+    """Return the services of all meshes, sorted by mesh, name and zone. own_zone: "" on Global."""
     services = _Services()
     selected: set[ResourceKey] = set()
     for kind in _ROLES:
@@ -95,7 +95,7 @@ def services_of(reader: Reader, proxies: Proxies, own_zone: str) -> list[Service
 
 
 def service_name(resource: Resource) -> str:
-    """The name of the service that a resource declares."""
+    """Return the name of the service that a resource declares."""
     namespace = resource.namespace
     return f"{resource.display_name}.{namespace}" if namespace else resource.display_name
 

@@ -37,7 +37,7 @@ class Substitute(NamedTuple):
 
 
 def substitutes(resource: Resource, earlier: Sequence[Resource]) -> Iterator[Substitute]:
-    """What may take the place of a resource, best first. earlier: its earlier versions, newest first."""
+    """Yield what may take the place of a resource, best first. earlier: its earlier versions, newest first."""
     if resource.kind == permission.KIND.name:
         yield from _of_permission(resource, earlier[0] if earlier else None)
         return
@@ -57,7 +57,7 @@ def substitutes(resource: Resource, earlier: Sequence[Resource]) -> Iterator[Sub
 
 
 def with_first_ports(proxy: Resource) -> Resource:
-    """A Dataplane with only its first inbounds, outbounds and listeners."""
+    """Return a Dataplane with only its first inbounds, outbounds and listeners."""
     networking = proxy.spec.networking
     if networking is None:
         return proxy
@@ -133,7 +133,7 @@ def _without_new_allows(
 
 
 def failure_of(resource: Resource, error: str, substitute: Substitute) -> Failure:
-    """The failure that sets a resource aside."""
+    """Return the failure that sets a resource aside."""
     other = substitute.resource
     return Failure(
         resource.key,
@@ -148,7 +148,7 @@ def failure_of(resource: Resource, error: str, substitute: Substitute) -> Failur
 
 
 def replacements(view: View, set_aside: Sequence[Failure]) -> dict[ResourceKey, Resource | None]:
-    """The changes that turn a view into the effective one."""
+    """Return the changes that turn a view into the effective one."""
     changes: dict[ResourceKey, Resource | None] = {}
     for failure in set_aside:
         resource = view.get(*failure.key)
@@ -173,7 +173,7 @@ def _present_replacements(view: View) -> dict[ResourceKey, Resource | None]:
 
 
 def effective(view: View) -> View:
-    """The view that derivations read."""
+    """Return the view that derivations read."""
     changes = _present_replacements(view)
     return view.with_changes(view.index, changes.items())[0] if changes else view
 
@@ -186,7 +186,7 @@ class EffectiveView:
         self.view = effective(view)
 
     def follow(self, view: View, changes: Changes) -> tuple[View, Changes]:
-        """The effective view after some changes of the real one, and how it has changed."""
+        """Return the effective view after some changes of the real one, and how it has changed."""
         before, self.set_aside = self.set_aside, _present_replacements(view)
         if before or self.set_aside:
             keys = {*changes.keys, *before, *self.set_aside}

@@ -51,7 +51,7 @@ from mesh.resource import ConfigT, Resource, SpecT
 
 
 def default(value: Any) -> Any:
-    """A schema default: filled in when absent, and always written back.
+    """Return a schema default: filled in when absent, and always written back.
 
     (msgspec omits a field that equals its plain default; one made by a factory it keeps.)
     """

@@ -34,7 +34,7 @@ _DNS_NAME = re.compile(r"([a-zA-Z0-9_][a-zA-Z0-9_-]{0,62})(\.[a-zA-Z0-9_][a-zA-Z
 
 
 def key(path: str, name: str) -> str:
-    """The path of an entry of a map."""
+    """Return the path of an entry of a map."""
     return f'{path}["{name}"]'
 
 
@@ -47,7 +47,7 @@ def is_ip(text: str) -> bool:
 
 
 def is_dns_name(text: str) -> bool:
-    """Whether it may be a domain name, and is not a malformed IPv4 address."""
+    """Return whether it may be a domain name, and is not a malformed IPv4 address."""
     return len(text) <= NAME_CHARS_MAX and _DNS_NAME.fullmatch(text) is not None
 
 
@@ -71,7 +71,7 @@ def address(path: str, text: str) -> Errors:
 
 
 def protocol_error(text: str) -> str:
-    """Why the application of an inbound cannot speak this protocol; "" if it can. Case does not matter."""
+    """Return why the application of an inbound cannot speak this protocol; "" if it can. Case does not matter."""
     if text.lower() in (*PROTOCOLS, *_OTHER_PROTOCOLS):
         return ""
     return f'has an invalid value "{text}". Allowed values: {", ".join(PROTOCOLS)}'
@@ -114,7 +114,7 @@ def service_tag(path: str, tags: Mapping[str, str] | None) -> Errors:
 
 
 def is_base64(text: str) -> bool:
-    """Whether it is bytes in base64; line breaks are allowed."""
+    """Return whether it is bytes in base64; line breaks are allowed."""
     try:
         base64.b64decode(text.replace("\r", "").replace("\n", ""), validate=True)
     except (binascii.Error, ValueError):

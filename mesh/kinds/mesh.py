@@ -73,7 +73,7 @@ EXTERNAL_TYPES = ("vault", "acmpca", "command")
 
 
 def external_roots(mesh: str, backend: CertificateAuthorityBackend) -> Conf:
-    """The DataSource of an external CA's roots: `conf.cert`, or a Secret that the control plane creates."""
+    """Return the DataSource of an external CA's roots: `conf.cert`, or a Secret that the control plane creates."""
     given = (backend.conf or {}).get("cert")
     return given if isinstance(given, dict) else {"secret": f"{mesh}.ca-external-cert-{backend.name}"}
 

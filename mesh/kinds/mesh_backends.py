@@ -72,7 +72,7 @@ class Prometheus(Model):
 
 
 def read_conf(declared: type[_Settings], conf: Conf | None) -> tuple[_Settings, str]:
-    """The typed settings of a backend, and why they cannot be read, or ""."""
+    """Return the typed settings of a backend, and why they cannot be read, or ""."""
     try:
         return protobuf_json.read(declared, conf or {}), ""
     except Invalid as invalid:

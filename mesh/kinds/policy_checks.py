@@ -35,7 +35,7 @@ _NAME = re.compile(r"[a-z0-9.\-_]*")
 
 
 def is_system(resource: Resource) -> bool:
-    """Whether a mesh operator wrote the policy (always, on Universal)."""
+    """Return whether a mesh operator wrote the policy (always, on Universal)."""
     return resource.labels.get(POLICY_ROLE, "system") == "system"
 
 
@@ -50,7 +50,7 @@ def top_kind(ref: TargetRef | None) -> str:
 
 
 def includes_gateways(ref: TargetRef | None) -> bool:
-    """Whether the selected proxies may be gateways."""
+    """Return whether the selected proxies may be gateways."""
     if ref is None:
         return True
     if ref.kind in ("Mesh", "MeshSubset"):
@@ -203,7 +203,7 @@ def _spiffe_error(value: str, kind: str) -> str:
 
 
 def by_identity(given: Sequence[Match] | None) -> bool:
-    """Whether any match refers to the client's identity."""
+    """Return whether any match refers to the client's identity."""
     return any(match.spiffe_id is not None for match in given or ())
 
 
@@ -244,7 +244,7 @@ _NUMBER = re.compile(r"[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]{1,3})?")
 
 
 def number_of(value: int | str) -> float | None:
-    """The number in an int-or-string; None if it is not a decimal number."""
+    """Return the number in an int-or-string; None if it is not a decimal number."""
     if isinstance(value, str) and not _NUMBER.fullmatch(value):
         return None
     return float(value)
@@ -278,7 +278,7 @@ def otel(backend: OpenTelemetry, path: str, *, port_required: bool = False) -> E
 
 
 def is_host_port(address: str) -> bool:
-    """Whether an address is `host:port`, an IPv6 address being in brackets."""
+    """Return whether an address is `host:port`, an IPv6 address being in brackets."""
     host, _, port = address.rpartition(":")
     if ":" in host:
         host = host[1:-1] if host.startswith("[") and host.endswith("]") else ""
@@ -299,7 +299,7 @@ def hostname(value: str | None, path: str) -> Errors:
 
 
 def is_url(value: str) -> bool:
-    """Whether a value is an absolute URL with a valid host."""
+    """Return whether a value is an absolute URL with a valid host."""
     try:
         parts = urlsplit(value)
         host, _ = parts.hostname or "", parts.port  # reading the port checks it

@@ -94,5 +94,5 @@ _BY_ARG = {arg: kind for kind in _ALL for arg in (kind.name.lower(), kind.path, 
 
 
 def removed_kind(argument: str) -> RemovedKind | None:
-    """The removed kind with that name, URL path or name on the command line."""
+    """Return the removed kind with that name, URL path or name on the command line."""
     return _BY_ARG.get(argument.lower())

@@ -122,5 +122,5 @@ def kri(kind: str, mesh: str, zone: str, namespace: str, name: str, section: str
 
 
 def with_section(identifier: str, section: str) -> str:
-    """The identifier of one section (a named port, an inbound) of a resource."""
+    """Return the identifier of one section (a named port, an inbound) of a resource."""
     return identifier[: identifier.rindex("_") + 1] + section

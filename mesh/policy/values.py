@@ -52,11 +52,11 @@ class Entry:
 
 
 def target_of(policy: Item) -> TargetRef:
-    """The top-level targetRef; without one, a policy applies to the whole mesh."""
+    """Return the top-level targetRef; without one, a policy applies to the whole mesh."""
     ref: TargetRef | None = policy.spec.get("targetRef")
     return ref if ref else MESH
 
 
 def elements(policy: Item, field: str) -> Sequence[Mapping[str, Any]]:
-    """The list under `to`, `from` or `rules`, empty when absent."""
+    """Return the list under `to`, `from` or `rules`, empty when absent."""
     return policy.spec.get(field) or ()

@@ -38,7 +38,7 @@ def intended_identity(reader: Reader, dataplane: Resource, *, on_global: bool = 
 
 
 def gap_of(reader: Reader, dataplane: Resource, *, on_global: bool = False) -> Gap | None:
-    """Why a proxy is without identity; None if it has one, or needs none."""
+    """Return why a proxy is without identity; None if it has one, or needs none."""
     if not needs_identity(dataplane):
         return None
     identity = intended_identity(reader, dataplane, on_global=on_global)
@@ -62,13 +62,13 @@ def needs_identity(dataplane: Resource[Dataplane]) -> bool:
 
 
 def has_mesh_ca(reader: Reader, mesh: str) -> bool:
-    """Whether `Mesh.mtls` is enabled."""
+    """Return whether `Mesh.mtls` is enabled."""
     resource = MESH.get(reader, "", mesh)
     return resource is not None and resource.spec.enabled_ca is not None
 
 
 def has_issuing_identity(reader: Reader, mesh: str) -> bool:
-    """Whether a MeshIdentity of the mesh has a provider."""
+    """Return whether a MeshIdentity of the mesh has a provider."""
     return any(identity.spec.provider is not None for identity in MESH_IDENTITY.list(reader, mesh))
 
 

@@ -37,7 +37,7 @@ class Credential(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"
 
 
 def credential_in(insight: Resource | None) -> Credential:
-    """The record in an insight; an empty one if there is none, or an invalid one from another zone."""
+    """Return the record in an insight; an empty one if there is none, or an invalid one from another zone."""
     metadata = (insight.spec.metadata if insight is not None else None) or {}
     try:
         return msgspec.convert(metadata.get(CREDENTIAL, {}), Credential, strict=False)

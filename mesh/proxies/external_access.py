@@ -33,7 +33,7 @@ def stand_in(reader: Reader, mesh: str, zone: str, service: str) -> str:
 
 
 def services_open_to(reader: Reader, mesh: str, services: Iterable[str]) -> tuple[str, ...]:
-    """The sorted names of the external services whose labels name one of a proxy's services."""
+    """Return the sorted names of the external services whose labels name one of a proxy's services."""
     found = (
         reader.lookup("by_label", "MeshExternalService", mesh, DIRECT_FROM + each, "true")
         for each in services
@@ -55,7 +55,7 @@ def is_open_to_all(reader: Reader, service: Resource, *, is_plain: bool) -> bool
 
 
 def is_unreachable(reader: Reader, service: Resource) -> bool:
-    """Whether no proxy may connect to a service, and there is no egress that could."""
+    """Return whether no proxy may connect to a service, and there is no egress that could."""
     mesh = service.mesh
     has_ca = has_mesh_ca(reader, mesh)
     is_plain = not has_ca and not has_issuing_identity(reader, mesh)

@@ -22,7 +22,7 @@ KINDS = ("Dataplane", "MeshZoneAddress", "ZoneIngress", "ZoneEgress")
 
 
 def ip_of(reader: HasRecords, address: str) -> str:
-    """The IP address for a declared one; "" while the name server has not answered."""
+    """Return the IP address for a declared one; "" while the name server has not answered."""
     if not address or is_ip(address):
         return address
     return HOST_ADDRESS.get(reader, address.lower()) or ""
@@ -40,7 +40,7 @@ def at_ips(reader: HasRecords, networking: Networking | None) -> Networking | No
 
 
 def is_ip(text: str) -> bool:
-    """Whether it is an IPv4 or IPv6 address."""
+    """Return whether it is an IPv4 or IPv6 address."""
     try:
         ipaddress.ip_address(text)
     except ValueError:
@@ -49,7 +49,7 @@ def is_ip(text: str) -> bool:
 
 
 def host_names(resource: Resource) -> set[str]:
-    """The host names in a resource of KINDS at which proxies are reached, in lower case."""
+    """Return the host names in a resource of KINDS at which proxies are reached, in lower case."""
     return {address.lower() for address in _addresses(resource) if address and not is_ip(address)}
 
 

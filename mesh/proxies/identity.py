@@ -24,13 +24,13 @@ ID_CHARS_MAX = 2048
 
 
 def identity_for(reader: Reader, dataplane: Resource) -> Resource | None:
-    """The first MeshIdentity that selects a proxy and is in use; without one, the first that has a provider."""
+    """Return the first MeshIdentity that selects a proxy and is in use; without one, the first that has a provider."""
     identities = [each for each in identities_selecting(reader, dataplane) if each.spec.provider is not None]
     return next(filter(is_in_use, identities), identities[0] if identities else None)
 
 
 def identities_selecting(reader: Reader, dataplane: Resource) -> list[Resource]:
-    """The MeshIdentities that select a proxy: those with the most labels first, then by name."""
+    """Return the MeshIdentities that select a proxy: those with the most labels first, then by name."""
     identities = [
         (-len(labels), identity.name, identity)
         for identity in reader.list("MeshIdentity", dataplane.mesh)
@@ -41,19 +41,19 @@ def identities_selecting(reader: Reader, dataplane: Resource) -> list[Resource]:
 
 
 def selector_of(identity: Resource[MeshIdentity]) -> dict[str, str] | None:
-    """The labels that a proxy must have; None if the identity selects no proxy."""
+    """Return the labels that a proxy must have; None if the identity selects no proxy."""
     selector = identity.spec.selector.dataplane if identity.spec.selector else None
     return None if selector is None else dict(selector.match_labels or {})
 
 
 def is_ready(identity: Resource) -> bool:
-    """Whether certificates of this identity can be issued."""
+    """Return whether certificates of this identity can be issued."""
     conditions = identity.status.conditions if identity.status else ()
     return any(found.type == "Ready" and found.status == "True" for found in conditions)
 
 
 def is_in_use(identity: Resource[MeshIdentity]) -> bool:
-    """Whether an identity is or was ready. If its CA fails later, its proxies keep their certificates."""
+    """Return whether an identity is or was ready. If its CA fails later, its proxies keep their certificates."""
     was_ready = identity.status is not None and bool(identity.status.trust_domain)
     return identity.spec.provider is not None and (was_ready or is_ready(identity))
 
@@ -70,7 +70,7 @@ def announced_ids(reader: Reader, dataplane: Resource, zone: str) -> tuple[str, 
 
 
 def trust_domain(identity: Resource[MeshIdentity], zone: str) -> str:
-    """The trust domain of an identity, for the zone that wrote it, else `zone`. Raises TemplateError."""
+    """Return the trust domain of an identity, for the zone that wrote it, else `zone`. Raises TemplateError."""
     if identity.status is not None and identity.status.trust_domain:
         return str(identity.status.trust_domain)
     template = identity.spec.spiffe_id.trust_domain if identity.spec.spiffe_id else None
@@ -82,7 +82,7 @@ def trust_domain(identity: Resource[MeshIdentity], zone: str) -> str:
 
 
 def spiffe_id(identity: Resource[MeshIdentity], dataplane: Resource, zone: str) -> str:
-    """The SPIFFE ID that an identity gives to a proxy. Raises TemplateError."""
+    """Return the SPIFFE ID that an identity gives to a proxy. Raises TemplateError."""
     template = identity.spec.spiffe_id.path if identity.spec.spiffe_id else None
     labels = dataplane.labels
     fields = {
@@ -112,7 +112,7 @@ def valid_id(identity: Resource, dataplane: Resource, zone: str) -> str:
 
 
 def services_of(dataplane: Resource[Dataplane]) -> tuple[str, ...]:
-    """The names of a proxy in a certificate of `Mesh.mtls`: its services, sorted; without any, its workload."""
+    """Return the names of a proxy in a certificate of `Mesh.mtls`: its services, sorted; without any, its workload."""
     return dataplane.spec.services or tuple({dataplane.labels.get(WORKLOAD, "")} - {""})
 
 

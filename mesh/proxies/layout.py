@@ -94,14 +94,14 @@ def _destinations(reached: Iterable[tuple[Resource, Any]]) -> list[Json]:
 
 
 def protocol_of(port: Any) -> str:
-    """The protocol of a destination's port."""
+    """Return the protocol of a destination's port."""
     return str(getattr(port, "app_protocol", None) or getattr(port, "protocol", None) or "tcp")
 
 
 def reachable(
     reader: Reader, dataplane: Resource[Dataplane], *, restricted: bool
 ) -> Iterator[tuple[Resource, Any]]:
-    """The ports of destinations that a proxy can reach: those of its outbounds, and with redirection those in its
+    """Yield the ports of destinations that a proxy can reach: those of its outbounds, and with redirection those in its
     `reachableBackends`, else all of the mesh. restricted: none instead of all.
 
     A proxy without outbounds is taken for a redirected one, which only its runner may know.
@@ -127,7 +127,7 @@ def _ports_of(reader: Reader, dataplane: Resource, ref: Any) -> Iterator[tuple[R
 
 
 def destinations_of(reader: Reader, dataplane: Resource, ref: Any) -> list[Resource]:
-    """The resources to which a `backendRef` or reachable backend of a Dataplane refers, best first."""
+    """Return the resources to which a `backendRef` or reachable backend of a Dataplane refers, best first."""
     target = {
         "kind": ref.kind,
         "name": ref.name,
@@ -148,6 +148,6 @@ class _Match:
 
 
 def ports_of(service: Resource) -> list[Any]:
-    """The ports of a destination, each with `port` and `section`."""
+    """Return the ports of a destination, each with `port` and `section`."""
     match = getattr(service.spec, "match", None)
     return [_Match(match)] if match is not None else list(service.spec.ports)

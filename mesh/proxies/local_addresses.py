@@ -34,13 +34,13 @@ def is_local(address: str) -> bool:
 
 
 def is_loopback(address: str) -> bool:
-    """Whether it is a loopback IP address, in any notation."""
+    """Return whether it is a loopback IP address, in any notation."""
     ip = _parsed(address)
     return ip is not None and (ip.is_loopback or address == "::1")
 
 
 def is_localhost(name: str) -> bool:
-    """Whether it is `localhost` or a name below it (RFC 6761)."""
+    """Return whether it is `localhost` or a name below it (RFC 6761)."""
     return _last_label(name) == "localhost"
 
 

@@ -34,24 +34,24 @@ OFF, SENDS_PLAIN, PERMISSIVE, SENDS_TLS, STRICT = range(5)
 
 
 def step_of(reader: HasRecords, mesh: str) -> int | None:
-    """The step at which the proxies of a mesh are; None if the mode of the Mesh applies."""
+    """Return the step at which the proxies of a mesh are; None if the mode of the Mesh applies."""
     record = MTLS_STEP.stored(reader, mesh)
     return None if record is None else recorded_step(record)
 
 
 def token_of(reader: HasRecords, mesh: str) -> str:
-    """What proxies acknowledge once they have applied the present step of a mesh; "" if there is none."""
+    """Return what proxies acknowledge once they have applied the present step of a mesh; "" if there is none."""
     record, resource = MTLS_STEP.stored(reader, mesh), reader.get("Mesh", "", mesh)
     return "" if record is None or resource is None else f"mtls-{record.version}-{resource.version}"
 
 
 def recorded_step(record: Resource) -> int:
-    """The step in a record."""
+    """Return the step in a record."""
     return SENDS_TLS if MTLS_STEP.value_of(record) == SENDS_TLS else SENDS_PLAIN
 
 
 def target(mesh: Mesh) -> int:
-    """The position of proxies in the mode of a mesh."""
+    """Return the position of proxies in the mode of a mesh."""
     backend = mesh.enabled_ca
     if backend is None:
         return OFF
@@ -59,7 +59,7 @@ def target(mesh: Mesh) -> int:
 
 
 def next_step(position: int, mesh: Mesh) -> int | None:
-    """The step after a position, on the way to the mode of the mesh; None if there is none left."""
+    """Return the step after a position, on the way to the mode of the mesh; None if there is none left."""
     wanted = target(mesh)
     between = [
         step for step in (SENDS_PLAIN, SENDS_TLS) if min(position, wanted) < step < max(position, wanted)
@@ -85,7 +85,7 @@ def first_record(reader: Reader, previous: Resource, mesh: Resource[Mesh]) -> Re
 
 
 def departing_backend(reader: HasRecords, mesh: str) -> CertificateAuthorityBackend | None:
-    """The backend that goes on issuing while mTLS is switched off, for proxies that start or move meanwhile.
+    """Return the backend that goes on issuing while mTLS is switched off, for proxies that start or move meanwhile.
 
     If the Mesh no longer lists it, it is taken for a builtin one, whose Secrets are kept.
     """

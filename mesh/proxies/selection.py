@@ -9,7 +9,7 @@ from mesh.resource import Resource, ResourceKey
 
 
 def dataplanes_of(reader: Reader, service: Resource) -> list[Resource]:
-    """The Dataplanes that a MeshService selects, sorted by name, whether or not their inbounds are ready."""
+    """Return the Dataplanes that a MeshService selects, sorted by name, whether or not their inbounds are ready."""
     candidates = (reader.get(*key) for key in _candidates(reader, service))
     return [each for each in candidates if each is not None and is_selected(service, each)]
 
@@ -27,7 +27,7 @@ def _candidates(reader: Reader, service: Resource) -> tuple[ResourceKey, ...]:
 
 
 def is_selected(service: Resource, dataplane: Resource[Dataplane]) -> bool:
-    """Whether a MeshService selects a Dataplane: by its name, its labels, or the tags of one inbound."""
+    """Return whether a MeshService selects a Dataplane: by its name, its labels, or the tags of one inbound."""
     selector = service.spec.selector
     if selector.dataplane_ref is not None and selector.dataplane_ref.name:
         return bool(dataplane.name == selector.dataplane_ref.name)
@@ -41,7 +41,7 @@ def is_selected(service: Resource, dataplane: Resource[Dataplane]) -> bool:
 
 
 def dataplanes_of_gateway(reader: Reader, gateway: Resource) -> list[Resource]:
-    """The Dataplanes that serve a MeshGateway, sorted by name."""
+    """Return the Dataplanes that serve a MeshGateway, sorted by name."""
     own = item_of(gateway).meta
     gateways = (each for each in DATAPLANE.list(reader, gateway.mesh) if each.spec.is_builtin_gateway)
     return [each for each in gateways if proxy_of(reader, item_of(each)).gateway_meta == own]

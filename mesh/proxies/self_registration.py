@@ -82,7 +82,7 @@ TAGS: Mapping[str, Rule] = MappingProxyType({ZONE: Rule.CONTROL_PLANE, PROTOCOL_
 
 
 def outline(proxy: Resource) -> dict[str, Any]:
-    """The document of a proxy without its destinations, of which it may have thousands."""
+    """Return the document of a proxy without its destinations, of which it may have thousands."""
     if not DATAPLANE.owns(proxy) or proxy.spec.networking is None:
         return to_document(proxy)
     networking = changed(proxy.spec.networking, outbound=(), transparent_proxying=None)
@@ -97,7 +97,7 @@ def claimed_labels(dataplane: Resource) -> Iterator[tuple[str, dict[str, str]]]:
 
 
 def to_register(proxy: Resource, without: Collection[Pair] = ()) -> dict[str, Any]:
-    """The document of a proxy without these labels and tags, and without the fields of the control plane."""
+    """Return the document of a proxy without these labels and tags, and without the fields of the control plane."""
     labels = {name: value for name, value in proxy.labels.items() if name != FOR_PROXY}
     document = to_document(replace(proxy, labels=labels))
     for _, parent, key in fields_of(document, Rule.TAGS):

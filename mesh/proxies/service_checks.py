@@ -29,12 +29,12 @@ class ServiceCheck(NamedTuple):
 
 
 def service_checks(networking: Networking) -> dict[str, ServiceCheck]:
-    """The checks of a Dataplane's probed inbounds, by name."""
+    """Return the checks of a Dataplane's probed inbounds, by name."""
     return {each.name: each for each in _by_inbound(networking) if each is not None}
 
 
 def with_results(networking: Networking, services: Mapping[str, bool], envoy: bool | None) -> Any:
-    """The networking with the states that follow from the results of checks.
+    """Return the networking with the states that follow from the results of checks.
 
     services: whether the application answers, by the name of its check; a missing one changes nothing.
     envoy: whether Envoy accepts traffic; None: unknown.

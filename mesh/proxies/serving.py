@@ -36,7 +36,7 @@ NONE_CLOSED, ALL_CLOSED = ClosedPorts(), ClosedPorts(all=True)
 
 
 def closed_ports_in(insight: Resource | None) -> ClosedPorts:
-    """The closed ports of the proxy with this insight."""
+    """Return the closed ports of the proxy with this insight."""
     if insight is None or not insight.spec.subscriptions:
         return NONE_CLOSED
     last = insight.spec.subscriptions[-1]
@@ -46,22 +46,22 @@ def closed_ports_in(insight: Resource | None) -> ClosedPorts:
 
 
 def said_goodbye(insight: Resource | None) -> bool:
-    """Whether a proxy is known to stop, or to have stopped, on purpose."""
+    """Return whether a proxy is known to stop, or to have stopped, on purpose."""
     newest = insight.spec.subscriptions[-1:] if insight is not None else ()
     return any(each.state in ("draining", "goodbye") for each in newest)
 
 
 def takes_traffic(inbound: Inbound, closed: ClosedPorts) -> bool:
-    """Whether an inbound of a Dataplane is an endpoint."""
+    """Return whether an inbound of a Dataplane is an endpoint."""
     return inbound.is_ready and inbound.port not in closed
 
 
 def is_serving(resource: Resource) -> bool:
-    """Whether other zones may send traffic to a ZoneIngress or MeshZoneAddress."""
+    """Return whether other zones may send traffic to a ZoneIngress or MeshZoneAddress."""
     return resource.labels.get(SERVING) != "false"
 
 
 def serving_labels(resource: Resource, *, serving: bool) -> dict[str, str]:
-    """The labels of a ZoneIngress or MeshZoneAddress for which `is_serving` has this result."""
+    """Return the labels of a ZoneIngress or MeshZoneAddress for which `is_serving` has this result."""
     others = {key: value for key, value in resource.labels.items() if key != SERVING}
     return others if serving else {**others, SERVING: "false"}

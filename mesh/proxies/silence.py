@@ -48,12 +48,12 @@ class SilentProxy(NamedTuple):
 
 
 def is_silent(reader: Reader, kind: str, mesh: str, name: str) -> bool:
-    """Whether a proxy is silent. A derivation that asks does not depend on other changes of the insight."""
+    """Return whether a proxy is silent. A derivation that asks does not depend on other changes of the insight."""
     return bool(reader.lookup("silent_insight", INSIGHT_OF_KIND[kind], mesh, name))
 
 
 def silence_labels(resource: Resource, value: str) -> dict[str, str]:
-    """The labels of a resource with this value of SILENT; "" for none."""
+    """Return the labels of a resource with this value of SILENT; "" for none."""
     others = {key: each for key, each in resource.labels.items() if key != SILENT}
     return {**others, SILENT: value} if value else others
 

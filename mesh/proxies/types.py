@@ -20,7 +20,7 @@ INSIGHT_OF_KIND: Mapping[str, str] = MappingProxyType({kind: f"{kind}Insight" fo
 
 
 def type_in(metadata: Mapping[str, Any]) -> str:
-    """The proxy type in a node's metadata, which may be unknown; a sidecar if there is none."""
+    """Return the proxy type in a node's metadata, which may be unknown; a sidecar if there is none."""
     return str(metadata.get("dataplane.proxyType") or SIDECAR)
 
 

@@ -117,7 +117,7 @@ class Allowed(Struct, frozen=True, rename="camel"):
         return bool(self.deletions or self.changes)
 
     def with_all(self, held: Iterable[Held]) -> Allowed:
-        """The confirmation of these differences, too."""
+        """Return the confirmation of these differences, too."""
         deletions, changes = dict(self.deletions), dict(self.changes)
         for hold in held:
             deletions |= {hold.kind: hold.deleted} if hold.deleted else {}
@@ -125,11 +125,11 @@ class Allowed(Struct, frozen=True, rename="camel"):
         return Allowed(deletions, changes)
 
     def changed_kinds(self, held: Iterable[Held]) -> set[str]:
-        """The kinds whose held changes are exactly those that were confirmed."""
+        """Return the kinds whose held changes are exactly those that were confirmed."""
         return {each.kind for each in held if each.changed and self.changes.get(each.kind) == each.digest}
 
     def covers_any(self, held: Iterable[Held]) -> bool:
-        """Whether it would release some of these differences."""
+        """Return whether it would release some of these differences."""
         held = tuple(held)
         fits = (0 < each.deleted <= self.deletions.get(each.kind, 0) for each in held)
         return any(fits) or bool(self.changed_kinds(held))

@@ -51,7 +51,7 @@ class Permissions(Struct, frozen=True, rename="camel"):
         return is_limited or (self.without_token and not before.without_token)
 
     def allows_address(self, address: str) -> bool:
-        """Whether the zone may connect from an IP address; "" stands for an unknown one."""
+        """Return whether the zone may connect from an IP address; "" stands for an unknown one."""
         if not self.networks:
             return True
         try:
@@ -61,7 +61,7 @@ class Permissions(Struct, frozen=True, rename="camel"):
         return any(client in ipaddress.ip_network(network) for network in self.networks)
 
     def allows_mesh(self, mesh: str) -> bool:
-        """Whether the zone may receive and send resources of a mesh."""
+        """Return whether the zone may receive and send resources of a mesh."""
         return not self.meshes or mesh in self.meshes
 
     def part_of(self, resource: Resource) -> Resource | None:

@@ -77,7 +77,7 @@ class Failure(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"):
         return {"type": "Derived", "status": "False", "reason": reason, "message": message}
 
     def holds(self, reader: Reader) -> bool:
-        """Whether it is about the present resource. One that has been changed gets another try."""
+        """Return whether it is about the present resource. One that has been changed gets another try."""
         if self.reporter == GENERATORS:
             return True  # the resource may not exist, since it could not be generated
         resource = reader.get(*self.key)
@@ -88,5 +88,5 @@ class Failure(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"):
 
 @lru_cache(maxsize=256)
 def digest_of(resource: Resource) -> str:
-    """A hash of what users write of a resource."""
+    """Return a hash of what users write of a resource."""
     return hashlib.sha256(encode_value(replace(resource, status=None))).hexdigest()

@@ -64,7 +64,7 @@ def _cut(shown: Iterable[int], rows: Sequence[Sequence[str]], excess: int) -> Se
 
 
 def age(since: str, now: datetime) -> str:
-    """The time since an RFC 3339 time: "12s", "3m", "7h", "2d", "292y"; "never" when there is none."""
+    """Return the time since an RFC 3339 time: "12s", "3m", "7h", "2d", "292y"; "never" when there is none."""
     if not since:
         return "never"
     then = datetime.fromisoformat(since)
@@ -74,7 +74,7 @@ def age(since: str, now: datetime) -> str:
 
 
 def human_duration(seconds: float) -> str:
-    """One whole unit, the coarser the longer: 59s, 59m, 23h, 364d, 2y. A negative duration is "never"."""
+    """Return one whole unit, the coarser the longer: 59s, 59m, 23h, 364d, 2y. A negative duration is "never"."""
     whole = int(seconds)
     if whole < -1:
         return "never"

@@ -96,7 +96,7 @@ class ControlPlane:
 
 
 def parse(document: Mapping[str, Any]) -> ControlPlane:
-    """The inverse of ControlPlane.document."""
+    """Return the inverse of ControlPlane.document."""
     server = (document.get("coordinates") or {}).get("apiServer") or {}
     addresses = server.get("urls") or [server.get("url") or DEFAULT_ADDRESS]
     return ControlPlane(
@@ -112,7 +112,7 @@ def parse(document: Mapping[str, Any]) -> ControlPlane:
 
 
 def address_of(text: str) -> str:
-    """A URL without trailing slashes. Raises Error if it is not an HTTP URL."""
+    """Return a URL without trailing slashes. Raises Error if it is not an HTTP URL."""
     if not re.match(r"https?://[^/\s]", text):
         raise Error(f"address {text!r}: must be a URL such as http://localhost:5681")
     return text.rstrip("/")
@@ -162,7 +162,7 @@ class ContextFile:
         return [parse(document) for document in self.document["controlPlanes"] or []]
 
     def current(self, context: str = "") -> ControlPlane:
-        """The control plane of `context`, of the current one, or the local default."""
+        """Return the control plane of `context`, of the current one, or the local default."""
         wanted = context or self.document.get("currentContext") or ""
         for each in self.document["contexts"] or []:
             if each.get("name") == wanted:

@@ -125,7 +125,7 @@ class Api:
         return int((await self.get(replica, "/consistent"))["differencesSinceStart"])
 
     async def leader(self, replicas: Sequence[str]) -> str | None:
-        """The id of the leader that a quorum-holding replica among `replicas` knows."""
+        """Return the id of the leader that a quorum-holding replica among `replicas` knows."""
         for replica in replicas:
             try:
                 status = await self.get(replica, "/cluster")

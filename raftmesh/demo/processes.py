@@ -67,7 +67,7 @@ class Process:
         await self._process.wait()
 
     def log_tail(self) -> str:
-        """The last lines of its log, for error messages."""
+        """Return the last lines of its log, for error messages."""
         with open(self.log_path, "rb") as log:
             log.seek(max(0, log.seek(0, os.SEEK_END) - LOG_TAIL_BYTES))
             return log.read().decode(errors="replace")

@@ -70,7 +70,7 @@ def dataplane(
     outbound: int | None,
     backend: Mapping[str, Any] = BACKEND,
 ) -> dict[str, Any]:
-    """The Dataplane of a proxy: an inbound for its service, and an outbound for the backendRef `backend`."""
+    """Return the Dataplane of a proxy: an inbound for its service, and an outbound for the backendRef `backend`."""
     tags = {"kuma.io/service": service, "kuma.io/protocol": "http"}
     inbounds = [{"name": "http", "port": inbound, "servicePort": port, "serviceAddress": HOST, "tags": tags}]
     networking: dict[str, Any] = {"address": HOST, "inbound": inbounds}
@@ -81,7 +81,7 @@ def dataplane(
 
 
 def mesh_service(name: str, **labels: str) -> dict[str, Any]:
-    """A MeshService for the Dataplanes with these labels.
+    """Return a MeshService for the Dataplanes with these labels.
 
     A generated one requires the same inbound port at all instances, which those on one machine cannot have. So this
     one refers to the inbounds by name.
@@ -94,7 +94,7 @@ def mesh_service(name: str, **labels: str) -> dict[str, Any]:
 def make_proxy(
     directory: Path, control_plane: Cluster, document: dict[str, Any], port: int, *options: str
 ) -> Proxy:
-    """The proxy of a Dataplane, ZoneIngress or ZoneEgress. port: at which others reach it."""
+    """Return the proxy of a Dataplane, ZoneIngress or ZoneEgress. port: at which others reach it."""
     name = document["name"]
     path, token_path = directory / f"{name}.yaml", directory / f"{name}.token"
     path.write_text(yaml.safe_dump(document, sort_keys=False))

@@ -31,7 +31,7 @@ class ScenarioFailed(Exception):
 
 
 def route_to(version: str) -> dict[str, Any]:
-    """A MeshHTTPRoute that sends every request for `backend` to one version of it."""
+    """Return a MeshHTTPRoute that sends every request for `backend` to one version of it."""
     backend = {"kind": "MeshService", "name": f"backend-{version}", "port": SERVICE_PORT, "weight": 100}
     rule = {
         "matches": [{"path": {"type": "PathPrefix", "value": "/"}}],

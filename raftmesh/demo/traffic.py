@@ -48,7 +48,7 @@ class Tally:
         return f"traffic  {rates}   {shares}   (total {self.ok} ok, {self.failed} failed)"
 
     def versions_since(self, since: float) -> Counter[str | None]:
-        """The versions that served the requests finished after `since` (within the last second)."""
+        """Return the versions that served the requests finished after `since` (within the last second)."""
         return Counter(version for at, version in self.recent if at > since)
 
 

@@ -29,7 +29,7 @@ LASTING = ("Mesh", "MeshTrafficPermission", KIND, "Dataplane", "ZoneIngress", "Z
 
 
 def policy(number: int) -> dict[str, Any]:
-    """The policy that the write with this number changes."""
+    """Return the policy that the write with this number changes."""
     nobody = {"kind": "Dataplane", "labels": {"team": "nobody"}}
     default = {"connectionTimeout": f"{number + 1}ms"}
     spec = {"targetRef": nobody, "to": [{"targetRef": {"kind": "Mesh"}, "default": default}]}
@@ -37,7 +37,7 @@ def policy(number: int) -> dict[str, Any]:
 
 
 def number_of(document: Mapping[str, Any]) -> int:
-    """The number of the write that a policy has its content from."""
+    """Return the number of the write that a policy has its content from."""
     return int(str(document["spec"]["to"][0]["default"]["connectionTimeout"]).removesuffix("ms")) - 1
 
 
@@ -69,18 +69,18 @@ class Changes:
         self.written += count
 
     async def has_all(self, replica: Replica) -> bool:
-        """Whether a replica of a zone has the latest content of every policy."""
+        """Return whether a replica of a zone has the latest content of every policy."""
         latest = max(0, self.written - POLICIES)
         numbers = await numbers_in(self.api, replica)
         return numbers == set(range(latest, self.written))
 
     async def faults(self, replica: Replica) -> list[str]:
-        """What the history of a zone's replica has wrong."""
+        """Return what the history of a zone's replica has wrong."""
         return violations_in(await history(self.api, replica), self.written)
 
 
 def violations_in(events: Sequence[Mapping[str, Any]], written: int) -> list[str]:
-    """One line for each kind of fault in the events of a zone. written: the number of changes on Global."""
+    """Return one line for each kind of fault in the events of a zone. written: the number of changes on Global."""
     puts = Counter(number_of(event["resource"]) for event in events if _is_counted(event))
     violations: dict[str, list[Any]] = {
         "lost": sorted(set(range(written)) - set(puts)),
@@ -91,7 +91,7 @@ def violations_in(events: Sequence[Mapping[str, Any]], written: int) -> list[str
 
 
 def deleted_resources(events: Iterable[Mapping[str, Any]]) -> list[str]:
-    """The lasting resources that were deleted."""
+    """Return the lasting resources that were deleted."""
     return [f"{e['type']} {e['name']}" for e in events if e["op"] == "delete" and e["type"] in LASTING]
 
 
@@ -100,12 +100,12 @@ def _is_counted(event: Mapping[str, Any]) -> bool:
 
 
 async def numbers_in(api: Api, replica: Replica) -> set[int]:
-    """The numbers of the changes that the policies of a replica have their content from."""
+    """Return the numbers of the changes that the policies of a replica have their content from."""
     page = await api.get(replica.api, f"/meshes/{MESH}/meshtimeouts?size=1000&name={PREFIX}")
     return {number_of(each) for each in page["items"]}
 
 
 async def history(api: Api, replica: Replica) -> list[dict[str, Any]]:
-    """All events in the log of a replica."""
+    """Return all events in the log of a replica."""
     text = await api.get(replica.api, "/history?format=jsonl")
     return [orjson.loads(line) for line in str(text).splitlines()]

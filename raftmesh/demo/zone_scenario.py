@@ -132,7 +132,7 @@ class ZoneScenario:
     # --- conditions -----------------------------------------------------------------------
 
     async def linked(self) -> bool:
-        """Whether Global says that all zones are connected."""
+        """Return whether Global says that all zones are connected."""
         return await all_zones_connected(self._api, self._mesh)
 
     async def _have_all(self) -> bool:
@@ -167,7 +167,7 @@ class ZoneScenario:
 
 
 async def all_zones_connected(api: Api, mesh: LocalZones) -> bool:
-    """Whether Global says that all zones are connected."""
+    """Return whether Global says that all zones are connected."""
     running = mesh.global_.running_replicas()
     if len(running) < len(mesh.global_.replicas):
         return False

@@ -105,7 +105,7 @@ class LocalZones:
 
     @staticmethod
     def known_ports(zones: int, zone_replicas: int = ZONE_REPLICAS) -> Sequence[Sequence[int]]:
-        """The well-known ports of each replica, in the order in which they are used."""
+        """Return the well-known ports of each replica, in the order in which they are used."""
         return [GLOBAL_PORTS] * GLOBAL_REPLICAS + [ZONE_PORTS] * (zone_replicas + zones - 1)
 
     @staticmethod

@@ -116,7 +116,7 @@ class Core:
         return 2 * len(self.voters.intersection(ids)) > len(self.voters)
 
     def term_at(self, index: int) -> int | None:
-        """The term of the entry at `index`, or None when the journal does not contain it."""
+        """Return the term of the entry at `index`, or None when the journal does not contain it."""
         at = index - self.first_index
         return self._journal.term(at) if 0 <= at < len(self._journal) else None
 
@@ -138,7 +138,7 @@ class Core:
         return self._engine.heartbeat_at
 
     def replicates(self) -> bool:
-        """Whether there is another voter or an observer."""
+        """Return whether there is another voter or an observer."""
         return bool(self.peers or self.observers)
 
     def is_replicated(self) -> bool:
@@ -153,7 +153,7 @@ class Core:
         return int(self._engine.next_indexes.get(peer, 0))
 
     def replicates_to(self, peer: str) -> bool:
-        """Whether this node, as leader, keeps a next and a match index for `peer`."""
+        """Return whether this node, as leader, keeps a next and a match index for `peer`."""
         return peer in self._engine.match_indexes
 
     # --- events --------------------------------------------------------------------------
@@ -223,7 +223,7 @@ class Core:
         return index
 
     def changes_after(self, index: int) -> bool:
-        """Whether the log contains a membership change above `index`."""
+        """Return whether the log contains a membership change above `index`."""
         return bool(self._journal.positions(entry_types.MEMBERSHIP, index + 1 - self.first_index))
 
     def being_removed(self) -> set[str]:
@@ -263,7 +263,7 @@ class Core:
             self.set_voters(snapshot.voters)
 
     def is_behind(self, peer: str) -> bool:
-        """Whether the log no longer contains the entry that `peer` needs next."""
+        """Return whether the log no longer contains the entry that `peer` needs next."""
         return self.replicates_to(peer) and self.next_index(peer) <= self.first_index
 
     def send_heartbeat(self, peer: str) -> None:
@@ -291,7 +291,7 @@ class Core:
         return self.last_index, self.commit_index
 
     def entries_from(self, start: int | None, count: int | None, batch: bool) -> Sequence[Entry]:
-        """The entries from index `start` on: `count` of them, or as many as one message may contain."""
+        """Return the entries from index `start` on: `count` of them, or as many as one message may contain."""
         if start is None or start < self.first_index:
             return []
         at = start - self.first_index

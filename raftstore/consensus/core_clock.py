@@ -35,5 +35,5 @@ class Running:
 
 
 def now() -> float:
-    """The time of the running core, in seconds."""
+    """Return the time of the running core, in seconds."""
     return _running.stack[-1]()

@@ -79,7 +79,7 @@ def align(journal: Journal, snapshot: SnapshotMeta | None) -> None:
 def voters_at_start(
     journal: Journal, snapshot: SnapshotMeta | None, configured: Collection[str]
 ) -> Collection[str]:
-    """The current voters: from the last change in the log, else from the snapshot, else as configured."""
+    """Return the current voters: from the last change in the log, else from the snapshot, else as configured."""
     base = snapshot.index if snapshot else 0
     changes = journal.positions(entry_types.MEMBERSHIP, base + 1 - journal.first_index)
     if changes:

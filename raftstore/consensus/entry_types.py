@@ -48,7 +48,7 @@ class Change:
 
     @classmethod
     def of(cls, op: str, node: str, voters: frozenset[str]) -> Change:
-        """The change that adds or removes one of `voters`. Raises ValueError if it is not possible."""
+        """Return the change that adds or removes one of `voters`. Raises ValueError if it is not possible."""
         if not is_node_id(node):
             raise ValueError(f"{node!r} is not a node id")
         if op == "add" and node in voters:
@@ -88,7 +88,7 @@ def is_node_id(value: object) -> bool:
 
 
 def is_payload(payload: object, bytes_max: int) -> bool:
-    """Whether `payload` is a valid log entry."""
+    """Return whether `payload` is a valid log entry."""
     if not isinstance(payload, bytes) or not 0 < len(payload) <= bytes_max:
         return False
     if payload[:1] == MEMBERSHIP:

@@ -29,11 +29,11 @@ class Journal(Protocol):
     def last_index(self) -> int: ...
 
     def term(self, at: int, /) -> int:
-        """The term of the entry at list position `at`, without reading the entry, which may be on disk."""
+        """Return the term of the entry at list position `at`, without reading the entry, which may be on disk."""
         ...
 
     def size(self, at: int, /) -> int:
-        """The size in bytes of the payload at list position `at`."""
+        """Return the size in bytes of the payload at list position `at`."""
         ...
 
     def positions(self, first_byte: bytes, start: int, /) -> Sequence[int]:

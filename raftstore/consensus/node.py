@@ -218,11 +218,11 @@ class Node:
         return self._core.match_index(peer)
 
     def term_at(self, index: int) -> int | None:
-        """The term of the entry at `index`; None when the journal does not contain it."""
+        """Return the term of the entry at `index`; None when the journal does not contain it."""
         return self._core.term_at(index)
 
     def voters_at(self, index: int) -> tuple[str, ...]:
-        """The voters as of `index` (at most the applied index), for a snapshot at that index."""
+        """Return the voters as of `index` (at most the applied index), for a snapshot at that index."""
         start = index + 1 - self._core.first_index
         changes = self._journal.positions(entry_types.MEMBERSHIP, start)
         return Change.decode(self._journal[changes[0]][0]).before if changes else self.voters
@@ -265,7 +265,7 @@ class Node:
         return core.heartbeat_at - now if core.heartbeat_at >= now else self.config.idle_heartbeat_s
 
     def has_work(self) -> bool:
-        """Whether an immediate tick would commit, apply or send something."""
+        """Return whether an immediate tick would commit, apply or send something."""
         core = self._core
         return bool(self._outbox) or core.applied_index < core.commit_index or core.may_commit()
 

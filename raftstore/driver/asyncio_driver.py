@@ -76,7 +76,7 @@ class AsyncioDriver:
         thread.run(work, on_done)
 
     async def finished(self, lane: Lane, work: Callable[[], T]) -> T:
-        """The result of `work`, after all earlier jobs of the lane."""
+        """Return the result of `work`, after all earlier jobs of the lane."""
         done: asyncio.Future[T] = self._loop.create_future()
 
         def settle(result: T | BaseException) -> None:

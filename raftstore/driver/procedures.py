@@ -142,7 +142,7 @@ class Procedures:
             procedure.stop()
 
     def blocking(self, lane: Lane, work: Callable[[], T]) -> Promise[T]:
-        """The result of work that may block. The work is completed even if the procedure has been stopped."""
+        """Return the result of work that may block. The work is completed even if the procedure has been stopped."""
         promise: Promise[T] = Promise()
         self._driver.run(lane, work, promise.settle)
         return promise

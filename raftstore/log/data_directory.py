@@ -119,7 +119,7 @@ class DataDir:
         return self.meta.recovering
 
     def addresses(self) -> dict[str, str]:
-        """The last known addresses by replica; empty when there is no usable cache."""
+        """Return the last known addresses by replica; empty when there is no usable cache."""
         try:
             addresses: Any = json.loads((self.path / _ADDRESSES).read_text())
         except (OSError, ValueError):
@@ -149,7 +149,7 @@ class DataDir:
 
 
 def read_meta(path: Path | str) -> Meta | None:
-    """The identity of a data directory, or None for a new one. Takes no lock. Raises Corrupt, WrongDataDir."""
+    """Return the identity of a data directory, or None for a new one. Takes no lock. Raises Corrupt, WrongDataDir."""
     file = Path(path) / _META
     try:
         data = json.loads(file.read_bytes())

@@ -67,7 +67,7 @@ class Disk(Protocol):
 
 
 def disk_error(error: OSError, doing: str) -> StoreError:
-    """The typed error for a failed call: DiskFull may be retried, DiskFailed may not. doing: the operation."""
+    """Return the typed error for a failed call: DiskFull may be retried, DiskFailed may not. doing: the operation."""
     text = f"{doing}: {error.strerror or error}"
     return DiskFull(text) if error.errno in NO_SPACE else DiskFailed(text)
 

@@ -133,7 +133,7 @@ class LogEntries:
         return self._terms[at]
 
     def size(self, at: int) -> int:
-        """The size of the command in bytes."""
+        """Return the size of the command in bytes."""
         return self._sizes[at]
 
     def positions(self, first_byte: bytes, start: int) -> Iterator[int]:

@@ -81,7 +81,7 @@ class Header:
 
 @lru_cache(maxsize=256)
 def seeds_of(sequence: int, version: int = FORMAT_VERSION) -> Seeds:
-    """The initial values of the checksums of a segment's records."""
+    """Return the initial values of the checksums of a segment's records."""
     prefix = b"" if version == _UNSEEDED else sequence.to_bytes(8, "little")
     return {int(t): int(google_crc32c.value(prefix + bytes([t]))) for t in Type}
 
@@ -105,7 +105,7 @@ def encode_header(header: Header) -> bytes:
 
 
 def decode_header(data: bytes, name: str) -> tuple[Header, int]:
-    """The header and the offset after it. Raises Damage, or WrongDataDir for an unknown format."""
+    """Return the header and the offset after it. Raises Damage, or WrongDataDir for an unknown format."""
     if len(data) < HEADER_HEAD_BYTES:
         raise Damage(0, "the segment header is incomplete")
     magic, version, length, crc = _HEAD.unpack_from(data)
@@ -123,7 +123,7 @@ def decode_header(data: bytes, name: str) -> tuple[Header, int]:
 
 
 def encode_record(kind: Type, fields: tuple[Any, ...], seeds: Seeds) -> bytes:
-    """One framed record. Raises ValueError above WAL_RECORD_BYTES_MAX."""
+    """Return one framed record. Raises ValueError above WAL_RECORD_BYTES_MAX."""
     payload: bytes = msgpack.packb(fields)
     if len(payload) > WAL_RECORD_BYTES_MAX:
         raise ValueError(f"log record of {len(payload)} bytes; the limit is {WAL_RECORD_BYTES_MAX}")
@@ -131,7 +131,7 @@ def encode_record(kind: Type, fields: tuple[Any, ...], seeds: Seeds) -> bytes:
 
 
 def encode_sync(epoch: int, batch_bytes: int, seeds: Seeds) -> bytes:
-    """The sync record that starts a batch. batch_bytes: the size of the records after it."""
+    """Return the sync record that starts a batch. batch_bytes: the size of the records after it."""
     return _framed(Type.SYNC, msgpack.packb(_SYNC.pack(_SYNC_MARK, epoch, batch_bytes)), seeds)
 
 
@@ -161,7 +161,7 @@ class Raw(NamedTuple):
 
 
 def decode_record(data: bytes, offset: int, seeds: Seeds) -> Raw:
-    """The record at `offset`. Raises Damage."""
+    """Return the record at `offset`. Raises Damage."""
     start = offset + RECORD_HEAD_BYTES
     if start > len(data):
         raise Damage(offset, "the record's head is incomplete")
@@ -180,7 +180,7 @@ def decode_record(data: bytes, offset: int, seeds: Seeds) -> Raw:
 
 
 def later_epoch(data: bytes, offset: int, epoch: int, seeds: Seeds) -> int | None:
-    """The offset of an intact sync record with an epoch above `epoch`, at or after `offset`; or None."""
+    """Return the offset of an intact sync record with an epoch above `epoch`, at or after `offset`; or None."""
     at = data.find(_SYNC_MARK, offset)
     while at >= 0:
         start = at - 2 - RECORD_HEAD_BYTES
@@ -196,7 +196,7 @@ def later_epoch(data: bytes, offset: int, epoch: int, seeds: Seeds) -> int | Non
 
 
 def has_hole(data: bytes, start: int, end: int) -> bool:
-    """Whether a sector that [start, end) touches reads as zeros from `start` on, so was never written.
+    """Return whether a sector that [start, end) touches reads as zeros from `start` on, so was never written.
 
     start: the offset of a record. Its first byte is not zero, so little of its own sector may remain to check.
     """
@@ -210,5 +210,5 @@ def has_hole(data: bytes, start: int, end: int) -> bool:
 
 
 def is_blank(data: bytes, offset: int) -> bool:
-    """Whether only zeros follow: the unused end of a segment."""
+    """Return whether only zeros follow: the unused end of a segment."""
     return not any(data[offset : offset + RECORD_HEAD_BYTES]) and not data[offset:].strip(b"\0")

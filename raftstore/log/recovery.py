@@ -151,7 +151,7 @@ class _Batch:
 
 
 def place(sequence: int, offset: int) -> int:
-    """The position of a record as one number (entries.LogEntries.placed)."""
+    """Return the position of a record as one number (entries.LogEntries.placed)."""
     return sequence << 32 | offset
 
 

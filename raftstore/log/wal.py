@@ -165,7 +165,7 @@ class Wal:
         return self._durable_lsn >= self._hard_state_lsn
 
     def pending(self) -> bool:
-        """Whether changes are waiting to be written."""
+        """Return whether changes are waiting to be written."""
         return bool(self._buffer or self._unwritten)
 
     @property
@@ -223,15 +223,15 @@ class Wal:
         return len(self._log)
 
     def term(self, at: int) -> int:
-        """The term of the entry at position `at`. This and the next two methods do not read from disk."""
+        """Return the term of the entry at position `at`. This and the next two methods do not read from disk."""
         return self._log.term(at)
 
     def size(self, at: int) -> int:
-        """The size in bytes of the command at position `at`."""
+        """Return the size in bytes of the command at position `at`."""
         return self._log.size(at)
 
     def positions(self, first_byte: bytes, start: int) -> list[int]:
-        """The positions from `start` on whose commands begin with that byte."""
+        """Return the positions from `start` on whose commands begin with that byte."""
         return list(self._log.positions(first_byte, start))
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:
@@ -270,7 +270,7 @@ class Wal:
     # --- group commit -----------------------------------------------------------------
 
     def take(self) -> Batch | None:
-        """The waiting records as one batch for write(), or else the last batch that is not written yet.
+        """Return the waiting records as one batch for write(), or else the last batch that is not written yet.
 
         None when everything is on disk.
         """

@@ -61,7 +61,7 @@ class Addresses:
         self._directory.remember_addresses(self.known)
 
     def to_share(self) -> dict[str, str]:
-        """The addresses that are useful to other replicas."""
+        """Return the addresses that are useful to other replicas."""
         return {node_id: where for node_id, where in self.known.items() if not is_anywhere(where)}
 
     def dial(self) -> None:
@@ -74,5 +74,5 @@ class Addresses:
 
 
 def is_anywhere(address: str | None) -> bool:
-    """Whether the address is only a listening address such as "0.0.0.0:5683", which others cannot use."""
+    """Return whether the address is only a listening address such as "0.0.0.0:5683", which others cannot use."""
     return address is None or address.startswith(("0.0.0.0:", "[::]:", ":"))

@@ -86,11 +86,11 @@ class Membership:
         return self._record
 
     def pending(self) -> str:
-        """The change that is under way, or ""."""
+        """Return the change that is under way, or ""."""
         return membership_record.unfinished(self.record, self._voters())
 
     def role_of(self, node_id: str) -> Wanted:
-        """The role that operators want a replica to have. The initial replicas have no entry, and are voters."""
+        """Return the role that operators want a replica to have. The initial replicas have no entry, and are voters."""
         line = self.record.get(node_id)
         return Wanted.VOTER if line is None else line.wanted
 

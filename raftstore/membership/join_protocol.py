@@ -108,7 +108,7 @@ def grant_key(token_id: str) -> Key:
 
 
 def make_request(token: Token, node_id: str, address: str, key: ec.EllipticCurvePrivateKey) -> dict[str, Any]:
-    """The request to send. address: "host:port" at which the other replicas reach the new one."""
+    """Return the request to send. address: "host:port" at which the other replicas reach the new one."""
     check_node_id(node_id)
     csr = (
         x509.CertificateSigningRequestBuilder().subject_name(common_name(node_id)).sign(key, hashes.SHA256())

@@ -30,7 +30,7 @@ def common_name(name: str) -> x509.Name:
 
 
 def host_name(host: str) -> x509.GeneralName:
-    """An IP address or a DNS name, for the subject alternative names."""
+    """Return an IP address or a DNS name, for the subject alternative names."""
     try:
         return x509.IPAddress(ipaddress.ip_address(host))
     except ValueError:
@@ -49,7 +49,7 @@ def certificate_builder(
     not_before_s: float,
     not_after_s: float,
 ) -> x509.CertificateBuilder:
-    """A certificate without extensions, with a random serial number. Times are Unix seconds."""
+    """Return a certificate without extensions, with a random serial number. Times are Unix seconds."""
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
@@ -62,12 +62,12 @@ def certificate_builder(
 
 
 def new_ec_key() -> ec.EllipticCurvePrivateKey:
-    """A new P-256 key. Takes a fraction of a millisecond."""
+    """Return a new P-256 key. Takes a fraction of a millisecond."""
     return ec.generate_private_key(ec.SECP256R1())
 
 
 def private_pem(key: PrivateKey, *, is_traditional: bool = False) -> bytes:
-    """The key, unencrypted: as PKCS #8, or in the older format of its algorithm, which Kuma uses."""
+    """Return the key, unencrypted: as PKCS #8, or in the older format of its algorithm, which Kuma uses."""
     form = (
         serialization.PrivateFormat.TraditionalOpenSSL
         if is_traditional

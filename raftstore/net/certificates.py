@@ -122,7 +122,7 @@ def issue(directory: Path | str, node_id: str, hosts: Iterable[str] = (), *, day
 def sign_request(
     directory: Path | str, node_id: str, request: bytes, hosts: Iterable[str] = (), *, days: int = NODE_DAYS
 ) -> bytes:
-    """The certificate (PEM) of `node_id` for the key of a certificate request (PEM). hosts: as for `issue`.
+    """Return the certificate (PEM) of `node_id` for the key of a certificate request (PEM). hosts: as for `issue`.
 
     All other fields of the request are ignored. Raises BadCertificate.
     """
@@ -174,7 +174,7 @@ def _sign(
 
 
 def cluster_id(ca_path: Path | str) -> str:
-    """The id of the cluster whose CA this is: 128 bits of the SHA-256 of its first certificate."""
+    """Return the id of the cluster whose CA this is: 128 bits of the SHA-256 of its first certificate."""
     der = _first_certificate(Path(ca_path)).public_bytes(serialization.Encoding.DER)
     return hashlib.sha256(der).hexdigest()[:32]
 

@@ -27,7 +27,7 @@ class FrameError(ValueError):
 
 
 def encode(value: object, bytes_max: int) -> bytes:
-    """One frame. Raises FrameError if it exceeds `bytes_max`, or if msgpack does not support the value."""
+    """Return one frame. Raises FrameError if it exceeds `bytes_max`, or if msgpack does not support the value."""
     try:
         body = _pack(value)
     except (TypeError, ValueError, OverflowError) as error:
@@ -49,7 +49,7 @@ class FrameDecoder:
         self._buffer += data
 
     def next(self) -> tuple[Value] | None:
-        """The next value in a 1-tuple, as the value may be None. Returns None if more bytes are needed.
+        """Return the next value in a 1-tuple, as the value may be None. Returns None if more bytes are needed.
 
         Raises FrameError; the decoder must not be used afterwards.
         """

@@ -61,6 +61,6 @@ class Tls:
 
 
 def load_tls(directory: Path | str, node_id: str) -> Tls:
-    """The TLS contexts of `node_id`, from ca.pem, <node_id>.pem and <node_id>.key. Raises BadCertificate."""
+    """Return the TLS contexts of `node_id`, from ca.pem, <node_id>.pem and <node_id>.key. Raises BadCertificate."""
     directory = Path(directory)
     return Tls(directory, check_node(directory, node_id))

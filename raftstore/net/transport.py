@@ -254,7 +254,7 @@ class Transport:
         return peer in self._links
 
     def answers_queries(self, peer: str) -> bool:
-        """Whether `peer` is connected, and has announced that it does."""
+        """Return whether `peer` is connected, and has announced that it does."""
         return peer in self._links and self._links[peer].answers_queries
 
     def backlog_bytes(self, peer: str) -> int:

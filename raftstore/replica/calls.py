@@ -40,7 +40,7 @@ class Calls:
         self._answering = 0
 
     async def call(self, peer: str, op: str, argument: str) -> str:
-        """The response of `peer`. Raises Unavailable."""
+        """Return the response of `peer`. Raises Unavailable."""
         number, answered = next(self._numbers), Promise[str]()
         self._waiting[number] = answered
         try:

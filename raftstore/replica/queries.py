@@ -34,7 +34,7 @@ class Queries:
         self._answering: set[asyncio.Task[None]] = set()
 
     async def ask(self, members: Iterable[str], query: bytes) -> dict[str, Answers]:
-        """The responses of the workers of each member; () for a member that did not answer."""
+        """Return the responses of the workers of each member; () for a member that did not answer."""
         peers = [member for member in members if member != self._id]
         responses = await asyncio.gather(self._ask_workers(query), *(self._ask_peer(p, query) for p in peers))
         return dict(zip((self._id, *peers), responses, strict=True))

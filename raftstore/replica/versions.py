@@ -46,7 +46,7 @@ class Versions:
                 log.warning("cannot record the cluster version in %s yet: %s", self._directory.path, error)
 
     def completed(self, status: Status) -> Status:
-        """The status with the release and version of this replica, and of each member that is connected."""
+        """Return the status with the release and version of this replica, and of each member that is connected."""
 
         def complete(member: Member) -> Member:
             if member.id == status.id:

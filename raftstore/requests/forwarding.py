@@ -140,7 +140,7 @@ class Forwarder:
         self._routeless_since = now
 
     def flush(self, now: float) -> list[Request]:
-        """The requests to send now, in order."""
+        """Return the requests to send now, in order."""
         if self._resume_at is not None and now >= self._resume_at:
             self._restart()
         if self._route is None or self._resume_at is not None:

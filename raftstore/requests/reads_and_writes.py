@@ -83,7 +83,7 @@ class Requests:
         self._ask_index(self._reads.add(deadline, on_done), deadline)
 
     def named(self, txn: Txn) -> Txn:
-        """The transaction with a request id, without which a retry could apply twice, and with `via`."""
+        """Return the transaction with a request id, without which a retry could apply twice, and with `via`."""
         if txn.request_id and txn.via:
             return txn
         self._named += 1

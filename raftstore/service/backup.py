@@ -37,7 +37,7 @@ _READ_BYTES = 1 << 20
 
 
 async def stream(replica: Replica) -> AsyncIterator[bytes]:
-    """The bytes of a backup of a running replica, with all writes that were acknowledged before the call.
+    """Yield the bytes of a backup of a running replica, with all writes that were acknowledged before the call.
 
     The state is immutable, so later writes neither wait for the backup nor appear in it. Raises Unavailable.
     """

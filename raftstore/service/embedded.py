@@ -58,7 +58,7 @@ class EmbeddedStore:
         return await self.replica.checksum()
 
     def backup(self) -> AsyncIterator[bytes]:
-        """The bytes of a backup (raftstore/service/backup.py)."""
+        """Yield the bytes of a backup (raftstore/service/backup.py)."""
         return stream(self.replica)
 
     async def status(self) -> Status:

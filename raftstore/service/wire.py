@@ -33,7 +33,7 @@ def error_to_wire(error: StoreError) -> tuple[str, str, tuple[object, ...]]:
 
 
 def error_from_wire(name: object, message: object, details: object) -> StoreError:
-    """The inverse of error_to_wire. Raises ValueError for other shapes."""
+    """Return the inverse of error_to_wire. Raises ValueError for other shapes."""
     match name, message, details:
         case "Unavailable", str(reason), ((None | str()) as leader,):
             return Unavailable(reason, leader)

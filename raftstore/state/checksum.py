@@ -30,7 +30,7 @@ async def checksum(feed: Feed) -> Checksum:
 
 
 async def sum_of(records: Iterable[Record]) -> int:
-    """The sum of a reader's records; equal to that of a checksum for the same content at the same index."""
+    """Return the sum of a reader's records; equal to that of a checksum for the same content at the same index."""
     total = 0
     async for part in paced(_parts(records), SHARE):
         total += part

@@ -15,11 +15,11 @@ VERSION_KEY = Key(OWN_KIND, "", "version")
 
 
 def version_of(state: State) -> int:
-    """The cluster version of a state; 1 without a record."""
+    """Return the cluster version of a state; 1 without a record."""
     record = state.get(VERSION_KEY)
     return FIRST_VERSION if record is None else int(record.value)
 
 
 def put_version(version: int) -> Put:
-    """The write that sets the cluster version."""
+    """Return the write that sets the cluster version."""
     return Put(VERSION_KEY, b"%d" % version)

@@ -29,7 +29,7 @@ STEP = 200
 
 
 def hash_of(member: object) -> int:
-    """The hash of one member, which msgpack must be able to encode."""
+    """Return the hash of one member, which msgpack must be able to encode."""
     return int.from_bytes(blake2b(pack(member), digest_size=DIGEST_BYTES).digest(), "big")
 
 

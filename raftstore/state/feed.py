@@ -104,7 +104,7 @@ class Reader:
             self._snapshot = _snapshot(after, state)
 
     def next(self, now: float) -> FeedItem | None:
-        """The next item, or None if there is none until the feed changes or `bookmark_at`. Raises Compacted.
+        """Return the next item, or None if there is none until the feed changes or `bookmark_at`. Raises Compacted.
 
         now: seconds of any monotonic clock.
         """
@@ -280,7 +280,7 @@ class Feed:
         return self.reader_type(self, node, after, bookmark_s=bookmark_s)
 
     def seek(self, after: int) -> _Node:
-        """The last node at or below `after`. Raises Compacted."""
+        """Return the last node at or below `after`. Raises Compacted."""
         at = bisect_right(self._nodes, after, lo=self._first, key=_index) - 1
         if at < self._first:
             raise Compacted(after, self.first_index)

@@ -97,7 +97,7 @@ class _Work:
         self._applied = Outcome(index)  # shared by all transactions whose guards are true
 
     def state(self) -> State:
-        """The new state. Must be called only once, at the end."""
+        """Return the new state. Must be called only once, at the end."""
         requests = self.requests.done().forget(
             self.log_time_ms,
             count_min=limits.REQUESTS_REMEMBERED_MIN,

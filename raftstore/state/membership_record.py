@@ -62,7 +62,7 @@ MembershipRecord = Mapping[str, Entry]
 
 
 def decode(value: bytes | None) -> dict[str, Entry]:
-    """The entries of a record's value; None: there is no record yet. Raises Corrupt."""
+    """Return the entries of a record's value; None: there is no record yet. Raises Corrupt."""
     if value is None:
         return {}
     try:
@@ -172,7 +172,7 @@ def _without_old_tombstones(record: MembershipRecord, node_id: str) -> dict[str,
 
 
 def is_gone(record: MembershipRecord, voters: Collection[str], node_id: str) -> bool:
-    """Whether a replica is removed and has no vote any more, so that no connection to it is needed."""
+    """Return whether a replica is removed and has no vote any more, so that no connection to it is needed."""
     line = record.get(node_id) or record.get(ALL_OTHERS)
     return line is not None and line.wanted is Wanted.REMOVED and node_id not in voters
 
@@ -191,7 +191,7 @@ class Step:
 def next_step(
     record: MembershipRecord, voters: Collection[str], leader: str, caught_up: Mapping[str, int]
 ) -> Step | None:
-    """The next single change that brings the voters closer to the record, or None.
+    """Return the next single change that brings the voters closer to the record, or None.
 
     leader: the replica that calls this. caught_up: replica -> last log index, of those that are connected and almost
     as up to date as the leader; others are neither added nor made the leader. A voter is removed only while a majority

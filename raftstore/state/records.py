@@ -66,12 +66,12 @@ class Records:
         return edit.done()
 
     def scan(self, scope: Scope = Scope()) -> Iterator[Record]:
-        """The records of a scope, in undefined order. Does not read other records."""
+        """Yield the records of a scope, in undefined order. Does not read other records."""
         for names in self._buckets(scope):
             yield from names.values()
 
     def any(self, scope: Scope) -> Record | None:
-        """The record with the smallest key of the scope, or None if it is empty."""
+        """Return the record with the smallest key of the scope, or None if it is empty."""
         keys = [record.key for names in self._buckets(scope) for record in names.values()]
         return self.get(min(keys)) if keys else None
 
@@ -123,7 +123,7 @@ class RecordsEdit:
         return old
 
     def done(self, total: int | None = None) -> Records:
-        """The records with all changes so far; more may follow. total: the digest, if the caller knows it."""
+        """Return the records with all changes so far; more may follow. total: the digest, if the caller knows it."""
         tree = self._tree
         for (kind, mesh), mutation in self._open.items():
             meshes: Meshes = tree.get(kind) or Map()

@@ -93,7 +93,7 @@ def header_of(
 
 
 def encode(header: Header, state: State) -> Iterator[bytes]:
-    """The file's bytes, one chunk per step; a step takes about a millisecond."""
+    """Yield the file's bytes, one chunk per step; a step takes about a millisecond."""
     crc = 0
     for data in _body(header, state):
         crc = google_crc32c.extend(crc, data)
@@ -141,7 +141,7 @@ def snapshot_name(index: int) -> str:
 
 
 def index_of(name: str) -> int:
-    """The index of the snapshot in a file, or in a part of one."""
+    """Return the index of the snapshot in a file, or in a part of one."""
     return int(name[:20])
 
 
@@ -209,7 +209,7 @@ TRAILER_BYTES_MAX = 64
 
 
 def identity(tail: bytes) -> int:
-    """The identity of a snapshot: the checksum of all its bytes, from its trailer.
+    """Return the identity of a snapshot: the checksum of all its bytes, from its trailer.
 
     tail: its last TRAILER_BYTES_MAX bytes. Index and size are not enough, because snapshots of two replicas at the
     same index contain the same state in different order. Raises Corrupt.
@@ -223,7 +223,7 @@ def identity(tail: bytes) -> int:
 
 
 def intact_bytes(blocks: Iterable[bytes]) -> int:
-    """The length of the complete and intact chunks at the start of a file; fast, because nothing is decoded."""
+    """Return the length of the complete and intact chunks at the start of a file; fast, because nothing is decoded."""
     buffer, offset = bytearray(), 0
     for data in blocks:
         buffer += data
@@ -289,7 +289,7 @@ class SnapshotReader:
         return self.offset
 
     def finish(self) -> Snapshot:
-        """The snapshot. Raises Corrupt when it is incomplete."""
+        """Return the snapshot. Raises Corrupt when it is incomplete."""
         if self._result is None:
             raise self._corrupt("the trailer is missing")
         return self._result
@@ -412,7 +412,7 @@ def load(disk: Disk, name: str, *, cluster_id: str | None = None) -> Snapshot:
 
 
 def read_blocks(disk: Disk, name: str, start: int = 0) -> Iterator[bytes]:
-    """The file's bytes from `start` on. Blocks. Raises DiskFailed."""
+    """Yield the file's bytes from `start` on. Blocks. Raises DiskFailed."""
     try:
         while data := disk.read_at(name, start, READ_BYTES):
             yield data
@@ -422,7 +422,7 @@ def read_blocks(disk: Disk, name: str, start: int = 0) -> Iterator[bytes]:
 
 
 def load_latest(disk: Disk, *, cluster_id: str | None = None) -> Snapshot | None:
-    """The newest snapshot, or None when there is none. Blocks. Raises Corrupt with the remedy.
+    """Return the newest snapshot, or None when there is none. Blocks. Raises Corrupt with the remedy.
 
     It does not fall back to an older one: the log between the two is dropped already.
     """

@@ -46,7 +46,7 @@ class Context(Reader, Protocol):
     """Through which a derivation reads the view and other results. Every read is recorded."""
 
     def derive(self, query: Query) -> Any:
-        """The result of another derivation. Raises DerivationFailed, Cycle."""
+        """Return the result of another derivation. Raises DerivationFailed, Cycle."""
 
 
 class Derivation(Generic[P, R]):
@@ -66,7 +66,7 @@ class Derivation(Generic[P, R]):
         return result
 
     def query(self, *args: P.args, **kwargs: P.kwargs) -> Query:
-        """The identity of a result, e.g. to watch it."""
+        """Return the identity of a result, e.g. to watch it."""
         if kwargs:
             raise TypeError(f"{self.name}: keyword arguments are not supported; pass them by position")
         return Query(self, args)

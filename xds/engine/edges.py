@@ -16,7 +16,7 @@ TUPLE_MAX = 12
 
 
 def with_edge(edges: Edges[T], edge: T) -> Edges[T]:
-    """The set with one more member, if it is new. The argument must not be used afterwards."""
+    """Return the set with one more member, if it is new. The argument must not be used afterwards."""
     if isinstance(edges, dict):
         edges[edge] = None
         return edges
@@ -26,7 +26,7 @@ def with_edge(edges: Edges[T], edge: T) -> Edges[T]:
 
 
 def without_edge(edges: Edges[T], edge: T) -> Edges[T]:
-    """The set without a member, if it has it. The argument must not be used afterwards."""
+    """Return the set without a member, if it has it. The argument must not be used afterwards."""
     if isinstance(edges, dict):
         edges.pop(edge, None)
         return edges

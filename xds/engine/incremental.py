@@ -103,14 +103,14 @@ class Engine:
         return len(self._nodes)
 
     def reads_any(self, changes: Changes) -> bool:
-        """Whether a change invalidates a result."""
+        """Return whether a change invalidates a result."""
         by_key, by_index = self._by_key.keys(), self._by_index.keys()
         return not (by_key.isdisjoint(changes.keys) and by_index.isdisjoint(changes.index_keys))
 
     # -- reading ---------------------------------------------------------------------------
 
     def get(self, derivation: Derivation[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
-        """The result on the newest view, computed ahead of the queue. Raises DerivationFailed."""
+        """Return the result on the newest view, computed ahead of the queue. Raises DerivationFailed."""
         result: R = self.result(derivation.query(*args, **kwargs))
         return result
 
@@ -149,7 +149,7 @@ class Engine:
             self._orphans[node] = None
 
     def reads_of(self, query: Query) -> Reads:
-        """What the last run of a derivation read. Raises KeyError if there is no such result."""
+        """Return what the last run of a derivation read. Raises KeyError if there is no such result."""
         return self._nodes[query].reads()
 
     # -- updating --------------------------------------------------------------------------
@@ -330,7 +330,7 @@ class Engine:
     # -- called by the recorder ---------------------------------------------------------------
 
     def read(self, node: Node, query: Query, uses: dict[Node, None]) -> Node:
-        """The up-to-date node of `query`, which `node` reads; it is added to `uses`."""
+        """Return the up-to-date node of `query`, which `node` reads; it is added to `uses`."""
         used = self._node(query)
         try:
             self._settle(used)

@@ -78,11 +78,11 @@ class Node:
         return bool(self.watchers or self.dependents)
 
     def reads(self) -> Reads:
-        """The keys and results that its last run read."""
+        """Return the keys and results that its last run read."""
         return Reads(self.keys, self.index_keys, tuple(node.query for node in self.uses))
 
     def outcome_equals(self, value: Any, failure: Exception | None) -> bool:
-        """Whether a run with this outcome leaves the nodes that read this one unchanged."""
+        """Return whether a run with this outcome leaves the nodes that read this one unchanged."""
         if self.failure is not None or failure is not None:
             return _identity(self.failure) == _identity(failure)
         return bool(self.value == value)

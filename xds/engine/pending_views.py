@@ -68,7 +68,7 @@ class PendingViews:
             self.derived = self._current
 
     def take(self, *, at_once: bool = False) -> NewerView | None:
-        """The view to move to now; None if there is none or it has to wait. at_once: the cycle cannot go on."""
+        """Return the view to move to now; None if there is none or it has to wait. at_once: the cycle cannot go on."""
         if self._view is None or (self._slices < self._next_move and not at_once):
             return None
         self._next_move = 2 * self._slices

@@ -25,7 +25,7 @@ class RunQueue:
         heapq.heappush(self._heap, (node.height, node.id, node))
 
     def floor(self) -> int | None:
-        """The lowest height in the queue, below which all nodes are up to date; None if the queue is empty."""
+        """Return the lowest height in the queue, below which all nodes are up to date; None if the queue is empty."""
         while self._heap:
             height, _, node = self._heap[0]
             if node.state in STALE and node.needed:
@@ -37,7 +37,7 @@ class RunQueue:
         return None
 
     def pop(self) -> Node | None:
-        """The next node to run, or None."""
+        """Return the next node to run, or None."""
         if self.floor() is None:
             return None
         return heapq.heappop(self._heap)[2]

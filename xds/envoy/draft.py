@@ -45,12 +45,12 @@ class Fields(dict[str, Any]):
 
 
 def message(name: str, draft: Mapping[str, Any]) -> Any:
-    """The message `name` that a draft describes. Raises ValueError for an unknown field."""
+    """Return the message `name` that a draft describes. Raises ValueError for an unknown field."""
     return msg(name)(**_members(draft))
 
 
 def serialized(name: str, draft: Mapping[str, Any]) -> bytes:
-    """The deterministic bytes of the message that a draft describes."""
+    """Return the deterministic bytes of the message that a draft describes."""
     return serialize(message(name, draft))
 
 
@@ -73,7 +73,7 @@ def _built(value: Any) -> Any:
 
 
 def copy_draft(draft: Draft) -> Draft:
-    """A draft that can be edited without changing this one."""
+    """Return a draft that can be edited without changing this one."""
     return copy.deepcopy(draft)
 
 
@@ -81,29 +81,29 @@ def copy_draft(draft: Draft) -> Draft:
 
 
 def wrap_value(value: Any) -> Draft:
-    """A google.protobuf.UInt32Value, BoolValue, … that holds `value`."""
+    """Return a google.protobuf.UInt32Value, BoolValue, … that holds `value`."""
     return {"value": value}
 
 
 def duration(text: str) -> Draft:
-    """A google.protobuf.Duration from a Go duration ("1h", "0s"). Raises ValueError with the text."""
+    """Return a google.protobuf.Duration from a Go duration ("1h", "0s"). Raises ValueError with the text."""
     return duration_ns(parse_ns(text))
 
 
 def duration_ns(nanoseconds: int) -> Draft:
-    """A google.protobuf.Duration; both parts have the sign of the whole."""
+    """Return a google.protobuf.Duration; both parts have the sign of the whole."""
     seconds, rest = divmod(abs(nanoseconds), _NS)
     sign = -1 if nanoseconds < 0 else 1
     return {"seconds": sign * seconds, "nanos": sign * rest}
 
 
 def seconds(count: int) -> Draft:
-    """A google.protobuf.Duration of whole seconds."""
+    """Return a google.protobuf.Duration of whole seconds."""
     return {"seconds": count}
 
 
 def socket_address(address: str, port: int) -> Draft:
-    """An envoy.config.core.v3.Address. The path of a Unix socket, which may be relative, has no port."""
+    """Return an envoy.config.core.v3.Address. The path of a Unix socket, which may be relative, has no port."""
     if "/" in address:
         return {"pipe": {"path": address.removeprefix("unix://")}}
     return {"socket_address": {"address": address, "port_value": port}}
@@ -114,22 +114,22 @@ ADS: Draft = {"ads": {}, "resource_api_version": "V3"}
 
 
 def named_extension(name: str, type_name: str, fields: Mapping[str, Any] | None = None) -> Draft:
-    """An extension: `{name, typed_config}`."""
+    """Return an extension: `{name, typed_config}`."""
     return {"name": name, "typed_config": Typed(type_name, fields)}
 
 
 def metadata(**filters: Mapping[str, Any]) -> Draft:
-    """An envoy.config.core.v3.Metadata; `__` in a keyword stands for a dot."""
+    """Return an envoy.config.core.v3.Metadata; `__` in a keyword stands for a dot."""
     return {"filter_metadata": {name.replace("__", "."): Fields(fields) for name, fields in filters.items()}}
 
 
 def stat_name(name: str) -> str:
-    """A name for Envoy's statistics: characters other than letters, digits and hyphens become `_`."""
+    """Return a name for Envoy's statistics: characters other than letters, digits and hyphens become `_`."""
     return _ILLEGAL_IN_STATS.sub("_", name)
 
 
 def fraction(value: int | float | str) -> Draft:
-    """A FractionalPercent with the smallest denominator that is exact, at most a million."""
+    """Return a FractionalPercent with the smallest denominator that is exact, at most a million."""
     percentage = decimal(value)
     if percentage == int(percentage):
         return {"numerator": int(percentage)}

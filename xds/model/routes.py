@@ -46,7 +46,7 @@ class Route:
 
 
 def default_route(own: Split) -> Route:
-    """The route of all requests to one destination."""
+    """Return the route of all requests to one destination."""
     return Route(CATCH_ALL_NAME, text_of(CATCH_ALL[0]), (own,))
 
 
@@ -68,7 +68,7 @@ class Rule:
 
 
 def routes_of(rules: Iterable[Rule], own: Split, *, is_3_0: bool = False) -> tuple[Route, ...]:
-    """The routes of a destination in order.
+    """Return the routes of a destination in order.
 
     In Kuma 2.14, requests without a matching rule go to the destination's own cluster, and a rule without an existing
     backend has no route, unless it redirects requests. In 3.0 they get the responses of the Gateway API: 404 and 500.
@@ -82,7 +82,7 @@ def routes_of(rules: Iterable[Rule], own: Split, *, is_3_0: bool = False) -> tup
 
 
 def sorted_routes(rules: Iterable[Rule], *, is_3_0: bool = False) -> tuple[Route, ...]:
-    """The routes of rules, one per match, most specific first."""
+    """Return the routes of rules, one per match, most specific first."""
     ranked: list[tuple[Any, Route]] = []
     for rule in rules:
         name, filters = rule.kri or hash_matches(list(rule.matches)), text_of(rule.filters)
@@ -119,7 +119,7 @@ def precedence(match: Mapping[str, Any], *, is_3_0: bool = False) -> tuple[int, 
 
 
 def merged_splits(splits: Iterable[Split]) -> tuple[Split, ...]:
-    """The splits with one entry per cluster, without those of weight 0."""
+    """Return the splits with one entry per cluster, without those of weight 0."""
     merged: dict[str, Split] = {}
     for split in splits:
         weight = merged[split.cluster].weight if split.cluster in merged else 0

@@ -27,5 +27,5 @@ class TelemetrySource:
     log_dirs: tuple[str, ...] = ()
 
     def log_cluster(self, endpoint: str) -> str:
-        """The cluster of a collector of log records."""
+        """Return the cluster of a collector of log records."""
         return dict(self.log_clusters)[endpoint]

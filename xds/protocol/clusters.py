@@ -17,7 +17,7 @@ def _facts(cluster: bytes) -> tuple[str | None, bool]:
 
 
 def endpoints_of(cluster: bytes) -> str | None:
-    """The name under which a cluster subscribes to endpoints; None if it does not use EDS."""
+    """Return the name under which a cluster subscribes to endpoints; None if it does not use EDS."""
     return _facts(cluster)[0]
 
 

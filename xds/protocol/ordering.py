@@ -55,12 +55,12 @@ _NOTHING: Mapping[str, Encoded] = {}
 
 
 def in_send_order(subscriptions: Mapping[str, Subscription]) -> list[Subscription]:
-    """The subscriptions in the order of SEND_ORDER; other types after those."""
+    """Return the subscriptions in the order of SEND_ORDER; other types after those."""
     return sorted(subscriptions.values(), key=lambda s: (_RANK.get(s.type_url, len(_RANK)), s.type_url))
 
 
 def unusable_clusters(subscriptions: Mapping[str, Subscription], snapshot: Snapshot) -> set[str]:
-    """The clusters that the client does not have, or that are not warm.
+    """Return the clusters that the client does not have, or that are not warm.
 
     If the ACK of a cluster is missing, the one of its endpoints is enough: one that is not warm delays all ACKs.
     """

@@ -34,7 +34,7 @@ class Rejections:
         return name in self.entries
 
     def refuses(self, name: str, version: str) -> bool:
-        """Whether the client rejected this version, and it is not yet time to try it again."""
+        """Return whether the client rejected this version, and it is not yet time to try it again."""
         entry = self.entries.get(name)
         return entry is not None and entry.version == version
 
@@ -68,7 +68,7 @@ class Rejections:
         return min((found.retry_at for found in self.entries.values()), default=math.inf)
 
     def take_due(self, now: float) -> list[str]:
-        """The resources to be tried again now; each is returned once."""
+        """Return the resources to be tried again now; each is returned once."""
         due = [name for name, found in self.entries.items() if found.retry_at <= now]
         for name in due:
             self.entries[name] = replace(self.entries[name], retry_at=math.inf)
@@ -91,7 +91,7 @@ def _has_taken_address(name: str, rejection: Rejection) -> bool:
 
 
 def rejected_names(names: Iterable[str], message: str) -> tuple[str, ...]:
-    """The names of the invalid resources, as Envoy's error message lists them; a single name is always invalid.
+    """Return the names of the invalid resources, as Envoy's error message lists them; a single name is always invalid.
 
     Envoy writes e.g. "Error adding/updating listener(s) in:80: <reason>, in:81: <reason>".
     """
@@ -102,7 +102,7 @@ def rejected_names(names: Iterable[str], message: str) -> tuple[str, ...]:
 
 
 def named_in(names: Iterable[str], message: str) -> tuple[str, ...]:
-    """Those of the names that an error message mentions."""
+    """Return those of the names that an error message mentions."""
     return tuple(
         name for name in names if re.search(rf"(?<![\w.:/-]){re.escape(name)}(?![\w/-]|[.:]\w)", message)
     )

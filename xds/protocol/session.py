@@ -158,7 +158,7 @@ class Session(ABC):
             subscription.doubt(names.get(subscription.type_url, ()))
 
     def doubtful(self) -> dict[str, Collection[str]]:
-        """The resources, by type, about which the client will not tell the truth on its next stream."""
+        """Return the resources, by type, about which the client will not tell the truth on its next stream."""
         by_type = {type_url: each.doubtful() for type_url, each in self._subscriptions.items()}
         return {type_url: names for type_url, names in by_type.items() if names}
 
@@ -180,7 +180,7 @@ class Session(ABC):
         return subscription.differences(self._resources(type_url))
 
     def deadline(self) -> float | None:
-        """The time at which to call `tick`; None if nothing is held back."""
+        """Return the time at which to call `tick`; None if nothing is held back."""
         is_idle = self._snapshot is None or self._closed or self.only_certificates
         at = math.inf if is_idle else self._waits.deadline()
         return None if math.isinf(at) else at
@@ -190,7 +190,7 @@ class Session(ABC):
         return self._flush(now)
 
     def quiet(self) -> bool:
-        """Whether the client has acknowledged everything that it should have."""
+        """Return whether the client has acknowledged everything that it should have."""
         is_served = self._snapshot is not None and self._is_withheld is None
         return is_served and all(each.quiet() for each in self._ordered if each.started)
 
@@ -204,12 +204,12 @@ class Session(ABC):
         return all(each.quiet() for each in subscriptions if each is not None and each.started)
 
     def had_some(self, type_url: str) -> bool:
-        """Whether the client came with resources of a type."""
+        """Return whether the client came with resources of a type."""
         subscription = self._subscriptions.get(type_url)
         return subscription is not None and (subscription.resumed or subscription.has_unnamed)
 
     def lacking(self, type_url: str) -> tuple[Collection[str], Collection[str]]:
-        """The names of the rejected resources of which the client has no version, and of those of which that is
+        """Return the names of the rejected resources of which the client has no version, and of those of which that is
         unknown."""
         subscription = self._subscriptions.get(type_url)
         if subscription is None or not subscription.rejected.entries:
@@ -218,7 +218,7 @@ class Session(ABC):
         return ((), names) if subscription.has_unnamed else (names, ())
 
     def versions(self, type_url: str) -> dict[str, str]:
-        """What the client has acknowledged: resource name -> version."""
+        """Return what the client has acknowledged: resource name -> version."""
         subscription = self._subscriptions.get(type_url)
         return {} if subscription is None else subscription.acknowledged()
 

@@ -171,7 +171,7 @@ class SotwSession(Session):
 
 
 def state_version(resources: Mapping[str, Encoded]) -> str:
-    """The version of a whole state: equal names and versions, equal hash.
+    """Return the version of a whole state: equal names and versions, equal hash.
 
     Like that of one cluster, it begins with the version that the state has without the checks of silent endpoints.
     """

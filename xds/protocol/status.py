@@ -48,7 +48,7 @@ class StreamStatus:
     types: dict[str, TypeStatus] = field(default_factory=dict)
 
     def of(self, type_url: str) -> TypeStatus:
-        """The status of a type; created on first use."""
+        """Return the status of a type; created on first use."""
         status = self.types.get(type_url)
         if status is None:
             status = self.types[type_url] = TypeStatus()

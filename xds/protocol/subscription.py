@@ -39,17 +39,17 @@ Change = Literal["added", "replaced", "switched", "removed"]
 
 
 def without_variant(version: str) -> str:
-    """The version that a cluster has without the checks of silent endpoints."""
+    """Return the version that a cluster has without the checks of silent endpoints."""
     return version.partition(VARIANT_MARK)[0]
 
 
 def change_of(before: str, after: str) -> Change:
-    """What happens to a resource that gets another version."""
+    """Return what happens to a resource that gets another version."""
     return "switched" if without_variant(before) == without_variant(after) else "replaced"
 
 
 def counterpart(assignment: str) -> str:
-    """The name that an assignment gets when the checks of silent endpoints begin or end."""
+    """Return the name that an assignment gets when the checks of silent endpoints begin or end."""
     return assignment.removesuffix(CHECKED) if assignment.endswith(CHECKED) else assignment + CHECKED
 
 
@@ -196,7 +196,7 @@ class Subscription:
             self.dirty.add(name)
 
     def doubtful(self) -> set[str]:
-        """The names for which the client's next stream may present an older version than it has, or none.
+        """Return the names for which the client's next stream may present an older version than it has, or none.
 
         Envoy 1.40 applies the valid resources of a response that it rejects, but does not record their versions.
         """
@@ -210,11 +210,11 @@ class Subscription:
         return self.has.get(name, UNKNOWN) != UNKNOWN
 
     def due(self) -> bool:
-        """Whether there may be something to send."""
+        """Return whether there may be something to send."""
         return self.owed or bool(self.dirty or self.exchanged)
 
     def differences(self, resources: Mapping[str, Encoded]) -> dict[str, Change]:
-        """What would happen to the client's resources if it got these, by name."""
+        """Return what would happen to the client's resources if it got these, by name."""
         changes: dict[str, Change] = {name: "removed" for name in self.has if name not in resources}
         for name, resource in resources.items():
             if self.wants(name) and self.has.get(name) != resource.version:
@@ -222,7 +222,7 @@ class Subscription:
         return changes
 
     def quiet(self) -> bool:
-        """Whether nothing is in flight and nothing waits to be sent."""
+        """Return whether nothing is in flight and nothing waits to be sent."""
         return not self.in_flight and not self.dirty
 
     def is_outdated(self, resources: Mapping[str, Encoded]) -> bool:
@@ -233,7 +233,7 @@ class Subscription:
         return any(entry.kept and name in resources for name, entry in self.rejected.entries.items())
 
     def has_accepted(self, name: str | None) -> bool:
-        """Whether the client acknowledged some version, and no newer one is in flight."""
+        """Return whether the client acknowledged some version, and no newer one is in flight."""
         return (
             name is not None
             and self._known(name)
@@ -241,7 +241,7 @@ class Subscription:
         )
 
     def sendable_at(self) -> float:
-        """The time from which the next response may be sent; infinity if an ACK has to come first.
+        """Return the time from which the next response may be sent; infinity if an ACK has to come first.
 
         Envoy 1.40 applies each response with clusters at once, but acknowledges none until all clusters are warm: one
         whose name server is silent delays all ACKs by 50 s. So clusters are sent without the ACK after a short time.
@@ -254,7 +254,7 @@ class Subscription:
         return self.in_flight[-1].sent_at + UNACKNOWLEDGED_S
 
     def adding(self, resources: Mapping[str, Encoded]) -> set[str]:
-        """The resources that the client does not have, and that are in flight or wait to be sent."""
+        """Return the resources that the client does not have, and that are in flight or wait to be sent."""
         if self.quiet():
             return set()
         names = {name for response in self.in_flight for name in response.added}
@@ -268,7 +268,7 @@ class Subscription:
         blocked: Blocked = NOTHING_BLOCKED,
         is_switching: Callable[[str], bool] = lambda name: False,
     ) -> ResponseContent:
-        """What to send now. Clears the dirty names for which nothing is to be sent.
+        """Return what to send now. Clears the dirty names for which nothing is to be sent.
 
         removals: whether deleted resources may be removed now; otherwise they stay dirty.
         blocked: which resources must not be sent yet; they stay dirty.
@@ -372,7 +372,7 @@ class Subscription:
             self.exchanged = frozenset()
 
     def acknowledged(self) -> dict[str, str]:
-        """The versions that the client confirmed to have."""
+        """Return the versions that the client confirmed to have."""
         versions = {name: version for name, version in self.has.items() if version != UNKNOWN}
         for response in reversed(self.in_flight):
             for name in response.upserts:
@@ -383,7 +383,7 @@ class Subscription:
     # --- ACK and NACK --------------------------------------------------------------------------
 
     def take(self, nonce: str) -> InFlight | None:
-        """The response that a request with this nonce answers; None if the nonce is stale.
+        """Return the response that a request with this nonce answers; None if the nonce is stale.
 
         A state-of-the-world client answers only the last one of several responses. The earlier ones are part of it.
         """

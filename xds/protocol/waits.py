@@ -62,7 +62,7 @@ class Waits:
         return now < ends_at
 
     def removals(self, type_url: str, now: float) -> bool:
-        """Whether removals of a type have to wait."""
+        """Return whether removals of a type have to wait."""
         wait = removal_wait(type_url, self._subscriptions, self._snapshot)
         return self._holds(type_url, "remove", wait, now)
 
@@ -79,7 +79,7 @@ class Waits:
         return self._holds(subscription.type_url, "first", wait, now)
 
     def blocked(self, type_url: str, now: float) -> Blocked:
-        """What resources of a type must not refer to now."""
+        """Return what resources of a type must not refer to now."""
         secrets = {name: math.inf for name in self.pending_secrets if not self._has_secret(name)}
         until = dict(secrets) if type_url in SECURED else {}
         if type_url in ROUTING and (unusable := unusable_clusters(self._subscriptions, self._snapshot)):
@@ -97,7 +97,7 @@ class Waits:
         self._retry_at[type_url] = min(at, self._retry_at.get(type_url, math.inf))
 
     def deadline(self) -> float:
-        """The time at which something can be sent without another event; infinity: never."""
+        """Return the time at which something can be sent without another event; infinity: never."""
         earliest = math.inf
         for subscription in self._subscriptions.values():
             if subscription.started and (subscription.rejected.entries or subscription.due()):

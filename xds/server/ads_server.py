@@ -100,7 +100,7 @@ class AdsServer:
         }
 
     def streams(self) -> Iterator[Stream]:
-        """The open streams whose proxies were admitted."""
+        """Yield the open streams whose proxies were admitted."""
         return iter([stream for stream in self._streams.values() if stream.admitted])
 
     async def start(self, address: str) -> int:
@@ -120,7 +120,7 @@ class AdsServer:
         return int(self._server.sockets[0].getsockname()[1])
 
     def protocol(self, address: str = "", on_lost: Callable[[], None] = lambda: None) -> asyncio.Protocol:
-        """The protocol for one connection of the client at an IP address. on_lost: called when it has closed."""
+        """Return the protocol for one connection of the client at an IP address. on_lost: called when it has closed."""
         connection = GrpcConnection(
             self._accept, lambda lost: self._connections.pop(lost)(), address, self.budgets
         )

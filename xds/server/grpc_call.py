@@ -112,7 +112,7 @@ class Call:
             self._connection.probe(self, on_answer)
 
     async def read(self, bytes_max: int = REQUEST_BYTES_MAX) -> bytes | None:
-        """The next request; None if there are no more, or the call has ended. A longer one ends the call."""
+        """Return the next request; None if there are no more, or the call has ended. A longer one ends the call."""
         if self._received:
             await asyncio.sleep(0)  # a client with many small requests must not block the event loop
         while not self._is_closed:

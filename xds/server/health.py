@@ -36,7 +36,7 @@ class HealthHandle(Protocol):
     """The checks of one proxy, as its source sees them."""
 
     def specifier(self) -> bytes | None:
-        """The encoded HealthCheckSpecifier; None if the proxy should run no checks, or is not known yet."""
+        """Return the encoded HealthCheckSpecifier; None if the proxy should run no checks, or is not known yet."""
 
     def report(self, statuses: Statuses) -> None:
         """Process the results that Envoy reported."""

@@ -33,7 +33,7 @@ class LoadHandle(Protocol):
     """One reporting proxy, as its sink sees it."""
 
     def interval_s(self) -> float:
-        """How often it should report. Each change restarts Envoy's timer."""
+        """Return how often it should report. Each change restarts Envoy's timer."""
 
     def has_changed(self) -> bool:
         """Whether the proxy stands for another service than at its last report: its token has to cover that, too."""

@@ -41,7 +41,7 @@ class Quota:
         return len(self._addresses) + len(self._nodes)
 
     def full(self, address: str) -> bool:
-        """Whether an address has reached its limit of unadmitted streams; an unknown address ("") has none."""
+        """Return whether an address has reached its limit of unadmitted streams; an unknown address ("") has none."""
         return bool(address) and self._unadmitted[network_of(address)] >= self._per_address
 
     def begin(self, stream: Endable, address: str) -> None:
@@ -84,5 +84,5 @@ class Quota:
 
 
 def too_many(address: str) -> str:
-    """The message to a client whose address has reached its limit."""
+    """Return the message to a client whose address has reached its limit."""
     return f"{address}: too many streams from this address wait for admission; retry later"

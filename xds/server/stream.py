@@ -101,7 +101,7 @@ class Stream:
         return self._closed
 
     def snapshot(self) -> Snapshot | None:
-        """The resources that the proxy should have now; None while they are unknown."""
+        """Return the resources that the proxy should have now; None while they are unknown."""
         return None if self._handle is None else self._handle.snapshot()
 
     def probe(self, on_answer: Callable[[], None]) -> None:

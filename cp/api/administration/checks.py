@@ -93,7 +93,7 @@ async def get_checks(context: Context) -> ReplicaChecks:
 
 
 def checks_of_settings(config: Config, reader: Reader) -> Iterator[Check]:
-    """The checks that need no running replica. Reads files."""
+    """Yield the checks that need no running replica. Reads files."""
     problems = check_settings(config)
     yield from (Check("settings", "error", each) for each in problems)
     if not problems:
@@ -137,7 +137,7 @@ def _certificates(config: Config) -> Iterator[Check]:
 
 
 def certificate_check(path: Path, setting: str, now: datetime.datetime) -> Check:
-    """Whether a certificate is valid, and for how long."""
+    """Return whether a certificate is valid, and for how long."""
     try:
         pem = path.read_bytes()
         certificate = x509.load_pem_x509_certificate(pem)
@@ -187,7 +187,7 @@ async def _checks_of_cluster(context: Context) -> list[Check]:
 
 
 def replica_checks(status: Status, stale_reason: str = "") -> Iterator[Check]:
-    """Whether the replicas reach each other, and this one accepts writes and serves proxies."""
+    """Yield whether the replicas reach each other, and this one accepts writes and serves proxies."""
     lost = [member for member in status.members if not member.connected and member.role != "removed"]
     for member in lost:
         text = f"{status.id} cannot reach {member.id} at {member.address or 'an unknown address'}"
@@ -207,7 +207,7 @@ def replica_checks(status: Status, stale_reason: str = "") -> Iterator[Check]:
 def version_checks(
     status: Status, reader: Reader, unreadable: Mapping[ResourceKey, Unreadable]
 ) -> Iterator[Check]:
-    """Whether an upgrade is unfinished, and whether the view lacks records."""
+    """Yield whether an upgrade is unfinished, and whether the view lacks records."""
     current, target = cluster_version(reader), target_of(status)
     if current < target:
         before = "".join(f"{each}; " for each in upgrade_blockers(status))
@@ -241,7 +241,7 @@ def _encryption(context: Context, status: Status) -> Iterator[Check]:
 
 
 def size_checks(view: View) -> list[Check]:
-    """The first few stored resources that exceed the limits of a write. It reads every resource."""
+    """Return the first few stored resources that exceed the limits of a write. It reads every resource."""
     written = (each for each in view.unordered() if KINDS[each.kind].path and not KINDS[each.kind].read_only)
     large = ((each, error) for each in written for error in sizes.size_errors(each)[:1])
     return [
@@ -293,7 +293,7 @@ def _keys_of_zones(reader: Reader) -> Iterator[Check]:
 
 
 def link_checks(config: Config, reader: View) -> Iterator[Check]:
-    """Whether the links between zones and Global need attention."""
+    """Yield whether the links between zones and Global need attention."""
     if config.mode == "global":
         yield from _admission_of_zones(config, reader)
         yield from _keys_of_zones(reader)

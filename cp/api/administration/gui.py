@@ -103,7 +103,7 @@ def _assets() -> tuple[str, dict[str, bytes]]:
 
 
 def settings(context: Context) -> dict[str, Any]:
-    """The content of the element `kuma-config`."""
+    """Return the content of the element `kuma-config`."""
     config = context.config
     api = config.api_server
     return {

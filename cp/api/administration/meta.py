@@ -41,7 +41,7 @@ HEALTH_PATHS = ("/healthy", "/ready", "/consistent", "/metrics")
 
 
 async def current_metrics(context: Context) -> bytes:
-    """The metrics of one worker, in the text format of Prometheus."""
+    """Return the metrics of one worker, in the text format of Prometheus."""
     context.metrics.observe_replica(await _status(context), context.live.index)
     view = context.live.view
     context.metrics.observe_links(known_links(context.config, view))

@@ -275,7 +275,7 @@ def _require(feature: Feature, context: Context) -> None:
 
 
 async def issued_token(context: Context, keys: Keys, claims: dict[str, Any], valid_s: float) -> str:
-    """A new token. Raises Problem (404) without a signing key."""
+    """Return a new token. Raises Problem (404) without a signing key."""
 
     def issued(view: View) -> str:
         try:

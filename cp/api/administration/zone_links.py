@@ -203,7 +203,7 @@ def document_of(link: LinkStatus, view: View) -> dict[str, Any]:
 
 
 def why_waiting(view: View, zone: str) -> str:
-    """Why Global does not serve a zone until the operator confirms, with the remedy; "" if it does."""
+    """Return why Global does not serve a zone until the operator confirms, with the remedy; "" if it does."""
     return why_refused(view, zone) or waiting_rival(view, zone)
 
 

@@ -48,7 +48,7 @@ class Documents:
         self._bytes_max = bytes_max
 
     def of(self, resource: Resource, *, with_keys: bool = False) -> bytes:
-        """The JSON object of the API."""
+        """Return the JSON object of the API."""
         with_keys = with_keys or not may_hold_keys(resource.kind)
         key = id(resource), with_keys
         known = self._known.get(key)

@@ -14,7 +14,7 @@ from raftstore.types import Event, Op
 
 
 def event_body(event: Event, *, with_resource: bool = True, before: View | None = None) -> dict[str, Any]:
-    """The JSON of one event. `resource` is None after a delete; key material is redacted.
+    """Return the JSON of one event. `resource` is None after a delete; key material is redacted.
 
     before: the state before the event, from which `changes` lists the changed fields; None omits them.
     """

@@ -24,7 +24,7 @@ class Messages:
         self._bytes_max = bytes_max
 
     def of_commit(self, commit: Commit, positions: tuple[int, ...], before: View | None) -> bytes:
-        """The message with these events of a commit, and with the changed fields if `before` is given."""
+        """Return the message with these events of a commit, and with the changed fields if `before` is given."""
         key = (commit.index, positions, before is not None)
         known = self._made.get(key)
         if known is not None:
@@ -39,10 +39,10 @@ class Messages:
 
 
 def message(event: str, index: int, body: Any) -> bytes:
-    """One message. Its id is an index, from which a browser's EventSource resumes."""
+    """Return one message. Its id is an index, from which a browser's EventSource resumes."""
     return encode_message(event, index, orjson.dumps(body))
 
 
 def encode_message(event: str, index: int, body: bytes) -> bytes:
-    """One message, from a body that is already JSON."""
+    """Return one message, from a body that is already JSON."""
     return b"id: %d\nevent: %b\ndata: %b\n\n" % (index, event.encode(), body)

@@ -70,7 +70,7 @@ def _document(view: View, node: NodeInfo, config: Config, shadow: bool, with_dif
 
 
 def shadow_of(request: web.Request) -> bool:
-    """Whether to include policies in shadow mode. Raises Problem."""
+    """Return whether to include policies in shadow mode. Raises Problem."""
     text = request.query.get("shadow", "false")
     if text not in ("true", "false"):
         raise bad_parameter("shadow", f"{text[:40]!r} is not allowed; allowed: true, false")
@@ -101,7 +101,7 @@ def _node(view: View, context: Context, mesh: str, name: str) -> NodeInfo:
 
 
 def derive_config(view: View, node: NodeInfo, config: Config, *, shadow: bool) -> Json:
-    """All resources of a proxy: type URL -> name -> JSON. Secrets are redacted to their names."""
+    """Return all resources of a proxy: type URL -> name -> JSON. Secrets are redacted to their names."""
     source = DerivedConfigSource(
         view,
         identities=Placeholders(view),

@@ -62,7 +62,7 @@ def _no_user(request: web.Request, context: Context) -> Problem:
 
 
 def user_of(request: web.Request, context: Context) -> User:
-    """The request's user. Raises Problem (401) for an invalid token."""
+    """Return the request's user. Raises Problem (401) for an invalid token."""
     known = request.get(USER)
     if known is None:
         known = _authenticate(request, context)
@@ -71,7 +71,7 @@ def user_of(request: web.Request, context: Context) -> User:
 
 
 def token_of(request: web.Request) -> str | None:
-    """The bearer token; "" for an empty one, which must fail instead of making the client someone else."""
+    """Return the bearer token; "" for an empty one, which must fail instead of making the client someone else."""
     scheme, _, token = request.headers.get("Authorization", "").strip().partition(" ")
     return token.strip() if scheme.lower() == "bearer" else None
 
@@ -148,7 +148,7 @@ def _client_certificate(request: web.Request, context: Context) -> dict[str, Any
 
 
 def user_of_certificate(certificate: Mapping[str, Any]) -> User:
-    """The user of a verified certificate: the administrator, unless the certificate names a user or group.
+    """Return the user of a verified certificate: the administrator, unless the certificate names a user or group.
 
     Names are URIs among its alternative names, or its common name: `user:NAME`, and any `group:NAME`.
     """

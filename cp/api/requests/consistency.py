@@ -26,7 +26,7 @@ INDEX = web.RequestKey("index", int)  # for the response header
 
 
 def synced_view(context: Context) -> LiveView:
-    """The live view. Raises Problem (503) on a joining replica that has not received any state yet."""
+    """Return the live view. Raises Problem (503) on a joining replica that has not received any state yet."""
     if not context.live.informed:
         detail = "this replica has not received the cluster's log yet; use another replica, or retry"
         raise Problem(503, "Service unavailable", detail, headers={"Retry-After": "1"})
@@ -34,7 +34,7 @@ def synced_view(context: Context) -> LiveView:
 
 
 async def view_for(request: web.Request, context: Context) -> View:
-    """The view for this read; records its index for the response header. Raises Problem."""
+    """Return the view for this read; records its index for the response header. Raises Problem."""
     live = synced_view(context)
     wanted = min_index(request)
     consistency = request.query.get("consistency", "local")
@@ -55,7 +55,7 @@ async def view_for(request: web.Request, context: Context) -> View:
 
 
 async def view_at(context: Context, index: int) -> View:
-    """The view at an index, for which a replica that is behind waits. Raises Problem or Compacted."""
+    """Return the view at an index, for which a replica that is behind waits. Raises Problem or Compacted."""
     live = synced_view(context)
     if index > live.index and index > await context.store.read_index(timeout_s=INDEX_WAIT_S):
         raise bad_request(f"the log has no index {index} yet; the newest is {live.index}")
@@ -98,7 +98,7 @@ def moment(text: str, live: LiveView, name: str = "at") -> int:
 
 
 def min_index(request: web.Request) -> int:
-    """The lowest index that the view must have; 0 if the client requires none."""
+    """Return the lowest index that the view must have; 0 if the client requires none."""
     if MIN_INDEX_HEADER in request.headers:
         return read_number(MIN_INDEX_HEADER, request.headers[MIN_INDEX_HEADER])
     if "index" in request.query:
@@ -107,7 +107,7 @@ def min_index(request: web.Request) -> int:
 
 
 def read_number(name: str, text: str) -> int:
-    """A log index from a header or parameter. Raises Problem."""
+    """Return a log index from a header or parameter. Raises Problem."""
     if not text.isascii() or not text.isdecimal() or len(text) > 19 or int(text) >= _INDEX_MAX:
         raise bad_parameter(name, f"{text[:40]!r} is not a log index")
     return int(text)

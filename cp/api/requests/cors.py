@@ -26,7 +26,7 @@ class Cors:
         self._patterns = [origin_pattern(each) for each in allowed]
 
     def preflight(self, request: web.Request) -> web.Response | None:
-        """The response to a preflight request; None if the request is not one."""
+        """Return the response to a preflight request; None if the request is not one."""
         wanted = request.headers.get("Access-Control-Request-Method")
         if request.method != "OPTIONS" or wanted is None or not self._allows(request):
             return None
@@ -45,7 +45,7 @@ class Cors:
                 response.headers["Access-Control-Expose-Headers"] = _EXPOSED
 
     def allows(self, origin: str) -> bool:
-        """Whether pages of that origin may use the API."""
+        """Return whether pages of that origin may use the API."""
         return any(pattern.fullmatch(origin) for pattern in self._patterns)
 
     def _allows(self, request: web.Request) -> bool:

@@ -25,13 +25,13 @@ REQUEST_ID = web.RequestKey("request_id", str)  # of a write: the client's, or a
 
 
 def to_response(error: Exception, request: web.Request) -> web.Response:
-    """The response to a request that failed with `error`."""
+    """Return the response to a request that failed with `error`."""
     problem = to_problem(error, request)
     return error_response(problem.body(), problem.status, problem.headers)
 
 
 def to_problem(error: Exception, request: web.Request) -> Problem:
-    """The problem that describes `error` to the client."""
+    """Return the problem that describes `error` to the client."""
     if isinstance(error, Problem):
         return error
     if isinstance(error, StoreError):

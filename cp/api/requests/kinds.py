@@ -19,7 +19,7 @@ from mesh.resource import Resource, ResourceKey
 
 
 def expect_kind(plural: str, scope: str, path: str) -> Kind:
-    """The kind served under `plural` in that scope. Raises Problem: 404 with the closest match, or 410
+    """Return the kind served under `plural` in that scope. Raises Problem: 404 with the closest match, or 410
     with the replacement of a removed kind."""
     kind = kind_by_path(plural)
     if kind is None:
@@ -35,7 +35,7 @@ def expect_kind(plural: str, scope: str, path: str) -> Kind:
 
 
 def allowed_for(request: web.Request, context: Context) -> Allowed:
-    """The function that raises Problem if this request's user may not read or write a resource."""
+    """Return the function that raises Problem if this request's user may not read or write a resource."""
     user = user_of(request, context)
 
     def allowed(kind: Kind, key: ResourceKey, edit: Edit | None = None) -> None:
@@ -45,7 +45,7 @@ def allowed_for(request: web.Request, context: Context) -> Allowed:
 
 
 def may_see(request: web.Request, context: Context, kind: Kind, key: ResourceKey) -> bool:
-    """Whether this request's user may read a resource."""
+    """Return whether this request's user may read a resource."""
     try:
         allowed_for(request, context)(kind, key)
     except Problem:
@@ -54,7 +54,7 @@ def may_see(request: web.Request, context: Context, kind: Kind, key: ResourceKey
 
 
 def may_see_proxies(request: web.Request, context: Context, mesh: str) -> bool:
-    """Whether this request's user may read all Dataplanes of a mesh, and so their traffic."""
+    """Return whether this request's user may read all Dataplanes of a mesh, and so their traffic."""
     return may_see(request, context, KINDS["Dataplane"], ResourceKey("Dataplane", mesh, ""))
 
 

@@ -47,7 +47,7 @@ _READS = ("GET", "HEAD", "OPTIONS")
 
 
 def not_local(request: web.Request) -> str:
-    """Why the request is not treated as local; "" if it is."""
+    """Return why the request is not treated as local; "" if it is."""
     if not within_replica(request):
         peer = request.transport.get_extra_info("peername") if request.transport else None
         if not isinstance(peer, tuple):
@@ -69,7 +69,7 @@ def not_local(request: web.Request) -> str:
 
 
 def ends_on_this_machine(request: web.Request) -> tuple[SocketAddress, SocketAddress] | None:
-    """The addresses of the client and the server, if both are of this machine."""
+    """Return the addresses of the client and the server, if both are of this machine."""
     if request.transport is None:
         return None
     client, opened = request.transport.get_extra_info("peername"), request.transport.get_extra_info("socket")
@@ -83,13 +83,13 @@ def ends_on_this_machine(request: web.Request) -> tuple[SocketAddress, SocketAdd
 
 
 def within_replica(request: web.Request) -> bool:
-    """Whether the request comes from another process of this replica, over its Unix socket."""
+    """Return whether the request comes from another process of this replica, over its Unix socket."""
     peer = request.transport.get_extra_info("peername") if request.transport else None
     return isinstance(peer, str | bytes)
 
 
 def foreign_page(request: web.Request, names: Container[str], is_allowed: Callable[[str], bool]) -> str:
-    """Why the request may come from a page of another site; "" if it does not.
+    """Return why the request may come from a page of another site; "" if it does not.
 
     names: host names of this control plane. is_allowed: whether pages of an origin may use the API.
     """

@@ -9,7 +9,7 @@ from mesh.formats.durations import format_s, parse_long_ms, parse_s
 
 
 def flag(request: web.Request, name: str, *, otherwise: bool) -> bool:
-    """A query parameter that is true or false. Raises Problem."""
+    """Return a query parameter that is true or false. Raises Problem."""
     text = request.query.get(name, str(otherwise).lower())
     if text not in ("true", "false"):
         raise bad_parameter(name, f"{text[:40]!r} is not allowed; allowed: true, false")
@@ -17,7 +17,7 @@ def flag(request: web.Request, name: str, *, otherwise: bool) -> bool:
 
 
 def seconds(request: web.Request, name: str, *, otherwise: float, at_most: float) -> float:
-    """A query parameter that is a duration such as 90s or 7d, in seconds. Raises Problem."""
+    """Return a query parameter that is a duration such as 90s or 7d, in seconds. Raises Problem."""
     if not (text := request.query.get(name)):
         return otherwise
     try:

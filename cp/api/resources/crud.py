@@ -162,14 +162,14 @@ async def _states(request: web.Request, key: ResourceKey) -> bool:
 
 
 def key_of(request: web.Request) -> tuple[Kind, ResourceKey]:
-    """The kind and key in the path. Raises Problem for an unknown kind or one of the other scope."""
+    """Return the kind and key in the path. Raises Problem for an unknown kind or one of the other scope."""
     mesh = request.match_info.get("mesh", "")
     kind = expect_kind(request.match_info["plural"], "mesh" if mesh else "global", request.path)
     return kind, ResourceKey(kind.name, mesh, request.match_info["name"])
 
 
 def find_by_kri(view: View, text: str) -> Resource | None:
-    """The resource with that KRI, or None. Raises Problem (400) if the KRI is invalid."""
+    """Return the resource with that KRI, or None. Raises Problem (400) if the KRI is invalid."""
     try:
         kri = parse_kri(text)
     except ValueError as error:
@@ -187,7 +187,7 @@ def find_by_kri(view: View, text: str) -> Resource | None:
 
 
 def expectation(request: web.Request) -> Expect:
-    """The precondition of a write, from If-Match and If-None-Match. Raises Problem if invalid."""
+    """Return the precondition of a write, from If-Match and If-None-Match. Raises Problem if invalid."""
     match, none_match = request.headers.get("If-Match"), request.headers.get("If-None-Match")
     if match is not None and none_match is not None:
         raise bad_parameter("If-Match", "cannot be combined with If-None-Match")
@@ -206,7 +206,7 @@ def expectation(request: web.Request) -> Expect:
 
 
 def origin_of(request: web.Request, context: Context) -> Origin:
-    """The user, reason and request id of a write. Raises Problem."""
+    """Return the user, reason and request id of a write. Raises Problem."""
     synced_view(context)
     request_id = request.headers.get(REQUEST_ID_HEADER, "")
     # "#N" is appended for each attempt

@@ -43,7 +43,7 @@ ON_GLOBAL = "on Global, the configuration of proxies is unknown; their zones der
 
 
 async def dry_run(request: web.Request, context: Context, operations: list[Operation]) -> Json:
-    """The response with what `operations` would change. Raises the Problem that writing them would."""
+    """Return the response with what `operations` would change. Raises the Problem that writing them would."""
     with_proxies = flag(request, "proxies", otherwise=True)
     view = await view_for(request, context)
     allowed = allowed_for(request, context)

@@ -184,7 +184,7 @@ def _body(
 
 
 def with_changes_of(request: web.Request) -> bool:
-    """Whether `?include=changes` asks for field diffs. Raises Problem."""
+    """Return whether `?include=changes` asks for field diffs. Raises Problem."""
     given = {part for text in request.query.getall("include", []) for part in text.split(",") if part}
     if unknown := sorted(given - set(INCLUDES)):
         raise bad_parameter("include", f"{unknown[0][:40]!r} is not allowed; allowed: {', '.join(INCLUDES)}")
@@ -204,6 +204,6 @@ def _visible(request: web.Request, context: Context, key: ResourceKey) -> bool:
 
 
 def filter_of(request: web.Request) -> Callable[[Event], bool]:
-    """The filter of the request's query parameters."""
+    """Return the filter of the request's query parameters."""
     asked = [(read, request.query[name]) for name, read in _FILTERS.items() if name in request.query]
     return lambda event: all(read(event) == value for read, value in asked)

@@ -101,7 +101,7 @@ def next_page(request: web.Request, context: Context, offset: int, total: int, *
 
 
 def expect_kind_of_any_scope(plural: str, path: str) -> Kind:
-    """A kind listed across all meshes, or one of global scope. Raises Problem (404)."""
+    """Return a kind listed across all meshes, or one of global scope. Raises Problem (404)."""
     try:
         return expect_kind(plural, "global", path)
     except Problem:
@@ -133,7 +133,7 @@ def _bad_size(reason: str) -> Problem:
 
 
 def filters_of(request: web.Request, kind: Kind) -> list[Filter]:
-    """The filters in the query. Raises Problem for an unsupported one."""
+    """Return the filters in the query. Raises Problem for an unsupported one."""
     filters: list[Filter] = []
     for name, value in request.query.items():
         if match := _LABEL_FILTER.fullmatch(name):

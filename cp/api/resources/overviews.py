@@ -181,14 +181,14 @@ async def _view(request: web.Request, context: Context) -> View:
 
 
 def services_of(insight: Resource) -> Iterator[dict[str, Any]]:
-    """One item per service of a mesh, sorted by name."""
+    """Yield one item per service of a mesh, sorted by name."""
     services = insight.spec.services or {}
     for name in sorted(services):
         yield service_of(insight, name, services[name])
 
 
 def service_of(insight: Resource, name: str, service: Service | None) -> dict[str, Any]:
-    """One service. Its total and address are not stored but computed."""
+    """Return one service. Its total and address are not stored but computed."""
     document = msgspec.to_builtins(service) if service is not None else {}
     counts = document.get("dataplanes") or {}
     total = counts.get("online", 0) + counts.get("offline", 0)

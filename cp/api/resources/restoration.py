@@ -72,7 +72,7 @@ def to_undo(then: View, now: View, commit: Commit) -> list[ResourceKey]:
 
 
 def in_transition(commit: Commit) -> set[str]:
-    """The meshes for which a commit is a step of a migration or rotation of identities.
+    """Return the meshes for which a commit is a step of a migration or rotation of identities.
 
     Each step waits until all proxies have the former one. Writing an earlier state at once would make requests fail.
     """
@@ -82,7 +82,7 @@ def in_transition(commit: Commit) -> set[str]:
 
 
 def differs(one: Resource | None, other: Resource | None) -> bool:
-    """Whether two versions differ in what users write."""
+    """Return whether two versions differ in what users write."""
     return (one and (one.spec, one.labels)) != (other and (other.spec, other.labels))
 
 

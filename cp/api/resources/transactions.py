@@ -90,7 +90,7 @@ async def commit_transaction(request: web.Request, context: Context) -> web.Resp
 
 
 def operations_of(documents: list[Any]) -> list[Operation]:
-    """The operations in the body. Raises Problem with all invalid ones."""
+    """Return the operations in the body. Raises Problem with all invalid ones."""
     first = documents[0] if documents else None
     if isinstance(first, list):
         listed, prefix = [{"op": "put", "resource": each} for each in first], ""

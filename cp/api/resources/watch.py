@@ -51,7 +51,7 @@ class _Watch(NamedTuple):
     with_changes: bool
 
     def positions(self, commit: Commit) -> tuple[int, ...]:
-        """The positions of the matching events in a commit."""
+        """Return the positions of the matching events in a commit."""
         return tuple(
             position
             for position, event in enumerate(commit.events)
@@ -60,7 +60,7 @@ class _Watch(NamedTuple):
 
 
 def wants_watch(request: web.Request) -> bool:
-    """Whether this read is a watch. Raises Problem for an invalid value."""
+    """Return whether this read is a watch. Raises Problem for an invalid value."""
     text = request.query.get("watch", "false")
     if text not in ("true", "false", ""):
         raise bad_parameter("watch", f"{text[:40]!r} is not allowed; allowed: true, false")

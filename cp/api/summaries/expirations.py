@@ -107,7 +107,7 @@ async def list_expirations(request: web.Request, context: Context) -> Json:
 
 
 def expirations(context: Context, reader: Reader) -> Iterator[Expiration]:
-    """The whole list, with the certificate files of this replica. What cannot be read is left out."""
+    """Yield the whole list, with the certificate files of this replica. What cannot be read is left out."""
     for path in certificate_files(context.config):
         with contextlib.suppress(OSError, ValueError):
             yield of_file(context.config.raft.node_id, path, path.read_bytes())
@@ -115,7 +115,7 @@ def expirations(context: Context, reader: Reader) -> Iterator[Expiration]:
 
 
 def of_resources(context: Context, reader: Reader) -> Iterator[Expiration]:
-    """The part of the list that is the same at every replica."""
+    """Yield the part of the list that is the same at every replica."""
     yield from _of_cas(reader, context.source_files.read)
     # Tokens are renewed without a quorum too, but that cannot be recorded.
     yield from (each for each in _of_proxies(reader) if not (each.renews and context.live.stale_reason))
@@ -128,7 +128,7 @@ def of_resources(context: Context, reader: Reader) -> Iterator[Expiration]:
 
 
 def diagnose_expirations(found: Iterable[Expiration], now_s: float) -> Iterator[Diagnostic]:
-    """The diagnostics of the CAs and tokens that are announced."""
+    """Yield the diagnostics of the CAs and tokens that are announced."""
     for expiration in found:
         if not expiration.is_announced(now_s):
             continue
@@ -155,7 +155,7 @@ def diagnose_expirations(found: Iterable[Expiration], now_s: float) -> Iterator[
 
 
 def certificate_files(config: Config) -> dict[Path, str]:
-    """The certificates of a replica, each with the setting that names it."""
+    """Return the certificates of a replica, each with the setting that names it."""
     https, dp_server, raft = config.api_server.https, config.dp_server, config.raft
     files: dict[Path, str] = {}
     if raft.tls_dir:
@@ -173,7 +173,7 @@ def certificate_files(config: Config) -> dict[Path, str]:
 
 
 def of_file(replica: str, path: Path, pem: bytes) -> Expiration:
-    """The first certificate in a file of a replica. Raises ValueError."""
+    """Return the first certificate in a file of a replica. Raises ValueError."""
     return Expiration("certificate", "Replica", "", replica, _end_s(pem), source=str(path))
 
 

@@ -44,7 +44,7 @@ class Sample(NamedTuple):
     proxies: Collection[ResourceKey] = ()
 
     def of_mesh(self, mesh: str) -> Sample:
-        """The part that concerns one mesh."""
+        """Return the part that concerns one mesh."""
         return Sample(
             {key: each for key, each in self.diagnostics.items() if key.mesh == mesh},
             [key for key in self.read if key.mesh == mesh],
@@ -63,7 +63,7 @@ class HandshakeCheck:
         self._position = self._reads = 0
 
     async def sample(self, view: View, topology: Topology) -> Sample:
-        """The present sample. A new one takes several seconds if a proxy has failures."""
+        """Return the present sample. A new one takes several seconds if a proxy has failures."""
         if self._sampling is None or (self._sampling.done() and time.monotonic() >= self._valid_until):
             self._sampling = asyncio.create_task(self._take(view, topology))
         await asyncio.shield(self._sampling)  # else each client that gives up would start another sample
@@ -129,7 +129,7 @@ def choose_sample(
 
 
 def failures_in(statistics: str, admin_port: int) -> Failures:
-    """The failures in a response of Envoy's `/stats`, except those of the admin listener."""
+    """Return the failures in a response of Envoy's `/stats`, except those of the admin listener."""
     failures: Counter[str] = Counter()
     for listener, count in re.findall(FAILED_HANDSHAKES + r": (\d{1,20})$", statistics, re.MULTILINE):
         if not listener.endswith(f"_{admin_port}"):

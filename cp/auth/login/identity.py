@@ -29,7 +29,7 @@ class LoginRefused(Exception):
 def verified_claims(
     settings: Oidc, id_token: str, key_set: Mapping[str, Any], now_s: float
 ) -> dict[str, Any]:
-    """The claims of an ID token that the provider made for this client (OpenID Connect Core, 3.1.3.7).
+    """Return the claims of an ID token that the provider made for this client (OpenID Connect Core, 3.1.3.7).
 
     key_set: the provider's JWK Set. Raises LoginRefused.
     """
@@ -73,13 +73,13 @@ def _keys_for(header: Mapping[str, Any], key_set: Mapping[str, Any]) -> Iterator
 
 
 def is_complete(settings: Oidc, claims: Mapping[str, Any]) -> bool:
-    """Whether all claims are there that `mapped_user` reads. Some providers have them only in the user info."""
+    """Return whether all claims are there that `mapped_user` reads. Some providers have them only in the user info."""
     needed = {settings.username_claim} | {settings.groups_claim for each in settings.mappings if each.group}
     return claims.keys() >= needed | ({"email_verified"} if settings.username_claim == "email" else set())
 
 
 def mapped_user(settings: Oidc, claims: Mapping[str, Any]) -> User:
-    """The user with the groups of all mappings that match. Raises LoginRefused, also if none does."""
+    """Return the user with the groups of all mappings that match. Raises LoginRefused, also if none does."""
     name = claims.get(settings.username_claim)
     if not isinstance(name, str) or not 0 < len(name) <= NAME_CHARS_MAX or not name.isprintable():
         raise LoginRefused(

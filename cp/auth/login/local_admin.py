@@ -67,7 +67,7 @@ class LocalAdmin:
         log.info("the local token is in %s", self.path)
 
     def refusal(self, token: str, now_s: float, *, is_same_machine: bool) -> str:
-        """Why a token for which `is_local` holds is not valid; "" if it is the administrator's."""
+        """Return why a token for which `is_local` holds is not valid; "" if it is the administrator's."""
         if token.startswith(SESSION_PREFIX):
             expires = _decrypted(self._sessions, token.removeprefix(SESSION_PREFIX))
             is_valid = expires is not None and now_s < int(expires)
@@ -79,12 +79,12 @@ class LocalAdmin:
         return ""
 
     def new_code(self, token: str, expires_s: int, *, is_reusable: bool) -> str:
-        """The code of a link that signs a browser in with a user token, or with "" as the administrator."""
+        """Return the code of a link that signs a browser in with a user token, or with "" as the administrator."""
         link = _Link(token, expires_s, "" if is_reusable else os.urandom(16).hex())
         return self._links.encrypt(msgspec.json.encode(link)).decode().rstrip("=")  # terminals cut that off
 
     def redeem(self, code: str, now_s: float) -> str:
-        """The token for the browser that presents a code. Raises InvalidLink, and OSError (of the disk)."""
+        """Return the token for the browser that presents a code. Raises InvalidLink, and OSError (of the disk)."""
         content = _decrypted(self._links, code)
         if content is None:
             raise InvalidLink("the link was not issued by this replica, or the replica was restarted")
@@ -119,7 +119,7 @@ def write_token(directory: Path, token: str) -> Path:
 
 
 def is_local(token: str) -> bool:
-    """Whether a bearer token has the form of a local token or of a session."""
+    """Return whether a bearer token has the form of a local token or of a session."""
     return token.startswith((PREFIX, SESSION_PREFIX))
 
 

@@ -45,7 +45,7 @@ def new_token() -> str:
 
 
 def is_same_machine(client: SocketAddress, server: SocketAddress) -> bool:
-    """Whether both ends of a connection are on one machine. That is no credential: the client may be a relay."""
+    """Return whether both ends of a connection are on one machine. That is no credential: the client may be a relay."""
     return _ip(client).is_loopback or _ip(client) == _ip(server)
 
 
@@ -63,7 +63,7 @@ def _ip(address: SocketAddress) -> ipaddress.IPv4Address | ipaddress.IPv6Address
 def find_token(
     url: str, tls: ssl.SSLContext | None, connect_s: float, timeout_s: float | None
 ) -> LocalAccess:
-    """The local token of the replica at a base URL, if it runs on this machine and this user may read its file.
+    """Return the local token of the replica at a base URL, if it runs on this machine and this user may read its file.
 
     timeout_s: of each read. Raises OSError, HTTPException and ValueError if the server cannot be asked.
     """

@@ -87,7 +87,7 @@ class Provider:
         return _convert(url, body, DeviceAuthorization)
 
     async def finish(self, device_code: str) -> User:
-        """The user who has confirmed a login. Raises Pending, LoginRefused, ProviderFailed."""
+        """Return the user who has confirmed a login. Raises Pending, LoginRefused, ProviderFailed."""
         endpoints, settings = await self._endpoints(), self._settings
         body = await self._post(
             endpoints.token_endpoint, {"grant_type": DEVICE_GRANT, "device_code": device_code}

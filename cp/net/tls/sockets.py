@@ -22,7 +22,7 @@ UNSENT_BYTES_MAX = 64 << 10
 
 
 async def handshake(connection: socket.socket, tls: ssl.SSLContext, timeout_s: float) -> ssl.SSLSocket:
-    """The server's side of TLS on a non-blocking socket, which is closed on failure. Raises OSError."""
+    """Return the server's side of TLS on a non-blocking socket, which is closed on failure. Raises OSError."""
     loop = asyncio.get_running_loop()
     secured = tls.wrap_socket(connection, server_side=True, do_handshake_on_connect=False)
     try:

@@ -53,7 +53,7 @@ class MonitoringAssignments:
         self._waiting = 0
 
     def app(self) -> web.Application:
-        """The application of the port."""
+        """Return the application of the port."""
         app = web.Application(middlewares=[timed])
         app.add_routes([web.post(PATH, self._discover), web.get("/targets", self._targets)])
         return app

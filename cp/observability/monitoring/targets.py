@@ -46,7 +46,7 @@ class Endpoint(NamedTuple):
 
 @derivation
 def clients(ctx: Context) -> frozenset[str]:
-    """The ids of all Prometheus servers that a MeshMetric names."""
+    """Return the ids of all Prometheus servers that a MeshMetric names."""
     backends = [each for policy in ctx.list(KIND.name) for each in policy.spec.default.backends or ()]
     return frozenset(each.prometheus.client_id for each in backends if each.prometheus is not None) - {
         None,
@@ -56,7 +56,7 @@ def clients(ctx: Context) -> frozenset[str]:
 
 @derivation
 def endpoints_of(ctx: Context, mesh: str, names: tuple[str, ...]) -> tuple[Endpoint, ...] | None:
-    """The endpoints that the MeshMetrics with these names configure; None if they configure no backends."""
+    """Return the endpoints that the MeshMetrics with these names configure; None if they configure no backends."""
     config = decode_config(KIND, single_config(ctx, KIND.name, mesh, names) or "{}")
     if not config.backends:
         return None

@@ -74,14 +74,14 @@ class Collector:
         return reporter
 
     def interval_s(self) -> float:
-        """How often proxies should report now."""
+        """Return how often proxies should report now."""
         return self._live_interval_s if self.clock() < self._live_until else self._usual_interval_s()
 
     def _usual_interval_s(self) -> float:
         return min(max(self._interval_s, len(self.reporters) // self._reports_per_s), limits.INTERVAL_S_MAX)
 
     def identify(self, node_id: str) -> tuple[Resource | None, Source | None]:
-        """The stored Dataplane of a proxy, and the service as which it calls."""
+        """Return the stored Dataplane of a proxy, and the service as which it calls."""
         mesh, _, name = node_id.partition(".")
         dataplane = self._view().get("Dataplane", mesh, name)
         return dataplane, None if dataplane is None else source_of(dataplane)
@@ -100,7 +100,7 @@ class Collector:
         reporter.due = now + reporter.interval_s() + limits.REPORT_LATE_S
 
     def newest(self) -> list[Sample]:
-        """The last report of each proxy that still reports."""
+        """Return the last report of each proxy that still reports."""
         now = self.clock()
         return [each.sample for each in self.reporters if each.sample is not None and now < each.due]
 

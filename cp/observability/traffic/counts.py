@@ -84,7 +84,7 @@ class Counts:
         return per_second
 
     def series(self, measure: int, row: int, first_step: int, now: float) -> list[float]:
-        """The mean per second of a row in each of STEPS steps; [] if all are 0."""
+        """Return the mean per second of a row in each of STEPS steps; [] if all are 0."""
         points = []
         for step in range(first_step, first_step + STEPS):
             column = self._columns.get((step, measure), ())

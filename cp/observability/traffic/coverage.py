@@ -52,14 +52,14 @@ def gaps(summary: Summary, view: View, meshes: Collection[str], zone: str) -> It
 
 
 def format_names(names: Iterable[str]) -> str:
-    """The first names in order, and the number of the others."""
+    """Return the first names in order, and the number of the others."""
     distinct = sorted(set(names))
     more = len(distinct) - _NAMES_SHOWN
     return ", ".join(distinct[:_NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
 
 
 def period(seconds: float) -> str:
-    """A duration in one unit: "45s", "12.5m", "7d"."""
+    """Return a duration in one unit: "45s", "12.5m", "7d"."""
     for unit_s, letter in ((86_400, "d"), (3_600, "h"), (60, "m")):
         if seconds >= unit_s:
             return f"{round(seconds / unit_s, 1):g}{letter}"

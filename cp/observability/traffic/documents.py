@@ -15,7 +15,7 @@ _IDLE = (0,) * STEPS
 
 
 def by_importance(summary: Summary) -> list[Edge]:
-    """The edges: most errors first, then most requests."""
+    """Return the edges: most errors first, then most requests."""
     return sorted(
         summary.edges, key=lambda edge: (-summary.edges[edge].error_rate, -summary.edges[edge].rate, edge)
     )

@@ -38,7 +38,7 @@ class Target(NamedTuple):
     protocol: str = "http"
 
     def addressed(self) -> Target:
-        """The destination as callers know it: only a MeshService belongs to one zone."""
+        """Return the destination as callers know it: only a MeshService belongs to one zone."""
         return self._replace(zone=self.zone if self.kind == "MeshService" else "", protocol="")
 
     def __str__(self) -> str:
@@ -137,7 +137,7 @@ def encode_part(part: Part) -> bytes:
 
 
 def decode_part(data: bytes) -> Part:
-    """The inverse of `encode_part`. Raises ValueError."""
+    """Return the inverse of `encode_part`. Raises ValueError."""
     try:
         return msgspec.msgpack.decode(zlib.decompress(data), type=Part)
     except (zlib.error, msgspec.DecodeError) as error:
@@ -145,7 +145,7 @@ def decode_part(data: bytes) -> Part:
 
 
 def union(spans: Iterable[Span], gap_s: float = 0.0) -> list[Span]:
-    """The spans in order, joined where they are at most `gap_s` apart."""
+    """Return the spans in order, joined where they are at most `gap_s` apart."""
     merged: list[Span] = []
     for start, end in sorted(spans):
         if merged and start <= merged[-1][1] + gap_s:

@@ -29,7 +29,7 @@ _KINDS = {naming.short_name(kind): kind for kind in DESTINATION_KINDS}
 
 
 def source_of(dataplane: Resource[Dataplane]) -> Source | None:
-    """The service as which a proxy calls; None for a zone proxy, which only passes the calls of others on."""
+    """Return the service as which a proxy calls; None for a zone proxy, which only passes the calls of others on."""
     networking = dataplane.spec.networking
     if networking is None or (networking.listeners and not networking.inbound):
         return None
@@ -38,7 +38,7 @@ def source_of(dataplane: Resource[Dataplane]) -> Source | None:
 
 
 def inbound_of(dataplane: Resource[Dataplane], source: Source, cluster: str, zone: str) -> Target | None:
-    """The inbound to whose application a cluster leads; None for other clusters."""
+    """Return the inbound to whose application a cluster leads; None for other clusters."""
     for inbound in required(dataplane.spec.networking).inbound:
         port = inbound.service_port or inbound.port
         if cluster in (naming.local_cluster_name(port), naming.contextual("inbound", inbound.section)):

@@ -27,7 +27,7 @@ class Reachability:
         self._by_target: dict[int, dict[Target | None, list[tuple[Socket, Path, Upstream]]]] = {}
 
     def paths_to(self, mesh: str, caller: Caller, target: Target) -> Iterator[tuple[Socket, Path, Upstream]]:
-        """The listeners of a caller that lead to a destination, each with the cluster by which it does."""
+        """Yield the listeners of a caller that lead to a destination, each with the cluster by which it does."""
         # Proxies with equal outbounds share one mapping.
         paths = self._by_target.get(id(caller.paths))
         if paths is None:

@@ -81,7 +81,7 @@ class Traffic:
         background.keep("saving calls", self._maintain)
 
     async def summary(self, query: Query) -> Summary:
-        """The response for all workers of all replicas; those that do not answer are named in its warnings."""
+        """Return the response for all workers of all replicas; those that do not answer are named in its warnings."""
         if self.unavailable:
             return Summary(query.seen_after, self.clock(), warnings=[self.unavailable])
         async with self._asking:

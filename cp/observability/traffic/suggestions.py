@@ -101,7 +101,7 @@ def _ref(target: Target, view: View) -> Json:
 
 
 def permissions(summary: Summary, reach: Reachability, mesh: str) -> Suggestion:
-    """One MeshTrafficPermission for each service that was called, which allows the identities of its callers."""
+    """Return one MeshTrafficPermission for each service that was called, which allows the identities of its callers."""
     selectors: dict[str, Json] = {}
     allowed: dict[str, set[str]] = {}
     denied, unknown = [], []

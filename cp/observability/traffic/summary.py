@@ -67,7 +67,7 @@ class Summary:
             self.proxies = Counter({each: count for each, count in self.proxies.items() if each.mesh in kept})
 
     def calls(self) -> Iterator[tuple[Edge, Values]]:
-        """The edges between services, sorted."""
+        """Yield the edges between services, sorted."""
         return ((edge, self.edges[edge]) for edge in sorted(self.edges) if edge[1].kind != INBOUND)
 
     def spans(self, source: Source | None = None) -> list[Span]:
@@ -76,7 +76,7 @@ class Summary:
         return [(max(start, self.since), end) for start, end in union(spans) if end > self.since]
 
     def observed_s(self, source: Source | None = None) -> float:
-        """The length of `spans`."""
+        """Return the length of `spans`."""
         return sum(end - start for start, end in self.spans(source))
 
 

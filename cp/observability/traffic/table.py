@@ -101,7 +101,7 @@ class Table:
                 del self._rows[source]
 
     def respond(self, query: Query, newest: Sequence[Sample], now: float) -> Part:
-        """The edges that a query asks for. newest: the last report of each proxy that still reports."""
+        """Return the edges that a query asks for. newest: the last report of each proxy that still reports."""
         if query.series:
             return self._series(query, newest, now)
         columns = self._rates(query, newest, now)

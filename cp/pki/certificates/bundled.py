@@ -27,7 +27,7 @@ ENV_PREFIX = "MESH_CA_"
 
 
 def bundled_backend(reader: Reader, identity: Resource, read_file: ReadFile) -> Backend | None:
-    """The CA of an identity, named by its KRI; None with another provider.
+    """Return the CA of an identity, named by its KRI; None with another provider.
 
     Raises InvalidCa if a part is missing, NotReadYet while one of its files is being read.
     """

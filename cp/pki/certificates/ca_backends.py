@@ -62,17 +62,17 @@ class Backend:
 
 
 def cert_secret(mesh: str, backend: str) -> str:
-    """The name of the Secret that holds a builtin CA's certificate."""
+    """Return the name of the Secret that holds a builtin CA's certificate."""
     return f"{mesh}.ca-builtin-cert-{backend}"
 
 
 def key_secret(mesh: str, backend: str) -> str:
-    """The name of the Secret that holds a builtin CA's private key."""
+    """Return the name of the Secret that holds a builtin CA's private key."""
     return f"{mesh}.ca-builtin-key-{backend}"
 
 
 def enabled_backend(reader: Reader, mesh: str) -> CertificateAuthorityBackend | None:
-    """The backend that a mesh has enabled; None without mTLS."""
+    """Return the backend that a mesh has enabled; None without mTLS."""
     resource = MESH.get(reader, "", mesh)
     backend: CertificateAuthorityBackend | None = resource.spec.enabled_ca if resource is not None else None
     return backend
@@ -83,7 +83,7 @@ ReadFile = Callable[[str], bytes]
 
 
 def backend_of(reader: Reader, mesh: str, read_file: ReadFile) -> Backend | None:
-    """The CA of a mesh; None while mTLS is off.
+    """Return the CA of a mesh; None while mTLS is off.
 
     Raises InvalidCa if it is not usable, NotReadYet while one of its files is being read.
     """
@@ -107,13 +107,13 @@ def backend_of(reader: Reader, mesh: str, read_file: ReadFile) -> Backend | None
 
 
 def external_of(backend: CertificateAuthorityBackend) -> External:
-    """The external CA that a backend names."""
+    """Return the external CA that a backend names."""
     timeout_s = parse_s((backend.dp_cert and backend.dp_cert.request_timeout) or REQUEST_TIMEOUT)
     return External(backend.type, str((backend.conf or {}).get("authority", "")), timeout_s)
 
 
 def leaf_lifetime_s(backend: CertificateAuthorityBackend) -> float:
-    """The lifetime of proxies' certificates, in seconds."""
+    """Return the lifetime of proxies' certificates, in seconds."""
     rotation = backend.dp_cert.rotation if backend.dp_cert is not None else None
     wanted_ms = parse_long_ms((rotation and rotation.expiration) or LEAF_LIFETIME)
     return max(wanted_ms / 1000, LEAF_LIFETIME_S_MIN)
@@ -131,7 +131,7 @@ def ca_settings(backend: CertificateAuthorityBackend) -> tuple[int, float]:
 
 
 def secret_value(reader: Reader, mesh: str, name: str) -> bytes:
-    """The contents of a Secret. Raises InvalidCa."""
+    """Return the contents of a Secret. Raises InvalidCa."""
     resource = SECRET.get(reader, mesh, name)
     if resource is None:
         raise InvalidCa(f"Secret {name!r} does not exist in mesh {mesh!r}")

@@ -113,16 +113,16 @@ class Issuer:
         return self._problems
 
     def entries(self) -> list[Entry]:
-        """The proxies that get certificates from this worker."""
+        """Return the proxies that get certificates from this worker."""
         return [entry for entry in self._handles if entry.identity.uris]
 
     def issued(self, mesh: str, dataplane: str) -> Issued | None:
-        """The last certificate issued to a proxy that is connected to this worker."""
+        """Return the last certificate issued to a proxy that is connected to this worker."""
         handles = self._of_proxy.get((mesh, dataplane))
         return handles[-1].issued if handles else None
 
     def is_current(self, mesh: str, dataplane: str) -> bool:
-        """Whether a proxy has a certificate of the present CA, if it needs one from this worker."""
+        """Return whether a proxy has a certificate of the present CA, if it needs one from this worker."""
         return all(
             each.entry.signer is not None
             and each.entry.signer == self._schedule.signer(each.entry.identity.issuer)
@@ -263,7 +263,7 @@ def _proxy_of(entry: Entry) -> tuple[str, str]:
 
 
 def signer_of(reader: Reader, issuer: str, read_file: ReadFile, known: Signer | None = None) -> Signer | None:
-    """The signer of an issuer (`Identity.issuer`); None if it is gone. Raises the errors of `backend_of`.
+    """Return the signer of an issuer (`Identity.issuer`); None if it is gone. Raises the errors of `backend_of`.
 
     known: the current signer, which is returned if nothing changed.
     """
@@ -278,7 +278,7 @@ def signer_of(reader: Reader, issuer: str, read_file: ReadFile, known: Signer | 
 
 
 def backend_of_issuer(reader: Reader, issuer: str, read_file: ReadFile) -> Backend | None:
-    """The CA of a mesh, or of one of its identities. Raises the errors of `backend_of`."""
+    """Return the CA of a mesh, or of one of its identities. Raises the errors of `backend_of`."""
     mesh, _, name = issuer.partition("/")
     if not name:
         return backend_of(reader, mesh, read_file)

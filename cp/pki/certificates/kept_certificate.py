@@ -23,7 +23,7 @@ _END = b"-----END CERTIFICATE-----\n"
 
 
 def kept_certificate(config: Config) -> dict[str, Any] | None:
-    """The document that keeps the certificate; None if the replica has none that is self-signed. Reads files."""
+    """Return the document that keeps the certificate; None if the replica has none that is self-signed. Reads files."""
     files = self_signed_files(config)
     if config.raft.tls_dir or existing_files(config) != files:
         return None

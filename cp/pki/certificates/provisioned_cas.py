@@ -26,7 +26,7 @@ TEN_YEARS_S = 10 * 365 * 86_400
 
 
 def builtin_ca(reader: Reader, mesh: str) -> Iterator[Need]:
-    """The CA of a mesh with a builtin backend, if it is absent.
+    """Yield the CA of a mesh with a builtin backend, if it is absent.
 
     If only one of its two Secrets exists, nothing is created: proxies may trust it. The issuer reports the missing one.
     """
@@ -48,7 +48,7 @@ def _builtin(
 
 
 def identity_cas(reader: Reader, mesh: str, zone: str) -> Iterator[Need]:
-    """The absent CAs of MeshIdentities with `autogenerate`. Each zone has its own; the keys never leave it."""
+    """Yield the absent CAs of MeshIdentities with `autogenerate`. Each zone has its own; the keys never leave it."""
     for identity in reader.list("MeshIdentity", mesh):
         bundled, names = bundled_of(identity), ca_secret_names(identity)
         if (
@@ -76,7 +76,7 @@ def _generated(
 
 
 def admin_ca(reader: Reader) -> Iterator[Need]:
-    """The CA for the admin interfaces of proxies, and the certificate that they present, if absent.
+    """Yield the CA for the admin interfaces of proxies, and the certificate that they present, if absent.
 
     It is created with the first proxy: a control plane without proxies needs none.
     """
@@ -89,7 +89,7 @@ def _admin(reader: Reader, now_s: float) -> list[dict[str, str]]:
 
 
 def admin_bundle(now_s: float) -> bytes:
-    """The contents of `envoy-admin-ca`: PEM of the CA, then of a certificate for all proxies.
+    """Return the contents of `envoy-admin-ca`: PEM of the CA, then of a certificate for all proxies.
 
     Only replicas of earlier releases use that certificate, during an upgrade; this one does not accept it.
     """
@@ -99,7 +99,7 @@ def admin_bundle(now_s: float) -> bytes:
 
 
 def admin_client(bundle: bytes, now_s: float) -> Pair:
-    """A certificate with which the control plane connects to admin interfaces. Raises InvalidCa."""
+    """Return a certificate with which the control plane connects to admin interfaces. Raises InvalidCa."""
     certificate, _, rest = bundle.partition(_END_OF_CERTIFICATE)
     key, _, _ = rest.partition(_BEGIN_OF_CERTIFICATE)
     ca = Ca(Pair(certificate + _END_OF_CERTIFICATE, key))

@@ -66,7 +66,7 @@ def _replica_files(config: Config) -> tuple[Path, Path] | None:
 
 
 def trust_anchors(config: Config, cert: Path) -> bytes:
-    """The certificates (PEM) by which a client verifies a server's: the cluster's CA if that issued it, else the
+    """Return the certificates (PEM) by which a client verifies a server's: the cluster's CA if that issued it, else the
     certificate itself, with its chain."""
     chain = cert.read_bytes()
     if not config.raft.tls_dir:

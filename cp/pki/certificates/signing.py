@@ -42,7 +42,7 @@ IssueRemotely = Callable[[Remote, Order], Awaitable[Leaf]]
 
 
 def ca_of(backend: Backend) -> Ca | Remote:
-    """What signs for a backend. Raises InvalidCa."""
+    """Return what signs for a backend. Raises InvalidCa."""
     if backend.external is None:
         return Ca(backend.pair)
     return Remote(backend.external, backend.pair.certificate)

@@ -38,7 +38,7 @@ class NotReadYet(Unreadable):
 
 
 def read_beneath(directory: str, name: str) -> bytes:
-    """The contents of a regular file in `directory`; symbolic links must not lead out of it.
+    """Return the contents of a regular file in `directory`; symbolic links must not lead out of it.
 
     Blocks while the disk does. Raises Unreadable.
     """
@@ -101,7 +101,7 @@ class SourceFiles:
         return asyncio.get_running_loop()
 
     def read(self, name: str) -> bytes:
-        """The last known contents. Raises Unreadable; NotReadYet the first time."""
+        """Return the last known contents. Raises Unreadable; NotReadYet the first time."""
         check_name(self._directory, name)
         known = self._known.get(name)
         if known is None or self._loop.time() - known[0] >= FRESH_S:

@@ -144,7 +144,7 @@ def new_ca(
     key_type: KeyType = "rsa",
     bits: int = RSA_BITS,
 ) -> Pair:
-    """A self-signed CA."""
+    """Return a self-signed CA."""
     key = new_key(key_type, bits)
     subject = x509.Name(
         [
@@ -194,7 +194,7 @@ def self_signed(
 
 
 def host_names(certificate: x509.Certificate) -> list[str]:
-    """The DNS names and IP addresses for which a certificate is valid."""
+    """Return the DNS names and IP addresses for which a certificate is valid."""
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:
@@ -204,7 +204,7 @@ def host_names(certificate: x509.Certificate) -> list[str]:
 
 
 def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
-    """Whether the CA signed the certificate."""
+    """Return whether the CA signed the certificate."""
     try:
         certificate.verify_directly_issued_by(authority)
     except (ValueError, TypeError, InvalidSignature):
@@ -213,12 +213,12 @@ def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> 
 
 
 def has_root(chain: bytes) -> bool:
-    """Whether a chain (PEM) has a self-signed certificate. Raises ValueError if it has none at all."""
+    """Return whether a chain (PEM) has a self-signed certificate. Raises ValueError if it has none at all."""
     return any(each.subject == each.issuer for each in x509.load_pem_x509_certificates(chain))
 
 
 def key_id(certificate: x509.Certificate) -> bytes:
-    """The subject key identifier; b"" without one."""
+    """Return the subject key identifier; b"" without one."""
     try:
         return certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value.digest
     except (x509.ExtensionNotFound, ValueError):

@@ -126,7 +126,7 @@ def _roots(reader: Reader, identity: Resource[MeshIdentity], read_file: ReadFile
 
 
 def unbridgeable(reader: Reader, mesh: str) -> str:
-    """Why the CA of `Mesh.mtls` cannot be in the trust bundle; "" if it can, or there is none."""
+    """Return why the CA of `Mesh.mtls` cannot be in the trust bundle; "" if it can, or there is none."""
     backend = enabled_backend(reader, mesh)
     source = (backend.conf or {}).get("cert") if backend is not None else None
     if isinstance(source, dict) and source.get("file"):
@@ -146,7 +146,7 @@ def _with_roots(trust: Resource[MeshTrust], identity: Resource, roots: bytes) ->
 
 
 def generated_secrets(reader: Reader, mesh: str | None) -> list[Resource]:
-    """The Secrets that this zone has generated for identities; of all meshes for None."""
+    """Return the Secrets that this zone has generated for identities; of all meshes for None."""
     labelled = (each for each in reader.list("Secret", mesh) if each.labels.get(MANAGED_BY) == MANAGER)
     return [each for each in labelled if each.origin != "global"]
 

@@ -56,7 +56,7 @@ def step_writes(view: View, name: str) -> Writes | None:
 
 
 def awaited_proxies(view: View, mesh: str) -> dict[str, str]:
-    """The proxies that the present step of a mesh waits for, each with the reason; none if there is no step."""
+    """Return the proxies that the present step of a mesh waits for, each with the reason; none if there is no step."""
     token, awaited = token_of(view, mesh), {}
     skipped = set(_skipped(view, mesh))
     for insight in view.list("DataplaneInsight", mesh) if token else ():
@@ -90,7 +90,7 @@ def waiting_message(view: View, mesh: str) -> str:
 
 
 def skip_document(view: View, mesh: str, names: Iterable[str]) -> dict[str, Any]:
-    """The record with which the present switch of a mesh no longer waits for these proxies."""
+    """Return the record with which the present switch of a mesh no longer waits for these proxies."""
     return MTLS_SKIPPED.document("\n".join([*_skipped(view, mesh), *names]), mesh)
 
 
@@ -99,7 +99,7 @@ def _skipped(view: View, mesh: str) -> list[str]:
 
 
 def waiting_messages(view: View) -> list[str]:
-    """The `waiting_message` of each mesh that has one."""
+    """Return the `waiting_message` of each mesh that has one."""
     meshes = MTLS_STEP.suffixes(view)
     return [message for mesh in meshes if (message := waiting_message(view, mesh))]
 

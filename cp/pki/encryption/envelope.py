@@ -33,7 +33,7 @@ class KeyProblem(Exception):
 
 
 def is_sensitive(key: Key, value: bytes) -> bool:
-    """Whether a record with this plain value must be encrypted."""
+    """Return whether a record with this plain value must be encrypted."""
     if key.kind == RECORD_KIND:  # most are positions and leases, whose versions a rotation should not change
         return without_keys(value) != value
     return is_sensitive_kind(key.kind)
@@ -41,17 +41,17 @@ def is_sensitive(key: Key, value: bytes) -> bool:
 
 @cache
 def is_sensitive_kind(kind: str) -> bool:
-    """Whether records of a kind may be encrypted."""
+    """Return whether records of a kind may be encrypted."""
     return kind in KINDS and (KINDS[kind].holds_credentials or may_hold_keys(kind))
 
 
 def key_id_of(value: bytes) -> str:
-    """The id of the data key of a stored value; "" if it is plain."""
+    """Return the id of the data key of a stored value; "" if it is plain."""
     return value[2:_HEADER_BYTES].hex() if value.startswith(MARK) else ""
 
 
 def encrypt(key: Key, value: bytes, key_id: str, data_key: bytes) -> bytes:
-    """The value as it is stored. One that would only then exceed the store's limit is compressed."""
+    """Return the value as it is stored. One that would only then exceed the store's limit is compressed."""
     is_tight = 0 <= VALUE_BYTES_MAX - len(value) < _HEADER_BYTES + NONCE_BYTES + TAG_BYTES
     header = MARK + (_COMPRESSED if is_tight else _AS_IS) + bytes.fromhex(key_id)
     return header + seal(
@@ -60,7 +60,7 @@ def encrypt(key: Key, value: bytes, key_id: str, data_key: bytes) -> bytes:
 
 
 def decrypt(key: Key, stored: bytes, data_key: bytes) -> bytes:
-    """The plain value. Raises KeyProblem."""
+    """Return the plain value. Raises KeyProblem."""
     header = stored[:_HEADER_BYTES]
     value = unseal(
         data_key, stored[_HEADER_BYTES:], header + msgspec.json.encode(key), "/".join(filter(None, key))
@@ -75,7 +75,7 @@ def seal(secret_key: bytes, plain: bytes, context: bytes) -> bytes:
 
 
 def unseal(secret_key: bytes, sealed: bytes, context: bytes, what: str) -> bytes:
-    """The inverse of `seal`. Raises KeyProblem, which names `what`."""
+    """Return the inverse of `seal`. Raises KeyProblem, which names `what`."""
     try:
         return AESGCM(secret_key).decrypt(sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], context)
     except (InvalidTag, ValueError):

@@ -25,7 +25,7 @@ class Report(Struct, frozen=True, rename="camel"):
 
 
 def report_key(node_id: str) -> Key:
-    """The record with a replica's Report."""
+    """Return the record with a replica's Report."""
     return Key(KIND, "", f"report-of-{node_id}")
 
 
@@ -75,16 +75,16 @@ class Inventory:
         self.checksum_offset -= self._offsets.pop(key, 0)
 
     def keyring_unchanged(self) -> Guard:
-        """The guard that the keyring is still as it is here."""
+        """Return the guard that the keyring is still as it is here."""
         return VersionIs(KEYRING, self._own[KEYRING].version) if self.keyring else Absent(KEYRING)
 
     def report(self, node_id: str) -> Report:
-        """The last report of a replica; empty if it has none."""
+        """Return the last report of a replica; empty if it has none."""
         record = self._own.get(report_key(node_id))
         return msgspec.json.decode(record.value, type=Report) if record else Report()
 
     def has_purged(self, node_id: str) -> bool:
-        """Whether a replica's log and snapshots contain neither plain text nor older keys."""
+        """Return whether a replica's log and snapshots contain neither plain text nor older keys."""
         request, receipt = self._own.get(purging.REQUEST), self._own.get(purging.receipt_key(node_id))
         if self.keyring is None or not self.keyring.settled or request is None or receipt is None:
             return False

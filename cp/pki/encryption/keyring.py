@@ -29,12 +29,12 @@ class Keyring(Struct, frozen=True, rename="camel"):
     settled: bool = False
 
     def put(self) -> Put:
-        """The write that stores it."""
+        """Return the write that stores it."""
         return Put(KEYRING, msgspec.json.encode(self))
 
 
 def read_keyring(value: bytes) -> Keyring:
-    """The keyring in a record. Raises KeyProblem."""
+    """Return the keyring in a record. Raises KeyProblem."""
     try:
         return msgspec.json.decode(value, type=Keyring)
     except msgspec.MsgspecError:
@@ -64,11 +64,11 @@ class DataKeys:
         return Keyring(master.id, active, wrapped)
 
     def encrypt(self, key: Key, value: bytes, keyring: Keyring) -> bytes:
-        """The value encrypted with the active key of an unlocked keyring."""
+        """Return the value encrypted with the active key of an unlocked keyring."""
         return envelope.encrypt(key, value, keyring.active, self._keys[keyring.active])
 
     def plain(self, key: Key, stored: bytes) -> bytes:
-        """The plain value of a record, encrypted or not. Raises KeyProblem."""
+        """Return the plain value of a record, encrypted or not. Raises KeyProblem."""
         key_id = envelope.key_id_of(stored)
         if not key_id:
             return stored

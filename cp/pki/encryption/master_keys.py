@@ -34,7 +34,7 @@ class MasterKey(Protocol):
 
 
 def new_master_key() -> str:
-    """A random key, as the settings take it."""
+    """Return a random key, as the settings take it."""
     return base64.b64encode(os.urandom(KEY_BYTES)).decode()
 
 
@@ -89,7 +89,7 @@ class TransitKey:
 
 
 async def master_keys(settings: Encryption) -> Mapping[str, MasterKey]:
-    """The keys by id, the preferred one first. Reads the file again. Raises KeyProblem."""
+    """Return the keys by id, the preferred one first. Reads the file again. Raises KeyProblem."""
     keys: list[MasterKey] = [TransitKey(settings.vault)] if settings.vault.key_name else []
     if settings.key_file:
         keys += _parsed("encryption.keyFile", await asyncio.to_thread(_read, settings.key_file))
@@ -99,7 +99,7 @@ async def master_keys(settings: Encryption) -> Mapping[str, MasterKey]:
 
 
 async def master_key(settings: Encryption, wanted: str = "") -> MasterKey:
-    """The key with an id, or the preferred one. Raises KeyProblem."""
+    """Return the key with an id, or the preferred one. Raises KeyProblem."""
     keys = await master_keys(settings)
     key = keys.get(wanted or next(iter(keys), ""))
     if key is None:

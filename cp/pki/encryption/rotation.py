@@ -44,7 +44,7 @@ CAUSE = "encrypted with a new key; the content is unchanged"
 
 
 def next_step(inventory: Inventory, keys: DataKeys) -> Txn | None:
-    """The transaction that continues a rotation, as it is stored; None if there is nothing to do."""
+    """Return the transaction that continues a rotation, as it is stored; None if there is nothing to do."""
     keyring, guards = inventory.keyring, [inventory.keyring_unchanged()]
     if keyring is None:
         return None
@@ -65,12 +65,12 @@ def next_step(inventory: Inventory, keys: DataKeys) -> Txn | None:
 
 
 def member_ids(status: Status) -> list[str]:
-    """The replicas that need the key."""
+    """Return the replicas that need the key."""
     return [each.id for each in status.members if each.role != "removed"]
 
 
 def replicas_without_key(inventory: Inventory, members: Sequence[str], key_id: str) -> list[str]:
-    """The replicas that have not reported a master key."""
+    """Return the replicas that have not reported a master key."""
     return [each for each in members if key_id not in inventory.report(each).master_keys]
 
 

@@ -12,7 +12,7 @@ from cp.pki.encryption.store import EncryptedStore
 
 
 def describe(inventory: Inventory, members: Sequence[str]) -> dict[str, Any]:
-    """The JSON of the state: off, waiting (for replicas without the key), encrypting, purging, or on."""
+    """Return the JSON of the state: off, waiting (for replicas without the key), encrypting, purging, or on."""
     keyring, pending = inventory.keyring, len(inventory.pending)
     reports = {each: inventory.report(each) for each in members}
     if keyring is None:

@@ -40,7 +40,7 @@ QUEUED_S_MAX = 10.0
 
 
 def open_ca(settings: AuthoritySettings) -> ExternalCa:
-    """The client for an entry of the settings. It connects when it is used."""
+    """Return the client for an entry of the settings. It connects when it is used."""
     if settings.vault is not None:
         return VaultCa(settings.vault)
     if settings.acmpca is not None:
@@ -82,7 +82,7 @@ class ExternalCas:
         return leaf
 
     def absent_roots(self, reader: Reader, mesh: str) -> Iterator[Need]:
-        """The Secrets with roots that a mesh lacks."""
+        """Yield the Secrets with roots that a mesh lacks."""
         for backend in external_backends(reader.get("Mesh", "", mesh)):
             if _lacks_roots(reader, mesh, backend):
                 name = f"roots of authority {backend.name} of mesh {mesh}"

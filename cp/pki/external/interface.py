@@ -22,10 +22,10 @@ class ExternalCa(Protocol):
     """All bytes are PEM. Calls may be cancelled, and raise ExternalError."""
 
     async def chain(self, mesh: str) -> bytes:
-        """The certificate of the CA, then those above it."""
+        """Return the certificate of the CA, then those above it."""
 
     async def sign(self, mesh: str, request: bytes, lifetime_s: int) -> bytes:
-        """The certificate for a signing request (CSR), then those above it."""
+        """Return the certificate for a signing request (CSR), then those above it."""
 
     async def close(self) -> None:
         """Close connections."""

@@ -24,7 +24,7 @@ class Throttle:
         self._is_reported = False
 
     def admit(self, now_s: float) -> bool:
-        """Whether a request may start now; if so, it counts as started."""
+        """Return whether a request may start now; if so, it counts as started."""
         if now_s < self._next_s:
             return False
         self._next_s = now_s + self._backoff.pause_s
@@ -47,5 +47,5 @@ class Throttle:
         return was_reported
 
     def failure(self, now_s: float) -> str:
-        """Why the last request failed; "" if it did not, or long ago."""
+        """Return why the last request failed; "" if it did not, or long ago."""
         return self._reason if now_s < self._failed_s + FORGET_AFTER_S else ""

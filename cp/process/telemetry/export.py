@@ -69,7 +69,7 @@ class Telemetry:
             self._stops.append(exporter.shutdown)
 
     def traced(self, app: web.Application) -> web.Application:
-        """The API, with a span for each request if traces are exported."""
+        """Return the API, with a span for each request if traces are exported."""
         if self._spans is not None:
             app.middlewares.insert(0, self._spans.request)
         return app

@@ -33,7 +33,7 @@ async def push(
 
 
 def metrics_data(text: str, resource: Resource, started_ns: int, now_ns: int) -> otel.MetricsData:
-    """The metrics in the form of the SDK. Those without a type are Kuma's counters of xDS."""
+    """Return the metrics in the form of the SDK. Those without a type are Kuma's counters of xDS."""
     families = (
         Family(each.name, "counter" if each.type == "untyped" else each.type, each.help, each.samples)
         for each in parse(text)

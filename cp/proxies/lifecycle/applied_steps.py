@@ -132,7 +132,7 @@ def _only_adds_trust(transition: Transition) -> bool:
 
 
 def has_applied(stream: Stream) -> bool:
-    """Whether a proxy has accepted its clusters and listeners, and the secrets that they name.
+    """Return whether a proxy has accepted its clusters and listeners, and the secrets that they name.
 
     Envoy acknowledges a listener before it asks for its secrets, so a quiet stream is not enough.
     """

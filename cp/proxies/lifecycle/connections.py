@@ -24,7 +24,7 @@ from xds.types import CLUSTER, SECRET
 
 
 def precise(seconds: float) -> str:
-    """A time as RFC 3339 with microseconds, for measurements; "" for 0."""
+    """Return a time as RFC 3339 with microseconds, for measurements; "" for 0."""
     return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="microseconds") if seconds else ""
 
 
@@ -109,7 +109,7 @@ class Connections:
         return self._open.get(peer.id)
 
     def take_changed(self, limit: int, *, only_urgent: bool = False) -> list[Connection]:
-        """The newest stream of each node whose status has changed since the last call, the urgent ones first."""
+        """Return the newest stream of each node whose status has changed since the last call, the urgent ones first."""
         others = () if only_urgent else (each for each in self._changed if each not in self._urgent)
         taken = list(islice(chain(self._urgent, others), limit))
         for node_id in taken:

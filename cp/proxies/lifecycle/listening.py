@@ -44,7 +44,7 @@ class Listening(NamedTuple):
 
 
 def listening_of(session: Session, proxy: Resource, *, had_answered: bool) -> Listening:
-    """What the stream of a proxy shows now."""
+    """Return what the stream of a proxy shows now."""
     refused: set[int] = set()
     doubtful: set[int] = set()
     for type_url in (LISTENER, CLUSTER, ROUTE):
@@ -82,7 +82,7 @@ def _ports(type_url: str, names: Collection[str], proxy: Resource) -> Iterator[i
 def continue_subscription(
     stream: DiscoverySubscription, last: DiscoverySubscription | None, *, may_listen: bool
 ) -> DiscoverySubscription:
-    """A stream with the state in which it is first recorded.
+    """Return a stream with the state in which it is first recorded.
 
     last: the proxy's newest stream so far. may_listen: the client has a configuration, or is no Envoy.
     """
@@ -102,7 +102,7 @@ def continue_subscription(
 
 
 def with_listening(stream: DiscoverySubscription, found: Listening) -> DiscoverySubscription:
-    """A recorded stream with what it has shown since."""
+    """Return a recorded stream with what it has shown since."""
     if not found.has_started:
         return stream
     kept = found.doubtful.intersection(stream.refused_ports) if found.has_responded else stream.refused_ports

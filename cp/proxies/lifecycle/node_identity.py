@@ -53,7 +53,7 @@ class NodeIdentity:
 
 
 def key_of(node: NodeInfo) -> ResourceKey:
-    """The key of the proxy that a node is. Raises StreamRefused("INVALID_ARGUMENT")."""
+    """Return the key of the proxy that a node is. Raises StreamRefused("INVALID_ARGUMENT")."""
     mesh, separator, name = node.id.partition(".")
     proxy_type = type_in(node.metadata)
     if not separator or not name or proxy_type not in KIND_OF_TYPE or bool(mesh) != (proxy_type == SIDECAR):
@@ -64,7 +64,7 @@ def key_of(node: NodeInfo) -> ResourceKey:
 
 
 def proxy_of(node: NodeInfo) -> NodeIdentity:
-    """The identity of a node. Raises StreamRefused("INVALID_ARGUMENT")."""
+    """Return the identity of a node. Raises StreamRefused("INVALID_ARGUMENT")."""
     kind, mesh, name = key_of(node)
     raw = node.metadata.get("dataplane.resource")
     document = None
@@ -85,7 +85,7 @@ def proxy_of(node: NodeInfo) -> NodeIdentity:
 
 
 def run_id_in(node: NodeInfo) -> str:
-    """What identifies the Envoy process of a node, if its runner can say goodbye; otherwise ""."""
+    """Return what identifies the Envoy process of a node, if its runner can say goodbye; otherwise ""."""
     run_id = node.metadata.get(RUN_ID)
     return run_id if isinstance(run_id, str) and re.fullmatch("[0-9a-f]{32}", run_id) else ""
 

@@ -53,12 +53,12 @@ RECONNECT_S = 10.0
 
 
 def insight_key(proxy: ResourceKey) -> ResourceKey:
-    """The key of a proxy's insight."""
+    """Return the key of a proxy's insight."""
     return ResourceKey(INSIGHT_OF_KIND[proxy.kind], proxy.mesh, proxy.name)
 
 
 def proxy_key(insight: ResourceKey) -> ResourceKey:
-    """The key of the proxy that an insight is about."""
+    """Return the key of the proxy that an insight is about."""
     return ResourceKey(PROXIES[insight.kind], insight.mesh, insight.name)
 
 
@@ -73,7 +73,7 @@ class Slot(NamedTuple):
     workers: int = 1
 
     def has_served(self, subscription: DiscoverySubscription) -> bool:
-        """Whether this slot is responsible for a stream. Worker 0 also is for those of removed workers."""
+        """Return whether this slot is responsible for a stream. Worker 0 also is for those of removed workers."""
         node_id, number = slot_of(subscription)
         return node_id == self.node_id and (
             number == self.number or (self.number == 0 and number >= self.workers)
@@ -81,7 +81,7 @@ class Slot(NamedTuple):
 
 
 def subscription_id(node_id: str, worker: int, unique: str) -> str:
-    """The id of a stream that this worker serves. unique: distinguishes the streams of the slot."""
+    """Return the id of a stream that this worker serves. unique: distinguishes the streams of the slot."""
     return f"{node_id}/{worker}/{unique}"
 
 
@@ -96,18 +96,18 @@ def slot_of(subscription: DiscoverySubscription) -> tuple[str, int]:
 
 
 def newest(insight: Resource | None) -> DiscoverySubscription | None:
-    """The newest stream in an insight, which shows the state of the proxy."""
+    """Return the newest stream in an insight, which shows the state of the proxy."""
     subscriptions = insight.spec.subscriptions if insight is not None else ()
     return subscriptions[-1] if subscriptions else None
 
 
 def is_open(subscription: DiscoverySubscription | None) -> bool:
-    """Whether a stream is open according to the log."""
+    """Return whether a stream is open according to the log."""
     return subscription is not None and not subscription.disconnect_time
 
 
 def record_connect(insight: Insight, stream: DiscoverySubscription, now: str) -> Insight:
-    """The insight with `stream` as its newest; the oldest subscriptions are dropped.
+    """Return the insight with `stream` as its newest; the oldest subscriptions are dropped.
 
     Other streams that are still open in the insight are closed: their control plane may have failed, and a
     proxy has only one stream.
@@ -127,7 +127,7 @@ def record_disconnect(
     *,
     silent: bool = False,
 ) -> Insight:
-    """The insight after the end of its newest stream.
+    """Return the insight after the end of its newest stream.
 
     status: the final status of the stream, if known. silent: whether the proxy had time to reconnect.
     """
@@ -140,13 +140,13 @@ def record_disconnect(
 
 
 def record_status(insight: Insight, status: DiscoverySubscriptionStatus) -> Insight:
-    """The insight with a new status of its newest stream."""
+    """Return the insight with a new status of its newest stream."""
     last = replace(insight.subscriptions[-1], status=status)
     return replace(insight, subscriptions=(*insight.subscriptions[:-1], last))
 
 
 def newest_replaced(insight: Resource, stream: DiscoverySubscription) -> tuple[Write, Guard]:
-    """The write of a stored insight with a changed newest stream, and its guard."""
+    """Return the write of a stored insight with a changed newest stream, and its guard."""
     streams = (*insight.spec.subscriptions[:-1], stream)
     spec = replace(insight.spec, subscriptions=streams, registered_version=registered_version(insight))
     key = Key(*insight.key)
@@ -169,7 +169,7 @@ def registered_version(insight: Resource | None) -> int | None:
 
 
 def version_kept(insight: Resource | None, proxy: Resource) -> int | None:
-    """The `registered_version` of an insight whose proxy sent a Dataplane that is already stored.
+    """Return the `registered_version` of an insight whose proxy sent a Dataplane that is already stored.
 
     Earlier releases did not record it. Dataplanes that were registered then are still deleted with their proxies.
     """
@@ -179,12 +179,12 @@ def version_kept(insight: Resource | None, proxy: Resource) -> int | None:
 
 
 def belongs_to_proxy(proxy: Resource, insight: Resource | None) -> bool:
-    """Whether a Dataplane is deleted with its proxy: nobody has written it since the proxy registered it."""
+    """Return whether a Dataplane is deleted with its proxy: nobody has written it since the proxy registered it."""
     return registered_version(insight) == proxy.version
 
 
 def ownership_kept(proxy: Resource, insight: Resource | None) -> tuple[tuple[Write, ...], tuple[Guard, ...]]:
-    """What a transaction needs in which the control plane itself writes `proxy`: it still belongs to its proxy
+    """Return what a transaction needs in which the control plane itself writes `proxy`: it still belongs to its proxy
     afterwards, if it did before."""
     if insight is None or not belongs_to_proxy(proxy, insight):
         return (), ()
@@ -197,7 +197,7 @@ def ownership_kept(proxy: Resource, insight: Resource | None) -> tuple[tuple[Wri
 
 
 def stream_status(status: StreamStatus, now: str) -> DiscoverySubscriptionStatus:
-    """The status of a stream for its insight: Kuma's counters, and the rejected resources."""
+    """Return the status of a stream for its insight: Kuma's counters, and the rejected resources."""
     rejections = [
         RejectedResource(type_url, name, each.version, each.message[:REASON_CHARS_MAX])
         for type_url, of_type in sorted(status.types.items())
@@ -229,12 +229,12 @@ def _counters(types: Iterable[TypeStatus]) -> DiscoveryServiceStats:
 
 
 def same_status(old: DiscoverySubscriptionStatus | None, new: DiscoverySubscriptionStatus) -> bool:
-    """Whether two statuses are equal except for their update times."""
+    """Return whether two statuses are equal except for their update times."""
     return old is not None and replace(old, last_update_time=new.last_update_time) == new
 
 
 def record_certificate(old: MtlsInsight | None, issued: MtlsInsight, backends: Sequence[str]) -> MtlsInsight:
-    """The certificate data of an insight.
+    """Return the certificate data of an insight.
 
     issued: the backend and the times of the certificate. backends: those of the mesh. Each new certificate counts
     as a regeneration, whichever replica issued it.

@@ -204,7 +204,7 @@ class Registrar:
 
 
 def is_stored(document: Mapping[str, object], stored: Resource, config: Config, view: View) -> bool:
-    """Whether the Dataplane that a proxy sent equals the stored one."""
+    """Return whether the Dataplane that a proxy sent equals the stored one."""
     try:
         sent = complete(decode(document), control_plane_of(config, view), stored)
     except (Invalid, BadRequest):

@@ -31,7 +31,7 @@ def reported_admin(node: NodeInfo, sent: Mapping[str, Any] | None) -> dict[str, 
 
 
 def is_loopback(address: object) -> bool:
-    """Whether it is an IP address such as 127.0.0.1. False for host names, whose address can change."""
+    """Return whether it is an IP address such as 127.0.0.1. False for host names, whose address can change."""
     try:
         return ipaddress.ip_address(str(address)).is_loopback
     except ValueError:

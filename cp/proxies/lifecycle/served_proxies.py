@@ -209,7 +209,7 @@ class ServedProxies:
     # --- admission ------------------------------------------------------------------------
 
     def is_admitted(self, registration: Registration, view: View, now: float) -> bool:
-        """Whether a stream may open now. Raises StreamRefused if it may not open at all.
+        """Return whether a stream may open now. Raises StreamRefused if it may not open at all.
 
         A known proxy is served even while the store cannot be written.
         """
@@ -346,7 +346,7 @@ def disconnect_writes(
     *,
     is_late: bool = False,
 ) -> Writes:
-    """The write that records the end of a proxy's newest stream.
+    """Return the write that records the end of a proxy's newest stream.
 
     is_late: the proxy had time to reconnect, so it is silent, unless it said goodbye.
     """
@@ -414,6 +414,6 @@ def _certificate(
 
 
 def refusal(problem: Problem) -> str:
-    """A problem on one line, with all invalid fields."""
+    """Return a problem on one line, with all invalid fields."""
     fields = "; ".join(f"{each.field}: {each.reason}" for each in problem.invalid)
     return f"{problem.title}: {problem.detail}" + (f" ({fields})" if fields else "")

@@ -44,7 +44,7 @@ LOOK_S = 0.5
 
 
 def streams_by_instance(view: View) -> dict[str, int]:
-    """The number of open streams of each control-plane process, according to the insights."""
+    """Return the number of open streams of each control-plane process, according to the insights."""
     counts: dict[str, int] = {}
     for kind in INSIGHT_OF_KIND.values():
         for insight in view.list(kind):
@@ -56,7 +56,7 @@ def streams_by_instance(view: View) -> dict[str, int]:
 
 
 def surplus(mine: int, siblings: int, elsewhere: int, replicas: int, tolerance: float) -> int:
-    """The number of surplus streams of this process, of which it has `mine`.
+    """Return the number of surplus streams of this process, of which it has `mine`.
 
     siblings: streams of this replica's other processes, each of which ends its share of the surplus.
     elsewhere: streams of other replicas. replicas: the number of replicas that can serve.
@@ -79,7 +79,7 @@ class Shedding:
     _sent_away: dict[str, float] = field(default_factory=dict)
 
     def choose(self, members: Iterable[str], too_many: int, nodes: Sequence[str], now: float) -> list[str]:
-        """The ids of the nodes to disconnect now. too_many: the surplus."""
+        """Return the ids of the nodes to disconnect now. too_many: the surplus."""
         present = frozenset(members)
         if present != self._members:
             self._members, self._since = present, now
@@ -215,5 +215,5 @@ def own_prefix(instance: str, node_id: str) -> str:
 
 
 def serves(member: Member) -> bool:
-    """Whether proxies can connect to this replica."""
+    """Return whether proxies can connect to this replica."""
     return member.connected and member.role != "unknown" and member.wanted != "removed"

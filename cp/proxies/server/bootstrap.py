@@ -123,7 +123,7 @@ class Bootstrap:
         return [web.post("/bootstrap", self.handle)]
 
     async def handle(self, request: web.Request) -> web.Response:
-        """The HTTP handler."""
+        """Return the HTTP handler."""
         try:
             asked = decode_request(await read_body(request))
             # kuma-dp does not repeat the host in the body.
@@ -139,7 +139,7 @@ class Bootstrap:
         return web.Response(body=orjson.dumps(body), content_type="application/json")
 
     async def respond(self, request: BootstrapRequest, source: str = "") -> BootstrapResponse:
-        """The bootstrap for a request from the IP address `source`. Raises BootstrapError."""
+        """Return the bootstrap for a request from the IP address `source`. Raises BootstrapError."""
         proxy_type = request.proxy_type or SIDECAR
         if proxy_type not in KIND_OF_TYPE:
             raise BootstrapError(
@@ -321,7 +321,7 @@ class Bootstrap:
 
 
 async def read_body(request: web.Request) -> bytes:
-    """The whole body, limited in size and time, because any client may send it. Raises BootstrapError."""
+    """Return the whole body, limited in size and time, because any client may send it. Raises BootstrapError."""
     body = bytearray()
     try:
         async with asyncio.timeout(BODY_TIMEOUT_S):
@@ -358,7 +358,7 @@ def _yaml_document(text: str) -> object:
 
 
 def checked_dataplane(document: dict[str, Any]) -> Resource:
-    """The Dataplane that a runner sends. Raises BootstrapError."""
+    """Return the Dataplane that a runner sends. Raises BootstrapError."""
     _check_values(document)
     return _validated(document, "Dataplane", None, None)
 

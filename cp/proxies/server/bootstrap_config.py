@@ -50,7 +50,7 @@ _GRPC_ARGUMENTS = {
 
 
 def features_of(announced: Sequence[str], release: tuple[int, int]) -> tuple[str, ...]:
-    """The features of a runner. Runners since 3.0 always have three that they do not announce."""
+    """Return the features of a runner. Runners since 3.0 always have three that they do not announce."""
     implied = (DELTA_FEATURE, NAMING_FEATURE, DNS_FEATURE) if release >= (3, 0) else ()
     return (*announced, *(feature for feature in implied if feature not in announced))
 
@@ -111,12 +111,12 @@ class Parameters:
 
 
 def to_yaml(config: Mapping[str, Any]) -> str:
-    """The bootstrap as YAML."""
+    """Return the bootstrap as YAML."""
     return yaml.dump(dict(config), Dumper=yaml.CSafeDumper, sort_keys=True, allow_unicode=True, width=1 << 30)
 
 
 def build(p: Parameters) -> dict[str, Any]:
-    """The bootstrap as JSON values (envoy.config.bootstrap.v3.Bootstrap, camelCase)."""
+    """Return the bootstrap as JSON values (envoy.config.bootstrap.v3.Bootstrap, camelCase)."""
     config: dict[str, Any] = {
         "defaultRegexEngine": {
             "name": "envoy.regex_engines.google_re2",
@@ -147,7 +147,7 @@ def build(p: Parameters) -> dict[str, Any]:
 
 
 def socket_path(workdir: str, kind: str, name: str, mesh: str) -> str:
-    """The Unix socket of a proxy, e.g. kind "kuma-al" for access logs."""
+    """Return the Unix socket of a proxy, e.g. kind "kuma-al" for access logs."""
     return f"{workdir}/{kind}-{name}-{mesh}"[:SOCKET_STEM_MAX] + ".sock"
 
 

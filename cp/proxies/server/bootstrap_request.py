@@ -87,7 +87,7 @@ class BootstrapRequest(_Camel):
 
 
 def decode_request(body: bytes) -> BootstrapRequest:
-    """The request from JSON. Raises BootstrapError."""
+    """Return the request from JSON. Raises BootstrapError."""
     try:
         return msgspec.json.decode(body, type=BootstrapRequest)
     except msgspec.DecodeError as error:
@@ -95,7 +95,7 @@ def decode_request(body: bytes) -> BootstrapRequest:
 
 
 def metadata_of(request: BootstrapRequest) -> dict[str, Any]:
-    """What the proxy reports about itself on its streams: entries of node.metadata."""
+    """Return what the proxy reports about itself on its streams: entries of node.metadata."""
     metrics = request.metrics_resources or _MetricsResources()
     version = request.version or _Version()
     metadata: dict[str, Any] = {

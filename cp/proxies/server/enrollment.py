@@ -49,7 +49,7 @@ class Enroller:
         return [web.post("/tokens/enrollment", self.handle)]
 
     async def handle(self, request: web.Request) -> web.Response:
-        """The HTTP handler."""
+        """Return the HTTP handler."""
         token = token_in(request.headers)
         mesh = str(unverified_claims(token).get("Mesh", ""))
         try:

@@ -105,12 +105,12 @@ class CredentialFilter:
         return text[:cut]
 
     def end(self) -> bytes:
-        """The text held back, after the last chunk."""
+        """Return the text held back, after the last chunk."""
         return self._kept
 
 
 def target_of(reader: Reader, proxy: Resource) -> AdminTarget:
-    """The addresses of the admin interface of a Dataplane, ZoneIngress or ZoneEgress. Raises Problem (404)."""
+    """Return the addresses of the admin interface of a Dataplane, ZoneIngress or ZoneEgress. Raises Problem (404)."""
     insight = reader.get(INSIGHT_OF_KIND[proxy.kind], proxy.mesh, proxy.name)
     metadata = (insight.spec.metadata if insight is not None else None) or {}
     client = client_of(NodeInfo(f"{proxy.mesh}.{proxy.name}", metadata=metadata))

@@ -67,7 +67,7 @@ class RunnerReports:
         return [web.post(PATH, self.handle)]
 
     async def handle(self, request: web.Request) -> web.Response:
-        """The HTTP handler."""
+        """Return the HTTP handler."""
         try:
             report = msgspec.json.decode(await read_body(request), type=Report)
             node = NodeInfo(

@@ -93,7 +93,7 @@ class TokenAdmission:
         self._evaluate(node, headers, is_served=isinstance(headers, AdmittedHeaders))
 
     def identify(self, node: NodeInfo, headers: Mapping[str, str]) -> NodeIdentity:
-        """The proxy, with its credential and what it may register of its resource. Raises StreamRefused."""
+        """Return the proxy, with its credential and what it may register of its resource. Raises StreamRefused."""
         sends = bool(node.metadata.get("dataplane.resource"))
         proxy, claims, binding, stored, by_operator, left_out = self._evaluate(
             node, headers, is_served=not sends

@@ -57,7 +57,7 @@ class TokenRenewal:
         return [web.post("/tokens/renewal", self.handle)]
 
     async def handle(self, request: web.Request) -> web.Response:
-        """The HTTP handler."""
+        """Return the HTTP handler."""
         now_s = self._clock()
         try:
             renewal = self._renewed(token_in(request.headers), now_s)
@@ -76,7 +76,7 @@ class TokenRenewal:
         )
 
     def renews(self, node: NodeInfo, token: str) -> bool:
-        """Whether the runner of an admitted proxy will renew its token."""
+        """Return whether the runner of an admitted proxy will renew its token."""
         features = node.metadata.get("features")
         return isinstance(features, list | tuple) and RENEWAL_FEATURE in features and not self.refusal(token)
 
@@ -96,7 +96,7 @@ class TokenRenewal:
                     await self._live.wait_for(outcome.index, RECORD_S)
 
     def refusal(self, token: str) -> str:
-        """Why the token of an admitted proxy cannot be renewed here; "" if it can."""
+        """Return why the token of an admitted proxy cannot be renewed here; "" if it can."""
         try:
             keys, verifier, is_issuer = self._type_of(token)
         except NotRenewable as error:

@@ -98,7 +98,7 @@ class Controller(Generic[K]):
 
 
 def own_key(state: object, key: ResourceKey, view: View) -> Iterable[ResourceKey]:
-    """A watch that reconciles the changed resource itself."""
+    """Return a watch that reconciles the changed resource itself."""
     return (key,)
 
 
@@ -108,7 +108,7 @@ def suffix_of(record: Record[Any]) -> Callable[[object, ResourceKey, View], Iter
 
 
 def single_key(state: object, view: View) -> Iterable[None]:
-    """The `resync` of a controller that reconciles everything at once, under the key None."""
+    """Return the `resync` of a controller that reconciles everything at once, under the key None."""
     return (None,)
 
 

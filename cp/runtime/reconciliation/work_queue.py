@@ -70,7 +70,7 @@ class WorkQueue(Generic[Item]):
             self._wait(item, entry, due_s)
 
     def take(self, now_s: float, at_most: float = math.inf) -> list[Item]:
-        """The due items, earliest first. Each is in progress until `done` or `failed`."""
+        """Return the due items, earliest first. Each is in progress until `done` or `failed`."""
         taken: list[Item] = []
         while len(taken) < at_most and (due_s := self.next_s()) is not None and due_s <= now_s:
             item = heapq.heappop(self._waiting)[2]
@@ -91,7 +91,7 @@ class WorkQueue(Generic[Item]):
         self._wait(item, entry, entry.due_s)
 
     def failed(self, item: Item, now_s: float) -> float:
-        """The item failed. Returns the seconds until it is due again, unless it is added before."""
+        """Return the item failed. Returns the seconds until it is due again, unless it is added before."""
         entry = self._entries.get(item)
         if entry is None:
             return 0.0

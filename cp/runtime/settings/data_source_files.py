@@ -44,7 +44,7 @@ def file_errors(mesh: Resource, directory: str) -> Iterator[FieldError]:
 
 
 def named_files(mesh: Resource[Mesh]) -> dict[str, str]:
-    """The files in the CAs of a Mesh, by the path of their field."""
+    """Return the files in the CAs of a Mesh, by the path of their field."""
     mtls, files = mesh.spec.mtls, {}
     for position, backend in enumerate(mtls.backends if mtls is not None else ()):
         for field in ("cert", "key") if backend.type in (PROVIDED, *EXTERNAL_TYPES) else ():

@@ -23,13 +23,13 @@ _ARN = re.compile(r"arn:[\w-]+:acm-pca:[a-z0-9-]+:\d+:certificate-authority/[\w-
 
 
 def external_backends(mesh: Resource[Mesh] | None) -> list[CertificateAuthorityBackend]:
-    """The backends of a Mesh that are external CAs, enabled or not."""
+    """Return the backends of a Mesh that are external CAs, enabled or not."""
     mtls = mesh.spec.mtls if mesh is not None else None
     return [each for each in mtls.backends if each.type in EXTERNAL_TYPES] if mtls is not None else []
 
 
 def why_unusable(config: Config, kind: str, name: str, mesh: str) -> str:
-    """Why a mesh cannot use the CA with this type and name on this replica; "" if it can."""
+    """Return why a mesh cannot use the CA with this type and name on this replica; "" if it can."""
     ca = next((each for each in config.external_authorities if each.name == name), None)
     if ca is None:
         return f"{name!r} is not in the setting externalAuthorities of {config.raft.node_id}; add it on every replica"

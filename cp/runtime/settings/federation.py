@@ -17,18 +17,18 @@ TOKEN = (
 
 
 def addresses_of(text: str) -> tuple[str, ...]:
-    """The URLs in `multizone.zone.globalAddress`, which are separated by commas."""
+    """Return the URLs in `multizone.zone.globalAddress`, which are separated by commas."""
     return tuple(filter(None, (each.strip() for each in text.split(","))))
 
 
 def is_federated(config: Config, reader: Reader) -> bool:
-    """Whether this is a zone under a global control plane."""
+    """Return whether this is a zone under a global control plane."""
     if config.mode != "zone":
         return False
     return bool(config.multizone.zone.global_address) or GLOBAL_LINK.stored(reader) is not None
 
 
 def signs_dataplane_tokens(config: Config, reader: Reader) -> bool:
-    """Whether meshes have signing keys of this control plane. A federated zone verifies with those of Global,
+    """Return whether meshes have signing keys of this control plane. A federated zone verifies with those of Global,
     and signs with a local one (cp/auth/tokens.py)."""
     return config.dp_server.authn.dp_proxy.dp_token.enable_issuer and not is_federated(config, reader)

@@ -37,7 +37,7 @@ _DOT = re.compile(r"\\.|\[\]?[^\]]*\]|\.(?![*+?{])")
 
 
 def origin_pattern(text: str) -> re.Pattern[str]:
-    """The pattern of the origins that an entry of corsAllowedDomains allows. Raises re.error.
+    """Return the pattern of the origins that an entry of corsAllowedDomains allows. Raises re.error.
 
     A plain dot only matches a dot: `https://mesh.example.com` does not allow `https://meshXexample.com`.
     """
@@ -107,14 +107,14 @@ def _without_effect(names: Iterable[str]) -> Iterator[str]:
 
 
 def load_tree(tree: Mapping[str, Any]) -> Config:
-    """The settings that a file with this content has, without checks of the machine. Raises SettingsError."""
+    """Return the settings that a file with this content has, without checks of the machine. Raises SettingsError."""
     loader = Loader(SCHEMA)
     loader.add_document(tree, "the settings")
     return loader.build()
 
 
 def redact_settings(config: Config) -> dict[str, Any]:
-    """The effective settings as `/config` shows them: camelCase, durations as text, no secrets."""
+    """Return the effective settings as `/config` shows them: camelCase, durations as text, no secrets."""
     return SCHEMA.document(config)
 
 

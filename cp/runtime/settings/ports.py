@@ -39,7 +39,7 @@ class StoreUnusable(Unusable):
 
 
 def listeners(config: Config) -> list[Listener]:
-    """All TCP ports that these settings open; with port 0 the system chooses one."""
+    """Return all TCP ports that these settings open; with port 0 the system chooses one."""
     api = config.api_server
     result = [
         Listener(config.diagnostics.interface, config.diagnostics.server_port, "diagnostics.serverPort")

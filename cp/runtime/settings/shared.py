@@ -30,7 +30,7 @@ def _is_shared(path: str) -> bool:
 
 
 def flat(tree: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
-    """The settings in a tree, by path; names that are no settings are omitted."""
+    """Return the settings in a tree, by path; names that are no settings are omitted."""
     flattened: dict[str, Any] = {}
     for name, value in tree.items():
         path = prefix + name

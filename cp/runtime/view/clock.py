@@ -72,15 +72,15 @@ class Clock:
         self._before = self._floor = -math.inf
 
     def now(self) -> float:
-        """The time in Unix seconds; in doubt, the earliest."""
+        """Return the time in Unix seconds; in doubt, the earliest."""
         return self.bounds()[0]
 
     def latest(self) -> float:
-        """The time in Unix seconds; in doubt, the latest."""
+        """Return the time in Unix seconds; in doubt, the latest."""
         return self.bounds()[1]
 
     def bounds(self) -> tuple[float, float]:
-        """The earliest and the latest time, in Unix seconds; usually both are the system clock's."""
+        """Return the earliest and the latest time, in Unix seconds; usually both are the system clock's."""
         system, elapsed = self._system(), self._elapsed()
         if self._range is None or all(_agree(each + elapsed, system) for each in self._range):
             return system, system
@@ -92,12 +92,12 @@ class Clock:
         return self.now() if self._has_majority or not self._logged_s else min(self.now(), self._logged_s)
 
     def offset_s(self) -> float:
-        """How far the system clock is ahead (negative: behind) of the time that is furthest from it."""
+        """Return how far the system clock is ahead (negative: behind) of the time that is furthest from it."""
         system = self._system()
         return max((round(system - each) for each in self.bounds()), key=abs)
 
     def problem(self) -> str:
-        """What is wrong with the system clock, and what to do; "" if nothing is."""
+        """Return what is wrong with the system clock, and what to do; "" if nothing is."""
         if not (offset_s := self.offset_s()):
             return ""
         text = f"the system clock is {abs(offset_s):.0f} s {'ahead of' if offset_s > 0 else 'behind'}"
@@ -167,7 +167,7 @@ class Clock:
             await self._compare()
 
     def respond(self) -> bytes:
-        """The response to QUERY."""
+        """Return the response to QUERY."""
         return msgspec.json.encode(Reading(self._system(), self.now() if self._has_majority else None))
 
     async def _compare(self) -> None:

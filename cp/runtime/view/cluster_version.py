@@ -19,13 +19,13 @@ from raftstore.types import Txn
 
 
 def upgrade_txn(view: View, version: int, actor: str, cause: str) -> Txn:
-    """The transaction that sets the version for views and for stores, unless it has changed since `view`."""
+    """Return the transaction that sets the version for views and for stores, unless it has changed since `view`."""
     writes = (put_of(version_record(version)), put_version(version))
     return Txn(writes, (guard_unchanged(view, CLUSTER_VERSION.key()),), actor=actor, cause=cause)
 
 
 def target_of(status: Status) -> int:
-    """The newest cluster version that any connected member supports."""
+    """Return the newest cluster version that any connected member supports."""
     return max(member.version for member in status.members)
 
 

@@ -87,7 +87,7 @@ class History:
             )  # a new list: iterations keep the old one
 
     def at(self, index: int) -> View:
-        """The view at `index`, i.e. after the last commit up to it. Raises Compacted."""
+        """Return the view at `index`, i.e. after the last commit up to it. Raises Compacted."""
         if index < self.base_index:
             raise Compacted(index, self.base_index)
         position = self._after(index)
@@ -100,7 +100,7 @@ class History:
         return [entry.commit for entry in self._entries[self._after(index) :]]
 
     def index_at(self, time_ms: int) -> int | None:
-        """The last index at or before a time (Unix milliseconds); None if the time is before the window."""
+        """Return the last index at or before a time (Unix milliseconds); None if the time is before the window."""
         position = bisect.bisect_right(self._entries, time_ms, lo=self._start, key=_time_ms)
         if position > self._start:
             return self._entries[position - 1].commit.index
@@ -114,7 +114,7 @@ class History:
         return self._entries[position - 1].time_ms if position > self._start else self._base_time_ms or None
 
     def between(self, after: int, until: int) -> list[Entry]:
-        """The retained entries later than `after` and not later than `until`, oldest first."""
+        """Return the retained entries later than `after` and not later than `until`, oldest first."""
         return self._entries[self._after(after) : self._after(until)]
 
     @property

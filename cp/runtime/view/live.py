@@ -148,7 +148,7 @@ class LiveView:
                 return
 
     def at(self, index: int) -> tuple[int, View]:
-        """The state at `index` within the window; the newest one for a later index.
+        """Return the state at `index` within the window; the newest one for a later index.
 
         Returns the index of that state with it. Raises Compacted.
         """

@@ -12,7 +12,7 @@ _QUERY = b"index of the view"
 
 
 def make_query_handler(live: LiveView, other: Callable[[bytes], bytes]) -> Callable[[bytes], bytes]:
-    """The function that answers the queries of workers. other: answers those that are not for index or clock."""
+    """Return the function that answers the queries of workers. other: answers those that are not for index or clock."""
     own = {_QUERY: lambda: b"%d" % live.view.index, clock.QUERY: live.clock.respond}
     return lambda query: own[query]() if query in own else other(query)
 

@@ -208,7 +208,7 @@ class _Comparison:
                 self.unlike[key] = _Unlike(held, record_hash(record))
 
     def end(self) -> tuple[ResourceKey, ...]:
-        """The keys that differ, once the snapshot is complete."""
+        """Return the keys that differ, once the snapshot is complete."""
         surplus = (each.key for each in self.view.unordered() if each.key not in self._seen)
         return (*self.differing, *surplus)
 

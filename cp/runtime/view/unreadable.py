@@ -44,7 +44,7 @@ class UnreadableRecords:
         live.before_skipping = self._decide
 
     def wrap_query_handler(self, other: Callable[[bytes], bytes]) -> Callable[[bytes], bytes]:
-        """The function that answers the queries of workers. other: answers those that are not about records."""
+        """Return the function that answers the queries of workers. other: answers those that are not about records."""
         return lambda query: self._respond(query) if query.startswith(_QUERY) else other(query)
 
     async def run(self) -> None:
@@ -105,7 +105,7 @@ REMEDY = (
 
 
 def describe_unreadable(records: Mapping[ResourceKey, Unreadable]) -> str:
-    """The number of records, and the first names with their reasons."""
+    """Return the number of records, and the first names with their reasons."""
     named = (
         f"{'/'.join(filter(None, key))} at index {each.version}: {each.reason}"
         for key, each in islice(records.items(), NAMED_MAX)

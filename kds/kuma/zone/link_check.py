@@ -27,5 +27,5 @@ async def check_link(address: GlobalAddress, zone: ZoneIdentity) -> None:
 
 
 def reason_of(error: grpc.aio.AioRpcError) -> str:
-    """The status of a failed call in one line."""
+    """Return the status of a failed call in one line."""
     return f"{error.details() or 'no reason given'} ({error.code().name})"

@@ -36,7 +36,7 @@ class OrderedReading:
         self._reading: asyncio.Future[bytes | None] | None = None
 
     async def read(self) -> bytes | None:
-        """The next response, or None at the end."""
+        """Return the next response, or None at the end."""
         if not self._is_ordered:
             await self._order()
         if self._early:
@@ -84,7 +84,7 @@ def _kind_of(message: bytes) -> str:
 
 
 def cluster_id_in(message: bytes) -> str:
-    """The id of Global in its response about Configs; "" if that has none."""
+    """Return the id of Global in its response about Configs; "" if that has none."""
     for entry in parse(DeltaResponse, message).resources:
         try:
             config = decode("Config", entry)

@@ -75,7 +75,7 @@ async def serve_requests(
 
 
 async def respond_to(method: str, request: Any, inspect: Inspect) -> bytes:
-    """The response to one request: the result, or the reason why there is none."""
+    """Return the response to one request: the result, or the reason why there is none."""
     aspect, path = BY_METHOD[method], _PATHS[method]
     key = ResourceKey(request.resource_type, request.resource_mesh, request.resource_name)
     response: dict[str, Any] = {"request_id": request.request_id}

@@ -136,7 +136,7 @@ class DataplaneInsight(Model):
         return any(s.connect_time and not s.disconnect_time for s in self.subscriptions)
 
     def is_closed_at(self, port: int) -> bool:
-        """Whether the proxy is known to take no traffic at a port."""
+        """Return whether the proxy is known to take no traffic at a port."""
         return any(s.state or port in s.refused_ports for s in self.subscriptions[-1:])
 
     @property

@@ -183,7 +183,7 @@ class Networking(Model):
     listeners: tuple[Listener, ...] = ()
 
     def reached_at(self, inbound: Inbound | None = None) -> str:
-        """The address or host name at which others reach the proxy, or one of its inbounds."""
+        """Return the address or host name at which others reach the proxy, or one of its inbounds."""
         return self.advertised_address or (inbound.address if inbound is not None else "") or self.address
 
 

@@ -51,7 +51,7 @@ OFFERS_BYTES_MAX = 900 << 10
 
 
 def offers_bytes(offers: Sequence[AvailableService]) -> int:
-    """The size of these services in a record, which is JSON."""
+    """Return the size of these services in a record, which is JSON."""
     return len(msgspec.json.encode(offers))
 
 

@@ -188,24 +188,24 @@ MANAGER = "meshidentity"
 
 
 def bundled_of(identity: Resource) -> Bundled | None:
-    """The settings of the provider, if that is `Bundled`."""
+    """Return the settings of the provider, if that is `Bundled`."""
     provider: Provider | None = identity.spec.provider
     return (provider.bundled or Bundled()) if provider is not None and provider.type == "Bundled" else None
 
 
 def creates_trust(identity: Resource) -> bool:
-    """Whether each zone writes a MeshTrust with the CA of an identity."""
+    """Return whether each zone writes a MeshTrust with the CA of an identity."""
     bundled = bundled_of(identity)
     return bundled is not None and bundled.mesh_trust_creation != "Disabled"
 
 
 def generated_names(display_name: str) -> tuple[str, str]:
-    """The Secrets with the certificate and the key of an identity's generated CA, as Kuma names them."""
+    """Return the Secrets with the certificate and the key of an identity's generated CA, as Kuma names them."""
     return f"{display_name}-root-ca", f"{display_name}-private-key"
 
 
 def ca_secret_names(identity: Resource) -> tuple[str, str]:
-    """The Secrets with the certificate and the key of an identity's CA; "" for a part that is elsewhere."""
+    """Return the Secrets with the certificate and the key of an identity's CA; "" for a part that is elsewhere."""
     bundled = bundled_of(identity)
     if bundled is None:
         return "", ""
@@ -217,7 +217,7 @@ def ca_secret_names(identity: Resource) -> tuple[str, str]:
 
 
 def sources_on_replicas(identity: Resource) -> list[str]:
-    """The fields of an identity's CA that name a file or variable of the replicas, which belongs to no mesh."""
+    """Return the fields of an identity's CA that name a file or variable of the replicas, which belongs to no mesh."""
     bundled = bundled_of(identity)
     ca = (bundled and bundled.ca) or Ca()
     sources = {"privateKey": ca.private_key, "certificate": ca.certificate}
@@ -229,7 +229,7 @@ def sources_on_replicas(identity: Resource) -> list[str]:
 
 
 def origin_of(trust: Resource) -> str:
-    """The KRI of the MeshIdentity for which a zone wrote a MeshTrust; "" if a user did."""
+    """Return the KRI of the MeshIdentity for which a zone wrote a MeshTrust; "" if a user did."""
     return (trust.status and trust.status.origin and trust.status.origin.kri) or ""
 
 
@@ -262,7 +262,7 @@ _PEM = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----\s+([A-Za-z0-9+/=\s]*)-----END \
 
 
 def is_trust_domain(text: str) -> bool:
-    """Whether it is a trust domain of SPIFFE (SPIFFE-ID.md, 2.1)."""
+    """Return whether it is a trust domain of SPIFFE (SPIFFE-ID.md, 2.1)."""
     return _TRUST_DOMAIN.fullmatch(text) is not None
 
 

@@ -21,7 +21,7 @@ class SecretSpec(Model):
     data: KeyBytes = ""
 
     def value(self) -> bytes:
-        """The bytes; b"" if `data` is not base64 (validation refuses such a document)."""
+        """Return the bytes; b"" if `data` is not base64 (validation refuses such a document)."""
         try:
             return base64.b64decode(self.data)
         except (binascii.Error, ValueError):

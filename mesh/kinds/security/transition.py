@@ -61,13 +61,13 @@ class Transition(msgspec.Struct, frozen=True, rename="camel"):
 
 
 def transition_of(reader: Reader, mesh: str) -> Transition | None:
-    """The transition that is under way in a mesh."""
+    """Return the transition that is under way in a mesh."""
     record = reader.get("Secret", mesh, RECORD)
     return None if record is None else parse_transition(record.spec.value())
 
 
 def parse_transition(value: bytes) -> Transition | None:
-    """The transition in the value of a Secret; None for anything else."""
+    """Return the transition in the value of a Secret; None for anything else."""
     try:
         return msgspec.json.decode(value, type=Transition)
     except (ValueError, RecursionError, msgspec.DecodeError):
@@ -75,13 +75,13 @@ def parse_transition(value: bytes) -> Transition | None:
 
 
 def rotating_roots(reader: Reader, mesh: str) -> bytes:
-    """The CAs (PEM) that proxies trust while that of `Mesh.mtls` is being replaced; b"" otherwise."""
+    """Return the CAs (PEM) that proxies trust while that of `Mesh.mtls` is being replaced; b"" otherwise."""
     transition = transition_of(reader, mesh)
     return transition.roots.encode() if transition is not None and not transition.has_dropped else b""
 
 
 def is_trusted(reader: Reader, mesh: str, backend: str) -> bool:
-    """Whether a rotation has sent proxies the CA of a backend, so that the Mesh may change to it."""
+    """Return whether a rotation has sent proxies the CA of a backend, so that the Mesh may change to it."""
     transition = transition_of(reader, mesh)
     if transition is None or not transition.roots or transition.step not in ("trust", "issue"):
         return False

@@ -28,7 +28,7 @@ _SUMMARY = ("type", "mesh", "name", "creationTime", "modificationTime", "labels"
 
 
 def attached_policies(reader: Reader, dataplane: Resource[Dataplane]) -> Json:
-    """The policies that select a proxy, or what a builtin gateway listens to."""
+    """Return the policies that select a proxy, or what a builtin gateway listens to."""
     if dataplane.spec.is_builtin_gateway:
         return _gateway(reader, dataplane)
     attached: dict[str, list[Json]] = {}
@@ -64,7 +64,7 @@ def _gateway(reader: Reader, dataplane: Resource) -> Json:
 
 
 def flat_rules(reader: Reader, dataplane: Resource) -> Json:
-    """The merged rules of a proxy: `SingleItem`, `DestinationSubset` and `ClientSubset` items."""
+    """Return the merged rules of a proxy: `SingleItem`, `DestinationSubset` and `ClientSubset` items."""
     items: list[Json] = []
     for rule in rules_document(reader, dataplane)["rules"]:
         kind = rule["type"]
@@ -83,7 +83,7 @@ def flat_rules(reader: Reader, dataplane: Resource) -> Json:
 
 
 def attached_dataplanes(reader: Reader, policy: Resource) -> Json:
-    """The proxies that a policy selects."""
+    """Return the proxies that a policy selects."""
     items = [
         {
             "kind": "SidecarDataplane",

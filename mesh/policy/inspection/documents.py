@@ -50,7 +50,7 @@ def rules_document(reader: Reader, dataplane: Resource, *, shadow: bool = False)
 
 
 def gateway_rules_document(reader: Reader, gateway: Resource, *, shadow: bool = False) -> Json:
-    """All rules of a MeshGateway, as for a proxy that serves it. Raises TooManySubsets."""
+    """Return all rules of a MeshGateway, as for a proxy that serves it. Raises TooManySubsets."""
     item = item_of(gateway)
     tags = next((dict(s.get("match") or {}) for s in item.spec.get("selectors") or ()), {})
     return _document(reader, item.meta, gateway_proxy(item.meta, item, "", tags), shadow=shadow)
@@ -81,13 +81,13 @@ def _document(reader: Reader, resource: Meta, proxy: Proxy, *, shadow: bool) -> 
 
 
 def meshservices_exclusive(reader: Reader, mesh: str) -> bool:
-    """Whether the mesh only uses MeshServices, so that it has no rules by tags."""
+    """Return whether the mesh only uses MeshServices, so that it has no rules by tags."""
     stored = MESH.get(reader, "", mesh)
     return stored is not None and stored.spec.mesh_services_mode == "Exclusive"
 
 
 def too_many(matched: MatchedPolicies, error: TooManySubsets) -> TooManySubsets:
-    """The error with the kind and the first names of the policies."""
+    """Return the error with the kind and the first names of the policies."""
     names = [policy.meta.name for policy in matched.policies]
     more = f" and {len(names) - 3:,} more" if len(names) > 3 else ""
     return TooManySubsets(
@@ -179,12 +179,12 @@ def _http_matches(to_resources: OutboundRules, to_tags: Sequence[SubsetRule]) ->
 
 
 def meta_json(meta: Meta) -> Json:
-    """A resource as the inspection API names it."""
+    """Return a resource as the inspection API names it."""
     return {"type": meta.kind, "mesh": meta.mesh, "name": meta.name, "labels": dict(meta.labels)}
 
 
 def source_json(source: Source) -> Json:
-    """A policy and the position in its list."""
+    """Return a policy and the position in its list."""
     return {"resourceMeta": meta_json(source.meta), "ruleIndex": source.rule_index}
 
 
@@ -297,7 +297,7 @@ def _outbound_kinds(
 
 
 def selected_dataplanes(reader: Reader, policy: Resource) -> list[Resource]:
-    """The Dataplanes that a policy applies to, sorted by name."""
+    """Return the Dataplanes that a policy applies to, sorted by name."""
     item = item_of(policy)
     return [
         dataplane

@@ -45,7 +45,7 @@ class Callee(NamedTuple):
 
 
 def sections_of(reader: Reader, dataplane: Resource, callee: Callee | None = None) -> list[Json]:
-    """All sections of a Dataplane; with `callee`, only those that apply to its calls of this destination.
+    """Return all sections of a Dataplane; with `callee`, only those that apply to its calls of this destination.
 
     Raises TooManySubsets.
     """

@@ -26,7 +26,7 @@ Labels = frozenset[tuple[str, str]]
 
 
 def with_status(resource: Resource, reader: Reader) -> Resource:
-    """A resource with its computed status; other kinds are returned unchanged."""
+    """Return a resource with its computed status; other kinds are returned unchanged."""
     if resource.kind == BACKEND:
         return replace(resource, status=MeshOpenTelemetryBackendStatus((_referenced(resource, reader),)))
     if resource.kind in POLICIES:
@@ -63,7 +63,7 @@ def _text(labels: Labels) -> str:
 
 
 def references(policy: Resource) -> Iterator[Labels]:
-    """The labels by which a policy refers to backends, one set for each reference."""
+    """Yield the labels by which a policy refers to backends, one set for each reference."""
     for config in defaults_of(policy.spec):
         for backend in getattr(config, "backends", None) or ():
             ref = backend.open_telemetry.backend_ref if backend.open_telemetry is not None else None

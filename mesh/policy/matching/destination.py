@@ -52,7 +52,7 @@ def resolve(reader: Reader, policy: Meta, target: TargetRef) -> list[Destination
 
 
 def resolve_backend(reader: Reader, author: Meta, ref: TargetRef, zone: str) -> list[Destination]:
-    """The candidates for a reference that needs one destination, best first, for a client in `zone`.
+    """Return the candidates for a reference that needs one destination, best first, for a client in `zone`.
 
     A name in a route of Global refers to the MeshService of the client's zone. Among resources with the same labels,
     those of other zones come last, oldest first: a zone cannot attract traffic by publishing a similar service.
@@ -70,7 +70,7 @@ def resolve_backend(reader: Reader, author: Meta, ref: TargetRef, zone: str) -> 
 
 
 def resolve_outbound(reader: Reader, proxy: Meta, ref: TargetRef) -> list[ResourceKey]:
-    """The resources to which a reference in a Dataplane refers, best first.
+    """Return the resources to which a reference in a Dataplane refers, best first.
 
     A name refers to the resource of the proxy's zone; if there is none, to the oldest one of Global and other zones,
     preferably in the namespace of the reference.

@@ -46,7 +46,7 @@ class Endpoint:
         return (self.address, self.port)
 
     def named(self, section: str) -> bool:
-        """Whether `section` is the name or port of this endpoint."""
+        """Return whether `section` is the name or port of this endpoint."""
         return section in (self.name, str(self.port))
 
 
@@ -106,7 +106,7 @@ def proxy_in(reader: Reader, dataplane: Resource[Dataplane]) -> Proxy:
 
 
 def proxy_of(reader: Reader, dataplane: Item) -> Proxy:
-    """The facts of one Dataplane; for a builtin gateway, including the MeshGateway that it serves."""
+    """Return the facts of one Dataplane; for a builtin gateway, including the MeshGateway that it serves."""
     networking = dataplane.spec.get("networking") or {}
     gateway = networking.get("gateway")
     if gateway is not None:
@@ -128,7 +128,7 @@ def _sidecar_endpoints(networking: Mapping[str, Any]) -> Iterable[Endpoint]:
 
 
 def gateway_proxy(meta: Meta, gateway: Item | None, address: str, tags: Mapping[str, str]) -> Proxy:
-    """A proxy that serves a builtin gateway; `gateway` is None if no MeshGateway selects it."""
+    """Return a proxy that serves a builtin gateway; `gateway` is None if no MeshGateway selects it."""
     if gateway is None:
         return Proxy(meta, (), "BUILTIN", tags)
     spec = gateway.spec
@@ -146,7 +146,7 @@ def gateway_proxy(meta: Meta, gateway: Item | None, address: str, tags: Mapping[
 
 
 def gateway_for(reader: Reader, proxy: Meta, tags: Mapping[str, str]) -> Item | None:
-    """The MeshGateway that selects these tags most precisely; among equals the first by name."""
+    """Return the MeshGateway that selects these tags most precisely; among equals the first by name."""
     best: tuple[int, Item] | None = None
     for stored in sorted(MESH_GATEWAY.list(reader, proxy.mesh), key=lambda stored: stored.name):
         gateway = item_of(stored)
@@ -164,7 +164,7 @@ def _selector_weight(selectors: Sequence[Mapping[str, Any]], tags: Mapping[str, 
 
 
 def has_tags(wanted: Mapping[str, str], tags: Mapping[str, str]) -> bool:
-    """Whether all wanted tags are present; the value `*` matches any value."""
+    """Return whether all wanted tags are present; the value `*` matches any value."""
     return all(key in tags and value in ("*", tags[key]) for key, value in wanted.items())
 
 

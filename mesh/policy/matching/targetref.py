@@ -93,7 +93,7 @@ def match_proxy(reader: Reader, proxy: Proxy, kind: str, *, shadow: bool = False
 
 
 def ordered_policies(reader: Reader, kind: str, mesh: str) -> tuple[Item, ...]:
-    """All policies of a kind in a mesh, least important first: the same for all proxies of the mesh."""
+    """Return all policies of a kind in a mesh, least important first: the same for all proxies of the mesh."""
     return tuple(sort_policies(item_of(resource) for resource in reader.list(kind, mesh)))
 
 
@@ -206,7 +206,7 @@ def _select_by_route(reader: Reader, policy: Item, ref: TargetRef, proxy: Proxy)
 
 
 def find_route(reader: Reader, policy: Meta, name: str) -> Item | None:
-    """The MeshHTTPRoute that a policy's top-level targetRef names, by stored or by display name."""
+    """Return the MeshHTTPRoute that a policy's top-level targetRef names, by stored or by display name."""
     stored = reader.get("MeshHTTPRoute", policy.mesh, name)
     candidates = [stored] if stored is not None else []
     for key in reader.lookup("by_display_name", "MeshHTTPRoute", policy.mesh, name):
@@ -217,7 +217,7 @@ def find_route(reader: Reader, policy: Meta, name: str) -> Item | None:
 
 
 def is_referenced(by: Meta, name: str, resource: Meta) -> bool:
-    """Whether a plain name in `by` refers to `resource`, by its name here or at its origin."""
+    """Return whether a plain name in `by` refers to `resource`, by its name here or at its origin."""
     zones = {zone for zone in (by.written_in, resource.written_in) if zone}
     if resource.is_of_other_zone and not by.written_in:
         return name == resource.name  # otherwise any zone could attract the policies of Global

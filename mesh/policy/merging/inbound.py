@@ -45,7 +45,7 @@ class InboundRules:
     rules: tuple[InboundRule, ...]
 
     def catch_all(self) -> Rule | None:
-        """The merged policy config for all traffic; None if no rule applies to all traffic."""
+        """Return the merged policy config for all traffic; None if no rule applies to all traffic."""
         entries = [rule.entry for rule in self.rules if rule.match is None]
         return merge_entries(self.kind, entries) if entries else None
 
@@ -125,7 +125,7 @@ def _rules(entries: Sequence[Entry]) -> Iterator[InboundRule]:
 
 
 def from_entries(policies: Sequence[Item]) -> Iterator[Entry]:
-    """The `from` elements of policies, in the order of the policies and their lists."""
+    """Yield the `from` elements of policies, in the order of the policies and their lists."""
     for policy in policies:
         for index, element in enumerate(elements(policy, "from")):
             config = element_config(policy.meta.kind, element)

@@ -80,7 +80,7 @@ def small_alternatives(selectors: Sequence[Subset]) -> list[Alternative] | None:
 
 
 def are_exact(found: Sequence[Alternative], selectors: Sequence[Subset], is_chosen: Sequence[bool]) -> bool:
-    """Whether the alternatives that a chosen selector decides admit the same clients as `chosen_clients`.
+    """Return whether the alternatives that a chosen selector decides admit the same clients as `chosen_clients`.
 
     They do if each of them negates a tag of every later selector that overrides the deciding one.
     """
@@ -95,7 +95,7 @@ def are_exact(found: Sequence[Alternative], selectors: Sequence[Subset], is_chos
 
 
 def are_disjoint(found: Sequence[Alternative]) -> bool:
-    """Whether a client with one value for each key matches at most one of the alternatives."""
+    """Return whether a client with one value for each key matches at most one of the alternatives."""
     tags = [
         (set(subset), set(map(_negation, subset)), tuple(tag for tag in subset if not tag.negated))
         for subset, _ in found

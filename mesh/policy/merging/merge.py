@@ -90,7 +90,7 @@ _MATCH_FIELDS = {
 
 
 def hash_matches(matches: Sequence[Mapping[str, Any]]) -> str:
-    """The name of a list of route matches: base64 of SHA-256 over its JSON in declaration order.
+    """Return the name of a list of route matches: base64 of SHA-256 over its JSON in declaration order.
 
     The rules API returns it (`httpMatches`), so the field order is fixed here.
     """

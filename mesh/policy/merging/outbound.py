@@ -55,12 +55,12 @@ class OutboundRules:
     rules: Mapping[str, ResourceRule]
 
     def config_for(self, destination: str, section: str = "") -> ResourceRule | None:
-        """The rule for a destination KRI: of its section, else of the resource, else of the mesh."""
+        """Return the rule for a destination KRI: of its section, else of the resource, else of the mesh."""
         keys = lookup_keys(self.mesh, destination, section)
         return next((self.rules[key] for key in keys if key in self.rules), None)
 
     def config_for_route(self, route: str, destination: str, section: str = "") -> ResourceRule | None:
-        """The rule for a MeshHTTPRoute KRI, else the one for the destination it routes."""
+        """Return the rule for a MeshHTTPRoute KRI, else the one for the destination it routes."""
         return self.rules.get(with_section(route, "")) or self.config_for(destination, section)
 
     def __iter__(self) -> Iterator[ResourceRule]:
@@ -71,7 +71,7 @@ class OutboundRules:
 
 
 def lookup_keys(mesh: str, destination: str, section: str = "") -> Iterator[str]:
-    """The keys under which the rule for a destination may be, most precise first."""
+    """Yield the keys under which the rule for a destination may be, most precise first."""
     if section:
         yield with_section(destination, section)
     yield with_section(destination, "")
@@ -121,7 +121,7 @@ def merge_entries(kind: str, entries: Sequence[Entry]) -> Rule:
 
 
 def outbound_entries(policies: Sequence[Item]) -> Iterator[Entry]:
-    """The `to` elements of policies, in the order of the policies and their lists."""
+    """Yield the `to` elements of policies, in the order of the policies and their lists."""
     for policy in policies:
         for index, element in enumerate(elements(policy, "to")):
             config = element_config(policy.meta.kind, element)
@@ -129,7 +129,7 @@ def outbound_entries(policies: Sequence[Item]) -> Iterator[Entry]:
 
 
 def element_config(kind: str, element: Mapping[str, object]) -> PolicyConfig:
-    """The policy config of one list element.  Routes have rules instead of a default."""
+    """Return the policy config of one list element.  Routes have rules instead of a default."""
     if kind == "MeshHTTPRoute":
         config: PolicyConfig = {"rules": element.get("rules") or []}
         hostnames = element.get("hostnames")

@@ -123,7 +123,7 @@ _SUBSET_KINDS = frozenset({"Mesh", "MeshSubset", "MeshService", "MeshServiceSubs
 
 
 def subset_of(target: TargetRef) -> Subset:
-    """The tags for which a targetRef of an old kind stands."""
+    """Return the tags for which a targetRef of an old kind stands."""
     tags = {Tag(key, value) for key, value in (target.get("tags") or {}).items()}
     if target["kind"] in ("MeshService", "MeshServiceSubset"):
         tags.add(Tag(SERVICE_TAG, target.get("name") or ""))
@@ -173,7 +173,7 @@ def _positions(selectors: Sequence[Subset]) -> dict[Subset, list[int]]:
 
 
 def alternatives(selectors: Sequence[Subset], steps: Steps) -> list[Alternative]:
-    """The combinations of tags that Kuma lists for some selectors, in its order. Raises TooManySubsets."""
+    """Return the combinations of tags that Kuma lists for some selectors, in its order. Raises TooManySubsets."""
     steps.spend(len(selectors))
     positions = _positions(selectors)
     groups = []
@@ -215,7 +215,7 @@ class Overlaps:
             self._by_tag[tag] = self._by_tag.get(tag, 0) | bit
 
     def of(self, subset: Subset) -> int:
-        """The selectors that overlap with one: they require no other value for any of its keys."""
+        """Return the selectors that overlap with one: they require no other value for any of its keys."""
         mask = (1 << self._count) - 1
         for tag in subset:
             mask &= ~self._by_key.get(tag.key, 0) | self._by_tag.get(tag, 0)
@@ -223,7 +223,7 @@ class Overlaps:
 
 
 def bits(mask: int) -> Iterator[int]:
-    """The positions of the bits that are set, ascending."""
+    """Yield the positions of the bits that are set, ascending."""
     while mask:
         lowest = mask & -mask
         yield lowest.bit_length() - 1
@@ -250,6 +250,6 @@ def _cliques(selectors: Sequence[Subset], steps: Steps) -> Iterator[list[Subset]
 
 
 def overlap(one: Subset, other: Subset) -> bool:
-    """Whether two selectors require no different values for a key."""
+    """Return whether two selectors require no different values for a key."""
     values = {tag.key: tag.value for tag in one}
     return all(values.get(tag.key, tag.value) == tag.value for tag in other)

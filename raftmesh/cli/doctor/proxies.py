@@ -77,7 +77,7 @@ def _failing_calls(client: Client, params: dict[str, str]) -> Iterator[CheckResu
 
 
 def of_proxy(client: Client, kind: str, mesh: str, name: str, during_s: float) -> list[CheckResult]:
-    """What the control plane and Envoy know about a proxy. Raises CommandError.
+    """Return what the control plane and Envoy know about a proxy. Raises CommandError.
 
     mesh: "" for a zone proxy. during_s: count the failures of this time; 0: all since Envoy started.
     """

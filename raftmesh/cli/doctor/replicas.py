@@ -81,7 +81,7 @@ def clock_check(response: ReplicaChecks, before_s: float, after_s: float) -> Che
 
 
 def compare(replicas: Sequence[Replica]) -> Iterator[CheckResult]:
-    """What no replica can find alone. Needs at least one. Pure."""
+    """Yield what no replica can find alone. Needs at least one. Pure."""
     if clusters := _differences([(each.id, each.status.cluster_id) for each in replicas]):
         remedy = "correct the addresses of the context; after a restore, stop the replicas of the old cluster"
         yield CheckResult(CLUSTER, "members", "error", f"these are different clusters: {clusters}; {remedy}")

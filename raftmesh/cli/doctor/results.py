@@ -29,12 +29,12 @@ class CheckResult(NamedTuple):
 
 
 def count(results: Sequence[CheckResult], status: Status) -> int:
-    """The number of results with a status."""
+    """Return the number of results with a status."""
     return sum(each.status == status for each in results)
 
 
 def report(results: Sequence[CheckResult]) -> str:
-    """A table and a line with the totals. Errors come last, where a terminal still shows them."""
+    """Return a table and a line with the totals. Errors come last, where a terminal still shows them."""
     rows = [
         [each.status, each.where, each.name, " ".join(each.message.split())]
         for each in sorted(results, key=lambda each: _ORDER.index(each.status))

@@ -215,7 +215,7 @@ def _rotate_identity(state: MeshState, identity: Resource, replacement: Replacem
 
 
 def has_cross_mesh_gateway(state: MeshState) -> bool:
-    """Whether a gateway of any mesh accepts proxies of other meshes."""
+    """Return whether a gateway of any mesh accepts proxies of other meshes."""
     confs = (each.spec.conf for each in MESH_GATEWAY.list(state.view))
     return any(listener.cross_mesh for conf in confs if conf for listener in conf.listeners)
 

@@ -42,7 +42,7 @@ class Renaming(NamedTuple):
 
 
 def find_blockers(state: MeshState, transition: Transition) -> Iterator[str]:
-    """One sentence for each."""
+    """Yield one sentence for each."""
     before, after = state.at(transition, "trust"), state.at(transition, "drop")
     renamed = renamings(state, transition)
     yield from _of_kuma(state)
@@ -58,7 +58,7 @@ def find_blockers(state: MeshState, transition: Transition) -> Iterator[str]:
 
 
 def renamings(state: MeshState, transition: Transition) -> list[Renaming]:
-    """How the IDs of proxies change; sorted, each once."""
+    """Return how the IDs of proxies change; sorted, each once."""
     before, after = state.at(transition, "trust"), state.at(transition, "drop")
     renamed = set()
     for proxy in filter(needs_identity, state.all("Dataplane")):

@@ -60,11 +60,11 @@ class Driver:
         self._zone = "" if config["mode"] == "global" else str(config["multizone"]["zone"]["name"])
 
     def is_federated(self) -> bool:
-        """Whether the control plane is a zone of a Global."""
+        """Return whether the control plane is a zone of a Global."""
         return bool(self._zone and self.client.call("GET", "/global-link").body["by"])
 
     def read(self, more: Iterable[str] = _OF_BLOCKERS) -> MeshState:
-        """The present state. more: kinds beside those that show the progress."""
+        """Return the present state. more: kinds beside those that show the progress."""
         mesh, resources = self._mesh, {}
         for path in (f"/meshes/{mesh}", f"/meshes/{mesh}/secrets/{RECORD}"):
             response = self.client.call("GET", path, missing_ok=True)
@@ -156,7 +156,7 @@ def refuse_if_blocked(state: MeshState, transition: Transition) -> None:
 
 
 def title_of(transition: Transition) -> str:
-    """The line that names a step."""
+    """Return the line that names a step."""
     place = f"step {transition.steps.index(transition.step) + 1} of {len(transition.steps)}"
     title = TITLES[transition.step]
     if transition.aborted:

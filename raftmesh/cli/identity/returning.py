@@ -59,7 +59,7 @@ class Return:
 
 
 def returns_of(client: Client, links: Sequence[Mapping[str, Any]]) -> list[Return]:
-    """The meshes in which zones hold another CA than Global has, or in which an earlier command was interrupted.
+    """Return the meshes in which zones hold another CA than Global has, or in which an earlier command was interrupted.
 
     links: documents of all links of Global. Raises CommandError.
     """

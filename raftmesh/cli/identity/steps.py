@@ -49,28 +49,28 @@ class MeshState(NamedTuple):
         return resource
 
     def all(self, kind: str) -> list[Resource]:
-        """The resources of a kind in the mesh."""
+        """Return the resources of a kind in the mesh."""
         return list(self.view.list(kind, self.mesh))
 
     def zone_of(self, resource: Resource) -> str:
-        """The zone of a proxy."""
+        """Return the zone of a proxy."""
         return self.zone or resource.zone
 
     def at(self, transition: Transition, step: Step) -> MeshState:
-        """The state as a step would leave it, without what controllers add."""
+        """Return the state as a step would leave it, without what controllers add."""
         wanted = wanted_resources(self, replace(transition, step=step))
         changes = [(key, decode(document) if document else None) for key, document in wanted.items()]
         return self._replace(view=self.view.with_changes(self.view.index, changes)[0])
 
 
 def next_step(transition: Transition) -> Transition | None:
-    """The transition at its next step; None after the last."""
+    """Return the transition at its next step; None after the last."""
     later = transition.steps[transition.steps.index(transition.step) + 1 :]
     return replace(transition, step=later[0]) if later else None
 
 
 def abort_step(transition: Transition) -> Transition:
-    """The step that leads back to the old issuer. Raises CommandError once that is gone."""
+    """Return the step that leads back to the old issuer. Raises CommandError once that is gone."""
     if transition.has_dropped:
         raise CommandError("--abort: the old issuer is already dropped; run the command without it to finish")
     step: Step = "issue" if transition.step == "issue" else "drop"
@@ -78,7 +78,7 @@ def abort_step(transition: Transition) -> Transition:
 
 
 def wanted_resources(state: MeshState, transition: Transition | None) -> Wanted:
-    """The resources of a step, with its record; for None, the end of the transition."""
+    """Return the resources of a step, with its record; for None, the end of the transition."""
     if transition is None:
         return dict([_secret(state, RECORD, None)])
     old, new = transition.old, transition.new
@@ -121,18 +121,18 @@ def undone(state: MeshState, transition: Transition) -> list[str]:
 
 
 def document_of(resource: Resource) -> Document:
-    """A stored resource as a user would write it, in plain JSON values."""
+    """Return a stored resource as a user would write it, in plain JSON values."""
     document = msgspec.json.decode(msgspec.json.encode(to_document(resource)))
     return {field: value for field, value in document.items() if field not in _COMPUTED}
 
 
 def announcer_name(identity: str) -> str:
-    """The name of the MeshIdentity without provider that makes clients accept the IDs of another one."""
+    """Return the name of the MeshIdentity without provider that makes clients accept the IDs of another one."""
     return f"{identity}-announced"
 
 
 def zone_trusts(state: MeshState, identity: Resource) -> Iterator[Resource]:
-    """The MeshTrusts that zones wrote for an identity. A zone only speaks for its own trust domain."""
+    """Yield the MeshTrusts that zones wrote for an identity. A zone only speaks for its own trust domain."""
     for trust in state.all("MeshTrust"):
         try:
             domain = trust_domain(identity, state.zone_of(trust))

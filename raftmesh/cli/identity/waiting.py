@@ -30,7 +30,7 @@ HELD = "held after a restore, and sent no step; see `raftmesh cluster held` in t
 
 
 def wait_reasons(state: MeshState, transition: Transition, ignored: Ignored = "none") -> list[str]:
-    """Why the next step must not be written yet, as phrases; none if it may."""
+    """Return why the next step must not be written yet, as phrases; none if it may."""
     reasons: list[str] = []
     if transition.step == "prepare":
         reasons += [*_await_cas(state, transition), *_services(state, transition)]
@@ -54,7 +54,7 @@ def held_proxies(state: MeshState, transition: Transition) -> list[str]:
 
 
 def failure_message(identity: Resource) -> str:
-    """The message of the first condition that is false; "" without one."""
+    """Return the message of the first condition that is false; "" without one."""
     conditions = identity.status.conditions if identity.status else ()
     return next((each.message for each in conditions if each.status == "False"), "")
 

@@ -18,7 +18,7 @@ _SERVICE_TAG = "kuma.io/service"
 
 
 def affected_text(page: Document) -> str:
-    """The proxies that a policy selects, each with the attachments where it applies."""
+    """Return the proxies that a policy selects, each with the attachments where it applies."""
     return HEADING + "".join(_affected(item) for item in page.get("items") or ())
 
 
@@ -57,7 +57,7 @@ def _listeners(listeners: Sequence[Document]) -> Iterator[str]:
 
 
 def attached_text(document: Document) -> str:
-    """The policies of a sidecar by attachment: a block each."""
+    """Return the policies of a sidecar by attachment: a block each."""
     return "\n".join(_block(item) for item in document.get("items") or ())
 
 

@@ -88,7 +88,7 @@ def explain(
 
 
 def value_text(answer: Document) -> str:
-    """The value, since when it is set, what determines it, and what does not apply."""
+    """Return the value, since when it is set, what determines it, and what does not apply."""
     kind = answer["type"].rpartition(".")[2]
     heading = f"{kind} {answer['resource']}" + (f" {answer['path']}" if answer["path"] else "")
     lines = [heading]
@@ -158,7 +158,7 @@ def _not_applied(passed: list[Document]) -> str:
 
 
 def proxy_text(answer: Document) -> str:
-    """A proxy's resources, the policies that select it, and those that do not."""
+    """Return a proxy's resources, the policies that select it, and those that do not."""
     text = ""
     for type_url, names in answer["resources"].items():
         text += f"{type_url.rpartition('.')[2]}\n" + "".join(f"  {name}\n" for name in names)

@@ -77,7 +77,7 @@ class InspectFlags:
 
 
 def inspectable() -> list[str]:
-    """The values that WHAT accepts, sorted."""
+    """Return the values that WHAT accepts, sorted."""
     kinds = [kind.arg for kind in KINDS.values() if kind.is_policy or kind.name == "MeshGateway"]
     return sorted([*_LISTS, *_PROXIES, *kinds])
 

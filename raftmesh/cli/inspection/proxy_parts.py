@@ -43,12 +43,12 @@ class Part:
 
 
 def is_about_a_part(aspect: str, part: Part) -> bool:
-    """Whether the arguments ask for a part of a proxy, which `part_text` prints."""
+    """Return whether the arguments ask for a part of a proxy, which `part_text` prints."""
     return aspect in ASPECTS or bool(part.inbound or part.outbound or part.route)
 
 
 def part_text(client: Client, base: str, aspect: str, part: Part, output: str) -> str:
-    """The text about a part of the proxy whose API path is `base`. Raises CommandError."""
+    """Return the text about a part of the proxy whose API path is `base`. Raises CommandError."""
     document = client.call("GET", f"{base}/{_suffix(aspect, part)}").body
     if output == "table" and aspect == "layout":
         return layout_text(document)
@@ -79,7 +79,7 @@ def _suffix(aspect: str, part: Part) -> str:
 
 
 def layout_text(layout: Document) -> str:
-    """The inbounds, listeners and outbounds of a proxy, one line each."""
+    """Return the inbounds, listeners and outbounds of a proxy, one line each."""
     parts: Sequence[tuple[str, str]] = (
         ("INBOUND", "inbounds"),
         ("LISTENER", "listeners"),

@@ -9,7 +9,7 @@ Document = Mapping[str, Any]
 
 
 def policies_text(rules: Document) -> str:
-    """The policies of a proxy, by scope: the whole proxy, an inbound, or a destination."""
+    """Return the policies of a proxy, by scope: the whole proxy, an inbound, or a destination."""
     scopes: dict[str, dict[str, list[str]]] = {}
     for rule in rules["rules"]:
         for scope, origins in _scopes(rule):

@@ -14,7 +14,7 @@ _COUNTERS = ("responsesSent", "responsesAcknowledged", "responsesRejected")
 
 
 def status_text(insight: Document, now: datetime) -> str:
-    """The counters of a proxy's newest stream by xDS type, then each rejected resource with Envoy's message."""
+    """Return the counters of a proxy's newest stream by xDS type, then each rejected resource with Envoy's message."""
     subscriptions = insight.get("subscriptions") or []
     if not subscriptions:
         return "never connected\n"

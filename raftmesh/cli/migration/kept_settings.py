@@ -31,7 +31,7 @@ _HIDDEN = "*****"
 
 
 def kept_settings(config: Mapping[str, Any], version: str) -> dict[str, Any]:
-    """The settings of a file, as a tree. config: Kuma's `/config`, {} if it was denied. version: Kuma's."""
+    """Return the settings of a file, as a tree. config: Kuma's `/config`, {} if it was denied. version: Kuma's."""
     kept = {
         path: value for path, value in flat(config).items() if path not in _NOT_KEPT and _differs(path, value)
     }
@@ -46,7 +46,7 @@ def kept_settings(config: Mapping[str, Any], version: str) -> dict[str, Any]:
 
 
 def what_they_allow(tree: Mapping[str, Any]) -> str:
-    """One line about what is open to whom with these settings; roles are not considered."""
+    """Return one line about what is open to whom with these settings; roles are not considered."""
     return summary(grants(load_tree(tree), View.empty()))
 
 

@@ -25,7 +25,7 @@ COMMANDS = {
 
 
 def manifest_of(document: Mapping[str, Any], namespace: str) -> Manifest:
-    """The manifest of a resource. namespace: of the system; a global control plane accepts no other."""
+    """Return the manifest of a resource. namespace: of the system; a global control plane accepts no other."""
     manifest = to_kubernetes(decode(document), namespace)
     if "namespace" in manifest["metadata"]:
         manifest["metadata"]["namespace"] = namespace
@@ -35,7 +35,7 @@ def manifest_of(document: Mapping[str, Any], namespace: str) -> Manifest:
 
 
 def reference_to(manifest: Manifest) -> Manifest:
-    """What `kubectl delete` needs of a manifest."""
+    """Return what `kubectl delete` needs of a manifest."""
     metadata = {key: value for key, value in manifest["metadata"].items() if key in ("name", "namespace")}
     return {"apiVersion": manifest["apiVersion"], "kind": manifest["kind"], "metadata": metadata}
 

@@ -154,7 +154,7 @@ def _config(client: Client) -> Mapping[str, Any]:
 
 
 def at(document: Mapping[str, Any], *path: str) -> Mapping[str, Any]:
-    """The object at a path, {} if there is none."""
+    """Return the object at a path, {} if there is none."""
     value: Any = document
     for part in path:
         value = value.get(part) if isinstance(value, Mapping) else None

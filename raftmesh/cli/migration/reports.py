@@ -109,7 +109,7 @@ def result_of(status: int, made: Migration) -> Result:
 
 
 def settings_of(target: Client, found: Inventory) -> dict[str, Any]:
-    """The target's configuration. Raises CommandError if its mode differs from the source's: origins, zones and
+    """Return the target's configuration. Raises CommandError if its mode differs from the source's: origins, zones and
     rights to write of a zone's resources differ from those of a global control plane."""
     index = target.call("GET", "/").body
     if not isinstance(index, dict) or "raftmesh" not in index:
@@ -126,7 +126,7 @@ def settings_of(target: Client, found: Inventory) -> dict[str, Any]:
 
 
 def settings_lines(kept: dict[str, Any], present: dict[str, Any], file: Path | None) -> Iterator[str]:
-    """The source's settings that this control plane does not have, and what they allow; saves them in `file`.
+    """Yield the source's settings that this control plane does not have, and what they allow; saves them in `file`.
 
     Raises CommandError if the file exists, or cannot be written.
     """
@@ -236,14 +236,14 @@ def _name(item: Item) -> str:
 
 
 def breaking_changes(found: Inventory, made: Migration) -> int:
-    """How many differences would make requests fail or escape a policy, including refused translations."""
+    """Return how many differences would make requests fail or escape a policy, including refused translations."""
     translations = {key_of(each) for each in found.documents if TRANSLATED_FROM in (each.get("labels") or {})}
     refused = sum(item.key in translations for item in made.of("refuse"))
     return refused + sum(each.effect == "breaks" for each in found.differences)
 
 
 def may_write(flags: MigrateFlags, found: Inventory, made: Migration) -> bool:
-    """Whether the operator confirms the plan. Raises CommandError for --yes alone if it has breaking changes."""
+    """Return whether the operator confirms the plan. Raises CommandError for --yes alone if it has breaking changes."""
     if (count := breaking_changes(found, made)) and not flags.allow_breaking_changes:
         text = f"the plan has {count} breaking changes; resolve them at the source, or accept them with {BREAKING_FLAG}"
         if flags.yes:
@@ -254,7 +254,7 @@ def may_write(flags: MigrateFlags, found: Inventory, made: Migration) -> bool:
 
 
 def is_incomplete(found: Inventory, made: Migration) -> bool:
-    """Whether something that belongs to this control plane could not be copied."""
+    """Return whether something that belongs to this control plane could not be copied."""
     left = any(count and reason != COMPUTED for count, reason in found.left.values())
     return bool(made.of("refuse") or found.denied or left or breaking_changes(found, made))
 
@@ -263,7 +263,7 @@ def is_incomplete(found: Inventory, made: Migration) -> bool:
 
 
 def report_lines(found: Inventory, made: Migration, outcome: Outcome) -> Iterator[str]:
-    """What was done, and what remains to be done by hand."""
+    """Yield what was done, and what remains to be done by hand."""
     kept, skipped = len(made.of("keep")), len(made.of("skip"))
     yield f"report: {outcome.written} written in {outcome.transactions} transactions, {kept} unchanged"
     yield f"{skipped} not copied, {len(made.of('refuse'))} could not be copied"

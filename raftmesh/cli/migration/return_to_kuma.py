@@ -145,7 +145,7 @@ def _own(target: Client, found: GlobalInventory, progress: Progress) -> list[Res
 
 
 def changes_of(found: GlobalInventory, here: Sequence[Resource]) -> Iterator[Change]:
-    """The changes that make the source equal to this Global, in an order in which they can be written."""
+    """Yield the changes that make the source equal to this Global, in an order in which they can be written."""
     there = {key_of(document): _decoded(document) for document in found.own.documents}
     computed = _COMPUTED_ON_KUBERNETES if found.namespace else _COMPUTED
     documents = {resource.key: _document(resource, computed) for resource in here}

@@ -110,7 +110,7 @@ def _is_for_zones(kind: Kind) -> bool:
 
 
 def key_of(document: Mapping[str, Any]) -> ResourceKey:
-    """The key of a document, or of a deletion."""
+    """Return the key of a document, or of a deletion."""
     kind = KINDS[document["type"]]
     return ResourceKey(kind.name, document.get("mesh", "") if kind.scope == "mesh" else "", document["name"])
 
@@ -130,7 +130,7 @@ def _skip_reason(document: Document, found: Inventory) -> str:
 
 
 def copy_document(document: Document, present: Mapping[str, Mapping[str, Any]]) -> Document:
-    """A document without what a control plane computes. present: the target's meshes by name."""
+    """Return a document without what a control plane computes. present: the target's meshes by name."""
     labels = {
         name: value for name, value in (document.get("labels") or {}).items() if name not in _COMPUTED_LABELS
     }
@@ -228,7 +228,7 @@ def write(
 
 
 def is_user_key(operation: Document | None) -> bool:
-    """Whether an operation writes a signing key of users' tokens."""
+    """Return whether an operation writes a signing key of users' tokens."""
     resource = operation["resource"] if operation is not None else {"type": ""}
     return bool(resource["type"] == "GlobalSecret" and resource["name"].startswith(USER_KEYS))
 

@@ -38,7 +38,7 @@ class Move(NamedTuple):
 
 
 def moves_of(found: GlobalInventory, target: Client) -> list[Move]:
-    """The zones of the source, sorted by name."""
+    """Return the zones of the source, sorted by name."""
     here = {str(link.get("zone")): link for link in target.items("/zone-links")}
     return [_move(zone, here.get(zone.name, {})) for _, zone in sorted(found.zones.items())]
 
@@ -57,7 +57,7 @@ def _move(there: ZoneThere, link: Mapping[str, Any]) -> Move:
 
 
 def zone_lines(moves: Iterable[Move]) -> Iterator[str]:
-    """A table of the zones."""
+    """Yield a table of the zones."""
     rows = [
         [
             move.zone,
@@ -72,7 +72,7 @@ def zone_lines(moves: Iterable[Move]) -> Iterator[str]:
 
 
 def next_lines(moves: Sequence[Move], address: str, *, is_alone: bool = False) -> Iterator[str]:
-    """What to do next. address: of this control plane for zones. is_alone: the source is the zone itself."""
+    """Yield what to do next. address: of this control plane for zones. is_alone: the source is the zone itself."""
     waiting = [move for move in moves if not move.connected_here]
     if not moves:
         yield "the source has no zones"
@@ -90,7 +90,7 @@ def next_lines(moves: Sequence[Move], address: str, *, is_alone: bool = False) -
 
 
 def zone_address(target: Client, settings: Mapping[str, Any]) -> str:
-    """The URL at which zones reach this control plane, as far as it is known."""
+    """Return the URL at which zones reach this control plane, as far as it is known."""
     kds = at(settings, "multizone", "global", "kds")
     scheme = "grpc" if kds.get("tlsEnabled") is False else "grpcs"
     host = urlsplit(target.addresses[0]).hostname or "localhost"

@@ -33,7 +33,7 @@ class Setup:
 
 
 def contents(setup: Setup) -> dict[str, str]:
-    """The text of each file, by its path in the directory."""
+    """Return the text of each file, by its path in the directory."""
     source = {"name": "raftmesh", "uid": DATASOURCE_UID, "type": "prometheus", "access": "proxy"}
     server = {"url": setup.prometheus_url, "jsonData": {"timeInterval": DATA_INTERVAL}}
     path = str(setup.directory / "grafana" / "dashboards")

@@ -50,7 +50,7 @@ class _Dashboard(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def dashboards() -> dict[str, Json]:
-    """The dashboards by name."""
+    """Return the dashboards by name."""
     text = files(__package__).joinpath("dashboards.yaml").read_text("utf-8")
     for name, selector in load(text)["selectors"].items():
         text = text.replace("{" + name, "{" + selector)

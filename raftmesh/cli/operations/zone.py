@@ -89,7 +89,7 @@ def status(zone: str, output: str, connection: Connection) -> int:
 
 
 def row(link: Document, now: datetime) -> tuple[str, ...]:
-    """A line of the table. Kuma has no positions, and numbers its resources instead."""
+    """Return a line of the table. Kuma has no positions, and numbers its resources instead."""
     behind = f"{link['lagEvents']} ({link['lagSeconds']:.1f} s)" if link["lagEvents"] else "-"
     with_positions = link["language"] == "events"
     sent, received = ("sentPosition", "receivedPosition") if with_positions else ("sent", "received")
@@ -143,7 +143,7 @@ def details(link: Document, now: datetime) -> Iterator[str]:
 
 
 def warnings(link: Document) -> Iterator[str]:
-    """What the operator should do, if anything."""
+    """Yield what the operator should do, if anything."""
     if link.get("awaitsTakeover"):
         yield str(link["awaitsTakeover"])
     elif not link["connected"] and link["lastError"]:

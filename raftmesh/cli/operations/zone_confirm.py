@@ -83,12 +83,12 @@ def sides(link: Document) -> Iterator[tuple[str, list[Document]]]:
 
 
 def count_of(link: Document) -> int:
-    """The number of differences that both sides hold."""
+    """Return the number of differences that both sides hold."""
     return sum(each["deleted"] + each.get("changed", 0) for _, held in sides(link) for each in held)
 
 
 def plan_lines(link: Document) -> Iterator[str]:
-    """What a confirmation would do. It names fields but no values, so it has no secrets."""
+    """Yield what a confirmation would do. It names fields but no values, so it has no secrets."""
     for side, held in sides(link):
         yield f"  held {side} (- delete, ~ change, + create):"
         for hold in held:

@@ -103,7 +103,7 @@ def changes(flags: PermissionFlags) -> dict[str, Any]:
 
 
 def lines(permissions: Mapping[str, Any]) -> Iterator[str]:
-    """The permissions, one fact a line."""
+    """Yield the permissions, one fact a line."""
     networks = ", ".join(permissions["from"]) or "any address"
     yield f"connects:    {'without' if permissions['withoutToken'] else 'with'} a token, from {networks}"
     yield f"meshes:      {', '.join(permissions['meshes']) or 'all'}"
@@ -113,7 +113,7 @@ def lines(permissions: Mapping[str, Any]) -> Iterator[str]:
 
 
 def describe_exposure(zone: str, permissions: Mapping[str, Any]) -> str:
-    """What a client gets that connects in the name of a zone without a token."""
+    """Return what a client gets that connects in the name of a zone without a token."""
     meshes = f"the meshes {', '.join(permissions['meshes'])}" if permissions["meshes"] else "all meshes"
     return (
         f"every client in {', '.join(permissions['from'])} can connect as {zone}, and gets all Secrets of {meshes}, "

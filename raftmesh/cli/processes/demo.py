@@ -129,7 +129,7 @@ async def show_traffic(mesh: Demo, replicas: Sequence[Replica]) -> None:
 
 
 def raftmesh() -> str:
-    """The path of the command, as short as it can be pasted."""
+    """Return the path of the command, as short as it can be pasted."""
     return os.path.relpath(Path(sys.executable).parent / "raftmesh")
 
 

@@ -68,7 +68,7 @@ def print_version(detailed: bool, output: str) -> None:
 
 
 def variables_without_effect(environ: Mapping[str, str]) -> list[str]:
-    """The environment variables for proxies that neither this runner nor kuma-dp has."""
+    """Return the environment variables for proxies that neither this runner nor kuma-dp has."""
     variables = []
     for variable in environ.keys() - entries_of(f"{KUMA_DP} run").keys():
         name = variable.removeprefix("RAFTMESH_").removeprefix("KUMA_")
@@ -122,7 +122,7 @@ def _cache_dir(flags: RunFlags) -> Path | None:
 
 
 def options_from(flags: RunFlags) -> Options:
-    """The options of the runner, checked as far as possible without a control plane. Raises BadInput."""
+    """Return the options of the runner, checked as far as possible without a control plane. Raises BadInput."""
     resource = None
     if flags.dataplane_file and flags.dataplane:
         raise BadInput("--dataplane-file and --dataplane exclude each other")

@@ -113,7 +113,7 @@ def install(service: str, flags: InstallFlags, output: str) -> None:
 
 
 def installation_from(service: str, flags: InstallFlags) -> Installation:
-    """What is to be installed. Raises BadInput."""
+    """Return what is to be installed. Raises BadInput."""
     from dp.host.checks import is_loopback, route_to
     from dp.host.service import Installation
     from dp.transparent_proxy.settings import merge_settings
@@ -166,7 +166,7 @@ def _ports(given: str, others: Iterable[int]) -> str:
 
 
 def options_of(installation: Installation) -> Options:
-    """The options of the runner, to ask the control plane whether it takes this proxy."""
+    """Return the options of the runner, to ask the control plane whether it takes this proxy."""
     dataplane = installation.dataplane
     return Options(
         cp_addresses=tuple(installation.cp_addresses),
@@ -181,7 +181,7 @@ def options_of(installation: Installation) -> Options:
 
 
 def token_to_install(installation: Installation, join_token_file: str) -> str:
-    """The given token, or the one that a join token gives; its renewal if the running proxy has one.
+    """Return the given token, or the one that a join token gives; its renewal if the running proxy has one.
 
     So the same command can be repeated, even after that token has expired. Raises RunnerError.
     """

@@ -75,7 +75,7 @@ def _demo(directory: Path, zones_count: int | None, *, script: bool, is_fixed: b
 
 
 def default_directory(ports: str) -> Path:
-    """A directory per user: the files of another user could not be replaced."""
+    """Return a directory per user: the files of another user could not be replaced."""
     return Path(tempfile.gettempdir()) / f"raftmesh-up-{os.getuid()}-{ports}"
 
 

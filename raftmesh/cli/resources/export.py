@@ -92,7 +92,7 @@ def _header(index: Any) -> str:
 
 
 def choose(resources: Any, profile: str, include_admin: bool) -> Chosen:
-    """The kinds of a profile, by what the control plane serves (`/_resources`)."""
+    """Return the kinds of a profile, by what the control plane serves (`/_resources`)."""
     served = served_kinds(resources)
     if served is None:
         raise CommandError("/_resources: the response is not a list of kinds")
@@ -116,7 +116,7 @@ def _is_in(profile: str, kind: Kind, served: Mapping[str, Any], include_admin: b
 
 
 def read(client: Client, kinds: Iterable[Kind], at: str = "") -> list[Document]:
-    """All resources of these kinds, at one log index."""
+    """Return all resources of these kinds, at one log index."""
     first = client.call("GET", "/meshes", params={"at": at, "size": "1"} if at else {"size": "1"})
     index = first.headers.get(INDEX_HEADER, "")
     params = {"at": index} if index else {}

@@ -106,7 +106,7 @@ def _config(mode: str, zone: str) -> Config:
 
 
 def lint_documents(documents: Sequence[Mapping[str, Any]], config: Config) -> list[LintResult]:
-    """The documents with errors or warnings, in their order."""
+    """Return the documents with errors or warnings, in their order."""
     return sorted(_lint_each(documents, config), key=lambda found: found.position)
 
 

@@ -110,7 +110,7 @@ class AppendGuard:
         self._responded_at.clear()
 
     def quorum_heard(self, within_s: float) -> bool:
-        """Whether a majority, including this node, has followed this leader within the last `within_s`."""
+        """Return whether a majority, including this node, has followed this leader within the last `within_s`."""
         since = self.context.clock() - within_s
         heard = {peer for peer, at in self._responded_at.items() if at > since}
         return self.core.is_quorum(heard | {self.core.node_id})

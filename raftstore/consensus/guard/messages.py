@@ -115,7 +115,7 @@ SHAPES: dict[str, dict[str, _Check]] = {
 
 
 def fault(message: object) -> str | None:
-    """The fault of `message`, or None. Converts its entries to tuples, in place."""
+    """Return the fault of `message`, or None. Converts its entries to tuples, in place."""
     if not isinstance(message, dict):
         return f"a message must be a map, not {type(message).__name__}"
     kind = message.get("type")

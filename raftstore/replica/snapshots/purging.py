@@ -32,7 +32,7 @@ REPLICATION_S = 0.5
 
 
 def receipt_key(node_id: str) -> Key:
-    """The record whose value is the version (decimal) of the last request that a replica has carried out."""
+    """Return the record whose value is the version (decimal) of the last request that a replica has carried out."""
     return Key(KIND, "", f"done-by-{node_id}")
 
 

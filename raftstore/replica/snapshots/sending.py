@@ -122,7 +122,7 @@ class Sender:
         self._interrupted = {peer: each for peer, each in self._interrupted.items() if each.until > now}
 
     def held(self) -> dict[str, int]:
-        """The files of current and interrupted transfers, with the index of each snapshot."""
+        """Return the files of current and interrupted transfers, with the index of each snapshot."""
         sending = {each.name: each.index for each in self._sending.values()}
         return sending | {each.name: each.index for each in self._interrupted.values()}
 

@@ -50,7 +50,7 @@ class Part:
 
 
 def parts_of(resource: Resource) -> list[Part]:
-    """The elements of a policy in order. A resource without lists has one part."""
+    """Return the elements of a policy in order. A resource without lists has one part."""
     if resource.kind not in POLICY_KINDS:
         return [Part(resource.key)]
     parts = [
@@ -62,7 +62,7 @@ def parts_of(resource: Resource) -> list[Part]:
 
 
 def ordered_parts(view: View, policies: Iterable[Item]) -> list[Part]:
-    """The parts of policies, least important first; elements of `to` are also ordered by their targets."""
+    """Return the parts of policies, least important first; elements of `to` are also ordered by their targets."""
     ordered: list[Part] = []
     outbound: list[Item] = []
     for policy in policies:
@@ -77,7 +77,7 @@ def ordered_parts(view: View, policies: Iterable[Item]) -> list[Part]:
 
 
 def without(view: View, parts: Iterable[Part]) -> list[Change]:
-    """The changes of a view that remove these parts."""
+    """Return the changes of a view that remove these parts."""
     by_key: dict[ResourceKey, list[Part]] = {}
     for part in parts:
         by_key.setdefault(part.key, []).append(part)
@@ -127,7 +127,7 @@ class Probe:
         return max(CAUSES_MIN, min(CAUSES_MAX, EXPLAINED_BYTES_MAX // size))
 
     def without(self, parts: Iterable[Part]) -> Any:
-        """The value without these parts; ABSENT if there is none."""
+        """Return the value without these parts; ABSENT if there is none."""
         self.restore()
         changes = without(self._view, parts)
         self._undo = {key: self._view.get(*key) for key, _ in changes}
@@ -146,7 +146,7 @@ class Probe:
         return bool(self._now() == self.value)
 
     def whole(self, parts: Iterable[Part]) -> Any:
-        """The whole resource without these parts."""
+        """Return the whole resource without these parts."""
         self.without(parts)
         return self._json(self._derive())
 
@@ -194,7 +194,7 @@ class Needed(NamedTuple):
 def find_needed(
     value_without: Callable[[list[Part]], Any], value: Any, parts: Sequence[Part], limit: int = CAUSES_MAX
 ) -> Needed:
-    """The parts that determine the value, in the given order: least important first.
+    """Return the parts that determine the value, in the given order: least important first.
 
     value_without: returns the value without some parts. limit: the most parts to return.
     """

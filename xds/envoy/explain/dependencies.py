@@ -28,7 +28,7 @@ class Explanation(NamedTuple):
 
 
 def explain(engine: Engine, plan: Query, type_url: str, name: str) -> Explanation | None:
-    """Why the proxy with that plan has the resource; None when it does not have it."""
+    """Return why the proxy with that plan has the resource; None when it does not have it."""
     path = path_to(engine, plan, type_url, name)
     if path is None:
         return None
@@ -41,7 +41,7 @@ def explain(engine: Engine, plan: Query, type_url: str, name: str) -> Explanatio
 
 
 def find_item(engine: Engine, plan: Query, type_url: str, name: str) -> Item | None:
-    """What the plan has under that type and name."""
+    """Return what the plan has under that type and name."""
     candidates = (_item(engine, start, type_url, name) for start in (plan, *_groups(engine, plan)))
     return next((item for item in candidates if item is not None), None)
 
@@ -97,7 +97,7 @@ def queries_below(engine: Engine, queries: Iterable[Query]) -> set[Query]:
 
 
 def path_to(engine: Engine, plan: Query, type_url: str, name: str) -> list[Query] | None:
-    """The plan, what it was made from, down to the resource's own derivation; None: it has no such."""
+    """Return the plan, what it was made from, down to the resource's own derivation; None: it has no such."""
     for start in (plan, *_groups(engine, plan)):
         item = _item(engine, start, type_url, name)
         if item is None:

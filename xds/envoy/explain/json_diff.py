@@ -18,7 +18,7 @@ ALIGNED_MAX = 250_000
 
 
 def diff(before: Any, after: Any, *, tested: bool = False) -> list[Operation]:
-    """The operations that turn `before` into `after`, sorted by path, removals first.
+    """Return the operations that turn `before` into `after`, sorted by path, removals first.
 
     tested: add a `test` before each removal, as Kuma does.
     """
@@ -59,7 +59,7 @@ def _compare_objects(before: dict[str, Any], after: dict[str, Any], path: str) -
 
 
 def escape_key(key: str) -> str:
-    """A key as part of a JSON pointer."""
+    """Return a key as part of a JSON pointer."""
     return key.replace("~", "~0").replace("/", "~1")
 
 

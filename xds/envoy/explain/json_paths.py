@@ -36,7 +36,7 @@ ABSENT: Final = _Absent()
 
 
 def parse(text: str) -> Path:
-    """A path as steps: keys and indexes. Raises ValueError."""
+    """Return a path as steps: keys and indexes. Raises ValueError."""
     if len(text) > PATH_CHARS_MAX:
         raise ValueError(f"longer than {PATH_CHARS_MAX} characters")
     if not text or text == "/":
@@ -65,12 +65,12 @@ def _step(part: str) -> Step:
 
 
 def pointer(path: Path) -> str:
-    """A path as a JSON pointer."""
+    """Return a path as a JSON pointer."""
     return "".join("/" + str(step).replace("~", "~0").replace("/", "~1") for step in path)
 
 
 def normalize_path(path: Path, document: Any) -> Path:
-    """The path with the field names of the document; unknown names are kept."""
+    """Return the path with the field names of the document; unknown names are kept."""
     steps: list[Step] = []
     for step in path:
         if isinstance(document, dict) and str(step) not in document:
@@ -83,7 +83,7 @@ def normalize_path(path: Path, document: Any) -> Path:
 
 
 def value_at(document: Any, path: Path) -> Any:
-    """The value at a path; ABSENT if there is none."""
+    """Return the value at a path; ABSENT if there is none."""
     for step in path:
         document = _inner(document, step)
     return document

@@ -91,15 +91,15 @@ class Paths:
         return upstream.assignment is None or bool(self._sockets(upstream.assignment))
 
     def servers(self, upstream: Upstream) -> list[Server]:
-        """The endpoints that are inbounds of known proxies."""
+        """Return the endpoints that are inbounds of known proxies."""
         return [self._servers[each] for each in self._sockets(upstream.assignment) if each in self._servers]
 
     def denying(self, caller: Caller, upstream: Upstream) -> set[Key]:
-        """The proxies behind a cluster that refuse a caller, once a rollout of mTLS is complete."""
+        """Return the proxies behind a cluster that refuse a caller, once a rollout of mTLS is complete."""
         return {key for key, inbound in self.servers(upstream) if not self._admits(inbound, caller, upstream)}
 
     def arrives(self, caller: Caller, upstream: Upstream) -> bool:
-        """Whether at least one endpoint of a cluster is not known to refuse a caller."""
+        """Return whether at least one endpoint of a cluster is not known to refuse a caller."""
         servers = (self._servers.get(each) for each in self._sockets(upstream.assignment))
         admitting = (each is None or self._admits(each.inbound, caller, upstream) for each in servers)
         return upstream.assignment is None or any(admitting)

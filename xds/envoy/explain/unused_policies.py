@@ -59,7 +59,7 @@ class ServedTraffic:
 
 
 def served_traffic(probe: Probe) -> ServedTraffic:
-    """The traffic that the resource of a probe serves, according to its derivations."""
+    """Return the traffic that the resource of a probe serves, according to its derivations."""
     probe.restore()
     path = path_to(probe.engine, probe.plan, probe.type_url, probe.name)
     if path is None:
@@ -85,7 +85,7 @@ class Verdicts(NamedTuple):
 
 
 def verdicts(view: View, proxy: Proxy, *, shadow: bool = False) -> Verdicts:
-    """The policies that select a proxy, and the reasons why the others do not."""
+    """Return the policies that select a proxy, and the reasons why the others do not."""
     chosen: list[tuple[Item, Selection]] = []
     passed: list[PassedOver] = []
     for kind in POLICY_KINDS.values():
@@ -122,7 +122,7 @@ def _stored(view: View, policy: Item) -> Resource:
 def find_unused(
     view: View, probe: Probe, proxy: Proxy, chosen: Sequence[tuple[Item, Selection]], causes: Iterable[Part]
 ) -> list[PassedOver]:
-    """The policies that select the proxy but have no effect on the value of the probe, with the reasons."""
+    """Return the policies that select the proxy but have no effect on the value of the probe, with the reasons."""
     place = served_traffic(probe)
     used = set(causes)
     unused: list[PassedOver] = []

@@ -38,7 +38,7 @@ LOOPBACKS = ("127.0.0.1", "::1")
 
 
 def base(name: str, discovery: str) -> Draft:
-    """The fields that all clusters have. Remaining circuit-breaker capacity is reported in the statistics."""
+    """Return the fields that all clusters have. Remaining circuit-breaker capacity is reported in the statistics."""
     draft: Draft = {
         "name": name,
         "type": discovery,
@@ -51,7 +51,7 @@ def base(name: str, discovery: str) -> Draft:
 
 
 def eds(name: str, tls: UpstreamTls | None, *, http2: bool | None = True) -> Draft:
-    """A cluster whose endpoints are sent by EDS. http2: None if it does not carry requests."""
+    """Return a cluster whose endpoints are sent by EDS. http2: None if it does not carry requests."""
     draft = base(name, "EDS")
     draft["eds_cluster_config"] = {"eds_config": ADS}
     if tls is not None:
@@ -105,7 +105,7 @@ def set_sni_by_zone(draft: Draft, names: Pairs) -> None:
 
 
 def static(name: str, address: str, port: int) -> Draft:
-    """A cluster with one endpoint."""
+    """Return a cluster with one endpoint."""
     draft = base(name, "STATIC")
     endpoint = {"endpoint": {"address": socket_address(address, port)}}
     draft["load_assignment"] = {"cluster_name": name, "endpoints": [{"lb_endpoints": [endpoint]}]}
@@ -113,7 +113,7 @@ def static(name: str, address: str, port: int) -> Draft:
 
 
 def local(name: str, address: str, port: int, protocol: str, *, transparent: bool) -> Draft:
-    """The cluster of the application behind an inbound. With transparent proxying, its connections use a source
+    """Return the cluster of the application behind an inbound. With transparent proxying, its connections use a source
     address that the redirection rules exclude. Connections to the loopback address are not redirected."""
     draft = static(name, address, port)
     if protocol in ("http2", "grpc"):
@@ -128,7 +128,7 @@ def local(name: str, address: str, port: int, protocol: str, *, transparent: boo
 
 
 def source_address(ip_version: int) -> Draft:
-    """A source address whose connections are not redirected again."""
+    """Return a source address whose connections are not redirected again."""
     address = "127.0.0.6" if ip_version == 4 else "::6"
     return {"source_address": {"address": address, "port_value": 0}}
 
@@ -143,7 +143,7 @@ def passthrough(name: str, *, inbound_ip_version: int = 0) -> Draft:
 
 
 def nowhere(name: str) -> Draft:
-    """A cluster without endpoints: connections to it are closed."""
+    """Return a cluster without endpoints: connections to it are closed."""
     return base(name, "STATIC") | {"alt_stat_name": name}
 
 
@@ -151,7 +151,7 @@ def nowhere(name: str) -> Draft:
 
 
 def http_options(draft: Draft) -> Draft:
-    """The HttpProtocolOptions of a cluster, to be edited. They are created if missing."""
+    """Return the HttpProtocolOptions of a cluster, to be edited. They are created if missing."""
     options = draft.setdefault("typed_extension_protocol_options", {})
     http: Draft = options.setdefault(HTTP_OPTIONS, Typed(HTTP_OPTIONS))
     return http
@@ -164,7 +164,7 @@ def set_http_version(draft: Draft, *, http2: bool) -> None:
 
 
 def thresholds(draft: Draft) -> Draft:
-    """The default circuit-breaker thresholds of a cluster, to be edited."""
+    """Return the default circuit-breaker thresholds of a cluster, to be edited."""
     first: Draft = draft["circuit_breakers"]["thresholds"][0]
     return first
 

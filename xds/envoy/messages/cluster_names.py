@@ -11,7 +11,7 @@ _DIGITS = 16
 
 
 def tagged_cluster_name(tags: Mapping[str, str], client: Mapping[str, str] | None = None) -> str:
-    """The name of the cluster for inbounds with these tags: `<service>`, or `<service>-<16 hexadecimal digits>`.
+    """Return the name of the cluster for inbounds with these tags: `<service>`, or `<service>-<16 hexadecimal digits>`.
 
     The digits are a hash of all tags, including those of the client if each client has its own clusters (gateways):
     keys and values one after the other, sorted by key.

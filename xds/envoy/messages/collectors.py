@@ -33,21 +33,21 @@ class Collector(NamedTuple):
 
 
 def otel_collector(endpoint: str) -> Collector:
-    """The collector at "host:port", "host" or a URL."""
+    """Return the collector at "host:port", "host" or a URL."""
     text = endpoint if "://" in endpoint else f"//{endpoint}"
     parts = urlsplit(text)
     return Collector(parts.hostname or "", parts.port or OTEL_PORT, parts.path, parts.scheme == OVER_HTTP)
 
 
 def http_service(collector: Collector, cluster: str, signal: str) -> Draft:
-    """An HttpService for one signal ("traces", "logs") of a collector with OTLP over HTTP."""
+    """Return an HttpService for one signal ("traces", "logs") of a collector with OTLP over HTTP."""
     host = f"[{collector.host}]" if ":" in collector.host else collector.host
     uri = f"http://{host}:{collector.port}{collector.path.rstrip('/')}/v1/{signal}"
     return {"http_uri": {"uri": uri, "cluster": cluster, "timeout": seconds(TIMEOUT_S)}}
 
 
 def http_collector(url: str, default_port: int) -> Collector:
-    """The collector at a URL."""
+    """Return the collector at a URL."""
     parts = urlsplit(url)
     port = parts.port or {"http": 80, "https": 443}.get(parts.scheme, default_port)
     path = parts.path + (f"?{parts.query}" if parts.query else "")
@@ -55,7 +55,7 @@ def http_collector(url: str, default_port: int) -> Collector:
 
 
 def any_value(value: Any, fill: Callable[[str], str]) -> Draft:
-    """A JSON value as an OpenTelemetry AnyValue. fill: replaces the placeholders in its strings.
+    """Return a JSON value as an OpenTelemetry AnyValue. fill: replaces the placeholders in its strings.
 
     A value that already has the form of an AnyValue (`{"kvlistValue": …}`) is used as it is.
     """

@@ -40,7 +40,7 @@ SILENT_CLIENT_S = 2
 
 
 def listener(name: str, address: str, port: int, direction: str) -> Draft:
-    """A listener without filter chains. direction: INBOUND or OUTBOUND."""
+    """Return a listener without filter chains. direction: INBOUND or OUTBOUND."""
     return {
         "name": name,
         "address": socket_address(address, port),
@@ -55,12 +55,12 @@ def set_tags(draft: Draft, tags: Pairs | dict[str, str]) -> None:
 
 
 def networks(ranges: tuple[tuple[str, int], ...]) -> Draft:
-    """An InternalAddressConfig."""
+    """Return an InternalAddressConfig."""
     return {"cidr_ranges": [{"address_prefix": ip, "prefix_len": wrap_value(bits)} for ip, bits in ranges]}
 
 
 def http_manager(stat_prefix: str, route_config: Draft, *, grpc: bool = False) -> Draft:
-    """An HTTP connection manager with inline routes."""
+    """Return an HTTP connection manager with inline routes."""
     filters = [named_extension(ROUTER_FILTER, ROUTER)]
     if grpc:
         filters.insert(0, named_extension(GRPC_STATS_FILTER, GRPC_STATS, {"emit_filter_state": True}))
@@ -77,26 +77,26 @@ def http_manager(stat_prefix: str, route_config: Draft, *, grpc: bool = False) -
 
 
 def system_manager(stat_prefix: str, route_config: Draft) -> Draft:
-    """An HTTP connection manager for the proxy's own endpoints, which normalises paths before it routes them."""
+    """Return an HTTP connection manager for the proxy's own endpoints, which normalises paths before it routes them."""
     manager = http_manager(stat_prefix, route_config)
     manager["typed_config"]["normalize_path"] = wrap_value(True)
     return manager
 
 
 def exact_get(path: str) -> Draft:
-    """The match of a route for clients without a certificate: GET requests for one path."""
+    """Return the match of a route for clients without a certificate: GET requests for one path."""
     return {"path": path, "headers": [{"name": ":method", "string_match": {"exact": "GET"}}]}
 
 
 def route_config(name: str, virtual_host: str, routes: list[Draft]) -> Draft:
-    """A route configuration for all hosts. Clusters are not validated, because they may arrive later."""
+    """Return a route configuration for all hosts. Clusters are not validated, because they may arrive later."""
     host = {"name": virtual_host, "domains": ["*"], "routes": routes}
     draft: Draft = {"validate_clusters": wrap_value(False), "virtual_hosts": [host]}
     return draft | {"name": name} if name else draft
 
 
 def tcp_proxy(stat_prefix: str, cluster: str, idle_s: int | None = None) -> Draft:
-    """A tcp_proxy filter that forwards bytes to one cluster."""
+    """Return a tcp_proxy filter that forwards bytes to one cluster."""
     fields: Draft = {"stat_prefix": stat_name(stat_prefix), "cluster": cluster}
     if idle_s is not None:
         fields["idle_timeout"] = seconds(idle_s)
@@ -104,7 +104,7 @@ def tcp_proxy(stat_prefix: str, cluster: str, idle_s: int | None = None) -> Draf
 
 
 def kafka(stat_prefix: str) -> Draft:
-    """A filter that counts the Kafka messages of clients and brokers, and forwards them."""
+    """Return a filter that counts the Kafka messages of clients and brokers, and forwards them."""
     return named_extension(KAFKA_FILTER, KAFKA, {"stat_prefix": stat_name(stat_prefix)})
 
 
@@ -133,7 +133,7 @@ def serve_silent_clients(draft: Draft) -> None:
 
 
 def filters_of(draft: Draft, name: str) -> Iterator[Draft]:
-    """The configurations of all network filters called `name` in a listener, to be edited."""
+    """Yield the configurations of all network filters called `name` in a listener, to be edited."""
     for chain in draft["filter_chains"]:
         for network_filter in chain["filters"]:
             if network_filter["name"] == name:
@@ -142,17 +142,17 @@ def filters_of(draft: Draft, name: str) -> Iterator[Draft]:
 
 
 def managers(draft: Draft) -> Iterator[Draft]:
-    """The HTTP connection managers of a listener."""
+    """Yield the HTTP connection managers of a listener."""
     return filters_of(draft, HCM_FILTER)
 
 
 def tcp_proxies(draft: Draft) -> Iterator[Draft]:
-    """The TCP proxies of a listener."""
+    """Yield the TCP proxies of a listener."""
     return filters_of(draft, TCP_PROXY_FILTER)
 
 
 def routes_of(manager: Draft) -> Iterator[Draft]:
-    """The routes inside an HTTP connection manager."""
+    """Yield the routes inside an HTTP connection manager."""
     for host in manager.get("route_config", {}).get("virtual_hosts", ()):
         yield from host["routes"]
 

@@ -19,7 +19,7 @@ class PatchError(ValueError):
 
 
 def apply(document: Any, operations: Iterable[Mapping[str, Any]]) -> Any:
-    """The document after the operations; the argument is not modified. Raises PatchError."""
+    """Return the document after the operations; the argument is not modified. Raises PatchError."""
     result = copy.deepcopy(document)
     for operation in operations:
         try:

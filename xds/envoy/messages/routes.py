@@ -88,7 +88,7 @@ def _conditions(match: Mapping[str, Any]) -> Draft:
 
 
 def header_matcher(header: Mapping[str, str]) -> Draft:
-    """A header condition from a policy's `{name, type, value}`."""
+    """Return a header condition from a policy's `{name, type, value}`."""
     kind, value, name = header.get("type") or "Exact", header.get("value", ""), header["name"]
     if kind == "Present":
         return {"name": name, "present_match": True}
@@ -148,7 +148,7 @@ def _headers(draft: Draft, modifier: Mapping[str, Any], side: str) -> None:
 
 
 def header_option(name: str, value: str, *, append: bool) -> Draft:
-    """A header to add, or to replace an existing one."""
+    """Return a header to add, or to replace an existing one."""
     option: Draft = {"header": {"key": name, "value": value}}
     if not append:
         option["append_action"] = "OVERWRITE_IF_EXISTS_OR_ADD"
@@ -207,7 +207,7 @@ def _path(path: Mapping[str, str] | None, prefix: str) -> Draft:
 
 
 def whole_path(replacement: str) -> Draft:
-    """The rewrite that replaces the whole path."""
+    """Return the rewrite that replaces the whole path."""
     text = regexes.substitution(replacement.translate(_NOT_IN_PATHS))
     return {"regex_rewrite": {"pattern": {"regex": ".*"}, "substitution": text}}
 

@@ -16,14 +16,14 @@ SECRET_MESSAGE = "envoy.extensions.transport_sockets.tls.v3.Secret"
 
 
 def certificate_secret(name: str, chain: bytes, key: bytes) -> Encoded:
-    """The secret with a certificate (PEM chain) and its private key (PEM)."""
+    """Return the secret with a certificate (PEM chain) and its private key (PEM)."""
     certificate = {"certificate_chain": {"inline_bytes": chain}, "private_key": {"inline_bytes": key}}
     return _secret(name, {"name": name, "tls_certificate": certificate})
 
 
 @lru_cache(maxsize=64)  # all proxies of a mesh get the same
 def ca_secret(name: str, roots: bytes) -> Encoded:
-    """The secret with the CAs (PEM) by which peers are verified."""
+    """Return the secret with the CAs (PEM) by which peers are verified."""
     return _secret(name, {"name": name, "validation_context": {"trusted_ca": {"inline_bytes": roots}}})
 
 
@@ -33,7 +33,7 @@ def _secret(name: str, draft: Draft) -> Encoded:
 
 @derivation
 def authorities(ctx: Context, name: str, mesh: str) -> Encoded | None:
-    """The secret `name`: the CA of a mesh, or of all (ALL_MESHES). None while none is known."""
+    """Return the secret `name`: the CA of a mesh, or of all (ALL_MESHES). None while none is known."""
     meshes = secured_meshes(ctx) if mesh == ALL_MESHES else (mesh,)
     known = [roots for one in meshes if (roots := mesh_roots(ctx, one))]
     joined = b"".join(roots if roots.endswith(b"\n") else roots + b"\n" for roots in known)
@@ -42,7 +42,7 @@ def authorities(ctx: Context, name: str, mesh: str) -> Encoded | None:
 
 @derivation
 def trust_bundle(ctx: Context, mesh: str, name: str) -> Encoded | None:
-    """The secret with the CAs of each trust domain; None if there are none, so that no peer is accepted."""
+    """Return the secret with the CAs of each trust domain; None if there are none, so that no peer is accepted."""
     domains = [
         {"name": domain, "trust_bundle": {"inline_bytes": pem}} for domain, pem in trusts(ctx, mesh) if pem
     ]

@@ -16,7 +16,7 @@ SPIRE_CLUSTER = "system_identity_sds-spire-agent"
 
 
 def upstream_socket(tls: UpstreamTls) -> Draft:
-    """The transport socket of a cluster."""
+    """Return the transport socket of a cluster."""
     context = _common(tls.identity_secret, tls.ca_secret, [_matcher(san) for san in tls.sans])
     context["alpn_protocols"] = [ALPN_MESH]
     return named_extension(
@@ -30,7 +30,7 @@ def _matcher(san: str) -> Draft:
 
 
 def member_socket(security: Security) -> Draft:
-    """The transport socket of a cluster whose server may be any proxy of the mesh."""
+    """Return the transport socket of a cluster whose server may be any proxy of the mesh."""
     prefixes = [{"prefix": prefix} for prefix in security.trust_prefixes]
     context = _common(security.identity_secret, security.ca_secret, prefixes)
     context["alpn_protocols"] = [ALPN_MESH]
@@ -38,7 +38,7 @@ def member_socket(security: Security) -> Draft:
 
 
 def downstream_socket(security: Security) -> Draft:
-    """The transport socket of an inbound filter chain, which only accepts proxies of the mesh."""
+    """Return the transport socket of an inbound filter chain, which only accepts proxies of the mesh."""
     context = _common(
         security.identity_secret,
         security.ca_secret,
@@ -61,7 +61,7 @@ def server_socket(certificates: tuple[str, ...], alpn: tuple[str, ...] = ("h2", 
 
 
 def file_socket(certificate: str, key: str) -> Draft:
-    """The transport socket of a listener without client authentication. The certificate is read from files."""
+    """Return the transport socket of a listener without client authentication. The certificate is read from files."""
     pair = {"certificate_chain": {"filename": certificate}, "private_key": {"filename": key}}
     context = {"tls_certificates": [pair]}
     fields = {"common_tls_context": context, "require_client_certificate": {"value": False}}
@@ -89,7 +89,7 @@ def sds(name: str) -> Draft:
 
 
 def common_context(socket: Draft) -> Draft:
-    """The CommonTlsContext inside a transport socket, to be edited."""
+    """Return the CommonTlsContext inside a transport socket, to be edited."""
     typed: Typed = socket["typed_config"]
     context: Draft = typed["common_tls_context"]
     return context

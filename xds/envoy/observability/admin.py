@@ -76,19 +76,19 @@ def _socket(tls: AdminTls) -> Draft:
 
 @derivation
 def admin_secret(ctx: Context, tls: AdminTls) -> Encoded:
-    """The certificate and key that the admin listener presents."""
+    """Return the certificate and key that the admin listener presents."""
     return certificate_secret(ADMIN_SECRET, tls.certificate, tls.key)
 
 
 @derivation
 def admin_cluster(ctx: Context, address: str, port: int, unified: bool) -> Encoded:
-    """The cluster of Envoy's admin interface."""
+    """Return the cluster of Envoy's admin interface."""
     name = naming.admin_name(unified=unified)
     return encode(CLUSTER, name, serialized(cluster.CLUSTER, cluster.static(name, address, port)))
 
 
 @derivation
 def readiness_cluster(ctx: Context, address: str, port: int, unified: bool) -> Encoded:
-    """The cluster of the readiness reporter."""
+    """Return the cluster of the readiness reporter."""
     name = naming.readiness_name(unified=unified)
     return encode(CLUSTER, name, serialized(cluster.CLUSTER, cluster.static(name, address, port)))

@@ -35,7 +35,7 @@ class CheckDefaults:
 def health_check_specifier(
     networking: Networking | None, client: Client, defaults: CheckDefaults, *, finds_drain: bool = False
 ) -> Any:
-    """The HealthCheckSpecifier for the networking of a Dataplane; None for that of a zone proxy.
+    """Return the HealthCheckSpecifier for the networking of a Dataplane; None for that of a zone proxy.
 
     finds_drain: for a proxy whose runner does not say goodbye.
     """

@@ -42,7 +42,7 @@ class Scrape(NamedTuple):
 
 @derivation
 def scrape_of(ctx: Context, mesh: str, name: str) -> Scrape | None:
-    """The settings for a Dataplane; None if its mesh does not enable them."""
+    """Return the settings for a Dataplane; None if its mesh does not enable them."""
     resource, dataplane = MESH.get(ctx, "", mesh), DATAPLANE.get(ctx, mesh, name)
     conf = prometheus_of(resource and resource.spec, dataplane and dataplane.spec)
     if conf is None:
@@ -61,7 +61,7 @@ def _query(envoy: Any) -> str:
 def mesh_metric_items(
     ctx: Context, facts: DataplaneFacts, client: Client, security: tls.Security | None
 ) -> Iterator[Item]:
-    """The listener that Prometheus scrapes, and the cluster of its source."""
+    """Yield the listener that Prometheus scrapes, and the cluster of its source."""
     scrape = scrape_of(ctx, facts.mesh, facts.name)
     if scrape is None or any(found.port == scrape.port for found in facts.inbounds):
         return

@@ -51,7 +51,7 @@ class MetricListener:
 
 @derivation
 def metric_listener(ctx: Context, metrics: MetricListener) -> Encoded:
-    """The listener for metrics."""
+    """Return the listener for metrics."""
     action: Draft = {"cluster": metrics.cluster or metrics.name}
     if metrics.rewrite:
         action["prefix_rewrite"] = metrics.rewrite
@@ -83,7 +83,7 @@ def metric_listener(ctx: Context, metrics: MetricListener) -> Encoded:
 
 @derivation
 def metric_cluster(ctx: Context, name: str, socket: str, breakers: bool = False) -> Encoded:
-    """The cluster of the runner's socket. breakers: whether it has the default circuit breakers."""
+    """Return the cluster of the runner's socket. breakers: whether it has the default circuit breakers."""
     draft = cluster.static(name, socket, 0)
     if not breakers:
         del draft["circuit_breakers"]
@@ -93,7 +93,7 @@ def metric_cluster(ctx: Context, name: str, socket: str, breakers: bool = False)
 def metric_items(
     proxy: KindConfigs, facts: DataplaneFacts, client: Client, security: tls.Security | None, pipes: Pipes
 ) -> Iterator[Item]:
-    """The resources for a proxy's MeshMetric."""
+    """Yield the resources for a proxy's MeshMetric."""
     config = config_of(KIND, proxy)
     for backend in (config.backends or ()) if config is not None else ():
         if backend.type == "OpenTelemetry":
@@ -140,7 +140,7 @@ def _scraped(
 
 
 def runner_socket(facts: DataplaneFacts, client: Client) -> str:
-    """The socket on which the runner serves the merged metrics."""
+    """Return the socket on which the runner serves the merged metrics."""
     return client.metrics_socket or client.socket(f"kuma-mh-{facts.name}-{facts.mesh}")
 
 

@@ -40,7 +40,7 @@ Pipes = Mapping[str, Pipe]
 
 
 def pipes_of(ctx: Context, mesh: str, client: Client) -> Pipes:
-    """The collectors that a proxy reaches through its runner."""
+    """Return the collectors that a proxy reaches through its runner."""
     if not client.otel:
         return {}
     pipes = [

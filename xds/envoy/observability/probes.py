@@ -37,7 +37,7 @@ class Probing:
 def probing(
     facts: DataplaneFacts, clusters: tuple[tuple[int, str], ...], *, reuse_port: bool
 ) -> Probing | None:
-    """The probe port of a proxy; None without one."""
+    """Return the probe port of a proxy; None without one."""
     if facts.probes is None or not facts.probes.port:
         return None
     return Probing(facts.address, facts.transparent is not None, reuse_port, facts.probes, clusters)
@@ -45,7 +45,7 @@ def probing(
 
 @derivation
 def probe_listener(ctx: Context, value: Probing) -> Encoded:
-    """The listener of the probe port."""
+    """Return the listener of the probe port."""
     draft = hcm.listener(NAME, value.address, value.probes.port, "INBOUND")
     draft["enable_reuse_port"] = wrap_value(value.reuse_port)
     if value.transparent:

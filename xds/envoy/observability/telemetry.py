@@ -38,7 +38,7 @@ class CollectorCluster:
 
 @derivation
 def collector_cluster(ctx: Context, collector: CollectorCluster) -> Encoded:
-    """The cluster of a collector of metrics or logs."""
+    """Return the cluster of a collector of metrics or logs."""
     return _encoded(collector)
 
 
@@ -85,12 +85,12 @@ def _is_address(host: str) -> bool:
 
 
 def collector_item(collector: CollectorCluster) -> Item:
-    """The cluster of a collector of metrics or logs as part of a plan."""
+    """Return the cluster of a collector of metrics or logs as part of a plan."""
     return Item(CLUSTER, collector.name, collector_cluster.query(collector))
 
 
 def trace_items(proxy: KindConfigs, pipes: Pipes, *, ipv6: bool, unified: bool) -> Iterator[Item]:
-    """The clusters of the collectors that receive spans."""
+    """Yield the clusters of the collectors that receive spans."""
     config = config_of(meshtrace.KIND, proxy)
     for backend in (config.backends or ()) if config is not None else ():
         name, found = trace.collector_of(backend, unified=unified)
@@ -117,7 +117,7 @@ def log_clusters(all_configs: Iterable[KindConfigs], *, unified: bool) -> Pairs:
 
 
 def log_items(clusters: Pairs, pipes: Pipes, *, ipv6: bool) -> Iterator[Item]:
-    """The clusters of the collectors that receive log records."""
+    """Yield the clusters of the collectors that receive log records."""
     for endpoint, name in clusters:
         collector = otel_collector(endpoint)
         host, port = (pipes[endpoint].socket, 0) if endpoint in pipes else (collector.host, collector.port)

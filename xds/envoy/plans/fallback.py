@@ -24,7 +24,7 @@ from xds.model.zone_proxy import ZoneListener
 
 @derivation
 def current_permissions(ctx: Context, mesh: str, name: str, client: Client) -> dict[int, str]:
-    """The permissions at each port of a Dataplane. A port is left out if they differ between its addresses."""
+    """Return the permissions at each port of a Dataplane. A port is left out if they differ between its addresses."""
     resource, sets = ctx.get("Dataplane", mesh, name), proxy_sets(ctx, mesh, name, client.shadow)
     if resource is None or sets is None:
         return {}
@@ -36,7 +36,7 @@ def current_permissions(ctx: Context, mesh: str, name: str, client: Client) -> d
 
 
 def with_permissions(plan: ProxyPlan, by_port: Mapping[int, str]) -> ProxyPlan:
-    """A plan whose listeners have these permissions, without the listeners for which that is not possible."""
+    """Return a plan whose listeners have these permissions, without the listeners for which that is not possible."""
     updated = ((item, _updated(item.query, by_port)) for item in plan.items)
     return plan._replace(items=tuple(item._replace(query=query) for item, query in updated if query))
 

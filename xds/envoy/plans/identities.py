@@ -27,7 +27,7 @@ SPIRE_SOCKET = "/tmp/spire-agent/public/api.sock"
 def identities(
     facts: DataplaneFacts, client: Client, security: Security | None, spiffe: Spiffe | None
 ) -> tuple[Identity, ...]:
-    """The certificates of a Dataplane's proxy."""
+    """Return the certificates of a Dataplane's proxy."""
     if security is None:
         return ()
     own = facts.mesh, facts.name, security.identity_secret
@@ -41,7 +41,7 @@ def identities(
 def identity_items(
     mesh: str, client: Client, security: Security | None, spiffe: Spiffe | None
 ) -> Iterator[Item]:
-    """The trust bundle, and the cluster of the SPIRE agent, if the proxy uses them."""
+    """Yield the trust bundle, and the cluster of the SPIRE agent, if the proxy uses them."""
     if security is not None and security.ca_secret == naming.TRUST_BUNDLE_SECRET:
         yield Item(SECRET, security.ca_secret, trust_bundle.query(mesh, security.ca_secret))
     if spiffe is not None and spiffe.spire_timeout:
@@ -51,7 +51,7 @@ def identity_items(
 
 @derivation
 def spire_cluster(ctx: Context, socket: str, timeout: str) -> Encoded:
-    """The cluster through which Envoy asks the SPIRE agent of its host for secrets."""
+    """Return the cluster through which Envoy asks the SPIRE agent of its host for secrets."""
     draft = cluster.base(SPIRE_CLUSTER, "STATIC")
     if parse_ns(timeout) > 0:
         draft["connect_timeout"] = duration(timeout)

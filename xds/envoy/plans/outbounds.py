@@ -44,7 +44,7 @@ def profile_of(
     policies: ProxyPolicies,
     source: TelemetrySource,
 ) -> Profile:
-    """What the outbounds of a proxy depend on, and nothing else. Its first inbound determines its MeshTLS."""
+    """Return what the outbounds of a proxy depend on, and nothing else. Its first inbound determines its MeshTLS."""
     uses, zone = policies.outbounds, facts.zone or client.zone
     logged = None
     if uses.logs or policies.of_outbound_listeners:
@@ -119,7 +119,7 @@ def outbound_groups(
 def declared_outbounds(
     ctx: Context, profile: Profile, origin: Pairs, declared: tuple[OutboundFacts, ...]
 ) -> tuple[Item, ...]:
-    """The resources of the outbounds that a Dataplane lists. origin: its labels on which references depend."""
+    """Return the resources of the outbounds that a Dataplane lists. origin: its labels on which references depend."""
     taken: set[tuple[str, int]] = set()
     named: set[tuple[Any, ...]] = set()
     items: list[Item] = []
@@ -147,7 +147,7 @@ def _origin(facts: DataplaneFacts) -> Pairs:
 def reach_of(
     ctx: Context, facts: DataplaneFacts, settings: MeshFacts, proxying: TransparentProxy, *, restricted: bool
 ) -> Reach:
-    """The destinations of a transparent proxy. If it only declares services known by tags, it gets no others."""
+    """Return the destinations of a transparent proxy. If it only declares services known by tags, it gets no others."""
     declares = proxying.reachable is not None or bool(proxying.reachable_services)
     if restricted and not declares:
         return NOTHING

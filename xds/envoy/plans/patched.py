@@ -60,7 +60,7 @@ _REGEX_FIELD = re.compile(rb'"regex":("(?:[^"\\]|\\.)*+")')
 
 
 def patch_of(proxy: KindConfigs) -> str:
-    """The MeshProxyPatch of a proxy as JSON; "" if there is none."""
+    """Return the MeshProxyPatch of a proxy as JSON; "" if there is none."""
     config = raw_config(meshproxypatch.KIND.name, proxy)
     return text_of(config) if config else ""
 
@@ -85,7 +85,7 @@ def _added(patch: str) -> Iterator[Item]:
 
 
 def patched_item(item: Item, patch: str) -> Item:
-    """The item with its resource patched."""
+    """Return the item with its resource patched."""
     if item.type_url not in PATCHED:
         return item
     # "" for resources that patches cannot select by origin.
@@ -109,13 +109,13 @@ def _relevant(patch: str, type_url: str, origin: str) -> str:
 
 @derivation
 def patched_group(ctx: Context, group: Query, patch: str) -> tuple[Item, ...]:
-    """The items of a group with their resources patched."""
+    """Return the items of a group with their resources patched."""
     return tuple(patched_item(item, patch) for item in ctx.derive(group))
 
 
 @derivation
 def patched_resource(ctx: Context, query: Query, type_url: str, origin: str, patch: str) -> Encoded | None:
-    """A resource after the patch; None if the patch removes it.
+    """Return a resource after the patch; None if the patch removes it.
 
     The checks of silent endpoints are added afterwards: a patch is written for the cluster without them.
     """
@@ -135,7 +135,7 @@ def patched_resource(ctx: Context, query: Query, type_url: str, origin: str, pat
 
 @derivation
 def added_resource(ctx: Context, type_url: str, name: str, text: str, patch: str) -> Encoded | None:
-    """A resource that a patch adds. patch: the modifications that follow."""
+    """Return a resource that a patch adds. patch: the modifications that follow."""
     spend(len(text) + len(patch) // 4)
     return _patched(type_url, name, ADDED, msgspec.json.decode(text), patch)
 

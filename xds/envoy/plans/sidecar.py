@@ -65,7 +65,7 @@ class _Outline(NamedTuple):
 
 @derivation
 def sidecar_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPlan | None:
-    """The plan of a Dataplane's proxy; None if the Dataplane or its Mesh does not exist."""
+    """Return the plan of a Dataplane's proxy; None if the Dataplane or its Mesh does not exist."""
     outline = _outline(ctx, mesh, name, client)
     if outline is None:
         return None
@@ -143,7 +143,7 @@ def _listeners(
 
 
 def source_of(facts: DataplaneFacts, client: Client, clusters: Pairs) -> TelemetrySource:
-    """The identity of the proxy in logs and spans. clusters: of the collectors of log records."""
+    """Return the identity of the proxy in logs and spans. clusters: of the collectors of log records."""
     labels = dict(facts.labels)
     workload = labels.get(WORKLOAD, "")
     return TelemetrySource(

@@ -50,7 +50,7 @@ Exits = tuple[tuple[Chain, ...], tuple[Item, ...]]
 
 @derivation
 def egress_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPlan | None:
-    """The plan of a ZoneEgress; None if it does not exist. mesh: always "", because it serves all meshes."""
+    """Return the plan of a ZoneEgress; None if it does not exist. mesh: always "", because it serves all meshes."""
     resource = ZONE_EGRESS.get(ctx, mesh, name)
     if resource is None or resource.spec.networking is None:
         return None
@@ -114,14 +114,14 @@ def _created_ms(ctx: Context, mesh: str, kind: str, name: str) -> int:
 def remote_assignment(
     ctx: Context, cluster: str, kind: str, mesh: str, name: str, port: int, zone: str
 ) -> Encoded:
-    """The zone ingresses through which one port of a destination in other zones is reached."""
+    """Return the zone ingresses through which one port of a destination in other zones is reached."""
     endpoints = remote_endpoints(ctx, kind, mesh, name, port, zone)
     return locality_assignment(cluster, endpoints, ClientLocality(zone))
 
 
 @derivation
 def remote_service_assignment(ctx: Context, cluster: str, mesh: str, tags: Pairs, zone: str) -> Encoded:
-    """The zone ingresses through which inbounds with the given tags in other zones are reached."""
+    """Return the zone ingresses through which inbounds with the given tags in other zones are reached."""
     return locality_assignment(cluster, remote_service_endpoints(ctx, mesh, tags, zone), ClientLocality(zone))
 
 
@@ -130,13 +130,13 @@ def remote_service_assignment(ctx: Context, cluster: str, mesh: str, tags: Pairs
 
 @derivation
 def ingress_assignment(ctx: Context, cluster: str, mesh: str, zone: str) -> Encoded:
-    """The zone ingresses of a zone whose egresses connect to an external service."""
+    """Return the zone ingresses of a zone whose egresses connect to an external service."""
     return locality_assignment(cluster, ingress_endpoints(ctx, mesh, zone), ClientLocality(zone))
 
 
 @derivation
 def external_exits(ctx: Context, mesh: str, zone: str, client: Client, security: tls.Security) -> Exits:
-    """The filter chains and clusters for the external services of a mesh."""
+    """Return the filter chains and clusters for the external services of a mesh."""
     resource = MESH.get(ctx, "", mesh)
     routing = resource.spec.routing if resource is not None else None
     closed = routing is not None and routing.default_forbid_mesh_external_service_access

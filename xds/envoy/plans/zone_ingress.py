@@ -35,7 +35,7 @@ from xds.types import LISTENER
 
 @derivation
 def ingress_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPlan | None:
-    """The plan of a ZoneIngress; None if it does not exist. mesh: always "", because it serves all meshes."""
+    """Return the plan of a ZoneIngress; None if it does not exist. mesh: always "", because it serves all meshes."""
     resource = ZONE_INGRESS.get(ctx, mesh, name)
     if resource is None or resource.spec.networking is None:
         return None

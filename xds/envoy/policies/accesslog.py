@@ -194,7 +194,7 @@ def has_source_address(backend: Mapping[str, Any]) -> bool:
 
 
 def route_filter(kri: str) -> Draft:
-    """A filter for the requests of one route; for "" those of all routes without their own log."""
+    """Return a filter for the requests of one route; for "" those of all routes without their own log."""
     value: Draft = {"string_match": {"exact": kri}} if kri else {"null_match": {}}
     matcher = {"filter": ROUTES_NAMESPACE, "path": [{"key": ROUTE_KEY}], "value": value}
     return {"metadata_filter": {"matcher": matcher, "match_if_key_not_found": {"value": not kri}}}
@@ -239,7 +239,7 @@ def _append(
 
 
 def logger(backend: Backend, default_format: str, values: Values, source: TelemetrySource) -> Draft:
-    """One AccessLog of Envoy."""
+    """Return one AccessLog of Envoy."""
     match backend.type:
         case "File":
             file = required(backend.file)
@@ -254,12 +254,12 @@ def logger(backend: Backend, default_format: str, values: Values, source: Teleme
 
 
 def file_logger(path: str, fields: Draft) -> Draft:
-    """A log to a file, or to the socket of the runner."""
+    """Return a log to a file, or to the socket of the runner."""
     return named_extension("envoy.access_loggers.file", FILE, {"path": path, "log_format": fields})
 
 
 def log_format(found: Format | None, default_format: str, values: Values) -> Draft:
-    """A SubstitutionFormatString."""
+    """Return a SubstitutionFormatString."""
     if found is not None and found.type == "Json":
         draft: Draft = {"json_format": Fields(_json(found, values))}
     else:
@@ -269,7 +269,7 @@ def log_format(found: Format | None, default_format: str, values: Values) -> Dra
 
 
 def wrapped_format(address: str, found: Format | None, default_format: str, values: Values) -> Draft:
-    """A SubstitutionFormatString that also contains the collector, for the runner."""
+    """Return a SubstitutionFormatString that also contains the collector, for the runner."""
     message = (
         _json(found, values)
         if found is not None and found.type == "Json"
@@ -287,13 +287,13 @@ def _json(found: Format, values: Values) -> dict[str, str]:
 
 
 def plain_text(found: Format | None, default_format: str, values: Values) -> str:
-    """A format as one line."""
+    """Return a format as one line."""
     text = default_format if found is None or not found.plain else found.plain
     return fill_placeholders(text, values) + "\n"
 
 
 def fill_placeholders(text: str, values: Values) -> str:
-    """A format with Kuma's placeholders replaced."""
+    """Return a format with Kuma's placeholders replaced."""
     if "%KUMA_" not in text:
         return text
     result = text
@@ -304,7 +304,7 @@ def fill_placeholders(text: str, values: Values) -> str:
 
 
 def source_attributes(source: TelemetrySource) -> list[Draft]:
-    """The OpenTelemetry attributes that identify the proxy."""
+    """Return the OpenTelemetry attributes that identify the proxy."""
     own = {"kuma.mesh": source.mesh, "kuma.zone": source.zone, "kuma.workload": source.workload}
     return [{"key": key, "value": {"string_value": value}} for key, value in own.items() if value]
 

@@ -54,13 +54,13 @@ class Rule(NamedTuple):
     config: Json
 
     def typed(self, kind: PolicyKind[Any, ConfigT]) -> ConfigT:
-        """The config as the type of the kind."""
+        """Return the config as the type of the kind."""
         config: ConfigT = msgspec.convert(self.config, kind.config_type)
         return config
 
 
 def rules_of(kind: str, texts: KindConfigs) -> list[Rule]:
-    """The rules of a kind in order; none if its config does not depend on the client."""
+    """Return the rules of a kind in order; none if its config does not depend on the client."""
     text = dict(texts).get(kind, "")
     rules: list[Rule] = []
     # The earlier matches as sorted (SPIFFE ID, position), by their server name ("": any), and all of them under None.
@@ -94,7 +94,7 @@ def _covered(spiffe: Json, earlier: Sequence[tuple[str, int]]) -> Iterator[int]:
 
 
 def only_for(rule: Rule, name: str, type_name: str, fields: Draft, mesh: str) -> Draft:
-    """An HTTP filter that only runs for the clients of one rule. mesh: see `permission.predicate`."""
+    """Return an HTTP filter that only runs for the clients of one rule. mesh: see `permission.predicate`."""
     skipped = [] if rule.match is None else [{"not_matcher": predicate(rule.match, mesh)}]
     skipped += [predicate(match, mesh) for match in rule.earlier]
     if not skipped:
@@ -180,7 +180,7 @@ def _lua(rule: Rule) -> Iterator[str]:
 
 
 def rule_matcher(kind: str, rule: Rule) -> Draft:
-    """A MetadataMatcher for the requests to which a rule of a kind applies."""
+    """Return a MetadataMatcher for the requests to which a rule of a kind applies."""
     return {"filter": NAMESPACE, "path": [{"key": kind}], "value": {"string_match": {"exact": rule.key}}}
 
 
@@ -188,7 +188,7 @@ def rule_matcher(kind: str, rule: Rule) -> Draft:
 
 
 def requests_of(kind: str, rule: Rule) -> Draft | None:
-    """The filter of an access log for the requests of a rule; None if it applies to all."""
+    """Return the filter of an access log for the requests of a rule; None if it applies to all."""
     if rule.match is not None:
         return {
             "metadata_filter": {

@@ -41,7 +41,7 @@ def edit_inbound_cluster(draft: Draft, inbound: Inbound) -> None:
 
 
 def detects_outliers(configs: KindConfigs) -> bool:
-    """Whether a client ejects the endpoints of a destination that fail."""
+    """Return whether a client ejects the endpoints of a destination that fail."""
     config = config_of(KIND, configs)
     return (
         config is not None and config.outlier_detection is not None and not config.outlier_detection.disabled

@@ -108,7 +108,7 @@ def _fault(fault: Json) -> Draft:
 
 
 def kilobits(limit: str) -> int:
-    """A bandwidth such as "50Mbps" in kilobits per second. Raises ValueError."""
+    """Return a bandwidth such as "50Mbps" in kilobits per second. Raises ValueError."""
     match = _LIMIT.fullmatch(limit)
     if match is None:
         raise ValueError(f"responseBandwidth.limit: {limit!r} is no bandwidth such as 50Mbps")

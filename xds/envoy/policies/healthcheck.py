@@ -76,7 +76,7 @@ def _duration_or(text: str | None, default_s: int) -> Draft:
 
 
 def sends_requests(configs: KindConfigs, protocol: str) -> bool:
-    """Whether health checks are HTTP requests, which contain the tags of the client."""
+    """Return whether health checks are HTTP requests, which contain the tags of the client."""
     config = config_of(KIND, configs)
     return (
         config is not None

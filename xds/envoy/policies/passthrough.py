@@ -40,14 +40,14 @@ class Allowed(NamedTuple):
     matches: tuple[Match, ...] = ()
 
     def clusters(self) -> Iterator[tuple[str, bool]]:
-        """The clusters of the destinations, and whether each uses HTTP/2."""
+        """Yield the clusters of the destinations, and whether each uses HTTP/2."""
         http2 = {match.cluster for match in self.matches if match.protocol in ("http2", "grpc")}
         for name in dict.fromkeys(match.cluster for match in self.matches):
             yield name, name in http2
 
 
 def allowed_of(configs: KindConfigs, mesh_open: bool) -> Allowed:
-    """The allowed destinations of a proxy by its policies, or by its mesh if there are none."""
+    """Return the allowed destinations of a proxy by its policies, or by its mesh if there are none."""
     config = config_of(KIND, configs)
     if config is None:
         return Allowed(mesh_open)

@@ -229,7 +229,7 @@ def _matcher(kri: str, matches: Sequence[Json], action: str, mesh: str) -> Draft
 
 
 def predicate(match: Json, mesh: str = "") -> Draft:
-    """A condition on the client's identity (`spiffeID`) and the server name (`sni`).
+    """Return a condition on the client's identity (`spiffeID`) and the server name (`sni`).
 
     mesh: set if certificates are issued by the mesh's own CA. They contain tags in addition to identities, and Envoy
     matches the comma-separated list of all of them.

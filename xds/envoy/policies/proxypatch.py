@@ -40,7 +40,7 @@ Json = dict[str, Any]
 
 
 def patch_resource(type_url: str, origin: str, resource: Json, config: PolicyConfig) -> Json | None:
-    """A resource after all modifications of a config; None if one removes it. Raises PatchError, ValueError."""
+    """Return a resource after all modifications of a config; None if one removes it. Raises PatchError, ValueError."""
     for change in config.append_modifications or ():
         result = _patched(type_url, origin, resource, change)
         if result is None:
@@ -89,7 +89,7 @@ def additions(config: PolicyConfig) -> Iterator[tuple[int, str, str, Json]]:
 
 
 def value_of(message: str, text: str) -> Json:
-    """The value of a modification (YAML, with any form of field names) as canonical JSON. Raises ValueError."""
+    """Return the value of a modification (YAML, with any form of field names) as canonical JSON. Raises ValueError."""
     spend(50 + len(text))
     return proto.to_json(read(message, text).message)
 

@@ -123,7 +123,7 @@ def _provider(backend: Backend, source: TelemetrySource, place: str) -> Draft:
 
 
 def collector_of(backend: Backend, *, unified: bool) -> tuple[str, Collector]:
-    """The name of a backend's cluster, and the address of the collector."""
+    """Return the name of a backend's cluster, and the address of the collector."""
     start = "system_meshtrace_" if unified else "meshtrace:"
     if backend.type == "Zipkin":
         return f"{start}zipkin", http_collector(required(backend.zipkin).url, ZIPKIN_PORT)

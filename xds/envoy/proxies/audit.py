@@ -27,7 +27,7 @@ class Difference(NamedTuple):
 
 
 def copy_held(snapshot: Snapshot) -> Held:
-    """A copy of what a proxy should have: a live snapshot would change during the comparison."""
+    """Return a copy of what a proxy should have: a live snapshot would change during the comparison."""
     return {
         type_url: {name: resources[name] for name in resources} for type_url, resources in snapshot.items()
     }
@@ -41,7 +41,7 @@ def audit(
     restrict_outbound: bool | None = None,
     log_dirs: tuple[str, ...] = (),
 ) -> list[Difference] | None:
-    """The differences; None if the Dataplane does not exist any more, or a derivation fails.
+    """Return the differences; None if the Dataplane does not exist any more, or a derivation fails.
 
     In both cases a proxy keeps its configuration, as intended. Secrets that come from a CA are not
     derived, and not compared. The other arguments are those of the source that derived `have`.

@@ -30,7 +30,7 @@ class ConnectedProxy:
         self.secrets.users[self] = None
 
     def pending_secrets(self) -> set[str]:
-        """The names of the secrets that are being issued."""
+        """Return the names of the secrets that are being issued."""
         return {
             name
             for identity, handle in self.identities.items()

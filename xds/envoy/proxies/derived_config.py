@@ -61,7 +61,7 @@ class ProxyStream:
         return self.proxy.snapshot
 
     def pending_secrets(self) -> Collection[str]:
-        """The names of the secrets that are being issued."""
+        """Return the names of the secrets that are being issued."""
         return self.proxy.pending_secrets()
 
     def close(self) -> None:
@@ -205,7 +205,7 @@ class DerivedConfigSource:
     # --- inspection ------------------------------------------------------------------------------
 
     def config(self, mesh: str, name: str, *, shadow: bool = False) -> dict[str, Any] | None:
-        """The configuration of a proxy (connected or not) as the API shows it; None for an unknown Dataplane.
+        """Return the configuration of a proxy (connected or not) as the API shows it; None for an unknown Dataplane.
 
         shadow: include the policies with the effect `shadow`. Raises DerivationFailed.
         """
@@ -216,13 +216,13 @@ class DerivedConfigSource:
         return None if snapshot is None else render(snapshot)
 
     def certificate_names(self, key: Key) -> set[str]:
-        """The names of the secrets with the certificates that are issued to a connected proxy."""
+        """Return the names of the secrets with the certificates that are issued to a connected proxy."""
         return {
             each.identity_secret for proxy in self._by_dataplane.get(key, ()) for each in proxy.identities
         }
 
     def explain(self, mesh: str, name: str, type_url: str, resource: str) -> Explanation | None:
-        """The causes of a resource of a proxy; None if the proxy does not have it."""
+        """Return the causes of a resource of a proxy; None if the proxy does not have it."""
         return explain(
             self.engine, sidecar_plan.query(mesh, name, self._client(mesh, name)), type_url, resource
         )

@@ -55,11 +55,11 @@ class DerivedLayers:
         self._held: dict[Query, Edges[tuple[Layer, Name]]] = {}
 
     def holds(self, query: Query) -> bool:
-        """Whether a layer has this result."""
+        """Return whether a layer has this result."""
         return query in self._held
 
     def take_pending(self) -> dict[ConnectedProxy, list[Delta]]:
-        """The changes since the last call."""
+        """Return the changes since the last call."""
         pending, self.pending = self.pending, {}
         return pending
 

@@ -69,7 +69,7 @@ class MeshSources:
             return self._sources[mesh].connect(node, on_change)
 
     def source_of(self, mesh: str) -> DerivedConfigSource | None:
-        """The source of a mesh; None if none of its proxies is connected."""
+        """Return the source of a mesh; None if none of its proxies is connected."""
         return self._sources.get(mesh)
 
     def certificate_names(self, key: Key) -> set[str]:

@@ -15,20 +15,20 @@ from xds.model.inputs.client import Client
 
 
 def key_of(plan: Query) -> Key:
-    """The key of the Dataplane, ZoneIngress or ZoneEgress that a plan is for."""
+    """Return the key of the Dataplane, ZoneIngress or ZoneEgress that a plan is for."""
     mesh, name, _ = plan.args
     proxy_type = next(proxy_type for proxy_type, found in _PLANS.items() if found is plan.derivation)
     return (KIND_OF_TYPE[proxy_type], str(mesh), str(name))
 
 
 def name_of(plan: Query) -> str:
-    """The proxy's name for log lines, e.g. "Dataplane default/web-1"."""
+    """Return the proxy's name for log lines, e.g. "Dataplane default/web-1"."""
     kind, mesh, name = key_of(plan)
     return f"{kind} {mesh}/{name}" if mesh else f"{kind} {name}"
 
 
 def plan_of(node: NodeInfo) -> Callable[[str, str, Client], Query]:
-    """The derivation that plans a node of its type: sidecar or gateway, ZoneIngress, or ZoneEgress."""
+    """Return the derivation that plans a node of its type: sidecar or gateway, ZoneIngress, or ZoneEgress."""
     return _PLANS.get(type_in(node.metadata), sidecar_plan).query
 
 

@@ -93,7 +93,7 @@ class Stack(Mapping[str, Encoded]):
 
 
 def snapshot_of(layers: Iterable[Layer]) -> Mapping[str, Mapping[str, Encoded]]:
-    """The live snapshot of a stack of layers."""
+    """Return the live snapshot of a stack of layers."""
     stack = list(layers)
     return {type_url: Stack(stack, type_url) for type_url in TYPES}
 
@@ -106,7 +106,7 @@ class Change:
         self.removed: dict[Name, None] = {}
 
     def deltas(self) -> list[Delta]:
-        """The change as deltas, one per type, in the order of sending."""
+        """Return the change as deltas, one per type, in the order of sending."""
         changed = {kind for kind, _ in self.upserts} | {kind for kind, _ in self.removed}
         result = []
         for type_url in TYPES:

@@ -15,7 +15,7 @@ from xds.types import Encoded
 def assignment(
     ctx: Context, cluster: str, kind: str, mesh: str, name: str, port: int, place: ClientLocality
 ) -> Encoded:
-    """The assignment of one port of a destination."""
+    """Return the assignment of one port of a destination."""
     if kind == "MeshExternalService":
         endpoints = external_endpoints(ctx, mesh, name, place.zone, False)
     else:
@@ -25,18 +25,18 @@ def assignment(
 
 @derivation
 def egress_assignment(ctx: Context, cluster: str, mesh: str, name: str, zone: str) -> Encoded:
-    """The egresses to which a ZoneIngress forwards the calls of other zones to an external service."""
+    """Return the egresses to which a ZoneIngress forwards the calls of other zones to an external service."""
     return locality_assignment(cluster, external_endpoints(ctx, mesh, name, zone, True), ClientLocality(zone))
 
 
 @derivation
 def service_assignment(ctx: Context, cluster: str, mesh: str, tags: Pairs, place: ClientLocality) -> Encoded:
-    """The assignment of a service known by tags."""
+    """Return the assignment of a service known by tags."""
     endpoints = service_endpoints_for_zone(ctx, mesh, tags, place.zone, place.cross_zone)
     return locality_assignment(cluster, endpoints, place)
 
 
 @derivation
 def name_of(ctx: Context, query: Query) -> str:
-    """The name of the assignment that a query derives. Its cluster depends on that, but not on the endpoints."""
+    """Return the name of the assignment that a query derives. Its cluster depends on that, but not on the endpoints."""
     return str(ctx.derive(query).name)

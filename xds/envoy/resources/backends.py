@@ -110,13 +110,13 @@ class Profile(msgspec.Struct, frozen=True, cache_hash=True):
 
 
 def cluster_name(facts: Destination, port: DestinationPort, profile: Profile) -> str:
-    """The cluster of one port of a destination."""
+    """Return the cluster of one port of a destination."""
     name = shared_cluster_name(facts, port, unified=profile.unified and profile.gateway is None)
     return tagged_cluster_name({SERVICE_TAG: name}, dict(profile.gateway or ()))
 
 
 def shared_cluster_name(facts: Destination, port: DestinationPort, *, unified: bool) -> str:
-    """The cluster of one port of a destination, at all proxies but builtin gateways."""
+    """Return the cluster of one port of a destination, at all proxies but builtin gateways."""
     if unified:
         return with_section(facts.kri, port.section)
     return naming.cluster_name(facts.identifier, port.number)
@@ -135,19 +135,19 @@ class Backends:
         self._items: dict[str, tuple[Item, ...]] = {}
 
     def items(self) -> Iterator[Item]:
-        """The clusters and assignments of all references, in their order."""
+        """Yield the clusters and assignments of all references, in their order."""
         for items in self._items.values():
             yield from items
 
     def add_port(self, facts: Destination, port: DestinationPort) -> str:
-        """The cluster of one port of a destination."""
+        """Return the cluster of one port of a destination."""
         name = cluster_name(facts, port, self._profile)
         if name not in self._items:
             self._items[name] = backend_items(self._ctx, self._profile, facts.kind, facts.name, port.number)
         return name
 
     def add_service(self, tags: Pairs) -> str:
-        """The cluster for inbounds with these tags."""
+        """Return the cluster for inbounds with these tags."""
         named = dict(tags)
         name = tagged_cluster_name(named, dict(self._profile.gateway or ()))
         if name not in self._items:
@@ -183,7 +183,7 @@ class Backends:
 
 
 def may_be_tag(ref: Mapping[str, Any]) -> bool:
-    """Whether the name in a reference can be that of a service known by tags."""
+    """Return whether the name in a reference can be that of a service known by tags."""
     return ref["kind"] == "MeshService" and not any(
         ref.get(field) for field in ("port", "labels", "sectionName")
     )
@@ -208,7 +208,7 @@ def _route_meta(ctx: Context, mesh: str, kri: str) -> Meta:
 
 @derivation
 def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_number: int) -> tuple[Item, ...]:
-    """The cluster and the assignment for one port of a destination."""
+    """Return the cluster and the assignment for one port of a destination."""
     facts = destination(ctx, kind, profile.mesh, name)
     port = facts.port(port_number) if facts is not None else None
     if facts is None or port is None:
@@ -237,7 +237,7 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
 
 
 def eds_items(ctx: Context, backend: Backend, assignment: Query) -> tuple[Item, Item]:
-    """A cluster and its assignment."""
+    """Return a cluster and its assignment."""
     name = assignments.name_of(ctx, assignment)
     if name != backend.name:
         backend = msgspec.structs.replace(backend, checked=True)
@@ -336,7 +336,7 @@ def _direct_items(
 
 
 def external_items(ctx: Context, external: External) -> tuple[Item, ...]:
-    """The cluster that connects to an external service, and the secret with its client key, if it has one."""
+    """Return the cluster that connects to an external service, and the secret with its client key, if it has one."""
     mesh, service = external.mesh, external.service
     cluster = Item(CLUSTER, external.name, external_cluster.query(external))
     if not presents_certificate(ctx, mesh, service):
@@ -349,7 +349,7 @@ def external_items(ctx: Context, external: External) -> tuple[Item, ...]:
 
 @derivation
 def service_backend_items(ctx: Context, profile: Profile, name: str, tags: Pairs) -> tuple[Item, ...]:
-    """The cluster and the assignment for inbounds with certain tags."""
+    """Return the cluster and the assignment for inbounds with certain tags."""
     named = dict(tags)
     service = named.get(SERVICE_TAG, "")
     policies = policy_sets.service_configs(ctx, profile.policies, service)
@@ -380,7 +380,7 @@ def service_backend_items(ctx: Context, profile: Profile, name: str, tags: Pairs
 
 
 def locality_of(profile: Profile, policies: KindConfigs) -> ClientLocality:
-    """The locality of the client, as far as the endpoints of a destination depend on it."""
+    """Return the locality of the client, as far as the endpoints of a destination depend on it."""
     config = policy_config.raw_config("MeshLoadBalancingStrategy", policies)
     awareness = (config or {}).get("localityAwareness")
     cross_zone = profile.security is not None
@@ -398,7 +398,7 @@ def locality_of(profile: Profile, policies: KindConfigs) -> ClientLocality:
 
 @derivation
 def service_protocol(ctx: Context, mesh: str, service: str) -> str:
-    """The protocol that all inbounds of a service support, here and in other zones; tcp if there is no inbound.
+    """Return the protocol that all inbounds of a service support, here and in other zones; tcp if there is no inbound.
 
     Silent proxies only count if there are no others: a dead one would decide it until its deletion.
     """
@@ -414,7 +414,7 @@ def service_protocol(ctx: Context, mesh: str, service: str) -> str:
 
 @derivation
 def service_exists(ctx: Context, mesh: str, service: str) -> bool:
-    """Whether any inbound has the tag of a service, here or in other zones."""
+    """Return whether any inbound has the tag of a service, here or in other zones."""
     return any(True for _ in _protocols(ctx, mesh, service))
 
 

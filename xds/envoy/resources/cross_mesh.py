@@ -49,7 +49,7 @@ def cross_mesh_destinations(ctx: Context, profile: Profile) -> tuple[Item, ...]:
 def cross_mesh_items(
     ctx: Context, profile: Profile, tags: Pairs, address: str, listen_port: int
 ) -> tuple[Item, ...]:
-    """The resources of a declared outbound to another mesh; none if no cross-mesh listener serves its tags."""
+    """Return the resources of a declared outbound to another mesh; none if no cross-mesh listener serves its tags."""
     wanted = dict(tags)
     for target in cross_mesh_listeners(ctx, profile.mesh):
         if (target.mesh, target.service) == (wanted.get(MESH_TAG), wanted.get(SERVICE_TAG)):
@@ -58,7 +58,7 @@ def cross_mesh_items(
 
 
 def cross_mesh_cluster_name(target: CrossMeshListener) -> str:
-    """The cluster by which proxies of other meshes reach a listener."""
+    """Return the cluster by which proxies of other meshes reach a listener."""
     tags = {SERVICE_TAG: target.service, MESH_TAG: target.mesh, "kuma.io/port": str(target.port)}
     return tagged_cluster_name(tags)
 
@@ -119,7 +119,7 @@ def _items(
 
 @derivation
 def cross_mesh_assignment(ctx: Context, cluster: str, target: CrossMeshListener, zone: str) -> Encoded:
-    """The gateway proxies that serve a cross-mesh listener."""
+    """Return the gateway proxies that serve a cross-mesh listener."""
     return locality_assignment(cluster, cross_mesh_endpoints(ctx, target, zone), ClientLocality(zone))
 
 

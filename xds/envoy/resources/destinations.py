@@ -95,7 +95,7 @@ def service_destinations(ctx: Context, profile: Profile, wanted: tuple[str, ...]
 def outbound_items(
     ctx: Context, profile: Profile, kind: str, name: str, port_number: int, address: str, listen_port: int
 ) -> tuple[Item, ...]:
-    """The listener for one port of a destination at an address, with the resources to which it refers."""
+    """Return the listener for one port of a destination at an address, with the resources to which it refers."""
     facts = destination(ctx, kind, profile.mesh, name)
     port = facts.port(port_number) if facts is not None else None
     if facts is None or port is None:
@@ -139,7 +139,7 @@ def outbound_items(
 def service_items(
     ctx: Context, profile: Profile, tags: Pairs, address: str, listen_port: int
 ) -> tuple[Item, ...]:
-    """The listener of a declared outbound whose destination is given by tags."""
+    """Return the listener of a declared outbound whose destination is given by tags."""
     service = dict(tags).get(SERVICE_TAG, "")
     if external := stand_in(ctx, profile.mesh, profile.zone, service):
         return _second_listener(ctx, profile, external, address, listen_port)

@@ -75,7 +75,7 @@ def listener_name(address: str, port: int) -> str:
 def direct_listener(
     ctx: Context, address: str, port: int, logged: KindConfigs, source: TelemetrySource | None
 ) -> Encoded:
-    """The listener that forwards connections to one proxy."""
+    """Return the listener that forwards connections to one proxy."""
     name = listener_name(address, port)
     draft = hcm.listener(name, address, port, "OUTBOUND") | {"bind_to_port": wrap_value(False)}
     draft["filter_chains"] = [{"filters": [hcm.tcp_proxy(name, CLUSTER_NAME)]}]
@@ -85,7 +85,7 @@ def direct_listener(
 
 @derivation
 def direct_cluster(ctx: Context, security: Security | None) -> Encoded:
-    """The cluster that forwards connections to their original address, with mTLS."""
+    """Return the cluster that forwards connections to their original address, with mTLS."""
     draft: Draft = cluster.passthrough(CLUSTER_NAME)
     if security is not None:
         draft["transport_socket"] = member_socket(security)

@@ -17,19 +17,19 @@ LOOPBACK = "127.0.0.1"
 
 
 def dns_name(*, unified: bool) -> str:
-    """The name of the listener."""
+    """Return the name of the listener."""
     return "system_dns" if unified else "kuma:dns"
 
 
 def dns_item(names: Names, client: Client) -> Item:
-    """The DNS listener of a proxy."""
+    """Return the DNS listener of a proxy."""
     query = dns_listener.query(names, client.dns_port, client.unified, client.reuse_port)
     return Item(LISTENER, dns_name(unified=client.unified), query)
 
 
 @derivation
 def dns_listener(ctx: Context, names: Names, port: int, unified: bool, reuse_port: bool) -> Encoded:
-    """The listener that answers the DNS queries that the runner forwards."""
+    """Return the listener that answers the DNS queries that the runner forwards."""
     name = dns_name(unified=unified)
     domains: list[Draft] = [
         {

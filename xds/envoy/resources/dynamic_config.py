@@ -56,7 +56,7 @@ class Dynamic:
 
 @derivation
 def dynamic_listener(ctx: Context, value: Dynamic) -> Encoded:
-    """The listener for the requests of the runner."""
+    """Return the listener for the requests of the runner."""
     documents = {}
     if value.names is not None:
         labels = _text(dict(value.labels))
@@ -112,7 +112,7 @@ def name_records(ctx: Context, names: Names) -> str:
 
 
 def name_labels(facts: DataplaneFacts) -> Pairs:
-    """The labels of the runner's metrics about names."""
+    """Return the labels of the runner's metrics about names."""
     known = dict(facts.labels)
     labels = {label: known.get(key, "") for label, key in _LABELS_OF_NAMES.items()} | {"mesh": facts.mesh}
     return tuple((label, labels[label]) for label in sorted(labels) if labels[label])
@@ -126,7 +126,7 @@ def metric_document(
     unified: bool = False,
     piped: Container[str] = (),
 ) -> str:
-    """The metrics of Envoy and of applications that the runner exposes, and their recipients; "" without a
+    """Return the metrics of Envoy and of applications that the runner exposes, and their recipients; "" without a
     MeshMetric. piped: endpoints in the document `/otel`."""
     config = config_of(meshmetric.KIND, proxy)
     if config is None or not config.backends:
@@ -212,7 +212,7 @@ def tag_labels(tags: Pairs) -> dict[str, str]:
 
 
 def extra_labels(facts: DataplaneFacts, *, unified: bool) -> dict[str, str]:
-    """The labels of all metrics: the identity of the proxy, and unless names are unified, its tags."""
+    """Return the labels of all metrics: the identity of the proxy, and unless names are unified, its tags."""
     labels = {"kuma.proxy_role": _role(facts), "mesh": facts.mesh, "zone": facts.zone}
     workload = "" if facts.is_zone_proxy else dict(facts.labels).get(WORKLOAD, "")
     if workload:

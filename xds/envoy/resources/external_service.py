@@ -73,7 +73,7 @@ def egresses(ctx: Context, mesh: str, zone: str) -> tuple[tuple[str, str, int], 
 
 @derivation
 def egress_ids(ctx: Context, mesh: str, zone: str) -> tuple[str, ...]:
-    """The SPIFFE IDs that the egresses of a mesh in a zone may present, of a MeshIdentity or of `Mesh.mtls`."""
+    """Return the SPIFFE IDs that the egresses of a mesh in a zone may present, of a MeshIdentity or of `Mesh.mtls`."""
     names = dict.fromkeys(name for name, _, _ in egresses(ctx, mesh, zone))
     ids = [each for name in names for each in spiffe_ids_of(ctx, mesh, name, zone)]
     settings = mesh_facts(ctx, mesh)
@@ -96,7 +96,7 @@ def has_namesake(ctx: Context, mesh: str, name: str) -> bool:
 def external_endpoints(
     ctx: Context, mesh: str, name: str, zone: str, from_outside: bool
 ) -> tuple[Endpoint, ...]:
-    """The endpoints at which a sidecar reaches an external service: the egresses of its zone.
+    """Return the endpoints at which a sidecar reaches an external service: the egresses of its zone.
 
     Egresses of the mesh have priority over those of all meshes. Without any, those of the zone to which the service is
     assigned are used. from_outside: for calls of other zones, whose clients only know the identity of a ZoneEgress.
@@ -121,7 +121,7 @@ def external_endpoints(
 
 @derivation
 def external_cluster(ctx: Context, external: External) -> Encoded | None:
-    """The cluster through which an egress connects to an external service."""
+    """Return the cluster through which an egress connects to an external service."""
     resource = MESH_EXTERNAL_SERVICE.get(ctx, external.mesh, external.service)
     facts = destination(ctx, "MeshExternalService", external.mesh, external.service)
     if resource is None or facts is None:
@@ -164,13 +164,13 @@ def external_cluster(ctx: Context, external: External) -> Encoded | None:
 
 
 def client_secret_name(mesh: str, service: str) -> str:
-    """The name of the secret with the client certificate and key for an external service."""
+    """Return the name of the secret with the client certificate and key for an external service."""
     return f"external_cert:secret:{mesh}:{service}"
 
 
 @derivation
 def presents_certificate(ctx: Context, mesh: str, service: str) -> bool:
-    """Whether the connections to an external service have a client certificate."""
+    """Return whether the connections to an external service have a client certificate."""
     resource = MESH_EXTERNAL_SERVICE.get(ctx, mesh, service)
     tls = resource.spec.tls if resource is not None else None
     return tls is not None and bool(tls.enabled) and _has_client_key(tls.verification)
@@ -178,7 +178,7 @@ def presents_certificate(ctx: Context, mesh: str, service: str) -> bool:
 
 @derivation
 def client_secret(ctx: Context, mesh: str, service: str) -> Encoded | None:
-    """The client certificate and key for an external service; None if it has none, or a Secret is missing."""
+    """Return the client certificate and key for an external service; None if it has none, or a Secret is missing."""
     resource = MESH_EXTERNAL_SERVICE.get(ctx, mesh, service)
     if resource is None or not presents_certificate(ctx, mesh, service):
         return None
@@ -285,7 +285,7 @@ def _names(names: Iterable[SubjectAltName], server_name: str) -> list[Draft]:
 
 
 def certificates(ctx: Context, mesh: str, data: DataSource) -> Draft:
-    """An Envoy DataSource with public data: a private key next to the certificates is removed."""
+    """Return an Envoy DataSource with public data: a private key next to the certificates is removed."""
     pem = without_private_keys(_content(ctx, mesh, data))
     return {"inline_bytes": pem} if data.secret_name or data.text is None else {"inline_string": pem.decode()}
 

@@ -27,7 +27,7 @@ TCP_IDLE_S = 3600
 
 @derivation
 def inbound_cluster(ctx: Context, inbound: Inbound) -> Encoded:
-    """The cluster of the application behind an inbound."""
+    """Return the cluster of the application behind an inbound."""
     return _cluster_body(ctx, _reduced(inbound, "", inbound.application_address, ()))
 
 
@@ -56,7 +56,7 @@ def _cluster_body(ctx: Context, inbound: Inbound) -> Encoded:
 
 @derivation
 def inbound_listener(ctx: Context, inbound: Inbound) -> Encoded:
-    """The listener of an inbound: its name, address and tags, and what all instances of its service share."""
+    """Return the listener of an inbound: its name, address and tags, and what all instances of its service share."""
     facts, name = inbound.facts, inbound.listener_name
     # Without HTTP, the statistics of permissions are named after the listener's address.
     address = "" if is_http(facts.protocol) or inbound.security is None else facts.address

@@ -27,7 +27,7 @@ HTTP2_WINDOWS = {
 
 @derivation
 def backend_cluster(ctx: Context, backend: Backend) -> Encoded:
-    """The cluster of a destination."""
+    """Return the cluster of a destination."""
     draft = cluster.eds(backend.name, backend.tls, http2=backend.http2)
     if backend.buffer_limit_bytes:
         draft["per_connection_buffer_limit_bytes"] = wrap_value(backend.buffer_limit_bytes)
@@ -49,13 +49,13 @@ class _Parts(NamedTuple):
 
 @derivation
 def outbound_listener(ctx: Context, outbound: Outbound) -> Encoded:
-    """The listener of a destination."""
+    """Return the listener of a destination."""
     return _parts(ctx, outbound).listener
 
 
 @derivation
 def outbound_routes(ctx: Context, outbound: Outbound) -> Encoded | None:
-    """The routes of a destination, for proxies that receive them separately from the listener."""
+    """Return the routes of a destination, for proxies that receive them separately from the listener."""
     return _parts(ctx, outbound).routes
 
 

@@ -21,7 +21,7 @@ ANY_ADDRESS = {4: "0.0.0.0", 6: "::"}
 
 @derivation
 def passthrough_listener(ctx: Context, passthrough: Passthrough) -> Encoded:
-    """The listener for redirected traffic."""
+    """Return the listener for redirected traffic."""
     name, inbound = passthrough.name, passthrough.direction == "inbound"
     address = ANY_ADDRESS[passthrough.ip_version]
     draft = hcm.listener(name, address, passthrough.port, "INBOUND" if inbound else "OUTBOUND")
@@ -49,7 +49,7 @@ def _chains(passthrough: Passthrough) -> list[Draft]:
 
 @derivation
 def passthrough_cluster(ctx: Context, direction: str, ip_version: int, unified: bool) -> Encoded:
-    """The cluster that forwards traffic to its original destination."""
+    """Return the cluster that forwards traffic to its original destination."""
     name = naming.passthrough_name(direction, ip_version, unified=unified)
     draft = cluster.passthrough(name, inbound_ip_version=ip_version if direction == "inbound" else 0)
     return encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
@@ -57,7 +57,7 @@ def passthrough_cluster(ctx: Context, direction: str, ip_version: int, unified: 
 
 @derivation
 def matched_cluster(ctx: Context, name: str, http2: bool) -> Encoded:
-    """The cluster of an allowed destination outside the mesh."""
+    """Return the cluster of an allowed destination outside the mesh."""
     draft = cluster.passthrough(name)
     if http2:
         cluster.set_http_version(draft, http2=True)
@@ -66,6 +66,6 @@ def matched_cluster(ctx: Context, name: str, http2: bool) -> Encoded:
 
 @derivation
 def no_destination_cluster(ctx: Context) -> Encoded:
-    """The cluster for inbound traffic that is refused."""
+    """Return the cluster for inbound traffic that is refused."""
     name = naming.NO_DESTINATION_INBOUND
     return encode(CLUSTER, name, serialized(cluster.CLUSTER, cluster.nowhere(name)))

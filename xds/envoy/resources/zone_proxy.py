@@ -86,14 +86,14 @@ def _filter(chain: Chain) -> Draft:
 
 @derivation
 def passed_cluster(ctx: Context, name: str, checked: bool) -> Encoded:
-    """A cluster for proxies of the zone. The bytes are already encrypted."""
+    """Return a cluster for proxies of the zone. The bytes are already encrypted."""
     draft = cluster.base(name, "EDS") | {"eds_cluster_config": {"eds_config": ADS}}
     plain = encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
     return cluster.with_checks(plain) if checked else plain
 
 
 def passed_items(ctx: Context, name: str, assignment: Query) -> tuple[Item, Item]:
-    """A cluster to which a zone proxy forwards bytes, and its assignment."""
+    """Return a cluster to which a zone proxy forwards bytes, and its assignment."""
     spend(_WORK_PER_DESTINATION)
     assigned = assignments.name_of(ctx, assignment)
     return Item(CLUSTER, name, passed_cluster.query(name, assigned != name)), Item(
@@ -113,7 +113,7 @@ def zone_proxy_items(
     proxy: KindConfigs,
     source: TelemetrySource | None,
 ) -> Iterator[Item]:
-    """The listeners, clusters and assignments for a Dataplane's ingress and egress listeners."""
+    """Yield the listeners, clusters and assignments for a Dataplane's ingress and egress listeners."""
     for listener in facts.listeners:
         if listener.kind == "ZoneIngress":
             chains, items = _ingress(ctx, facts, security, matched, listener)

@@ -45,13 +45,13 @@ class AdminTls:
 
 
 def admin_name(proxy: ResourceKey) -> str:
-    """The DNS name in the certificate of a proxy's admin listener."""
+    """Return the DNS name in the certificate of a proxy's admin listener."""
     return hashlib.sha256("\0".join(proxy).encode()).hexdigest()[:40] + ".envoy-admin"
 
 
 @derivation
 def admin_tls(ctx: Context, proxy: ResourceKey) -> AdminTls | None:
-    """The TLS material of a proxy's admin listener; None while there is no usable CA."""
+    """Return the TLS material of a proxy's admin listener; None while there is no usable CA."""
     secret = GLOBAL_SECRET.get(ctx, "", ADMIN_CA)
     if secret is None:
         return None

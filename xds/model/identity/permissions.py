@@ -70,7 +70,7 @@ class _Element(NamedTuple):
 
 @derivation
 def permission_rules(ctx: Context, mesh: str, names: Names, zone: str) -> str:
-    """The JSON for some policies, all of which select one listener; "" if there are none.
+    """Return the JSON for some policies, all of which select one listener; "" if there are none.
 
     If one of them has `rules`, `from` allows nobody, but still denies.
     """
@@ -211,7 +211,7 @@ def _key(match: Json) -> tuple[str, str, str]:
 
 
 def matches_id(matcher: Mapping[str, str], spiffe_id: str) -> bool:
-    """Whether the `spiffeID` of a match is for an ID."""
+    """Return whether the `spiffeID` of a match is for an ID."""
     value = matcher["value"]
     return spiffe_id.startswith(value) if matcher["type"] == "Prefix" else spiffe_id == value
 

@@ -49,7 +49,7 @@ class IdentityHandle(Protocol):
     """The secrets of one proxy while it is connected."""
 
     def secrets(self) -> Mapping[str, Encoded]:
-        """The secrets that exist now, by name; empty until they are issued."""
+        """Return the secrets that exist now, by name; empty until they are issued."""
 
     def close(self) -> None:
         """Release them, when the proxy has disconnected or needs another identity. Idempotent."""

@@ -21,7 +21,7 @@ from xds.model.inputs.facts import Destination, Pairs, destination
 
 @derivation
 def answering(ctx: Context, kind: str, mesh: str, name: str, zone: str) -> Destination | None:
-    """The facts of a destination, with the identities of its servers for clients in a zone."""
+    """Return the facts of a destination, with the identities of its servers for clients in a zone."""
     facts = destination(ctx, kind, mesh, name)
     if facts is None or kind == "MeshExternalService":
         return facts
@@ -38,7 +38,7 @@ def answering(ctx: Context, kind: str, mesh: str, name: str, zone: str) -> Desti
 
 @derivation
 def certified_behind(ctx: Context, mesh: str, selector: Selector, zone: str) -> bool:
-    """Whether all proxies that a selector matches have certificates, so that clients may use TLS."""
+    """Return whether all proxies that a selector matches have certificates, so that clients may use TLS."""
     return all(
         has_certificate(ctx, mesh, name, zone)
         for name in candidates(ctx, mesh, selector)
@@ -48,7 +48,7 @@ def certified_behind(ctx: Context, mesh: str, selector: Selector, zone: str) -> 
 
 @derivation
 def has_certificate(ctx: Context, mesh: str, name: str, zone: str) -> bool:
-    """Whether a proxy has a certificate of its mesh, or a SPIFFE identity."""
+    """Return whether a proxy has a certificate of its mesh, or a SPIFFE identity."""
     insight = DATAPLANE_INSIGHT.get(ctx, mesh, name)
     if insight is not None and insight.spec.mtls is not None and insight.spec.mtls.issued_backend:
         return True
@@ -68,7 +68,7 @@ def service_certified(ctx: Context, mesh: str, service: str, zone: str) -> bool:
 
 @derivation
 def service_ids(ctx: Context, mesh: str, service: str, zone: str) -> tuple[str, ...]:
-    """The SPIFFE IDs of the proxies of a service known by tags; in other zones, those of its MeshServices there.
+    """Return the SPIFFE IDs of the proxies of a service known by tags; in other zones, those of its MeshServices there.
 
     The tag of a Kubernetes service contains the name and namespace of its MeshService.
     """

@@ -26,7 +26,7 @@ class ServerNames(NamedTuple):
 def server_names(
     ctx: Context, kind: str, mesh: str, name: str, port: int, own: str, spiffe: bool
 ) -> ServerNames | None:
-    """The server names of one port of a destination for clients in a zone; None if it does not exist.
+    """Return the server names of one port of a destination for clients in a zone; None if it does not exist.
 
     spiffe: whether the clients have SPIFFE identities. The names do not depend on the health of other zones, because
     Envoy replaces a cluster whose server name changes.

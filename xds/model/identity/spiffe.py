@@ -57,7 +57,7 @@ def spiffe_of(ctx: Context, mesh: str, name: str, zone: str) -> Spiffe | None:
 
 @derivation
 def spiffe_ids_of(ctx: Context, mesh: str, name: str, zone: str) -> tuple[str, ...]:
-    """The SPIFFE IDs by which clients accept a Dataplane as a server."""
+    """Return the SPIFFE IDs by which clients accept a Dataplane as a server."""
     dataplane = ctx.get("Dataplane", mesh, name)
     return announced_ids(ctx, dataplane, zone) if dataplane is not None else ()
 
@@ -79,7 +79,7 @@ def trusts(ctx: Context, mesh: str) -> tuple[tuple[str, bytes], ...]:
 
 @derivation
 def security_of(ctx: Context, mesh: str, spiffe: Spiffe | None, unified: bool) -> Security | None:
-    """The mTLS settings of a proxy with this identity, or else with the CA of its mesh; None for plain text."""
+    """Return the mTLS settings of a proxy with this identity, or else with the CA of its mesh; None for plain text."""
     settings = mesh_facts(ctx, mesh)
     if settings is None:
         return None

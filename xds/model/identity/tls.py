@@ -42,7 +42,7 @@ class Security:
 
 
 def mesh_security(mesh: MeshFacts, *, unified: bool) -> Security | None:
-    """The mTLS settings of a proxy whose certificates the mesh's own CA issues."""
+    """Return the mTLS settings of a proxy whose certificates the mesh's own CA issues."""
     if not mesh.ca:
         return None
     return Security(
@@ -96,12 +96,12 @@ def _sans(security: Security, destination: Destination) -> Iterable[str]:
 
 
 def readable_sni(destination: Destination, port: DestinationPort) -> str:
-    """The server name of a port that is made from the parts of its KRI."""
+    """Return the server name of a port that is made from the parts of its KRI."""
     return naming.sni(destination.identifier, port.section)
 
 
 def readable_snis(destination: Destination, port: DestinationPort) -> tuple[str, ...]:
-    """All forms of `readable_sni` that clients send for a port.
+    """Return all forms of `readable_sni` that clients send for a port.
 
     Kuma 2.14 uses the number of a port, though it has a name, if an outbound of the client's Dataplane does.
     """
@@ -111,12 +111,12 @@ def readable_snis(destination: Destination, port: DestinationPort) -> tuple[str,
 
 
 def hashed_sni(destination: Destination, port: DestinationPort) -> str:
-    """The server name of a port that begins with a hash."""
+    """Return the server name of a port that begins with a hash."""
     return naming.hashed_sni(destination.identifier, port.number)
 
 
 def service_tls(security: Security, mesh: str, service: str, sni: str, ids: tuple[str, ...]) -> UpstreamTls:
-    """The TLS settings for a service known by its tag. ids: the SPIFFE IDs of its proxies."""
+    """Return the TLS settings for a service known by its tag. ids: the SPIFFE IDs of its proxies."""
     return UpstreamTls(
         security.identity_secret, security.ca_secret, (*ids, naming.service_id(mesh, service)), sni
     )

@@ -51,7 +51,7 @@ class CrossMeshListener(NamedTuple):
 
 @derivation
 def cross_mesh_listeners(ctx: Context, mesh: str) -> tuple[CrossMeshListener, ...]:
-    """The cross-mesh listeners of all other meshes that have mTLS; one for each host name and port."""
+    """Return the cross-mesh listeners of all other meshes that have mTLS; one for each host name and port."""
     listeners: dict[tuple[str, int], CrossMeshListener] = {}
     for resource in MESH.list(ctx, ""):
         if resource.name != mesh and resource.spec.enabled_ca is not None:
@@ -79,7 +79,7 @@ def _listeners(gateway: Resource[MeshGateway]) -> Iterator[CrossMeshListener]:
 
 @derivation
 def cross_mesh_endpoints(ctx: Context, listener: CrossMeshListener, zone: str) -> tuple[Endpoint, ...]:
-    """The gateway proxies in a zone that serve a cross-mesh listener."""
+    """Return the gateway proxies in a zone that serve a cross-mesh listener."""
     endpoints = []
     for key in ctx.lookup("dataplane_by_service", listener.mesh, listener.service):
         resource = DATAPLANE.get(ctx, listener.mesh, key.name)
@@ -105,12 +105,12 @@ def cross_mesh_endpoints(ctx: Context, listener: CrossMeshListener, zone: str) -
 
 @derivation
 def mesh_roots(ctx: Context, mesh: str) -> bytes:
-    """The CAs of `Mesh.mtls` (PEM): the enabled one, and both while it is rotated."""
+    """Return the CAs of `Mesh.mtls` (PEM): the enabled one, and both while it is rotated."""
     return rotating_roots(ctx, mesh) or enabled_roots(ctx, mesh)
 
 
 def enabled_roots(ctx: Reader, mesh: str) -> bytes:
-    """The CA of a mesh (PEM); b"" while it is not known. Those in files of a control plane are not."""
+    """Return the CA of a mesh (PEM); b"" while it is not known. Those in files of a control plane are not."""
     resource = MESH.get(ctx, "", mesh)
     backend = resource.spec.enabled_ca if resource is not None else None
     if backend is None:
@@ -141,5 +141,5 @@ def _source(ctx: Reader, mesh: str, given: Mapping[str, Any]) -> bytes:
 
 @derivation
 def secured_meshes(ctx: Context) -> tuple[str, ...]:
-    """The meshes that have certificates."""
+    """Return the meshes that have certificates."""
     return tuple(sorted(mesh.name for mesh in MESH.list(ctx, "") if mesh.spec.enabled_ca is not None))

@@ -119,7 +119,7 @@ class DataplaneFacts:
         return self.redirection if self.redirection is not None and self.redirection.outbound_port else None
 
     def redirected(self, reported: Redirect | None) -> DataplaneFacts:
-        """The facts with the redirection that the runner reports, which takes precedence over the Dataplane."""
+        """Return the facts with the redirection that the runner reports, which takes precedence over the Dataplane."""
         return self if reported is None else replace(self, redirection=_reported(self.redirection, reported))
 
     def with_bound_outbounds(self) -> DataplaneFacts:
@@ -157,7 +157,7 @@ class DataplaneFacts:
 
 @derivation
 def dataplane_facts(ctx: Context, mesh: str, name: str) -> DataplaneFacts | None:
-    """The facts of a Dataplane; None if it does not exist, or its host name has no address yet."""
+    """Return the facts of a Dataplane; None if it does not exist, or its host name has no address yet."""
     resource = DATAPLANE.get(ctx, mesh, name)
     networking = at_ips(ctx, resource.spec.networking) if resource is not None else None
     if resource is None or networking is None:

@@ -39,7 +39,7 @@ class Selector:
     weight: int = 1
 
     def takes(self, inbound: InboundFacts) -> bool:
-        """Whether an inbound of a selected Dataplane serves the port and is ready for traffic."""
+        """Return whether an inbound of a selected Dataplane serves the port and is ready for traffic."""
         if not inbound.ready or not set(self.tags) <= set(inbound.tags):
             return False
         if self.target is None:
@@ -65,7 +65,7 @@ class Endpoint(NamedTuple):
 
 @derivation
 def dataplane_endpoints(ctx: Context, mesh: str, name: str, selector: Selector) -> tuple[Endpoint, ...]:
-    """The endpoints that one Dataplane contributes."""
+    """Return the endpoints that one Dataplane contributes."""
     facts = dataplane_facts(ctx, mesh, name)
     if facts is None or not _has_labels(selector.labels, facts.labels):
         return ()
@@ -112,7 +112,7 @@ def _has_labels(wanted: Pairs, labels: Pairs) -> bool:
 
 
 def merge_addresses(endpoints: Iterable[Endpoint]) -> list[Endpoint]:
-    """The endpoints, each address once, with the sum of its weights. A silent one gives way to one that is not.
+    """Return the endpoints, each address once, with the sum of its weights. A silent one gives way to one that is not.
 
     Envoy 1.40 uses the first of several endpoints of an EDS assignment with equal addresses, and ignores the others
     with their weights (findings/envoy-drops-repeated-endpoints-of-eds.sh).
@@ -134,7 +134,7 @@ def merge_addresses(endpoints: Iterable[Endpoint]) -> list[Endpoint]:
 
 @derivation
 def selected_endpoints(ctx: Context, mesh: str, selector: Selector) -> tuple[Endpoint, ...]:
-    """All endpoints in the local zone that a selector matches, ordered by the names of their Dataplanes."""
+    """Return all endpoints in the local zone that a selector matches, ordered by the names of their Dataplanes."""
     endpoints: list[Endpoint] = []
     for name in candidates(ctx, mesh, selector):
         endpoints.extend(dataplane_endpoints(ctx, mesh, name, selector))
@@ -142,7 +142,7 @@ def selected_endpoints(ctx: Context, mesh: str, selector: Selector) -> tuple[End
 
 
 def candidates(ctx: Reader, mesh: str, selector: Selector) -> Sequence[str]:
-    """The names of the Dataplanes that a selector may match, from the most selective index."""
+    """Return the names of the Dataplanes that a selector may match, from the most selective index."""
     if selector.name:
         return (selector.name,)
     tags = dict(selector.tags)
@@ -164,7 +164,7 @@ def candidates(ctx: Reader, mesh: str, selector: Selector) -> Sequence[str]:
 
 @derivation
 def service_endpoints(ctx: Context, mesh: str, name: str, port: int) -> tuple[Endpoint, ...]:
-    """The endpoints of one port of a MeshService whose Dataplanes are stored in this zone."""
+    """Return the endpoints of one port of a MeshService whose Dataplanes are stored in this zone."""
     facts = destination(ctx, "MeshService", mesh, name)
     service_port = facts.port(port) if facts is not None else None
     selector = service_selector(ctx, mesh, name)
@@ -179,7 +179,7 @@ def _targeting(selector: Selector, port: DestinationPort) -> Selector:
 
 @derivation
 def service_selector(ctx: Context, mesh: str, name: str) -> Selector | None:
-    """The selector of a MeshService; None if it selects nothing."""
+    """Return the selector of a MeshService; None if it selects nothing."""
     resource = MESH_SERVICE.get(ctx, mesh, name)
     if resource is None:
         return None
@@ -195,7 +195,7 @@ def service_selector(ctx: Context, mesh: str, name: str) -> Selector | None:
 
 @derivation
 def multi_zone_members(ctx: Context, mesh: str, name: str) -> tuple[str, ...]:
-    """The stored names of the MeshServices in a MeshMultiZoneService."""
+    """Return the stored names of the MeshServices in a MeshMultiZoneService."""
     resource = MESH_MULTI_ZONE_SERVICE.get(ctx, mesh, name)
     if resource is None:
         return ()

@@ -28,17 +28,17 @@ KNOWN_PROTOCOLS = HTTP_PROTOCOLS | {"tcp", "kafka"}
 
 
 def pairs(mapping: Mapping[str, str] | None) -> Pairs:
-    """The sorted items of a mapping."""
+    """Return the sorted items of a mapping."""
     return tuple(sorted((mapping or {}).items()))
 
 
 def is_http(protocol: str) -> bool:
-    """Whether connections with this protocol carry HTTP requests."""
+    """Return whether connections with this protocol carry HTTP requests."""
     return protocol in HTTP_PROTOCOLS
 
 
 def protocol_of(text: str) -> str:
-    """A supported protocol; unknown ones are treated as tcp."""
+    """Return a supported protocol; unknown ones are treated as tcp."""
     return text if text in KNOWN_PROTOCOLS else "tcp"
 
 
@@ -69,13 +69,13 @@ class MeshFacts:
     is_3_0: bool = False
 
     def restricts(self, client: Client) -> bool:
-        """Whether a transparent proxy that declares no destinations reaches none."""
+        """Return whether a transparent proxy that declares no destinations reaches none."""
         return restricts_outbound(client.restrict_outbound, is_3_0=self.is_3_0)
 
 
 @derivation
 def mesh_facts(ctx: Context, name: str) -> MeshFacts | None:
-    """The facts of a Mesh; None if it does not exist."""
+    """Return the facts of a Mesh; None if it does not exist."""
     resource = MESH.get(ctx, "", name)
     if resource is None:
         return None
@@ -139,14 +139,14 @@ class Destination:
         return Kri(short_name(self.kind), self.mesh, self.zone, self.namespace, self.display_name, "")
 
     def port(self, number: int | None) -> DestinationPort | None:
-        """The port with a number; without a number, the only or first port."""
+        """Return the port with a number; without a number, the only or first port."""
         for port in self.ports:
             if number is None or number in (0, port.number):
                 return port
         return None
 
     def section(self, section: str) -> DestinationPort | None:
-        """The port to which a `sectionName` refers."""
+        """Return the port to which a `sectionName` refers."""
         return next((p for p in self.ports if section in (p.section, str(p.number))), None)
 
 
@@ -155,7 +155,7 @@ DESTINATION_KINDS = ("MeshService", "MeshExternalService", "MeshMultiZoneService
 
 @derivation
 def destination(ctx: Context, kind: str, mesh: str, name: str) -> Destination | None:
-    """The facts of one destination, by its stored name."""
+    """Return the facts of one destination, by its stored name."""
     resource = ctx.get(kind, mesh, name)
     if resource is None:
         return None

@@ -43,7 +43,7 @@ class ClientLocality:
 
 
 def localities_of(endpoints: Iterable[Endpoint], place: ClientLocality) -> list[LocalityEndpoints]:
-    """The endpoints that may get traffic from clients at `place`, grouped by locality and priority."""
+    """Return the endpoints that may get traffic from clients at `place`, grouped by locality and priority."""
     config = _awareness(place)
     return _by_zone(endpoints) if config is None else _by_priority(endpoints, place, config)
 
@@ -132,7 +132,7 @@ def _leads_to(target: Json, zone: str) -> bool:
 
 
 def overprovisioning(place: ClientLocality) -> int | None:
-    """The overprovisioning factor: Envoy fails over if less than 100/factor of the endpoints are healthy."""
+    """Return the overprovisioning factor: Envoy fails over if less than 100/factor of the endpoints are healthy."""
     config = _awareness(place)
     if config is None or not _says_where(config):
         return None

@@ -25,7 +25,7 @@ Labels = tuple[tuple[str, str], ...]
 
 
 def resolve_backends(ctx: Context, policy: Item) -> Item:
-    """The policy with addresses instead of references."""
+    """Return the policy with addresses instead of references."""
     if not POLICY_KINDS[policy.meta.kind].has_otel_backends or '"backendRef"' not in str(policy.spec).replace(
         "'", '"'
     ):
@@ -69,7 +69,7 @@ def endpoint_of(ctx: Context, mesh: str, labels: Labels) -> str:
 
 
 def address_of(backend: MeshOpenTelemetryBackend) -> str:
-    """The address of a backend, as in `endpoint_of`; "" if it has none."""
+    """Return the address of a backend, as in `endpoint_of`; "" if it has none."""
     endpoint = backend.endpoint
     if endpoint is None or not endpoint.address:
         return ""

@@ -50,7 +50,7 @@ APART_ENDPOINTS_MAX = 10_000
 
 @derivation
 def zone_enabled(ctx: Context, zone: str) -> bool:
-    """Whether traffic of other zones may be sent to this one."""
+    """Return whether traffic of other zones may be sent to this one."""
     resource = ZONE.get(ctx, "", zone)
     return resource is None or resource.spec.enabled is not False
 
@@ -67,7 +67,7 @@ def _advertised_ip(ctx: Context, address: str) -> str:
 
 @derivation
 def zone_ingresses(ctx: Context, mesh: str, zone: str) -> tuple[tuple[str, int], ...]:
-    """The distinct (address, port) pairs through which a mesh in another zone is reached."""
+    """Return the distinct (address, port) pairs through which a mesh in another zone is reached."""
     if not zone_enabled(ctx, zone):
         return ()
     found = [
@@ -130,7 +130,7 @@ def _silent_ingresses(ctx: Context, zone: str) -> frozenset[tuple[str, int]]:
 
 @derivation
 def silent_egresses(ctx: Context, mesh: str, zone: str) -> frozenset[tuple[str, int]]:
-    """The (address, port) pairs of the egresses of a mesh, and of its zone, behind which all are silent."""
+    """Return the (address, port) pairs of the egresses of a mesh, and of its zone, behind which all are silent."""
     silent = []
     for resource in ZONE_EGRESS.list(ctx, ""):
         networking = resource.spec.networking
@@ -152,7 +152,7 @@ def _all_silent(proxies: Iterable[tuple[T, bool]]) -> frozenset[T]:
 
 @derivation
 def other_zones(ctx: Context, own: str) -> tuple[str, ...]:
-    """All zones with a ZoneIngress except `own`."""
+    """Return all zones with a ZoneIngress except `own`."""
     zones = {zone_of_proxy(resource) for resource in ctx.list("ZoneIngress", "")}
     return tuple(sorted(zones - {"", own}))
 
@@ -177,7 +177,7 @@ class RemoteEndpoint(NamedTuple):
 
 @derivation
 def ingress_endpoints(ctx: Context, mesh: str, zone: str) -> tuple[Endpoint, ...]:
-    """The endpoints through which the external services that are assigned to another zone are reached. Only a
+    """Return the endpoints through which the external services that are assigned to another zone are reached. Only a
     ZoneIngress forwards such calls; one may also be behind a MeshZoneAddress."""
     shared = _open_addresses(ctx, zone) if zone_enabled(ctx, zone) else ()
     silent = _silent_ingresses(ctx, zone)
@@ -252,7 +252,7 @@ def _through_egresses(
 def endpoints_for_zone(
     ctx: Context, kind: str, mesh: str, name: str, port: int, zone: str, cross_zone: bool
 ) -> tuple[Endpoint, ...]:
-    """The endpoints of one port of a destination for clients in a zone: local ones, then those of other zones.
+    """Return the endpoints of one port of a destination for clients in a zone: local ones, then those of other zones.
 
     cross_zone: whether the clients have certificates, without which they cannot reach other zones.
     """
@@ -288,7 +288,7 @@ def _is_local(ctx: Context, mesh: str, name: str, zone: str) -> bool:
 def remote_endpoints(
     ctx: Context, kind: str, mesh: str, name: str, port: int, zone: str
 ) -> tuple[Endpoint, ...]:
-    """The zone ingresses through which an egress reaches a destination in other zones."""
+    """Return the zone ingresses through which an egress reaches a destination in other zones."""
     endpoints = (remote.endpoint() for remote in _remote(ctx, kind, mesh, name, port, zone))
     return _distinct(endpoints)
 
@@ -319,7 +319,7 @@ def _is_silent_service(ctx: Context, mesh: str, name: str) -> bool:
 
 @derivation
 def serving_zones(ctx: Context, kind: str, mesh: str, name: str, port: int, own: str) -> tuple[str, ...]:
-    """The other zones that serve one port of a destination.
+    """Return the other zones that serve one port of a destination.
 
     A MeshMultiZoneService has alternatives to a zone without healthy proxies, so such zones are left out there.
     """
@@ -359,7 +359,7 @@ def _is_available(ctx: Context, mesh: str, name: str) -> bool:
 def service_endpoints_for_zone(
     ctx: Context, mesh: str, tags: Pairs, zone: str, cross_zone: bool
 ) -> tuple[Endpoint, ...]:
-    """The endpoints of the inbounds with the given tags for clients in a zone.
+    """Return the endpoints of the inbounds with the given tags for clients in a zone.
 
     All instances get the same share of the traffic. Those of another zone may be behind several addresses, among which
     their weight is divided; so that it remains an integer, all weights are multiplied.
@@ -380,7 +380,7 @@ def service_endpoints_for_zone(
 
 @derivation
 def remote_service_endpoints(ctx: Context, mesh: str, tags: Pairs, zone: str) -> tuple[Endpoint, ...]:
-    """The zone ingresses through which an egress reaches inbounds with the given tags in other zones."""
+    """Return the zone ingresses through which an egress reaches inbounds with the given tags in other zones."""
     remote = tuple(_remote_service(ctx, mesh, tags, zone))
     weight_max = REMOTE_WEIGHTS_MAX // max(len(remote), 1)
     return tuple(each._replace(weight=min(each.weight, weight_max)).endpoint() for each in remote)
@@ -388,7 +388,7 @@ def remote_service_endpoints(ctx: Context, mesh: str, tags: Pairs, zone: str) ->
 
 @derivation
 def remote_services(ctx: Context, mesh: str, own: str) -> tuple[str, ...]:
-    """The services of a mesh that other zones offer."""
+    """Return the services of a mesh that other zones offer."""
     return tuple(sorted({*_offers(ctx, mesh, own), *_offers_apart(ctx, mesh, own)} - {""}))
 
 

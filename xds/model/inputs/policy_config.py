@@ -48,13 +48,13 @@ class Matched(msgspec.Struct, frozen=True):
     inbound: tuple[tuple[str, tuple[tuple[str, Names], ...]], ...]
 
     def of_inbound(self, address: str, port: int, hostname: str = "") -> tuple[tuple[str, Names], ...]:
-        """The (kind, names) pairs of one inbound, or of one host name on a port of a gateway."""
+        """Return the (kind, names) pairs of one inbound, or of one host name on a port of a gateway."""
         key = f"{address}:{port}:{hostname}" if hostname else f"{address}:{port}"
         return next((found for socket, found in self.inbound if socket == key), ())
 
 
 def text_of(config: Any) -> str:
-    """A config as canonical JSON."""
+    """Return a config as canonical JSON."""
     return _encode(config).decode()
 
 
@@ -87,7 +87,7 @@ def raw_config(kind: str, configs: KindConfigs) -> Any:
 
 
 def only(configs: KindConfigs, kinds: Iterable[str]) -> KindConfigs:
-    """The configs of certain kinds, so that a resource does not depend on the others."""
+    """Return the configs of certain kinds, so that a resource does not depend on the others."""
     return tuple(pair for pair in configs if pair[0] in kinds)
 
 
@@ -96,7 +96,7 @@ def only(configs: KindConfigs, kinds: Iterable[str]) -> KindConfigs:
 
 @derivation
 def policies_of(ctx: Context, kind: str, mesh: str) -> tuple[Item, ...]:
-    """All policies of a kind, lowest priority first."""
+    """Return all policies of a kind, lowest priority first."""
     return ordered_policies(ctx, kind, mesh)
 
 
@@ -107,7 +107,7 @@ class Selector(Item):
 
 @derivation
 def selectors_of(ctx: Context, kind: str, mesh: str) -> tuple[Selector, ...]:
-    """The selectors of the policies of a kind, lowest priority first."""
+    """Return the selectors of the policies of a kind, lowest priority first."""
     policies = policies_of(ctx, kind, mesh)
     return tuple(Selector(policy.meta, {"targetRef": target_of(policy)}) for policy in policies)
 
@@ -126,7 +126,7 @@ def matched_policies(ctx: Context, mesh: str, name: str, shadow: bool) -> Matche
 
 
 def match_all(ctx: Context, proxy: Proxy, shadow: bool) -> Matched:
-    """The policies of all kinds that select a proxy and its endpoints."""
+    """Return the policies of all kinds that select a proxy and its endpoints."""
     to: list[tuple[str, Names]] = []
     inbound: dict[str, list[tuple[str, Names]]] = {}
     for kind in POLICY_KINDS:
@@ -144,7 +144,7 @@ def match_all(ctx: Context, proxy: Proxy, shadow: bool) -> Matched:
 
 @derivation
 def policy_of(ctx: Context, kind: str, mesh: str, name: str) -> Item | None:
-    """One policy."""
+    """Return one policy."""
     resource = ctx.get(kind, mesh, name)
     return None if resource is None else resolve_backends(ctx, item_of(resource))
 
@@ -160,7 +160,7 @@ def _items(ctx: Context, kind: str, mesh: str, names: Names) -> list[Item]:
 
 @derivation
 def to_rules(ctx: Context, kind: str, mesh: str, names: Names) -> OutboundRules:
-    """The merged `to` rules of some policies of one kind."""
+    """Return the merged `to` rules of some policies of one kind."""
     return outbound_rules(ctx, kind, mesh, _items(ctx, kind, mesh, names))
 
 
@@ -173,7 +173,7 @@ def to_keys(ctx: Context, kind: str, mesh: str, names: Names) -> frozenset[str]:
 
 @derivation
 def to_text(ctx: Context, kind: str, mesh: str, names: Names, key: str) -> str:
-    """The config of one rule, which all destinations without their own rule share. For routes: a list of all."""
+    """Return the config of one rule, which all destinations without their own rule share. For routes: a list of all."""
     return _text_of_rule(kind, to_rules(ctx, kind, mesh, names).rules[key])
 
 
@@ -189,7 +189,7 @@ def to_config(ctx: Context, kind: str, mesh: str, names: Names, destination: str
 
 @derivation
 def route_config(ctx: Context, kind: str, mesh: str, names: Names, route: str) -> str:
-    """The config of a kind for one MeshHTTPRoute (its KRI); "" if no rule is for that route."""
+    """Return the config of a kind for one MeshHTTPRoute (its KRI); "" if no rule is for that route."""
     key = with_section(route, "")
     return to_text(ctx, kind, mesh, names, key) if key in to_keys(ctx, kind, mesh, names) else ""
 
@@ -258,13 +258,13 @@ def _origins(rule: Rule, config: Mapping[str, Any]) -> dict[str, str]:
 def to_configs(
     ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]], destination: str, section: str
 ) -> KindConfigs:
-    """The configs of all kinds for one port of a destination."""
+    """Return the configs of all kinds for one port of a destination."""
     configs = ((kind, to_config(ctx, kind, mesh, names, destination, section)) for kind, names in matched)
     return tuple((kind, text) for kind, text in configs if text)
 
 
 def mesh_configs(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]]) -> KindConfigs:
-    """The configs of all kinds for destinations without their own rule."""
+    """Return the configs of all kinds for destinations without their own rule."""
     return to_configs(ctx, mesh, matched, kri("Mesh", "", "", "", mesh), "")
 
 
@@ -280,7 +280,7 @@ def all_to_configs(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]]
 
 @derivation
 def service_rules(ctx: Context, kind: str, mesh: str, names: Names) -> tuple[SubsetRule, ...]:
-    """The `to` rules of some policies of one kind for services known by tags: one for each selector."""
+    """Return the `to` rules of some policies of one kind for services known by tags: one for each selector."""
     entries = expand_routes(ctx, _items(ctx, kind, mesh, names))
     # Labels select resources only. As tags they would stand for the service "", which is a gateway's listener.
     return tuple(selector_rules(kind, [entry for entry in entries if not entry.target.get("labels")]))
@@ -288,14 +288,14 @@ def service_rules(ctx: Context, kind: str, mesh: str, names: Names) -> tuple[Sub
 
 @derivation
 def service_subsets(ctx: Context, kind: str, mesh: str, names: Names) -> Mapping[Subset, int]:
-    """The position of each selector among the `service_rules`; as `to_keys`."""
+    """Return the position of each selector among the `service_rules`; as `to_keys`."""
     rules = service_rules(ctx, kind, mesh, names)
     return {rule.subset: position for position, rule in enumerate(rules) if rule.config_index == 0}
 
 
 @derivation
 def service_text(ctx: Context, kind: str, mesh: str, names: Names, position: int) -> str:
-    """The config of one of the `service_rules`."""
+    """Return the config of one of the `service_rules`."""
     rule = service_rules(ctx, kind, mesh, names)[position]
     return _text_of_rule(kind, rule.rule, rule.config_index)
 
@@ -311,13 +311,13 @@ def service_config(ctx: Context, kind: str, mesh: str, names: Names, service: st
 def service_configs(
     ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]], service: str
 ) -> KindConfigs:
-    """The configs of all kinds for a service known by tags."""
+    """Return the configs of all kinds for a service known by tags."""
     configs = ((kind, service_config(ctx, kind, mesh, names, service)) for kind, names in matched)
     return tuple((kind, text) for kind, text in configs if text)
 
 
 def listener_configs(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]]) -> KindConfigs:
-    """The configs of all kinds for what a listener of a gateway sends. Policies that select it by more tags take
+    """Return the configs of all kinds for what a listener of a gateway sends. Policies that select it by more tags take
     precedence, except for routes."""
     found = tuple(matched)
     of_mesh = dict(mesh_configs(ctx, mesh, found))
@@ -331,26 +331,26 @@ def listener_configs(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names
 
 @derivation
 def from_rules(ctx: Context, kind: str, mesh: str, names: Names) -> InboundRules:
-    """The inbound rules of some policies of one kind, all of which select one inbound."""
+    """Return the inbound rules of some policies of one kind, all of which select one inbound."""
     return inbound_rules(kind, _items(ctx, kind, mesh, names))
 
 
 @derivation
 def inbound_config(ctx: Context, kind: str, mesh: str, names: Names) -> str:
-    """The config of a kind for all traffic into one inbound; "" if there is none."""
+    """Return the config of a kind for all traffic into one inbound; "" if there is none."""
     rule = from_rules(ctx, kind, mesh, names).catch_all()
     return "" if rule is None else text_of(rule.config)
 
 
 @derivation
 def single_config(ctx: Context, kind: str, mesh: str, names: Names) -> str:
-    """The config of a kind for a proxy as a whole; "" if there is none."""
+    """Return the config of a kind for a proxy as a whole; "" if there is none."""
     rule = single_rule(kind, _items(ctx, kind, mesh, names))
     return "" if rule is None else text_of(rule.config)
 
 
 def inbound_configs(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]]) -> KindConfigs:
-    """The configs of all kinds for all traffic into one inbound."""
+    """Return the configs of all kinds for all traffic into one inbound."""
     configs = ((kind, inbound_config(ctx, kind, mesh, names)) for kind, names in matched)
     return tuple((kind, text) for kind, text in configs if text)
 
@@ -416,7 +416,7 @@ def inbound_rules_by_client(ctx: Context, mesh: str, matched: Iterable[tuple[str
 
 @derivation
 def sni_config(ctx: Context, kind: str, mesh: str, names: Names, sni: str) -> str:
-    """The config of a kind for traffic into a listener with a certain server name (SNI); "" if there is none."""
+    """Return the config of a kind for traffic into a listener with a certain server name (SNI); "" if there is none."""
     rules = from_rules(ctx, kind, mesh, names)
     for match, rule in rules.matched():
         asked = match.get("sni")
@@ -426,7 +426,7 @@ def sni_config(ctx: Context, kind: str, mesh: str, names: Names, sni: str) -> st
 
 
 def sni_configs(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]], sni: str) -> KindConfigs:
-    """The configs of all kinds for traffic into a listener with a certain server name (SNI)."""
+    """Return the configs of all kinds for traffic into a listener with a certain server name (SNI)."""
     configs = ((kind, sni_config(ctx, kind, mesh, names, sni)) for kind, names in matched)
     return tuple((kind, text) for kind, text in configs if text)
 
@@ -458,6 +458,6 @@ def sni_rules_by_client(
 
 
 def single_configs(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]]) -> KindConfigs:
-    """The configs of all kinds for a proxy as a whole."""
+    """Return the configs of all kinds for a proxy as a whole."""
     configs = ((kind, single_config(ctx, kind, mesh, names)) for kind, names in matched)
     return tuple((kind, text) for kind, text in configs if text)

@@ -62,13 +62,13 @@ class ProxySets(NamedTuple):
 
 
 def exactly(mesh: str, policies: ByKind) -> PolicySet:
-    """The set of these policies and no others."""
+    """Return the set of these policies and no others."""
     return PolicySet(mesh, None, tuple((kind, name) for kind, names in policies for name in names))
 
 
 @derivation
 def proxy_sets(ctx: Context, mesh: str, name: str, shadow: bool) -> ProxySets | None:
-    """The policies that select a Dataplane; None if it does not exist."""
+    """Return the policies that select a Dataplane; None if it does not exist."""
     resource = DATAPLANE.get(ctx, mesh, name)
     if resource is None:
         return None
@@ -105,7 +105,7 @@ def _terms(proxy: Proxy) -> Iterable[tuple[str, str]]:
 
 @derivation
 def selector_of(ctx: Context, kind: str, mesh: str, name: str) -> Selector | None:
-    """The targetRef of a policy, and for each Direction whether the policy is for it."""
+    """Return the targetRef of a policy, and for each Direction whether the policy is for it."""
     policy = policy_config.policy_of(ctx, kind, mesh, name)
     if policy is None:
         return None
@@ -117,7 +117,7 @@ def selector_of(ctx: Context, kind: str, mesh: str, name: str) -> Selector | Non
 
 @derivation
 def general_policies(ctx: Context, mesh: str, scope: Scope) -> tuple[Selector, ...]:
-    """The general policies that select the proxies of a scope."""
+    """Return the general policies that select the proxies of a scope."""
     proxy = Proxy(
         Meta("Dataplane", mesh, "", {ZONE: scope.zone, K8S_NAMESPACE: scope.namespace}), (), scope.gateway
     )
@@ -131,7 +131,7 @@ def general_policies(ctx: Context, mesh: str, scope: Scope) -> tuple[Selector, .
 
 @derivation
 def members(ctx: Context, policies: PolicySet) -> ByKind:
-    """The policies of a set."""
+    """Return the policies of a set."""
     general = () if policies.scope is None else general_policies(ctx, policies.mesh, policies.scope)
     named = filter(None, (selector_of(ctx, kind, policies.mesh, name) for kind, name in policies.named))
     names: dict[str, list[str]] = {}
@@ -142,19 +142,19 @@ def members(ctx: Context, policies: PolicySet) -> ByKind:
 
 @derivation
 def members_of_kind(ctx: Context, policies: PolicySet, kind: str) -> Names:
-    """The policies of one kind in a set. A derivation of its own, so that other kinds do not propagate."""
+    """Return the policies of one kind in a set. A derivation of its own, so that other kinds do not propagate."""
     return dict(members(ctx, policies)).get(kind, ())
 
 
 @derivation
 def destination_configs(ctx: Context, policies: PolicySet, destination: str, section: str) -> KindConfigs:
-    """The configs of all kinds for one port of a destination (its KRI)."""
+    """Return the configs of all kinds for one port of a destination (its KRI)."""
     return policy_config.to_configs(ctx, policies.mesh, members(ctx, policies), destination, section)
 
 
 @derivation
 def service_configs(ctx: Context, policies: PolicySet, service: str) -> KindConfigs:
-    """The configs of all kinds for a service known by tags."""
+    """Return the configs of all kinds for a service known by tags."""
     return policy_config.service_configs(ctx, policies.mesh, members(ctx, policies), service)
 
 

@@ -41,5 +41,5 @@ def secret_value(ctx: Context, mesh: str, name: str) -> bytes:
 
 
 def without_private_keys(pem: bytes) -> bytes:
-    """The public part of a bundle, for resources that all users may read."""
+    """Return the public part of a bundle, for resources that all users may read."""
     return b"".join(split_pem(pem).certificates) if b"PRIVATE KEY" in pem else pem

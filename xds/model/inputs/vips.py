@@ -80,5 +80,5 @@ def service_of(ctx: Context, facts: Destination, zone: str) -> str:
 
 
 def hostnames(service: str) -> tuple[str, ...]:
-    """The names of a service: its own, and one with dots, since not every resolver takes underscores."""
+    """Return the names of a service: its own, and one with dots, since not every resolver takes underscores."""
     return tuple(dict.fromkeys(f"{name}.{DOMAIN}" for name in (service, service.replace("_", "."))))

@@ -234,7 +234,7 @@ def _keep_host(mesh: OldMesh, old: Given, name: str, port: int, hosts: dict[str,
 
 
 def backend_ref(mesh: OldMesh, route: Given, tags: Tags) -> Document:
-    """The reference of a route to the destination with these tags."""
+    """Return the reference of a route to the destination with these tags."""
     service, subset = tags[SERVICE_TAG], {tag: value for tag, value in tags.items() if tag != SERVICE_TAG}
     if service not in mesh.references:
         return {"kind": "MeshServiceSubset" if subset else "MeshService", "name": service} | some(tags=subset)

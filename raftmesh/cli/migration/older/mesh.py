@@ -53,11 +53,11 @@ class OldMesh:
         self.references: dict[str, str] = {}
 
     def of(self, kind: str) -> list[Document]:
-        """The resources of a kind."""
+        """Return the resources of a kind."""
         return self._by_kind[kind]
 
     def in_force(self, kind: str) -> list[Document]:
-        """The policies of a newer kind, without shadow policies."""
+        """Return the policies of a newer kind, without shadow policies."""
         return [
             each for each in self.of(kind) if (each.get("labels") or {}).get("kuma.io/effect") != "shadow"
         ]
@@ -143,7 +143,7 @@ class OldMesh:
 
 
 def errors_of(document: Given) -> str:
-    """Why raftmesh would refuse a document; "" if it is valid."""
+    """Return why raftmesh would refuse a document; "" if it is valid."""
     try:
         return "; ".join(f"{field}: {message}" for field, message, *_ in validate(decode(document)))
     except (Invalid, BadRequest) as error:
@@ -164,7 +164,7 @@ def networking_of(dataplane: Given) -> Given:
 
 
 def tags_of(dataplane: Given) -> list[Tags]:
-    """The tags of each inbound of a Dataplane, or of its gateway."""
+    """Return the tags of each inbound of a Dataplane, or of its gateway."""
     networking = networking_of(dataplane)
     parts = (*(networking.get("inbound") or ()), networking.get("gateway") or {})
     return [each["tags"] for each in parts if each.get("tags")]
@@ -193,7 +193,7 @@ def format_names(names: Iterable[str]) -> str:
 
 
 def some(**fields: Any) -> Document:
-    """The fields that are set."""
+    """Return the fields that are set."""
     return {name: value for name, value in fields.items() if value not in (None, {}, [], "")}
 
 

@@ -49,13 +49,13 @@ class Choice:
         return f"zz-{order}{_LAST_TIME_MS - created_ms:011x}-{self.old['name'][:_NAME_CHARS_MAX]}-{selector}"
 
     def overlaps(self, other: Choice) -> bool:
-        """Whether both can apply to the same request."""
+        """Return whether both can apply to the same request."""
         is_same = not self.service or not other.service or self.service == other.service
         return is_same and agree(self.tags, other.tags)
 
 
 def agree(one: Tags, other: Tags) -> bool:
-    """Whether two selectors require no different values for a tag."""
+    """Return whether two selectors require no different values for a tag."""
     return all(ANY in (value, other.get(tag, ANY)) or other[tag] == value for tag, value in one.items())
 
 
@@ -64,7 +64,7 @@ def selectors(old: Given, field: str) -> list[Tags]:
 
 
 def exact(selector: Tags) -> dict[str, str]:
-    """The tags without a wildcard."""
+    """Return the tags without a wildcard."""
     return {tag: value for tag, value in selector.items() if value != ANY}
 
 
@@ -73,7 +73,7 @@ def rank_of(*parts: Tags) -> tuple[int, int]:
 
 
 def rank_choices(choices: Iterable[Choice]) -> list[Choice]:
-    """The least specific first. Of those with the same selectors, only the one that applies."""
+    """Return the choices, the least specific first. Of those with the same selectors, only the one that applies."""
     last = {
         (tuple(sorted(each.tags.items())), each.service): each
         for each in sorted(choices, key=lambda each: each.name, reverse=True)
@@ -82,12 +82,12 @@ def rank_choices(choices: Iterable[Choice]) -> list[Choice]:
 
 
 def below(choices: Sequence[Choice], position: int) -> list[Choice]:
-    """The less specific choices that overlap with one."""
+    """Return the less specific choices that overlap with one."""
     return [each for each in choices[:position] if each.overlaps(choices[position])]
 
 
 def proxies(mesh: OldMesh, old: Given, selector: Tags) -> list[Tags]:
-    """A selector as sets of exact tags. The newer kinds have no wildcards, so the present values count."""
+    """Return a selector as sets of exact tags. The newer kinds have no wildcards, so the present values count."""
     open_tags = [tag for tag, value in selector.items() if value == ANY and tag != SERVICE_TAG]
     if not open_tags:
         return [exact(selector)]
@@ -113,7 +113,7 @@ def by_proxy(mesh: OldMesh, kind: str, field: str) -> list[Choice]:
 
 
 def by_connection(mesh: OldMesh, policies: Iterable[Given]) -> list[Choice]:
-    """The ranked choices of policies of which one applies to the requests of a proxy to a service."""
+    """Return the ranked choices of policies of which one applies to the requests of a proxy to a service."""
     choices = []
     for old in policies:
         for destination in selectors(old, "destinations"):
@@ -129,7 +129,7 @@ def by_connection(mesh: OldMesh, policies: Iterable[Given]) -> list[Choice]:
 
 
 def for_service(choices: Sequence[Choice], service: str) -> list[Choice]:
-    """The ranked choices that apply to one destination."""
+    """Return the ranked choices that apply to one destination."""
     return rank_choices(replace(each, service=service) for each in choices if each.service in ("", service))
 
 

@@ -33,7 +33,7 @@ class Translation(NamedTuple):
 
 
 def translate(documents: Sequence[Document], older: Sequence[Document]) -> Translation:
-    """The documents of a source with what replaces its older resources, as Kuma's API lists both."""
+    """Return the documents of a source with what replaces its older resources, as Kuma's API lists both."""
     by_mesh: dict[str, list[Document]] = defaultdict(list)
     for document in (*documents, *older):
         by_mesh[document.get("mesh", "")].append(document)

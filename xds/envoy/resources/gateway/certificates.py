@@ -26,7 +26,7 @@ class Certificate(NamedTuple):
 
 
 def certificates_of(sources: Iterable[Mapping[str, Any]]) -> Iterator[Certificate]:
-    """The certificates in data sources. Files on the control plane are not read."""
+    """Yield the certificates in data sources. Files on the control plane are not read."""
     for source in sources:
         if name := source.get("secret"):
             yield Certificate(secret=str(name))
@@ -45,13 +45,13 @@ def _decoded(text: str) -> bytes:
 
 @derivation
 def certificate_pem(ctx: Context, mesh: str, found: Certificate) -> bytes:
-    """The PEM blocks, concatenated; b"" if there are none."""
+    """Return the PEM blocks, concatenated; b"" if there are none."""
     return secret_value(ctx, mesh, found.secret) if found.secret else found.pem
 
 
 @derivation
 def certificate_name(ctx: Context, mesh: str, found: Certificate) -> str:
-    """The name by which a gateway refers to a certificate: from the type of its key and its location."""
+    """Return the name by which a gateway refers to a certificate: from the type of its key and its location."""
     _, keys = split_pem(certificate_pem(ctx, mesh, found))
     kind = "ecdsa" if keys and _is_elliptic(keys[0]) else "rsa"
     if found.secret:
@@ -67,7 +67,7 @@ def _is_elliptic(key: bytes) -> bool:
 
 
 def secret_items(ctx: Context, mesh: str, found: Iterable[Certificate]) -> Iterator[Item]:
-    """The secrets of some certificates."""
+    """Yield the secrets of some certificates."""
     for certificate in found:
         yield Item(
             SECRET, certificate_name(ctx, mesh, certificate), user_certificate.query(mesh, certificate)
@@ -76,7 +76,7 @@ def secret_items(ctx: Context, mesh: str, found: Iterable[Certificate]) -> Itera
 
 @derivation
 def user_certificate(ctx: Context, mesh: str, found: Certificate) -> Encoded | None:
-    """A certificate with its key; None if it does not exist."""
+    """Return a certificate with its key; None if it does not exist."""
     pem = certificate_pem(ctx, mesh, found)
     if not pem:
         return None

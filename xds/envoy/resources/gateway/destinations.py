@@ -37,7 +37,7 @@ class Destinations:
         self._backends: dict[tuple[Selected, Pairs, KindConfigs], Backends] = {}
 
     def backends(self, names: Selected, tags: Pairs, tls_config: KindConfigs) -> Backends:
-        """The destinations of listeners with the same tags and policies."""
+        """Return the destinations of listeners with the same tags and policies."""
         key = (names, tags, tls_config)
         if key not in self._backends:
             policies = exactly(self._profile.mesh, names)
@@ -46,7 +46,7 @@ class Destinations:
         return self._backends[key]
 
     def items(self) -> Iterator[Item]:
-        """The clusters and assignments of all references, each once."""
+        """Yield the clusters and assignments of all references, each once."""
         seen: set[tuple[str, str]] = set()
         for backends in self._backends.values():
             for item in backends.items():
@@ -56,7 +56,7 @@ class Destinations:
 
 
 def shares(backends: Backends, origin: str, refs: Sequence[Mapping[str, Any]]) -> tuple[Split, ...]:
-    """The clusters of backendRefs with their weights, sorted by name; () if no destination gets traffic.
+    """Return the clusters of backendRefs with their weights, sorted by name; () if no destination gets traffic.
 
     A destination that does not exist keeps its share.
     """

@@ -62,7 +62,7 @@ class Routes:
 
 @derivation
 def runtime_layer(ctx: Context, limits: tuple[tuple[str, int], ...]) -> Encoded:
-    """The runtime layer that gateways request: the connection limits of listeners."""
+    """Return the runtime layer that gateways request: the connection limits of listeners."""
     layer = {f"envoy.resource_limits.listener.{name}.connection_limit": limit for name, limit in limits}
     draft = {"name": RUNTIME_LAYER, "layer": Fields(layer)}
     return encode(RUNTIME, RUNTIME_LAYER, serialized(RUNTIME.rpartition("/")[2], draft))
@@ -70,7 +70,7 @@ def runtime_layer(ctx: Context, limits: tuple[tuple[str, int], ...]) -> Encoded:
 
 @derivation
 def gateway_routes(ctx: Context, value: Routes) -> Encoded:
-    """The route configuration of a gateway."""
+    """Return the route configuration of a gateway."""
     draft = {
         "name": value.name,
         "virtual_hosts": [_virtual_host(value, host) for host in value.hosts],
@@ -135,7 +135,7 @@ def _route(route: Route, draft: Draft, value: Routes, host: Host) -> Draft:
 
 @derivation
 def gateway_listener(ctx: Context, value: GatewayListener) -> Encoded:
-    """The listener of one port."""
+    """Return the listener of one port."""
     draft = hcm.listener(value.name, value.address, value.port, "INBOUND")
     draft["enable_reuse_port"] = wrap_value(value.reuse_port)
     draft["per_connection_buffer_limit_bytes"] = wrap_value(GATEWAY_BUFFER_BYTES)

@@ -10,12 +10,12 @@ ANY_HOST = "*"
 
 
 def normalize_hostname(hostname: str) -> str:
-    """A host name as Envoy compares it: in lower case; `*` if it is empty."""
+    """Return a host name as Envoy compares it: in lower case; `*` if it is empty."""
     return hostname.lower() or ANY_HOST
 
 
 def covers(pattern: str, hostname: str) -> bool:
-    """Whether `pattern` stands for every name for which `hostname` stands."""
+    """Return whether `pattern` stands for every name for which `hostname` stands."""
     if pattern in (ANY_HOST, hostname):
         return True
     return pattern.startswith("*.") and hostname.endswith(pattern[1:])

@@ -37,7 +37,7 @@ class Gateway(NamedTuple):
 
 @derivation
 def served_gateway(ctx: Context, mesh: str, name: str) -> Gateway | None:
-    """The MeshGateway that a Dataplane serves; None without one."""
+    """Return the MeshGateway that a Dataplane serves; None without one."""
     resource = DATAPLANE.get(ctx, mesh, name)
     if resource is None or not resource.spec.is_builtin_gateway:
         return None

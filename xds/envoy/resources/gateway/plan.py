@@ -55,7 +55,7 @@ def gateway_items(
     proxy: KindConfigs,
     source: TelemetrySource | None,
 ) -> Iterator[Item]:
-    """All resources for the listeners of a gateway."""
+    """Yield all resources for the listeners of a gateway."""
     gateway = served_gateway(ctx, facts.mesh, facts.name)
     if gateway is None:
         return
@@ -98,7 +98,7 @@ class _Served(NamedTuple):
     routes: dict[int, tuple[routes.Route, ...]]
 
     def hostnames(self) -> list[tuple[str, int]]:
-        """The positions of the route configs by their host names."""
+        """Return the positions of the route configs by their host names."""
         return [
             (normalize_hostname("".join(config.get("hostnames") or ())), position)
             for position, config in enumerate(self.route_configs)
@@ -126,7 +126,7 @@ class _Planner:
         proxy: KindConfigs,
         source: TelemetrySource | None,
     ) -> tuple[GatewayListener, list[Item]]:
-        """The listener of a port, and the resources that only it uses."""
+        """Return the listener of a port, and the resources that only it uses."""
         names = self.matched.of_inbound(self.facts.address, port)
         listener = GatewayListener(
             name=name,

@@ -34,7 +34,7 @@ class VirtualHost(NamedTuple, Generic[Routes]):
 
 
 def virtual_hosts(listeners: Sequence[ListenerRoutes[Routes]]) -> list[VirtualHost[Routes]]:
-    """The virtual hosts of a port that several listeners share, sorted by host name.
+    """Return the virtual hosts of a port that several listeners share, sorted by host name.
 
     Envoy uses the most specific virtual host for a request, and answers 404 if none of its routes matches.
     """
