@@ -214,7 +214,9 @@ async def enroll(options: Options, join_token: str, secret: str, clock: Callable
         response = await _post(context, address, "/tokens/enrollment", body, {"Authorization": join_token})
         text = " ".join(response.text.split())[:1000] if response.status != 200 else ""
         if response.status in (404, 405):
-            raise _TokenRefused("--join-token-file: Kuma and older releases of raftmesh take no join tokens")
+            raise _TokenRefused(
+                "--join-token-file: Kuma and older releases of raftmesh do not support join tokens"
+            )
         if response.status == 401:
             raise _TokenRefused(f"--join-token-file: the token was refused: {text}")
         if response.status in (*_FINAL, 409):
@@ -248,8 +250,7 @@ async def _from_any(
             raise BadInput(_unverified(errors, options))
         if all(isinstance(each, _WrongPort) or _speaks_no_tls(each) for each in errors.values()):
             raise BadInput(
-                f"--cp-address: {', '.join(errors)} is not the port for proxies; use that of dpServer.port "
-                "(5678 by default)"
+                f"--cp-address: {', '.join(errors)} is not the port for proxies; use dpServer.port (5678 by default)"
             )
         refused = any(isinstance(each, _TokenRefused) for each in errors.values())
         if refused and clock() - started >= options.refusals_s:
@@ -281,8 +282,8 @@ async def fetch_or_cached(options: Options, envoy_version: str, cached: Bootstra
                 is_refused = True
             except (Failed, _Retry, _WrongPort, TimeoutError) as error:
                 log.warning(
-                    "bootstrap: a control plane is away: %s",
-                    str(error) or f"no answer within {PATIENCE_S:g} s",
+                    "bootstrap: a control plane is unreachable: %s",
+                    str(error) or f"no response within {PATIENCE_S:g} s",
                 )
     finally:
         for each in asked:
@@ -317,8 +318,8 @@ def _unverified(errors: Mapping[str, Exception], options: Options) -> str:
     """The message if the certificate of no control plane can be verified, with the remedy."""
     reasons = "; ".join(f"{address}: {_verify_message(error)}" for address, error in errors.items())
     remedy = (
-        "check that the file of --ca-cert-file contains the CA of the control plane's certificate, and that "
-        "the certificate is valid for the host of --cp-address"
+        "check that --ca-cert-file contains the CA of the control plane's certificate, and that the certificate is "
+        "valid for the host of --cp-address"
         if options.ca_cert
         else "set --ca-cert-file to the CA of the control plane's certificate"
     )
@@ -390,4 +391,4 @@ def _decoded(content: bytes) -> Bootstrap:
         networking = sidecar.get("dataplaneNetworking")
         return Bootstrap(config, address, applications, None if networking is None else dict(networking))
     except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise BootstrapRefused(f"bootstrap: the control plane sent an invalid answer: {error}") from None
+        raise BootstrapRefused(f"bootstrap: the control plane sent an invalid response: {error}") from None

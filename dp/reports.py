@@ -41,7 +41,7 @@ PROBLEM_PAUSE_S_MAX: Final = 4.0
 FAILURES_MAX: Final = 3
 # After this time without a configuration, the runner asks why.
 START_S: Final = 5.0
-_NO_REPORTS: Final = "Kuma and older releases of raftmesh take no reports"
+_NO_REPORTS: Final = "Kuma and older releases of raftmesh do not accept reports"
 REJECTED: Final = r"/stats?usedonly&type=Counters&filter=_manager\.[lc]ds\.update_rejected$"
 
 
@@ -56,7 +56,7 @@ def with_new_run_id(bootstrap: Mapping[str, Any], directory: Path) -> dict[str, 
     try:
         write_private(directory / SECRET_FILE, secret.encode())
     except RunnerError as error:
-        log.warning("%s; this proxy cannot say goodbye", error)
+        log.warning("%s; this proxy cannot deregister when it stops", error)
         return dict(bootstrap)
     return {
         **bootstrap,
@@ -111,9 +111,9 @@ class Reports:
                             break
                         await asyncio.sleep(RETRY_S)
                     else:
-                        log.info("control plane: has taken this proxy out of the endpoints")
+                        log.info("control plane: removed this proxy from the endpoints")
                         return True
-        log.warning("control plane: did not record the goodbye of this proxy: %s", reason)
+        log.warning("control plane: failed to deregister this proxy: %s", reason)
         return False
 
     async def watch(self, admin: Admin, on_problem: Callable[[str], None]) -> None:

@@ -153,7 +153,7 @@ def _as_rpc_errors() -> Iterator[None]:
     except grpc.aio.AioRpcError as error:
         raise RpcError(error.code().name, error.details() or "") from None
     except (TimeoutError, grpc.aio.BaseError) as error:
-        raise RpcError(UNAVAILABLE, str(error) or "no connection in time") from None
+        raise RpcError(UNAVAILABLE, str(error) or "connection timed out") from None
 
 
 class _Service(grpc.GenericRpcHandler):  # type: ignore[type-arg]  # only generic in the stubs

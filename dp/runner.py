@@ -184,7 +184,7 @@ async def supervise(
     policy = RestartPolicy()
     while not stopping.done():
         envoy = await start()
-        log.info("envoy: runs as process %d", envoy.pid)
+        log.info("envoy: running as process %d", envoy.pid)
         exited = asyncio.ensure_future(envoy.wait())
         beside = [
             asyncio.ensure_future(announce_ready(admin)),

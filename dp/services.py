@@ -109,4 +109,4 @@ def _socket(directory: Path, stem: str) -> str:
 
 
 def _not_an_entry(line: bytes) -> None:
-    log.debug("access log: %d bytes are no entry", len(line))
+    log.debug("access log: %d bytes are not a valid entry", len(line))

@@ -29,8 +29,8 @@ def work_dir(path: Path) -> Iterator[Path]:
     """Create the directory (mode 0700) if it does not exist, and hold its lock. Raises BadInput, Busy."""
     if len(os.fsencode(path)) > PATH_BYTES_MAX:
         raise BadInput(
-            f"--work-dir {path}: has more than {PATH_BYTES_MAX} bytes, so that sockets in it have too long paths; "
-            "use a shorter one"
+            f"--work-dir {path}: has more than {PATH_BYTES_MAX} bytes, so socket paths in it would be too long; use a "
+            "shorter one"
         )
     with locked_dir(path, "--work-dir"):
         yield path
@@ -87,6 +87,6 @@ def write_private(path: Path, content: bytes) -> Path:
         private_files.write_private(path, content, durable=False)
     except OSError as error:
         raise Unwritable(
-            f"--work-dir: {path} cannot be written: {error.strerror}; free some space, or use another one"
+            f"--work-dir: {path} cannot be written: {error.strerror}; free up space, or use another one"
         ) from None
     return path

@@ -95,7 +95,7 @@ async def open_channel(address: GlobalAddress, user_agent: str = "") -> grpc.aio
     except TimeoutError:
         await channel.close(None)
         raise CannotConnect(
-            f"{address.url}: no gRPC server responds within {CONNECT_TIMEOUT_S:g} s"
+            f"{address.url}: no gRPC server responded within {CONNECT_TIMEOUT_S:g} s"
         ) from None
     except BaseException:
         await channel.close(None)
@@ -114,13 +114,13 @@ async def _presented_certificate(host: str, port: int, address: GlobalAddress) -
             _, writer = await asyncio.open_connection(host, port, ssl=context)
     except ssl.SSLCertVerificationError as error:
         raise CannotConnect(
-            f"{address.url}: the server's certificate is not trusted: {error.verify_message}; set the authority that "
+            f"{address.url}: the server's certificate is not trusted: {error.verify_message}; specify the CA that "
             "signed it (multizone.zone.kds.rootCaFile, or --ca-cert-file)"
         ) from error
     except ssl.SSLError as error:
         raise CannotConnect(f"{address.url}: no TLS ({error.reason}); is it a grpc:// address?") from error
     except TimeoutError:
-        raise CannotConnect(f"{address.url}: does not respond within {CONNECT_TIMEOUT_S:g} s") from None
+        raise CannotConnect(f"{address.url}: did not respond within {CONNECT_TIMEOUT_S:g} s") from None
     except OSError as error:
         reason = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
         raise CannotConnect(f"{address.url}: {reason}") from error

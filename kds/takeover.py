@@ -95,7 +95,7 @@ def why_refused(reader: Reader, zone: str) -> str:
     if takeover is not None and takeover.restored:
         why = (
             takeover.found
-            or "cannot hold differences, nor tell them: it would replace its CAs and policies by those here"
+            or "can neither hold nor report differences: it would replace its CAs and policies with those here"
         )
         return (
             f"Global was restored from a backup, and zone {zone} {why}. Nothing is sent to it. Repeat the changes that "

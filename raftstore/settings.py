@@ -85,8 +85,8 @@ class StoreConfig:
         """Return the settings of the Raft core. Raises ValueError naming an invalid one."""
         if self.election_timeout_min_s < ELECTION_S_MIN:
             raise ValueError(
-                f"election_timeout_min_s = {self.election_timeout_min_s:g}: must be at least {ELECTION_S_MIN} s, "
-                "or a pause of the system costs an election"
+                f"election_timeout_min_s = {self.election_timeout_min_s:g}: must be at least {ELECTION_S_MIN} s, or a "
+                "brief system pause triggers an election"
             )
         return RaftConfig(
             election_timeout_min_s=self.election_timeout_min_s,
@@ -115,7 +115,7 @@ class StoreConfig:
         known = {f.name: f for f in fields(cls)}
         for name, value in given.items():
             if name not in known:
-                raise BadConfig(f"{name}: no such setting; there are {', '.join(known)}")
+                raise BadConfig(f"{name}: no such setting; known settings: {', '.join(known)}")
             _check_type(name, str(known[name].type), value)
         for name in ("node_id", "data_dir"):
             if name not in given:

@@ -128,7 +128,7 @@ class Link:
         task.add_done_callback(lambda done: done.cancelled() or done.exception())
         await asyncio.wait([task], timeout=timeout_s + 0.5)
         if not task.done():
-            raise error("the store did not answer in time")
+            raise error("the store did not respond in time")
         return task.result()
 
     async def submit(self, txn: Txn, *, timeout_s: float = 5.0) -> Outcome:

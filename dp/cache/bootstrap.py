@@ -52,7 +52,7 @@ def control_planes_in(bootstrap: Mapping[str, Any], urls: Sequence[str]) -> Cont
         pem = base64.b64decode(ca["inlineBytes"]).decode()
     except LookupError as error:
         raise BadInput(
-            f"--cache-dir: the control plane's bootstrap has no {error}; leave the option out"
+            f"--cache-dir: the control plane's bootstrap has no {error}; omit the option"
         ) from None
     given = list(map(_address, urls))
     return ControlPlanes(given if set(addresses) <= set(given) else addresses, pem)

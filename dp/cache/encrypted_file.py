@@ -30,7 +30,7 @@ MACHINE_ID: Final = Path("/etc/machine-id")
 SECRET_BYTES: Final = 32
 _SALT_BYTES: Final = 32
 _KEY_LABEL: Final = b"raftmesh proxy cache 1\n"  # the same for all formats
-_UNREADABLE: Final = "is damaged, or was written on another host or with another key"
+_UNREADABLE: Final = "is corrupt, or was written on another host or with a different key"
 
 
 def host_key(secret_path: Path) -> bytes:
@@ -67,7 +67,7 @@ def read(path: Path, key: bytes) -> Iterator[bytes]:
     """The chunks. Raises OSError; ValueError, at the latest after the last chunk, unless they are all as written."""
     with open(path, "rb") as file, contextlib.suppress(InvalidTag):
         if file.read(len(FORMAT)) != FORMAT:
-            raise ValueError("is damaged, or has the format of another release")
+            raise ValueError("is corrupt, or was written by a different release")
         cipher, numbers = _cipher(key, file.read(_SALT_BYTES)), itertools.count()
         while (size := int.from_bytes(file.read(4))) <= os.fstat(file.fileno()).st_size - file.tell():
             if not (chunk := cipher.decrypt(next(numbers).to_bytes(12), file.read(size), None)):

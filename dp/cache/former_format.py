@@ -38,5 +38,5 @@ def read_first_chunk(content: bytes, key: bytes) -> bytes:
             stream[:32], tag + stream[65:128] + ciphertext + bytes(len(ciphertext) % 16) + lengths, mac
         )
     except InvalidSignature:
-        raise ValueError("is damaged, or was written on another host or with another key") from None
+        raise ValueError("is corrupt, or was written on another host or with a different key") from None
     return stream[128:]

@@ -94,7 +94,7 @@ class Relay:
             if not patience.expired():
                 patience.reschedule(None)
             if self._last_code:
-                log.info("control plane: answers again")
+                log.info("control plane: reachable again")
             self._last_code, self._patience_s = "", PATIENCE_S
             self._cache.response(message)
             return message
@@ -110,7 +110,11 @@ class Relay:
                 requests = _copy(envoy, control_plane, requested)
                 await race(requests, _copy(control_plane, envoy, received), watch())
         except (RpcError, TimeoutError) as error:
-            failure = error if isinstance(error, RpcError) else RpcError(UNAVAILABLE, "no answer in time")
+            failure = (
+                error
+                if isinstance(error, RpcError)
+                else RpcError(UNAVAILABLE, "timed out waiting for a response")
+            )
             self._replays_next = may_replay and failure.code in _ABSENT
             if failure.code != self._last_code:
                 log.warning("control plane: %s", failure)
@@ -119,7 +123,9 @@ class Relay:
 
     async def _replay(self, envoy: Stream) -> None:
         since = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(self._cache.changed_s))
-        log.warning("cache: no control plane answers, so Envoy starts with its configuration of %s", since)
+        log.warning(
+            "cache: no control plane is reachable, so Envoy starts with the configuration cached at %s", since
+        )
         replay = Replay(self._cache.resources)
         try:
             async with asyncio.timeout(REPLAY_S):

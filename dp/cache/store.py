@@ -129,7 +129,7 @@ class Cache:
             self._unsaved.set()
             reason = error.strerror or type(error).__name__
             if self.error != reason:
-                log.error("cache: %s is outdated, until it can be written: %s", self._path, reason)
+                log.error("cache: %s is outdated until it can be written: %s", self._path, reason)
             self.error = reason
 
     def _write(self, chunks: Iterator[bytes]) -> None:

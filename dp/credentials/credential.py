@@ -63,15 +63,15 @@ class Credential:
         """What to do about a refused token."""
         options = self._options
         if options.join_token_file:
-            return f"replace {options.join_token_file} with a new token of `raftmesh generate join-token`"
+            return f"replace {options.join_token_file} with a new token from `raftmesh generate join-token`"
         kind = "dataplane" if options.proxy_type == SIDECAR else "zone"
         if options.token_file:
             return (
-                f"replace {options.token_file} with a new token of `raftmesh generate {kind}-token`; "
-                "no restart is needed"
+                f"replace {options.token_file} with a new token from `raftmesh generate {kind}-token`; no restart is "
+                "needed"
             )
         return (
-            f"restart the proxy with --dataplane-token-file and a token of `raftmesh generate {kind}-token`"
+            f"restart the proxy with --dataplane-token-file and a token from `raftmesh generate {kind}-token`"
         )
 
     async def obtain(self) -> str:
@@ -171,7 +171,7 @@ class Credential:
             self._file.save(self._state)
         except OSError as error:
             raise Unwritable(
-                f"token: {error.filename} cannot be written: {error.strerror}; free some space, or set --state-dir"
+                f"token: {error.filename} cannot be written: {error.strerror}; free up space, or set --state-dir"
             ) from None
 
     def _use(self, state: State) -> None:
@@ -232,12 +232,12 @@ class Credential:
         self._reported = outcome
         if outcome is Outcome.REFUSED:
             log.error(
-                "token: cannot be renewed, and Envoy's next stream will be refused: %s. To mend it, %s",
+                "token: cannot be renewed, and Envoy's next stream will be refused: %s. To fix this, %s",
                 answer.text,
                 self.remedy,
             )
         elif outcome is Outcome.UNREACHABLE:
-            log.warning("token: no control plane answers a request to renew it; retrying: %s", answer.text)
+            log.warning("token: no control plane responded to the renewal request; retrying: %s", answer.text)
         elif outcome is not Outcome.VALID:
             log.warning("token: will not be renewed: %s. Before it expires, %s", answer.text, self.remedy)
 

@@ -84,7 +84,7 @@ def _parse_response(url: str, response: Response) -> TokenResponse:
                 )
         except (ValueError, KeyError, TypeError):
             pass
-        return TokenResponse(Outcome.UNREACHABLE, f"{url}: the response holds no token")
+        return TokenResponse(Outcome.UNREACHABLE, f"{url}: the response contains no token")
     if response.status in (404, 405):
         return TokenResponse(Outcome.UNSUPPORTED, "the control plane is Kuma or an older raftmesh")
     text = " ".join(response.text.split())[:500]

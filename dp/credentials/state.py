@@ -92,7 +92,7 @@ class StateFile:
         if place.path.parent == self._volatile:
             log.warning(
                 "token: is kept only in %s, and is lost with it; set --state-dir to a writable directory that "
-                "outlasts a reboot",
+                "persists across reboots",
                 self._volatile,
             )
         else:
@@ -103,7 +103,7 @@ def _read(place: Place) -> bytes:
     """Raises OSError, ValueError. The directory of a token file may be open to other users."""
     status = place.path.lstat()
     if not stat.S_ISREG(status.st_mode) or status.st_uid != os.geteuid():
-        raise ValueError("it is not a regular file of this user")
+        raise ValueError("it is not a regular file owned by this user")
     if status.st_size > 2 * TOKEN_FILE_BYTES_MAX:
         raise ValueError("it is too large")
     content = place.path.read_bytes()

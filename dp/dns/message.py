@@ -49,7 +49,7 @@ def wire(name: str) -> bytes:
     labels = name.rstrip(".").lower().encode("ascii").split(b".")
     encoded = b"".join(bytes([min(len(label), LABEL_BYTES_MAX + 1)]) + label for label in labels) + b"\0"
     if not all(0 < len(label) <= LABEL_BYTES_MAX for label in labels) or len(encoded) > NAME_BYTES_MAX:
-        raise ValueError(f"{name!r} is no host name")
+        raise ValueError(f"{name!r} is not a valid host name")
     return encoded
 
 

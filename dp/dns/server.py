@@ -227,7 +227,7 @@ def listening_sockets(addresses: Sequence[str], port: int) -> list[socket.socket
                     with contextlib.suppress(OSError):
                         opened.close()
                 raise Busy(
-                    f"DNS: port {port} of {address}: {error.strerror}; stop what uses it, or choose another with "
-                    "--dns-port"
+                    f"DNS: port {port} of {address}: {error.strerror}; stop the process that uses it, or choose "
+                    "another port with --dns-port"
                 ) from None
     return sockets

@@ -88,7 +88,7 @@ class NameService:
         for server in self._name_servers.current():
             if str(ip_address(server.partition("%")[0])) not in installed.name_servers:
                 return (
-                    f"names of the mesh do not resolve through {server}, which resolv.conf names now; run {INSTALL} "
+                    f"mesh DNS names do not resolve through {server}, which resolv.conf now lists; run {INSTALL} "
                     "again, with --redirect-all-dns-traffic if it changes often"
                 )
         return ""
@@ -99,7 +99,7 @@ class NameService:
         server.table = read(body)
         if not any(server.counts.ready.counts):
             server.counts.ready.add(time.monotonic() - self._started_s)
-        log.info("DNS: %d names of the mesh", len(server.table))
+        log.info("DNS: serving %d mesh names", len(server.table))
         temporary = self._path.with_suffix(".new")
         try:
             temporary.write_bytes(body)

@@ -65,4 +65,4 @@ def read(body: bytes) -> Table:
     try:
         return Table(msgspec.json.decode(body, type=Document))
     except msgspec.MsgspecError as error:
-        raise ValueError(f"the names of the mesh cannot be read: {error}") from None
+        raise ValueError(f"cannot read the mesh's DNS names: {error}") from None

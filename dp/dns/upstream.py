@@ -63,9 +63,9 @@ class Upstream:
         """Call `done` with the first useful answer, or with the reason why there is none."""
         servers = self._servers.current()
         if not servers:
-            done(b"", "resolv.conf names no server")
+            done(b"", "resolv.conf lists no name server")
         elif len(self._attempts) >= WAITING_MAX:
-            done(b"", f"{WAITING_MAX} queries wait for name servers already")
+            done(b"", f"{WAITING_MAX} queries are already waiting for name servers")
         else:
             attempt = _Attempt(self, query, question, self._ways(servers, by_tcp=by_tcp), done)
             self._attempts.add(attempt)
@@ -188,7 +188,7 @@ class _Attempt:
             self._end(None, self._failure)
 
     def _is_late(self, way: Way) -> None:
-        self._note(way, "no answer")
+        self._note(way, "no response")
         self.next()
 
     def _note(self, way: Way, reason: object) -> None:
@@ -233,7 +233,7 @@ class _Attempt:
         if error is None and is_response_to(self.query, self._question, task.result()):
             self._take(way, task.result())
         else:
-            self._note(way, error or "answered another question")
+            self._note(way, error or "answered a different question")
             self.next()
 
     def _take(self, way: Way, message: bytes) -> None:

@@ -121,11 +121,11 @@ def arrivals(statistics: str, listeners: str) -> int:
 
 async def drain_inbounds(admin: Admin) -> None:
     """Close connections to the application with their next response, so that clients may choose another proxy."""
-    log.info("envoy: drains its inbound listeners, and goes on")
+    log.info("envoy: draining its inbound listeners; it keeps running")
     try:
         await admin.request("POST", "/drain_listeners?inboundonly&graceful&skip_exit")
     except Failed as error:
-        log.error("envoy: does not drain: %s", error)
+        log.error("envoy: failed to drain: %s", error)
 
 
 async def has_reported_health(admin: Admin) -> bool:

@@ -80,7 +80,7 @@ class Launcher:
         known = running or cached
         self._use(declare(known.networking if known else None))
         if running is not None and self._options.keep_envoy and running.request == self._request:
-            log.info("envoy: process %d goes on, which a former runner started", running.pid)
+            log.info("envoy: adopting process %d, which a previous runner started", running.pid)
             self._adopted = Adopted(running.pid)
             self._bootstrap = running.bootstrap(self._directory)
             return self._bootstrap
@@ -126,7 +126,8 @@ class Launcher:
             config = reading_token(add_retry_policy(config), str(self._options.current_token_path))
         elif self._options.cache_dir is None:
             log.warning(
-                "envoy: version %s keeps the token of its start; to use a renewed one, upgrade it or set --cache-dir",
+                "envoy: version %s keeps using the token that it started with; to use a renewed one, upgrade it or "
+                "set --cache-dir",
                 self._version,
             )
         prepared.configure(with_new_run_id(config, self._directory))

@@ -38,7 +38,7 @@ def find_envoy(path: str) -> str:
         path = shutil.which(path) or path
     if not os.access(path, os.X_OK):
         raise BadInput(
-            f"--binary-path {path}: is not an executable file; name an Envoy binary, or leave the option out"
+            f"--binary-path {path}: is not an executable file; specify an Envoy binary, or omit the option"
         )
     return path
 
@@ -119,7 +119,7 @@ class Envoy:
                 start_new_session=True,
             )
         except OSError as error:
-            raise EnvoyFailed(f"{command[0]}: Envoy does not start: {error}") from None
+            raise EnvoyFailed(f"{command[0]}: Envoy failed to start: {error}") from None
         return cls(process)
 
     @property

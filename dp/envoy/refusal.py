@@ -78,11 +78,11 @@ async def watch_refusals(
             continue
         report(refusals.reason)
         if not refusals.reason:
-            log.info("control plane: admits this proxy again")
+            log.info("control plane: this proxy is admitted again")
             continue
         log.error(
-            "control plane: refuses this proxy, which gets no configuration and may lose its traffic: %s. "
-            "To mend it, %s (Envoy's log is %s)",
+            "control plane: refuses this proxy, which gets no configuration and may lose its traffic: %s. To fix "
+            "this, %s (Envoy's log is %s)",
             refusals.reason,
             remedy if _OF_TOKEN.search(refusals.reason) else "correct the Dataplane or its token",
             log_path,

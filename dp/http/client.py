@@ -167,7 +167,7 @@ async def request_async(
         async with asyncio.timeout(timeout_s):
             return await future
     except TimeoutError as error:
-        raise Failed(f"no answer within {timeout_s:g} s") from error
+        raise Failed(f"no response within {timeout_s:g} s") from error
 
 
 def _settle(found: asyncio.Future[Response], result: Response | Exception) -> None:

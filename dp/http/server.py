@@ -49,7 +49,8 @@ def tcp_socket(address: str, port: int, option: str) -> socket.socket:
     except OSError as error:
         listening.close()
         raise Busy(
-            f"port {port} of {address}: {error.strerror}; stop what uses it, or choose another with {option}"
+            f"port {port} of {address}: {error.strerror}; stop the process that uses it, or choose another port with "
+            f"{option}"
         ) from None
     return listening
 

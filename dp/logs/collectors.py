@@ -115,10 +115,12 @@ class _Collector:
                 await self._connected(backoff)
                 last_reason = ""
             except (OSError, TimeoutError, ValueError) as error:
-                reason = str(error) or "no answer"
+                reason = str(error) or "no response"
                 if reason != last_reason:
                     log.warning(
-                        "access log: %s: %s; entries wait, and the oldest are dropped", self._address, reason
+                        "access log: %s: %s; entries are buffered, and the oldest are dropped",
+                        self._address,
+                        reason,
                     )
                 last_reason = reason
             await asyncio.sleep(backoff.failed())

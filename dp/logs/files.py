@@ -58,7 +58,7 @@ async def bound(pid: int, admin: Admin, limit_bytes: int, every_s: float = CHECK
         with contextlib.suppress(FileNotFoundError):  # Envoy has exited
             moved = [path for path in appended_files(pid) if _moved(path, limit_bytes, refused)]
             if moved:
-                log.info("access log: started anew: %s", ", ".join(map(str, moved)))
+                log.info("access log: started a new file: %s", ", ".join(map(str, moved)))
                 with contextlib.suppress(Failed):
                     await admin.request("POST", "/reopen_logs")
         await asyncio.sleep(every_s)

@@ -128,7 +128,7 @@ class Endpoint:
         yield from join_families(own, scraped, shared, clashes.__setitem__)
         for title, name in clashes.items():
             log.warning(
-                "metrics of %s: %.200s is left out: another metric has that name; rename it", title, name
+                "metrics of %s: %.200s is omitted: another metric has the same name; rename it", title, name
             )
 
     def _fetched(

@@ -99,7 +99,7 @@ class Forwarder:
             async with serve_grpc(path, methods):
                 await asyncio.Event().wait()
         except OSError as error:
-            log.error("%s: no telemetry is passed on: %s", path, error)
+            log.error("%s: telemetry is not being forwarded: %s", path, error)
 
     async def _forward(self, path: str, signal: str, stream: Stream) -> None:
         if (path, signal) not in self._routes:

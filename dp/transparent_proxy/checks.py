@@ -45,13 +45,13 @@ def proxy_listens(settings: Settings, uid: int) -> None:
         owners = {found.uid for found in list_listening() if found.port == direction.port}
         if not owners:
             raise CannotInstall(
-                f"port {direction.port}: nothing listens there, so requests would fail; start the proxy first, with "
-                "`raftmesh dp run --transparent-proxy`"
+                f"port {direction.port}: nothing is listening on it, so requests would fail; start the proxy first, "
+                "with `raftmesh dp run --transparent-proxy`"
             )
         if uid not in owners:
             raise CannotInstall(
-                f"port {direction.port}: the proxy has the UID {min(owners)}, so its requests would come back to it; "
-                f"run it with the UID {uid}, or name its user with --kuma-dp-user"
+                f"port {direction.port}: the proxy has the UID {min(owners)}, so its requests would loop back to it; "
+                f"run it with the UID {uid}, or specify its user with --kuma-dp-user"
             )
 
 

@@ -43,18 +43,18 @@ DEFAULT_UID: Final = 5678
 DEFAULT_USER: Final = "kuma-dp"
 FAMILIES: Final[Mapping[str, tuple[Family, ...]]] = {"dualstack": ("ipv4", "ipv6"), "ipv4": ("ipv4",)}
 _PUBLISHED: Final = (
-    "other rules forward these ports past the proxy, without mTLS: %s; name those of the mesh's services with "
+    "other rules forward these ports past the proxy, without mTLS: %s; specify the ports of mesh services with "
     "--protect-inbound-ports"
 )
 _PUBLISHED_LATER: Final = (
-    "ports that Docker publishes later will go past the proxy, without mTLS or another warning; name the ports of all "
-    "inbounds with --protect-inbound-ports"
+    "ports that Docker publishes later will bypass the proxy, without mTLS or further warning; specify the ports of "
+    "all inbounds with --protect-inbound-ports"
 )
 _OWN_RESOLVER: Final = "%s names a DNS server of this host, so queries to other servers are not redirected"
 PORTS_SHOWN: Final = 20
 _CAPTURED: Final = (
-    "these ports now lead to the proxy, although other rules forward them: %s; name those that are to stay published "
-    "with --exclude-inbound-ports"
+    "these ports now lead to the proxy, although other rules forward them: %s; specify the ports that should stay "
+    "published with --exclude-inbound-ports"
 )
 
 
@@ -68,7 +68,7 @@ def user_id(text: str) -> int:
         with contextlib.suppress(KeyError):
             return pwd.getpwnam(text).pw_uid
         raise BadInput(
-            f"kumaDPUser: there is no user {text!r}; create it, or name another with --kuma-dp-user"
+            f"kumaDPUser: there is no user {text!r}; create it, or specify another with --kuma-dp-user"
         )
     with contextlib.suppress(KeyError):
         return pwd.getpwuid(DEFAULT_UID).pw_uid
@@ -76,7 +76,7 @@ def user_id(text: str) -> int:
         return pwd.getpwnam(DEFAULT_USER).pw_uid
     raise BadInput(
         f"kumaDPUser: there is neither a user {DEFAULT_USER} nor one with the UID {DEFAULT_UID}; create one for the "
-        f"proxy (useradd --system --uid {DEFAULT_UID} {DEFAULT_USER}), or name one with --kuma-dp-user"
+        f"proxy (useradd --system --uid {DEFAULT_UID} {DEFAULT_USER}), or specify one with --kuma-dp-user"
     )
 
 
@@ -127,7 +127,7 @@ def without_missing_tcp(settings: Settings) -> Settings:
     if dns.tcp is not None or not (dns.enabled or redirect.vnet.networks) or not dns_lacks_tcp(dns.port):
         return settings
     log.warning(
-        "names of the mesh will not resolve by TCP, which kuma-dp 2.14 may not answer; if your proxy does, add "
+        "mesh DNS names will not resolve over TCP, which kuma-dp 2.14 may not answer; if your proxy does, add "
         "--redirect-dns-tcp"
     )
     dns = msgspec.structs.replace(dns, tcp=False)
@@ -260,7 +260,7 @@ def _install(settings: Settings, uid: int, servers: Sequence[str], family: Famil
             raise
         _try(packet_filter, rest, settings)
         log.warning(
-            "%s: DNS queries are not tracked in zones of their own, so under load some may get no answer: %s",
+            "%s: DNS queries are not tracked in separate conntrack zones, so under load some may get no response: %s",
             family,
             error,
         )

@@ -135,7 +135,7 @@ def find_filters(family: Family, given: Mapping[str, str], wait_s: int, interval
     names = [given.get(f"{name}{suffix}", "") for suffix in ("", "-save", "-restore")]
     if any(names):
         if not all(names):
-            raise CannotInstall(f"iptablesExecutables: name all of {name}, {name}-save and {name}-restore")
+            raise CannotInstall(f"iptablesExecutables: specify all of {name}, {name}-save and {name}-restore")
         candidates = [names]
     else:
         modes = (f"{name}-nft", f"{name}-legacy", name)

@@ -226,7 +226,7 @@ def exclusion(text: str) -> Exclusion:
     for uid in (first, last or first):
         if not uid.isdecimal() or int(uid) > UID_MAX:
             raise BadInput(
-                f"{where}: {uid!r} in {text!r} is not a user ID; name one UID or a range like 1000-2000"
+                f"{where}: {uid!r} in {text!r} is not a user ID; specify one UID or a range like 1000-2000"
             )
     protocols = ("tcp", "udp") if protocol in ("*", "") else (protocol,)
     if ports in ("*", ""):

@@ -67,7 +67,7 @@ def _expect_ssh(port: int) -> None:
         is_reached = False
     if not is_reached:
         raise CannotInstall(
-            f"port {port}: SSH is not reached from outside with these rules, so they were removed; exclude this port"
+            f"port {port}: SSH is unreachable from outside with these rules, so they were removed; exclude this port"
         )
 
 

@@ -53,5 +53,5 @@ async def _messages(call: Any, first: bytes) -> AsyncIterator[bytes]:
 async def _raise_end(call: Any) -> None:
     code = await call.code()
     if code is grpc.StatusCode.UNIMPLEMENTED:
-        raise NotSupported("Global does not serve the links of raftmesh")
+        raise NotSupported("Global does not support raftmesh's native protocol")
     raise Ended(code.name, await call.details() or "")

@@ -39,7 +39,7 @@ class Differences:
     def asked(self, frame: Ask) -> None:
         """Raises ProtocolError."""
         if len(self._asked) >= QUESTIONS_MAX or len(frame.digests) + len(frame.contents) > RANGES_MAX:
-            raise ProtocolError("ask: too many ranges without an answer")
+            raise ProtocolError("ask: too many ranges without a response")
         self._asked.append(frame)
 
     def note(self, frame: frames.Differences) -> None:

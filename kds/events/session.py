@@ -177,7 +177,7 @@ class Session:
         if self.peer is not None:
             raise ProtocolError("hello: sent twice")
         if hello.zone != self._zone:
-            raise ProtocolError(f"hello: the zone is {hello.zone!r}; this link is that of {self._zone!r}")
+            raise ProtocolError(f"hello: the zone is {hello.zone!r}; this link belongs to {self._zone!r}")
         self.peer = hello
         self._decoder.trusted()
         profile = Profile(

@@ -80,7 +80,7 @@ class ProxyRequests:
                     await self._write(messages.serialize(request))
                 return await answered
         except TimeoutError:
-            raise CannotInspect(f"the zone did not answer within {RESPONSE_TIMEOUT_S:g} s") from None
+            raise CannotInspect(f"the zone did not respond within {RESPONSE_TIMEOUT_S:g} s") from None
         finally:
             self._waiting.pop(request.request_id, None)
 

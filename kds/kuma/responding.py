@@ -226,8 +226,9 @@ class RespondingSession:
         size = sum(len(copy.entry) for copy in resources)
         if size > self._bytes_max:
             reason = (
-                f"all together have {size} bytes, but the first message of a kind must have all, and at most "
-                f"{self._bytes_max}; raise kds.maxMsgSize of Global (multizone.global) and of the zone (multizone.zone)"
+                f"total {size} bytes, but the first message of a kind must contain all of them and is limited to "
+                f"{self._bytes_max}; raise kds.maxMsgSize of Global (multizone.global) and of the zone "
+                "(multizone.zone)"
             )
             known.refusal = Problem(kind, "", f"{len(resources)} resources", reason)
             return None

@@ -89,11 +89,11 @@ class FromGlobal:
         """See the module. The zone computes the status itself."""
         kind = KINDS[copy.kind]
         if not kind.kds & _TO_ZONES:
-            return Refused(copy.key, f"Global does not decide about the kind {copy.kind}")
+            return Refused(copy.key, f"Global is not authoritative for the kind {copy.kind}")
         if error := _scope_error(copy):
             return Refused(copy.key, error)
         if not may_travel(copy):
-            return Refused(copy.key, "is an internal record or key, which each control plane has for itself")
+            return Refused(copy.key, "is an internal record or key, which is local to each control plane")
         if copy.origin != "global" and kind.writable_on_zone:
             return Refused(copy.key, 'has no label "kuma.io/origin: global"')
         if isinstance(copy.spec, Mesh):
@@ -167,7 +167,7 @@ class FromZone:
     def stored_as(self, copy: Resource, stored: Resource | None) -> Resource | Refused | None:
         """See the module."""
         if copy.kind not in FIELDS:
-            return Refused(copy.key, f"zones do not decide about the kind {copy.kind}")
+            return Refused(copy.key, f"zones are not authoritative for the kind {copy.kind}")
         if error := _scope_error(copy) or label_error(copy):
             return Refused(copy.key, error)
         new = stamp_copy(copy, self.zone)

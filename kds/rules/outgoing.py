@@ -99,16 +99,18 @@ class ToZone:
             return Withheld(resource.key, f"a zone of Kuma needs this private key to admit proxies; {remedy}")
         kinds = self.receiver.kinds
         if kinds is not None and resource.kind not in kinds:
-            return Withheld(resource.key, f"the zone does not ask for the kind {resource.kind}")
+            return Withheld(resource.key, f"the zone does not subscribe to the kind {resource.kind}")
         if resource.origin == "zone":
             if KINDS[resource.kind].is_policy and not self._takes_policies_of_zones:
-                return Withheld(resource.key, "the zone does not take policies of other zones")
+                return Withheld(resource.key, "the zone does not accept policies from other zones")
             shared = sharing.forward_resource(resource, reader, self.receiver.name)
             if isinstance(shared, Withheld):
                 return shared
             resource = shared
         if resource.kind == "MeshTrust" and self.receiver.is_kuma and self._makes_trust(resource, reader):
-            reason = "the zone has made one of this name for a MeshIdentity of that name; rename one"
+            reason = (
+                "the zone has generated one with this name for a MeshIdentity of the same name; rename one"
+            )
             return Withheld(resource.key, reason)
         return _copy_for_zone(resource, self._abilities, self._hashes_names)
 
@@ -176,7 +178,7 @@ class ToGlobal:
         ):
             return None
         if self.receiver.kinds is not None and resource.kind not in self.receiver.kinds:
-            return Withheld(resource.key, f"Global does not ask for the kind {resource.kind}")
+            return Withheld(resource.key, f"Global does not subscribe to the kind {resource.kind}")
         proxy = _proxy_of(resource, reader)
         return _copy_for_global(resource, self.zone, self._abilities, _name_parts(proxy or resource))
 

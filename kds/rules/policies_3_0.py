@@ -106,7 +106,7 @@ def _selection(ref: Json, policy: Resource) -> Json:
         return {"kind": "Dataplane", "labels": tags}
     if kind == "Dataplane" and ref.get("name"):
         if not policy.zone:
-            raise _NoEqualForm("spec.targetRef.name: does not say in which zone; select the proxy by labels")
+            raise _NoEqualForm("spec.targetRef.name: does not specify a zone; select the proxy by labels")
         labels = _labels(ref.pop("name"), ref.pop("namespace", ""), policy)
         return {**ref, "labels": {**(ref.get("labels") or {}), **labels}}
     if kind != "Dataplane":

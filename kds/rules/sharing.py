@@ -41,9 +41,7 @@ def forward_resource(resource: Resource, reader: Reader, receiver: str) -> Resou
         is_apart = _is_remote(reader, zone) or _is_remote(reader, receiver)
         if is_apart and not permissions.local_addresses:
             remedy = f"advertise another one, or run `raftmesh zone allow {zone} --local-addresses`"
-            reason = (
-                f"the address {address} would lead the proxies of other zones to their own hosts; {remedy}"
-            )
+            reason = f"the address {address} would direct proxies in other zones to their own hosts; {remedy}"
             return Withheld(resource.key, reason)
     return zone_fields.for_other_zones(permitted)
 

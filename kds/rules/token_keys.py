@@ -43,7 +43,9 @@ def public_key(secret: Resource[SecretSpec]) -> Resource | Withheld:
     """Return the secret with the public part of a private key."""
     pem = _public_pem(secret.spec.value())
     if pem is None:
-        return Withheld(secret.key, "holds no RSA key in PEM format; replace it by a new signing key")
+        return Withheld(
+            secret.key, "does not contain an RSA key in PEM format; replace it with a new signing key"
+        )
     return replace(
         secret,
         name=secret.name.replace(_PRIVATE_PART, _PUBLIC_PART, 1),

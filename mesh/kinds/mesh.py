@@ -69,7 +69,7 @@ class CertificateAuthorityBackend(Model):
 
 
 EXTERNAL_TYPES = ("vault", "acmpca", "command")
-"""Types of authorities that keep their key: `conf.authority` names one in the settings of the control plane."""
+"""Types of CAs that keep their key: `conf.authority` names one in the settings of the control plane."""
 
 
 def external_roots(mesh: str, backend: CertificateAuthorityBackend) -> Conf:

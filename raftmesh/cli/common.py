@@ -74,11 +74,11 @@ class Connection:
         help="the context to use instead of the current one",
     )
     cp_addresses: Sequence[str] = flag(
-        "--cp-address", multiple=True, metavar="URL", help="an API address; repeat for more"
+        "--cp-address", multiple=True, metavar="URL", help="an API address; can be repeated"
     )
     cp_ca_cert_file: str = flag("--ca-cert-file", type=FILE, default="", help=_CA_HELP)
     timeout_s: float = flag(
-        "--api-timeout", type=DURATION, default="1m", help="timeout of one request, e.g. 30s (default: 1m)"
+        "--api-timeout", type=DURATION, default="1m", help="timeout for each request, e.g. 30s (default: 1m)"
     )
     log_level: str = flag(
         "--log-level",

@@ -71,7 +71,7 @@ class AccessFlags:
     """How to reach a control plane, and the credentials for it."""
 
     addresses: Sequence[str] = flag(
-        "--address", multiple=True, required=True, metavar="URL", help="an API address; repeat for more"
+        "--address", multiple=True, required=True, metavar="URL", help="an API address; can be repeated"
     )
     ca_cert_file: str = flag("--ca-cert-file", type=FILE, default="", help="the CA of the API (PEM)")
     skip_verify: bool = flag("--skip-verify", is_flag=True, help="accept any certificate of the API")
@@ -80,7 +80,7 @@ class AccessFlags:
     )
     client_key_file: str = flag("--client-key-file", type=FILE, default="", help="its key (PEM)")
     headers: Sequence[str] = flag(
-        "--headers", multiple=True, metavar="NAME=VALUE", help="a header for each request; repeat for more"
+        "--headers", multiple=True, metavar="NAME=VALUE", help="a header for each request; can be repeated"
     )
     auth_conf: Sequence[str] = flag(
         "--auth-conf", multiple=True, metavar="token=TOKEN", help="with --auth-type tokens: token=TOKEN"
@@ -97,7 +97,7 @@ def _absolute(path: str) -> str:
 @pass_flags(AccessFlags)
 @click.option("--auth-type", type=click.Choice(("tokens",)), expose_value=False, help="how to authenticate")
 @click.option("--overwrite", is_flag=True, help="replace a context with this name")
-@click.option("--skip-check", is_flag=True, help="add it without a request to the control plane")
+@click.option("--skip-check", is_flag=True, help="add it without contacting the control plane")
 @_file_option
 @output_option()
 def add_control_plane(

@@ -87,6 +87,11 @@ def print_coloured(line: str) -> None:
     write_raw(style_text(line, _COLOURS.get(line.lstrip().partition(" ")[0], "")) + "\n")
 
 
+def pluralize(number: int, singular: str, plural: str = "") -> str:
+    """Return a number with its noun: "1 error", "2 errors". Pass `plural` if it is irregular."""
+    return f"{number} {singular if number == 1 else plural or singular + 's'}"
+
+
 def warn(message: str) -> None:
     """Print a warning to standard error, in colour at a terminal."""
     write_raw(style_text(f"Warning: {message}", "yellow", sys.stderr) + "\n", sys.stderr)

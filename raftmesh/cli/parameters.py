@@ -99,7 +99,7 @@ def exclusive(given: Mapping[str, object], *, required: bool = False) -> None:
     """Raise a usage error if several of these flags have a value, or if none has and one is required."""
     names = [name for name, value in given.items() if value]
     if len(names) > 1:
-        raise click.UsageError(f"{names[0]} and {names[1]} exclude each other")
+        raise click.UsageError(f"{names[0]} and {names[1]} are mutually exclusive")
     if required and not names:
         raise click.UsageError(f"one of the arguments {' '.join(given)} is required")
 
@@ -121,13 +121,16 @@ TABLE = ("table", "json", "yaml")
 TEXT = ("text", "json", "yaml")
 
 
-def output_option(formats: tuple[str, ...] = TEXT, help: str = "the format of the output") -> Decorator:
+def output_option(formats: tuple[str, ...] = TEXT, help: str = "the output format") -> Decorator:
     """Add -o as the parameter `output`, for `raftmesh.cli.output.show`. The first format is the default."""
     return click.option("-o", "--output", type=click.Choice(formats), default=formats[0], help=help)
 
 
 at_option = click.option(
-    "--at", type=MOMENT, default="", help="read the state at that log index or time, or so long ago (5m)"
+    "--at",
+    type=MOMENT,
+    default="",
+    help="read the state at that log index or time, or that long ago (e.g. 5m)",
 )
 yes_option = click.option("--yes", is_flag=True, help="do not ask for confirmation")
 reason_option = click.option(

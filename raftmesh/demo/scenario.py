@@ -131,7 +131,7 @@ class Scenario:
             return await self._leader() not in (None, serving.name)
 
         await until("a new leader", new_leader)
-        self._say(f"{await self._leader()} leads after {(time.monotonic() - started) * 1e3:.0f} ms")
+        self._say(f"{await self._leader()} is the leader after {(time.monotonic() - started) * 1e3:.0f} ms")
         return serving, {proxy: await self._moved(proxy, types) for proxy, types in moving.items()}
 
     async def _moved(self, proxy: str, types: int) -> int:

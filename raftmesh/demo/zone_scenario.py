@@ -64,7 +64,7 @@ class ZoneScenario:
         self._no_failures()
         count = self._traffic.tally.ok - before
         self._say(
-            f"Global was killed: {count} requests between the zones went on, and {first.name} took a policy"
+            f"Global was killed: {count} requests between the zones continued, and {first.name} accepted a policy"
         )
         for replica in self._mesh.global_.replicas:
             await replica.process.start()

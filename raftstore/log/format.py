@@ -112,7 +112,7 @@ def decode_header(data: bytes, name: str) -> tuple[Header, int]:
     body = data[HEADER_HEAD_BYTES : HEADER_HEAD_BYTES + length]
     # The checksum of no bytes is 0, so zeros in place of length and checksum would be accepted as a header.
     if magic != MAGIC or not length or len(body) < length or google_crc32c.value(body) != crc:
-        raise Damage(0, "the segment header is damaged")
+        raise Damage(0, "the segment header is corrupt")
     if not _UNSEEDED <= version <= FORMAT_VERSION:
         raise WrongDataDir(
             f"{name} has log format {version}, and this release reads formats up to {FORMAT_VERSION}: run the "

@@ -68,7 +68,9 @@ class GroupCommit:
             return self.full
         seconds = self._driver.clock() - self._writing_since
         return (
-            f"the disk stalls: a write has taken longer than {STALLED_S:g} s" if seconds > STALLED_S else ""
+            f"the disk is stalled: a write has taken longer than {STALLED_S:g} s"
+            if seconds > STALLED_S
+            else ""
         )
 
     def schedule(self) -> bool:

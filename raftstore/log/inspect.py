@@ -85,4 +85,4 @@ def _dump_segment(name: str, data: bytes) -> Iterator[Line]:
             yield Line(name, offset, Type(raw.kind).name.lower(), raw.fields())
             offset = raw.end
     except Damage as damage:
-        raise Corrupt(f"{name} is damaged at {damage}") from damage
+        raise Corrupt(f"{name} is corrupt at {damage}") from damage

@@ -89,7 +89,7 @@ def create_ca(directory: Path | str, *, days: int = CA_DAYS, key_path: Path | st
     directory = Path(directory)
     directory.mkdir(parents=True, exist_ok=True)
     if (directory / CA_CERT).exists() or (directory / CA_KEY).exists():
-        raise BadCertificate(f"{directory / CA_CERT} or {CA_KEY} exists already; it will not be overwritten")
+        raise BadCertificate(f"{directory / CA_CERT} or {CA_KEY} already exists; it will not be overwritten")
     key = new_ec_key() if key_path is None else _load_key(Path(key_path))
     subject = common_name("raftmesh cluster CA")
     identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
@@ -130,7 +130,7 @@ def sign_request(
         csr = x509.load_pem_x509_csr(request)
         proven, key = csr.is_signature_valid, csr.public_key()
     except (ValueError, UnsupportedAlgorithm) as error:
-        raise BadCertificate(f"the certificate request is not in PEM form ({error})") from error
+        raise BadCertificate(f"the certificate request is not in PEM format ({error})") from error
     if not proven or not isinstance(key, ec.EllipticCurvePublicKey):
         raise BadCertificate("the certificate request is not signed by an elliptic-curve key of its own")
     certificate = _sign(Path(directory), node_id, key, hosts, days)
@@ -146,7 +146,7 @@ def save_node(directory: Path | str, node_id: str, ca: bytes, certificate: bytes
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     path = directory / CA_CERT
     if path.exists() and path.read_bytes() != ca:
-        raise BadCertificate(f"{path} exists already and is of another cluster; use another directory")
+        raise BadCertificate(f"{path} already exists and belongs to another cluster; use another directory")
     write_private(directory / f"{node_id}.key", key)
     write_private(path, ca, mode=0o644)
     write_private(directory / f"{node_id}.pem", certificate, mode=0o644)
@@ -189,7 +189,7 @@ def check_node(directory: Path | str, node_id: str, now: datetime.datetime | Non
     if not certificate.not_valid_before_utc <= now <= certificate.not_valid_after_utc:
         raise BadCertificate(
             f"{path} is valid from {certificate.not_valid_before_utc:%Y-%m-%d %H:%M} to "
-            f"{certificate.not_valid_after_utc:%Y-%m-%d %H:%M} UTC, and now is {now:%Y-%m-%d %H:%M}; "
+            f"{certificate.not_valid_after_utc:%Y-%m-%d %H:%M} UTC, but the current time is {now:%Y-%m-%d %H:%M}; "
             f"renew it with `raftmesh cert node {node_id}`"
         )
     expected = Identity(cluster_id(directory / CA_CERT), node_id)
@@ -214,7 +214,7 @@ def peer_identity(peer_certificate: Mapping[str, Any]) -> Identity:
         value for part in peer_certificate.get("subject", ()) for kind, value in part if kind == "commonName"
     ]
     if names != [node]:
-        raise BadCertificate(f"the certificate's common name {names} disagrees with its URI {uris[0]!r}")
+        raise BadCertificate(f"the certificate's common name {names} does not match its URI {uris[0]!r}")
     return Identity(cluster, node)
 
 
@@ -241,11 +241,11 @@ def _read(path: Path, remedy: str) -> bytes:
 
 
 def _first_certificate(path: Path) -> x509.Certificate:
-    data = _read(path, "make it with `raftmesh cert`")
+    data = _read(path, "create it with `raftmesh cert`")
     try:
         return x509.load_pem_x509_certificates(data)[0]
     except ValueError as error:
-        raise BadCertificate(f"{path} holds no certificate in PEM form ({error})") from error
+        raise BadCertificate(f"{path} contains no PEM certificate ({error})") from error
 
 
 def _load_ca(directory: Path) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
@@ -253,14 +253,14 @@ def _load_ca(directory: Path) -> tuple[x509.Certificate, ec.EllipticCurvePrivate
     key = _load_key(directory / CA_KEY)
     try:
         bundle = x509.load_pem_x509_certificates(
-            _read(directory / CA_CERT, "make it with `raftmesh cert ca`")
+            _read(directory / CA_CERT, "create it with `raftmesh cert ca`")
         )
     except ValueError as error:
-        raise BadCertificate(f"{directory / CA_CERT} is not in PEM form ({error})") from error
+        raise BadCertificate(f"{directory / CA_CERT} is not in PEM format ({error})") from error
     for certificate in bundle:
         if certificate.public_key() == key.public_key():
             return certificate, key
-    raise BadCertificate(f"{directory / CA_KEY} belongs to no certificate of {directory / CA_CERT}")
+    raise BadCertificate(f"{directory / CA_KEY} does not match any certificate in {directory / CA_CERT}")
 
 
 def _load_key(path: Path) -> ec.EllipticCurvePrivateKey:
@@ -268,7 +268,7 @@ def _load_key(path: Path) -> ec.EllipticCurvePrivateKey:
     try:
         key = serialization.load_pem_private_key(_read(path, remedy), password=None)
     except (ValueError, TypeError, UnsupportedAlgorithm) as error:
-        raise BadCertificate(f"{path} is not an unencrypted key in PEM form ({error})") from error
+        raise BadCertificate(f"{path} is not an unencrypted key in PEM format ({error})") from error
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise BadCertificate(f"{path} is not an elliptic-curve key")
     return key

@@ -280,7 +280,7 @@ class Transport:
         for link in dirty:
             link.flush()
             if link.backlog_bytes() > limits.PEER_BACKLOG_BYTES_MAX:
-                link.refuse(f"it does not read: {link.backlog_bytes()} bytes are unsent", "disconnected")
+                link.refuse(f"it is not reading: {link.backlog_bytes()} bytes are unsent", "disconnected")
 
     # --- used by Link ---------------------------------------------------------------------
 

@@ -47,7 +47,7 @@ class Calls:
             if not self._send(peer, ("call", number, op, argument, "")):
                 raise Unavailable(f"the leader {peer} cannot be reached", peer)
             self._wake()
-            late = Unavailable(f"the leader {peer} did not answer in {TIMEOUT_S:g} s", peer)
+            late = Unavailable(f"the leader {peer} did not respond in {TIMEOUT_S:g} s", peer)
             self._driver.later(TIMEOUT_S, partial(answered.settle, late))
             return await answered
         finally:

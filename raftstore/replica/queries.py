@@ -19,7 +19,7 @@ from raftstore.net.transport import Transport
 
 Answers = tuple[bytes, ...]
 Worker = Callable[[int, bytes], None]
-"""Sends a numbered query to a worker, whose answer is passed to `Queries.answered`."""
+"""Sends a numbered query to a worker, whose response is passed to `Queries.answered`."""
 
 
 class Queries:

@@ -24,7 +24,7 @@ class QuorumLog:
         """Check the quorum; call it about once a second."""
         if self._has_quorum(now):
             if self._is_logged and self._missing_since is not None:
-                log.warning("writes are possible again, after %.0f s without", now - self._missing_since)
+                log.warning("writes are available again after %.0f s", now - self._missing_since)
             self._missing_since, self._is_logged = None, False
         elif self._missing_since is None:
             self._missing_since = now

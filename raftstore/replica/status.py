@@ -68,7 +68,7 @@ class StatusReporter:
         if node.leader is None:
             return f"no leader: {', '.join(reached)} of {', '.join(node.voters)} are electing one"
         if self._links.connected(node.leader):
-            return f"the leader {node.leader} did not answer in time"
+            return f"the leader {node.leader} did not respond in time"
         return f"the leader {node.leader} cannot be reached from {me}"
 
     # --- inside -------------------------------------------------------------------------------

@@ -217,7 +217,7 @@ class Forwarder:
     def _error(self, waiting: _Waiting) -> StoreError:
         if waiting.doubtful > 0:
             return UnknownOutcome(
-                f"the write was sent to the leader, which did not answer in time ({self._why})"
+                f"the write was sent to the leader, which did not respond in time ({self._why})"
             )
         return Unavailable(self._why, self._route)
 

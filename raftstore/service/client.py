@@ -269,11 +269,11 @@ class SocketStore:
         """Fail a request at its deadline. If it was not sent although the store is connected, this process is
         overloaded."""
         if request.sent and request.op == "submit":
-            self._fail(request, UnknownOutcome("the store did not answer in time"))
+            self._fail(request, UnknownOutcome("the store did not respond in time"))
         elif self._connection is None:
             self._fail(request, Unavailable(f"the store at {self.path} cannot be reached"))
         elif request.sent:
-            self._fail(request, Unavailable("the store did not answer in time"))
+            self._fail(request, Unavailable("the store did not respond in time"))
         else:
             self._fail(
                 request,
@@ -310,7 +310,7 @@ class SocketStore:
                 if request is not None:
                     self._fail(request, error_from_wire(name, message, details))
             case _:
-                raise ValueError("malformed answer")
+                raise ValueError("malformed response")
 
     async def _stay_connected(self) -> None:
         """Keep one connection for requests. After a reconnect, send those without a response again, in order."""

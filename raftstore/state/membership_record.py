@@ -148,9 +148,9 @@ def unfinished(record: MembershipRecord, voters: Collection[str]) -> str:
     """Describe the change that is under way; "" when the voters are as wanted."""
     for node_id, line in sorted(record.items()):
         if line.wanted is Wanted.VOTER and node_id not in voters:
-            return f"{node_id} is still to become a voter"
+            return f"{node_id} is waiting to become a voter"
         if line.wanted is Wanted.REMOVED and node_id in voters:
-            return f"{node_id} is still to be removed"
+            return f"{node_id} is waiting to be removed"
     return ""
 
 

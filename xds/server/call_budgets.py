@@ -55,7 +55,7 @@ class CallBudgets:
             if self._streams[token] >= self._streams_per_token:
                 raise StreamRefused(
                     "RESOURCE_EXHAUSTED",
-                    f"the token has {self._streams[token]} streams already; give each proxy its own token, or raise "
+                    f"the token has {self._streams[token]} open streams; give each proxy its own token, or raise "
                     "xdsServer.streams.perToken",
                 )
             self._streams[token] += 1

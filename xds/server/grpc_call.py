@@ -139,7 +139,7 @@ class Call:
         if len(self._received) >= _PREFIX.size:
             is_compressed, length = _PREFIX.unpack_from(self._received)
             if is_compressed:
-                self.end("UNIMPLEMENTED", "request: compression is not supported; switch it off")
+                self.end("UNIMPLEMENTED", "request: compression is not supported; disable it")
             elif length > bytes_max:
                 self.end("RESOURCE_EXHAUSTED", f"request: exceeds {bytes_max} bytes")
             elif len(self._received) >= (end := _PREFIX.size + length):

@@ -204,4 +204,4 @@ async def count_for_token(admission: Admission, peer: Peer) -> None:
 
 
 STAGES = (wait_until_current, authenticate, rate_limit, register, authorize_stored, count_for_token)
-"""Each stage returns to let the stream go on, or raises StreamRefused."""
+"""Each stage returns to let the stream continue, or raises StreamRefused."""

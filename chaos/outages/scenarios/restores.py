@@ -122,7 +122,7 @@ async def restore_and_a_start_from_the_cache(rig: Rig) -> None:
     await backend.start()
     await rig.watch(5)
     rig.check((await held(cluster)).get("backend-1") == "differs", "the proxy got the retired CA")
-    rig.check("Envoy starts with its configuration of" in backend.log(), "the cache was not used")
+    rig.check("Envoy starts with the configuration cached at" in backend.log(), "the cache was not used")
 
 
 @scenario(NeverBackwards)

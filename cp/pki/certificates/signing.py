@@ -38,7 +38,7 @@ class Order(NamedTuple):
 
 
 IssueRemotely = Callable[[Remote, Order], Awaitable[Leaf]]
-"""Gets a certificate from an external authority (cp/pki/external/). Raises NotSigned."""
+"""Gets a certificate from an external CA (cp/pki/external/). Raises NotSigned."""
 
 
 def ca_of(backend: Backend) -> Ca | Remote:

@@ -43,7 +43,7 @@ def roots_of(chain: bytes, now_s: float) -> bytes:
 
 def verify_chain(answer: bytes, key: PrivateKey, uris: Sequence[str], roots: bytes, now_s: float) -> Leaf:
     """The certificate with its intermediates, valid while all of them are. Raises ExternalError with the remedy."""
-    leaf, *others = _parsed(answer, "the answer")
+    leaf, *others = _parsed(answer, "the response")
     if leaf.public_key() != key.public_key():
         raise ExternalError("the certificate's key does not match the request")
     names = _extension(leaf, x509.SubjectAlternativeName)

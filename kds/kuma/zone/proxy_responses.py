@@ -55,7 +55,7 @@ async def serve_requests(
         responses.discard(response)
         if not response.cancelled() and response.exception() is not None:
             log.debug(
-                "a request of Global was not answered: %s", response.exception()
+                "failed to respond to a request from Global: %s", response.exception()
             )  # the stream has ended
 
     try:
@@ -81,7 +81,7 @@ async def respond_to(method: str, request: Any, inspect: Inspect) -> bytes:
     response: dict[str, Any] = {"request_id": request.request_id}
     try:
         if key.kind not in _KINDS:
-            raise CannotInspect(f"resource_type: {key.kind[:80]!r} is not a kind of proxies")
+            raise CannotInspect(f"resource_type: {key.kind[:80]!r} is not a proxy kind")
         async with asyncio.timeout(TIMEOUT_S):
             result = await inspect(key, path, _query(request))
         if len(result) > MESSAGE_BYTES_MAX - _HEAD_BYTES:

@@ -45,8 +45,8 @@ class _Granted(msgspec.Struct, frozen=True, rename="camel"):
 
 @command()
 @click.option("--print-token", is_flag=True, help="print the token instead of saving it")
-@click.option("--overwrite", is_flag=True, help="replace a saved token that is not of a login")
-@click.option("--allow-http", is_flag=True, help="also without TLS to the control plane")
+@click.option("--overwrite", is_flag=True, help="replace a saved token that did not come from a login")
+@click.option("--allow-http", is_flag=True, help="allow logging in without TLS to the control plane")
 @output_option()
 @connection_options
 def login(print_token: bool, overwrite: bool, allow_http: bool, output: str, connection: Connection) -> None:
@@ -90,7 +90,7 @@ def logout(output: str, connection: Connection) -> None:
     control_plane = connection.control_plane()
     if not _is_of_login(control_plane.token):
         raise CommandError(
-            "not logged in: there is no token of `raftmesh login`; for others see `raftmesh revoke`"
+            "not logged in: there is no token from `raftmesh login`; for other tokens see `raftmesh revoke`"
         )
     try:
         connection.client().call("POST", "/logout")
@@ -140,7 +140,7 @@ def _read(body: Any, form: type[T]) -> T:
     try:
         return msgspec.convert(body, form)
     except msgspec.ValidationError as error:
-        raise CommandError(f"the response is not that of a login: {error}") from None
+        raise CommandError(f"invalid login response: {error}") from None
 
 
 def _is_of_login(token: str) -> bool:

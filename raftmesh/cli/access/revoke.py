@@ -30,7 +30,7 @@ class TokenFlags:
     """Which tokens of one type to revoke."""
 
     name: str = flag("--name", default="", help="all tokens that were issued for this name so far")
-    token_id: str = flag("--id", default="", help="the token with this claim jti")
+    token_id: str = flag("--id", default="", help="the token with this jti claim")
 
     def request(self, token_type: str, mesh: str = "") -> dict[str, str]:
         """Return the body of the request."""

@@ -23,7 +23,7 @@ from raftmesh.cli.doctor import patterns, proxies, replicas
 from raftmesh.cli.doctor.results import CheckResult, Status, count, print_fitted, report
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names, mesh_option, stored_name
-from raftmesh.cli.output import Progress, is_terminal, show
+from raftmesh.cli.output import Progress, is_terminal, pluralize, show
 from raftmesh.cli.parameters import DURATION, PATH, TABLE, output_option
 from raftmesh.client.client import kind_of
 from raftmesh.client.contexts import ControlPlane
@@ -52,7 +52,7 @@ def _complete_proxy(ctx: click.Context, param: click.Parameter, incomplete: str)
     "during_s",
     type=DURATION,
     default="0s",
-    help="of a proxy, count only the failures of the next time, e.g. 10s",
+    help="for a proxy: count only the failures during this period, e.g. 10s",
 )
 @click.option(
     "--wait",
@@ -61,8 +61,8 @@ def _complete_proxy(ctx: click.Context, param: click.Parameter, incomplete: str)
     default="0s",
     help="repeat until there is no error, for at most this time, e.g. 2m",
 )
-@click.option("-q", "--quiet", is_flag=True, help="leave out what is ok")
-@output_option((*TABLE, "wide"), "wide: on a terminal, also the messages of the checks that are ok")
+@click.option("-q", "--quiet", is_flag=True, help="omit checks that pass")
+@output_option((*TABLE, "wide"), "wide: on a terminal, also show the messages of checks that pass")
 @connection_options
 def doctor(
     part: str | None,
@@ -89,7 +89,7 @@ def doctor(
             if not count(results, "error") or time.monotonic() >= deadline:
                 break
             progress.show(
-                f"{count(results, 'error')} errors; retrying for {deadline - time.monotonic():.0f} s"
+                f"{pluralize(count(results, 'error'), 'error')}; retrying for {deadline - time.monotonic():.0f} s"
             )
             time.sleep(RETRY_S)
     shown = [each for each in results if not quiet or each.status != "ok"]
@@ -108,7 +108,7 @@ def _check_arguments(part: str | None, name: str, mesh: str, config: Path | None
     if part not in PROXIES and (name or during_s):
         raise CommandError("NAME and --during: are for one proxy, as in `raftmesh doctor dataplane NAME`")
     if mesh and part not in (None, "dataplane"):
-        raise CommandError(f"--mesh: does not apply to {part}; leave it out")
+        raise CommandError(f"--mesh: does not apply to {part}; omit it")
 
 
 def _of_proxy(connection: Connection, part: str, name: str, mesh: str, during_s: float) -> list[CheckResult]:

@@ -35,7 +35,7 @@ def of_meshes(client: Client, mesh: str) -> list[CheckResult]:
     rows = [_row(each) for each in diagnostics.items if each.code not in _OF_REPLICAS]
     if more := diagnostics.total - len(diagnostics.items):
         rows.append(
-            CheckResult("meshes", "proxies", "warning", f"{more} more are not shown; mend the others first")
+            CheckResult("meshes", "proxies", "warning", f"{more} more are not shown; fix the others first")
         )
     rows += _failing_calls(client, params)
     response = client.call("GET", "/troubles/handshakes", params=params, missing_ok=True)
@@ -43,11 +43,11 @@ def of_meshes(client: Client, mesh: str) -> list[CheckResult]:
     if response.status != 404:
         sample = decode_response(response.body, SampledDiagnostics)
     rows += map(_row, sample.items)
-    rows = rows or [CheckResult(mesh or "meshes", "proxies", "ok", "no proxy or service is in trouble")]
+    rows = rows or [CheckResult(mesh or "meshes", "proxies", "ok", "no problems with proxies or services")]
     if sample.read < sample.proxies:
-        message = f"{sample.read} of {sample.proxies} proxies told whether they turn away clients"
+        message = f"{sample.read} of {sample.proxies} proxies reported whether they are rejecting clients"
         rows.append(
-            CheckResult("meshes", "mTLS", "ok", f"{message}; a sample, of those that replicas can reach")
+            CheckResult("meshes", "mTLS", "ok", f"{message}; sampled from those that replicas can reach")
         )
     return rows
 
@@ -100,9 +100,11 @@ def of_proxy(client: Client, kind: str, mesh: str, name: str, during_s: float) -
     proxy = next((each for each in topology["proxies"] if _key(each) == own), None)
     if proxy is None or proxy["status"] == "offline":
         state = (
-            f"is disconnected since {proxy['since']}" if proxy and proxy["since"] else "has never connected"
+            f"has been disconnected since {proxy['since']}"
+            if proxy and proxy["since"]
+            else "has never connected"
         )
-        remedy = "start `raftmesh dp run`; its log names a wrong address, CA or token"
+        remedy = "start `raftmesh dp run`; its log shows whether the address, CA or token is wrong"
         return [*results, CheckResult(where, "connection", "error", f"{state}; {remedy}")]
     versions = f"runner {proxy['version']}, Envoy {proxy['envoyVersion']}"
     results.append(CheckResult(where, "connection", "ok", f"connected since {proxy['since']}; {versions}"))
@@ -118,7 +120,11 @@ def _token(client: Client, where: str, proxy: tuple[str, str, str]) -> Iterator[
         "items", ()
     ):
         is_over = datetime.fromisoformat(expiration["expires"]).timestamp() <= time.time()
-        renewal = "its runner renews it while it runs" if expiration["renews"] else "it does not renew itself"
+        renewal = (
+            "its runner renews it automatically"
+            if expiration["renews"]
+            else "it is not renewed automatically"
+        )
         yield CheckResult(where, "token", "error" if is_over else "ok", f"{expiration['message']}; {renewal}")
 
 
@@ -179,5 +185,5 @@ def _of_envoy(client: Client, path: str, where: str, during_s: float) -> list[Ch
     )
     if not failures:
         period = f"in {during_s:g} s" if during_s else "since it started"
-        rows.append(CheckResult(where, "requests", "ok", f"Envoy counted no failure {period}"))
+        rows.append(CheckResult(where, "requests", "ok", f"Envoy counted no failures {period}"))
     return rows

@@ -63,7 +63,7 @@ def _log_check(client: Client, where: str) -> CheckResult:
     try:
         client.call("GET", "/meshes", params={"consistency": "linearizable", "size": "1"})
     except CommandError as error:
-        remedy = "give it time to catch up; if this lasts, check its disk and its network"
+        remedy = "give it time to catch up; if this persists, check its disk and its network"
         return CheckResult(where, "log", "error", f"cannot read the newest writes: {error}; {remedy}")
     return CheckResult(where, "log", "ok", "has applied all committed writes")
 
@@ -73,7 +73,7 @@ def clock_check(response: ReplicaChecks, before_s: float, after_s: float) -> Che
     where, then_s = response.id, datetime.fromisoformat(response.time).timestamp()
     difference_s = max(before_s - then_s, then_s - after_s, 0.0)
     if difference_s <= CLOCK_DIFFERENCE_MAX_S:
-        return CheckResult(where, "clock", "ok", "agrees with this machine's")
+        return CheckResult(where, "clock", "ok", "in sync with this machine's")
     remedy = "synchronise both, or certificates and tokens may be refused"
     return CheckResult(
         where, "clock", "warning", f"differs from this machine's by {difference_s:.0f} s; {remedy}"
@@ -112,7 +112,7 @@ def _members(members: Sequence[ClusterMember], asked: set[str]) -> Iterator[Chec
     voters = sum(each.role not in ("observer", "removed") for each in members)
     pending = [each.id for each in members if each.wanted in ("voter", "removed")]
     if pending:
-        remedy = "start the new replica, or give it up with `raftmesh cluster remove`"
+        remedy = "start the new replica, or abandon the change with `raftmesh cluster remove`"
         yield CheckResult(
             CLUSTER, "members", "warning", f"a change of {', '.join(pending)} is pending; {remedy}"
         )
@@ -122,5 +122,5 @@ def _members(members: Sequence[ClusterMember], asked: set[str]) -> Iterator[Chec
             CLUSTER, "members", "warning", f"{message}; add one with `raftmesh cluster token --voter`"
         )
     if others := [each.id for each in members if each.connected and each.id not in asked]:
-        remedy = "name their APIs in the context, or with --cp-address"
+        remedy = "add their API addresses to the context, or with --cp-address"
         yield CheckResult(CLUSTER, "members", "warning", f"not checked: {', '.join(others)}; {remedy}")

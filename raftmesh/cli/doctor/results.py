@@ -9,7 +9,7 @@ from typing import Literal, NamedTuple, TypeVar
 import msgspec
 
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.output import printable, style_text, write_raw
+from raftmesh.cli.output import pluralize, printable, style_text, write_raw
 from raftmesh.cli.tables import table
 
 T = TypeVar("T")
@@ -69,7 +69,9 @@ def print_fitted(results: Sequence[CheckResult], columns: int, *, folds_ok: bool
 
 
 def _totals(results: Sequence[CheckResult]) -> str:
-    return f"{count(results, 'error')} errors, {count(results, 'warning')} warnings\n"
+    return (
+        f"{pluralize(count(results, 'error'), 'error')}, {pluralize(count(results, 'warning'), 'warning')}\n"
+    )
 
 
 def decode_response(body: object, struct: type[T]) -> T:
@@ -78,5 +80,5 @@ def decode_response(body: object, struct: type[T]) -> T:
         return msgspec.convert(body, struct)
     except msgspec.ValidationError as error:
         raise CommandError(
-            f"unexpected response: {error}; use a command of the control plane's release"
+            f"unexpected response: {error}; use the same raftmesh release as the control plane"
         ) from None

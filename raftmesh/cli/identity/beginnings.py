@@ -57,13 +57,15 @@ def to_identity(
         and identity is not None
         and state.view.get("MeshIdentity", state.mesh, identity["name"]) is None
     ):
-        raise CommandError("--from: required, since all proxies have a MeshIdentity; name the one to replace")
+        raise CommandError(
+            "--from: required, since all proxies have a MeshIdentity; specify the one to replace"
+        )
     if is_covered and (backend is None or keep_mtls):
         return None
     if backend is None:
         raise CommandError(
-            f"mesh {state.mesh!r} uses plain text; enable mtls in the Mesh first, then repeat. "
-            "STRICT turns away clients without a proxy: see `raftmesh docs howto/switch-mtls-on`"
+            f"mesh {state.mesh!r} uses plaintext; enable mtls in the Mesh first, then retry. STRICT rejects clients "
+            "without a proxy: see `raftmesh docs howto/switch-mtls-on`"
         )
     identities = () if is_covered else (_new(state, identity or _default_identity(state, left)),)
     return Transition(MIGRATE, Side(backend), Side(backend if keep_mtls else None, identities=identities))
@@ -99,7 +101,7 @@ def rotation(state: MeshState, identity: str, replacement: Replacement, now_s: f
     if not identity and len(identities) != 1:
         names = ", ".join(each.name for each in identities)
         raise CommandError(
-            f"--identity: required; one of {names}" if names else f"mesh {state.mesh!r} has no authority"
+            f"--identity: required; one of {names}" if names else f"mesh {state.mesh!r} has no CA"
         )
     return _rotate_identity(
         state, _identity(state, identity or identities[0].name, "--identity"), replacement
@@ -122,7 +124,7 @@ def _check(replacement: Replacement, now_s: float) -> None:
             )
     chain = certificates_in(replacement.certificate)
     if replacement.certificate and not chain:
-        raise CommandError("--cert-file: has no certificate in PEM")
+        raise CommandError("--cert-file: contains no PEM certificate")
     for error in pair_errors("--cert-file", b"".join(chain), replacement.key) if kind == PROVIDED else ():
         raise CommandError(f"{error.field}: {error.reason}")
     for certificate in map(x509.load_pem_x509_certificate, chain):
@@ -137,14 +139,10 @@ def _rotate_mesh_ca(
     """A builtin CA is replaced inside its Secrets, so that the Mesh stays as its owner has it."""
     mesh, kind, old_name = state.mesh, replacement.type or BUILTIN, backend["name"]
     if not replacement.type and backend["type"] != BUILTIN:
-        raise CommandError(
-            f"the authority is of type {backend['type']}; give --cert-file and --key-file, or --type"
-        )
+        raise CommandError(f"the CA is of type {backend['type']}; give --cert-file and --key-file, or --type")
     current = certificates_in(enabled_roots(state.view, mesh), replacement.current)
     if not current:
-        raise CommandError(
-            "--current-cert-file: required, since no Secret has the certificate of the authority"
-        )
+        raise CommandError("--current-cert-file: required, since no Secret has the CA certificate")
     pair = Pair(b"".join(certificates_in(replacement.certificate)), replacement.key)
     if kind == BUILTIN:
         bits, lifetime_s = ca_settings(state.resource.spec.enabled_ca)
@@ -183,7 +181,8 @@ def _check_distinct(current: list[bytes], chain: bytes) -> None:
             and not (key_id(old) and key_id(new))
         ):
             raise CommandError(
-                "--cert-file: needs another subject than the old authority, as one has no key identifier"
+                "--cert-file: must have a different subject from the old CA, because one of them has no key "
+                "identifier"
             )
 
 
@@ -191,11 +190,9 @@ def _rotate_identity(state: MeshState, identity: Resource, replacement: Replacem
     """The proxies move to a second identity with the same IDs: each zone generates its own CA for it."""
     bundled, old = bundled_of(identity), _stored(state, identity)
     if bundled is None or replacement.type in EXTERNAL_TYPES or replacement.current:
-        raise CommandError(
-            f"MeshIdentity {identity.name!r}: only a bundled authority with its key can be rotated"
-        )
+        raise CommandError(f"MeshIdentity {identity.name!r}: only a bundled CA with its key can be rotated")
     if bundled.ca is not None and not replacement.type:
-        raise CommandError("the authority is provided; give --cert-file and --key-file, or --type builtin")
+        raise CommandError("the CA is provided; give --cert-file and --key-file, or --type builtin")
     name = _successor(identity.name, lambda each: _is_taken(state, each))
     settings = {
         k: v for k, v in old["spec"]["provider"]["bundled"].items() if k not in ("ca", "autogenerate")
@@ -280,7 +277,7 @@ def _is_taken(state: MeshState, name: str) -> bool:
 def _new(state: MeshState, identity: Document) -> Document:
     if _is_taken(state, identity["name"]):
         raise CommandError(
-            f"a MeshIdentity or MeshTrust {identity['name']!r} exists already; choose another name"
+            f"a MeshIdentity or MeshTrust {identity['name']!r} already exists; choose another name"
         )
     return identity
 

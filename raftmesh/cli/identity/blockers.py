@@ -87,7 +87,7 @@ def _gaps(before: MeshState, after: MeshState) -> Iterator[str]:
         old, new = (gap_of(each.view, proxy, on_global=each.on_global) for each in (before, after))
         if new is not None and old is None:
             gaps.setdefault(new.reason, []).append(proxy.display_name)
-    yield from (f"{some_of(names)} would be without identity: {reason}" for reason, names in gaps.items())
+    yield from (f"{some_of(names)} would have no identity: {reason}" for reason, names in gaps.items())
 
 
 def _unverifiable(transition: Transition, before: MeshState, after: MeshState) -> Iterator[str]:
@@ -105,7 +105,7 @@ def _unverifiable(transition: Transition, before: MeshState, after: MeshState) -
     judged = after if transition.roots else before
     chain = b"".join(certificates_in(enabled_roots(judged.view, judged.mesh)))
     if chain and not has_root(chain):
-        yield "the certificate of the Mesh's authority lacks its root, which a trust bundle needs; append it"
+        yield "the Mesh's CA certificate lacks its root, which a trust bundle needs; append it"
 
 
 def _rules_by_client(state: MeshState, renamed: list[Renaming]) -> Iterator[str]:

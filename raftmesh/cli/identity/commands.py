@@ -74,7 +74,9 @@ class StepFlags:
         "--ignore-offline", is_flag=True, help="do not wait for proxies that are not connected"
     )
     force: bool = flag(
-        "--force", is_flag=True, help="wait for no proxy, e.g. if the CA has expired; requests fail"
+        "--force",
+        is_flag=True,
+        help="do not wait for any proxy, e.g. if the CA has expired; requests may fail",
     )
     wait_s: float = flag(
         "--timeout", type=DURATION, default="5m", help="how long to wait for one step (default: 5m)"
@@ -115,7 +117,7 @@ def migrate(
 
     def begin(state: MeshState) -> Transition | None:
         if back and file:
-            raise CommandError("--back and --file exclude each other")
+            raise CommandError("--back and --file are mutually exclusive")
         if back:
             return beginnings.to_mesh_ca(state)
         identity = _identity_in(file, mesh) if file else None
@@ -136,10 +138,13 @@ def migrate(
     default="",
     metavar="NAME",
     shell_complete=complete_names("meshidentity"),
-    help="whose CA (default: Mesh.mtls, or the only MeshIdentity)",
+    help="the owner of the CA (default: Mesh.mtls, or the only MeshIdentity)",
 )
 @click.option(
-    "--type", "ca_type", type=click.Choice(("builtin", "provided", *EXTERNAL_TYPES)), help="of the new CA"
+    "--type",
+    "ca_type",
+    type=click.Choice(("builtin", "provided", *EXTERNAL_TYPES)),
+    help="the type of the new CA",
 )
 @click.option(
     "--cert-file", type=PATH, help="its certificate with all issuers, PEM; of an external one, its roots"
@@ -200,7 +205,7 @@ def _run(
             "all" if flags.force else "offline" if flags.ignore_offline else "none",
         )
         if flags.until and transition.steps.index(transition.step) >= transition.steps.index(flags.until):
-            print(f"paused; `raftmesh mesh {command} --mesh {mesh}` continues, and --abort returns")
+            print(f"paused; `raftmesh mesh {command} --mesh {mesh}` continues, and --abort rolls back")
             return "paused"
         applied, transition = transition, driver.write_next(state, transition)
         if transition is None:
@@ -257,16 +262,14 @@ def _check_place(driver: Driver, state: MeshState, transition: Transition) -> No
 
 
 def _plan_lines(state: MeshState, transition: Transition) -> Iterator[str]:
-    target = (
-        f"a new authority in {_issuers(transition.new)}" if transition.roots else _issuers(transition.new)
-    )
+    target = f"a new CA in {_issuers(transition.new)}" if transition.roots else _issuers(transition.new)
     yield f"mesh {state.mesh!r}: from {_issuers(transition.old)} to {target}"
     yield from _limited(
         [f"    {', '.join(old)} -> {', '.join(new)}" for old, new, _ in renamings(state, transition)]
     )
     yield from (f"{number}. {TITLES[step]}" for number, step in enumerate(transition.steps, 1))
     if transition.new.backend and not transition.old.backend and not transition.aborted:
-        yield "The backend gets the mode STRICT, whatever it had before: only a MeshTLS allows plain text."
+        yield "The backend gets the mode STRICT, whatever it had before: only a MeshTLS allows plaintext."
     if not transition.roots:
         yield "Inbound listeners are replaced: TCP connections that last longer than the drain time are closed."
 
@@ -311,7 +314,7 @@ def skip_proxies(mesh: str, yes: bool, output: str, connection: Connection) -> i
     """Continue a switch of mTLS without the proxies that it waits for."""
     client = connection.client()
     if not (proxies := _awaited_by_switch(client, mesh)):
-        show(output, {"skipped": []}, "no switch of mTLS waits for a proxy")
+        show(output, {"skipped": []}, "no mTLS rollout is waiting for a proxy")
         return 0
     with narration(output):
         print(*_awaited_lines(proxies), sep="\n")
@@ -320,7 +323,7 @@ def skip_proxies(mesh: str, yes: bool, output: str, connection: Connection) -> i
             return 1
     path = f"/cluster/mtls-steps/{quote(mesh, safe='')}/skip"
     skipped = client.call("POST", path, body={"proxies": list(proxies)}).body["skipped"]
-    show(output, {"skipped": skipped}, f"proxies that this switch no longer waits for: {len(skipped)}")
+    show(output, {"skipped": skipped}, f"proxies that this rollout no longer waits for: {len(skipped)}")
     return 0
 
 
@@ -330,12 +333,12 @@ def _awaited_by_switch(client: Client, mesh: str) -> dict[str, str]:
 
 
 def _awaited_lines(proxies: Mapping[str, str]) -> list[str]:
-    return _limited([f"the switch of mTLS waits for {name}: {why}" for name, why in proxies.items()])
+    return _limited([f"the mTLS rollout is waiting for {name}: {why}" for name, why in proxies.items()])
 
 
 def _status_document(state: MeshState) -> dict[str, Any]:
     backend = state.resource.spec.enabled_ca
-    unknown = "each zone has its status" if state.on_global else "not checked yet"
+    unknown = "see its status in each zone" if state.on_global else "not checked yet"
     online = (each.spec.mtls for each in state.all("DataplaneInsight") if each.spec.is_online)
     gaps = ((each, gap_of(state.view, each, on_global=state.on_global)) for each in state.all("Dataplane"))
     transition = transition_of(state.view, state.mesh)
@@ -373,7 +376,7 @@ def _status_lines(document: Mapping[str, Any]) -> Iterator[str]:
     backend, transition = document["mtls"], document["transition"]
     yield 'Mesh.mtls: {type} backend "{name}", {mode}'.format_map(backend) if backend else "Mesh.mtls: off"
     if document["permissive"]:
-        yield "MeshTLS: Permissive; plain text is accepted, too"
+        yield "MeshTLS: Permissive; plaintext is also accepted"
     yield from map('MeshIdentity "{name}": {status}'.format_map, document["identities"])
     yield from map('MeshTrust "{name}": {trustDomain}'.format_map, document["trusts"])
     for issuer, count in document["proxiesByIssuer"].items():
@@ -406,7 +409,7 @@ def trust_zones(mesh: str, yes: bool, output: str, connection: Connection) -> No
         for trust in trusts:
             print(f'MeshTrust "{trust["name"]}": all zones trust {trust["spec"]["trustDomain"]}')
         if not trusts:
-            print("nothing to do: all authorities that zones have reported are trusted")
+            print("nothing to do: all CAs that zones have reported are trusted")
         is_confirmed = bool(trusts) and confirm_write(yes)
     if is_confirmed:
         driver.client.call("POST", "/transactions", body={"operations": writes})

@@ -30,11 +30,11 @@ POLL_S = 0.3
 # Seconds between two lines that say what is awaited.
 REPORT_S = 5.0
 TITLES = {
-    "prepare": "create the new authority, and announce the new identities",
-    "trust": "all proxies trust both authorities",
-    "issue": "all proxies get certificates of the new authority",
-    "drop": "remove the old authority",
-    "verify": "no proxy trusts the old authority",
+    "prepare": "create the new CA and announce the new identities",
+    "trust": "all proxies trust both CAs",
+    "issue": "all proxies get certificates from the new CA",
+    "drop": "remove the old CA",
+    "verify": "no proxy trusts the old CA",
 }
 _OF_PROGRESS = (
     "Secret",
@@ -123,7 +123,7 @@ class Driver:
                     time.sleep(POLL_S)
                     continue
                 raise CommandError(
-                    f"{', '.join(changed)}: changed meanwhile; run the command again to repeat the step"
+                    f"{', '.join(changed)}: changed in the meantime; run the command again to repeat the step"
                 )
             if not (reasons := wait_reasons(state, transition, ignored)):
                 return state
@@ -151,7 +151,7 @@ def refuse_if_blocked(state: MeshState, transition: Transition) -> None:
     """Raise CommandError with all that the transition would break."""
     if blockers := list(find_blockers(state, transition)):
         raise CommandError(
-            "\n* ".join(["requests would fail, or be judged differently; change this first:", *blockers])
+            "\n* ".join(["requests would fail or be authorized differently; fix this first:", *blockers])
         )
 
 

@@ -25,7 +25,7 @@ from xds.model.inputs.cross_mesh_listeners import enabled_roots
 
 _TITLES = {
     "trust": "step 1 of 3 (trust): all proxies trust both CAs",
-    "issue": "step 2 of 3 (issue): all proxies get certificates of the CA that Global has",
+    "issue": "step 2 of 3 (issue): all proxies get certificates from Global's CA",
     "drop": "step 3 of 3 (drop): no proxy trusts the other CA",
 }
 

@@ -25,7 +25,7 @@ from xds.model.inputs.endpoints import candidates, service_selector
 
 Ignored = Literal["none", "offline", "all"]
 """The proxies that are not waited for."""
-OFFLINE = "not connected, but perhaps still serving (--ignore-offline goes on without them)"
+OFFLINE = "not connected, but perhaps still serving (--ignore-offline continues without them)"
 HELD = "held after a restore, and sent no step; see `raftmesh cluster held` in their zone"
 
 
@@ -88,7 +88,7 @@ def _lateness(state: MeshState, transition: Transition, insight: Resource) -> st
 
 def _await_cas(state: MeshState, transition: Transition) -> Iterator[str]:
     if transition.new.backend and not enabled_roots(state.view, state.mesh):
-        yield "the authority of the Mesh is not created yet"
+        yield "the Mesh's CA has not been created yet"
     zones = {state.zone} if state.zone else {each.zone for each in state.all("Dataplane")}
     for name in (each["name"] for each in transition.new.identities):
         identity = MESH_IDENTITY.get(state.view, state.mesh, name)

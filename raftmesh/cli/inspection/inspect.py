@@ -65,7 +65,7 @@ class InspectFlags:
     gateway: bool = flag("--gateway", is_flag=True, help="dataplanes that are gateways")
     ingress: bool = flag("--ingress", is_flag=True, help="dataplanes that are ingresses (before Kuma 1.2)")
     new_api: bool = flag("--new-api", is_flag=True, help="with a policy: only the names of the proxies")
-    offset: int = flag("--offset", default=0, help="with --new-api: skip so many proxies")
+    offset: int = flag("--offset", default=0, help="with --new-api: skip this many proxies")
     aspect: str | None = flag(
         "--type",
         type=click.Choice(PROXY_TYPES),
@@ -121,7 +121,7 @@ def inspect(
     if not name:
         raise CommandError(f"inspect {kind_name} needs a NAME; lists: {', '.join(sorted(_LISTS))}")
     if output in ("wide", "name"):
-        raise CommandError(f"-o {output}: applies only to lists; leave out NAME")
+        raise CommandError(f"-o {output}: applies only to lists; omit NAME")
     kind = kind_of(_PROXIES.get(kind_name, kind_name))
     if kind_name in _PROXIES:
         aspect = _checked_aspect(kind, flags, at)

@@ -66,7 +66,7 @@ def _suffix(aspect: str, part: Part) -> str:
     if aspect not in ("policies", "routes"):
         raise CommandError("--inbound and --outbound need --type=policies or --type=routes")
     if inbound and outbound:
-        raise CommandError("--inbound and --outbound exclude each other")
+        raise CommandError("--inbound and --outbound are mutually exclusive")
     if route and not outbound:
         raise CommandError("--route needs --outbound")
     if aspect == "routes":

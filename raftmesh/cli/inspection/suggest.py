@@ -51,7 +51,7 @@ def suggest(what: str, mesh: str, since_s: float, strict: bool, output: str, con
         return
     observed = human_duration(coverage["observedSeconds"])
     remarks = [
-        f"Fits the calls in mesh {mesh} during {observed} of observation since {coverage['since']}.",
+        f"Based on the calls in mesh {mesh} during {observed} of observation since {coverage['since']}.",
         *(f"Warning: {each}" for each in warnings),
         *(f"Note: {each}" for each in response["notes"]),
         *([UNVERIFIED] if response["items"] else []),

@@ -42,7 +42,7 @@ _OWN_SCREEN, _FORMER_SCREEN, _CLEAR = "\033[?1049h", "\033[?1049l", "\033[H\033[
     "window_s",
     type=DURATION,
     default="0s",
-    help="show means over this time, 1m to 1h (default: the newest reports)",
+    help="show averages over this period, 1m to 1h (default: the latest reports)",
 )
 @click.option("--once", is_flag=True, help="print the table once, also on a terminal")
 @output_option(TABLE, "json, yaml: the API's response, once")
@@ -76,7 +76,9 @@ def screen(lines: list[str], width: int, height: int) -> str:
     """As much of the lines as fits a terminal, and a last line that says how much does not."""
     shown = lines[: max(height - 1, 1)]
     more = (
-        f"{len(lines) - len(shown)} more: name a service, or use --once. " if len(shown) < len(lines) else ""
+        f"{len(lines) - len(shown)} more: specify a service, or use --once. "
+        if len(shown) < len(lines)
+        else ""
     )
     return "\n".join(line[:width] for line in [*shown, f"{more}Ctrl-C quits."])
 
@@ -84,7 +86,7 @@ def screen(lines: list[str], width: int, height: int) -> str:
 def lines_of(answer: Json) -> list[str]:
     """A heading, the warnings and the table, for an answer of `GET /traffic`. Columns that say nothing are left out."""
     edges, window_s = answer["edges"], answer["windowSeconds"]
-    window = f"means over {window_s:g}s" if window_s else "newest reports"
+    window = f"averages over {window_s:g}s" if window_s else "newest reports"
     lines = [f"{answer['time']}, {window}, reporting proxies: {answer['proxies']}"]
     lines += [f"Warning: {each}" for each in answer["warnings"]]
     if not edges:

@@ -17,7 +17,7 @@ _OF_ALL_COMMANDS = {
     "ENVIRONMENT": {
         "RAFTMESH_CP_ADDRESS": "URLs of the API, separated by commas, instead of a context",
         "RAFTMESH_CP_TOKEN": "the token for these addresses, or for those of --cp-address",
-        "NO_COLOR": "print no colours",
+        "NO_COLOR": "disable coloured output",
     },
     "FILES": {
         "~/.raftmesh/config": "the contexts: control planes, and the tokens for them",

@@ -18,23 +18,23 @@ sync mesh/ --reason "commit 4f2a9c1"  # write what changed in a folder, and dele
 sync mesh/ --check  # in CI: fail if the control plane differs from the folder
 delete -f timeout.yaml  # all resources of a file, or none
 delete meshtimeout slow --reason "not needed"  # delete it, and record why
-delete dataplanes --silent  # delete all that lost their stream without a goodbye
+delete dataplanes --silent  # delete all that disconnected without deregistering
 export --profile all -a > all.yaml  # everything, with secrets
 history  # the latest changes by users
 history meshtimeout slow  # who changed it, when and why
 history --all -o jsonl --since 42 --follow  # the audit log, as a stream
 diff meshtimeout slow --from 40 --to 42  # what changed between two log indexes
 watch meshtimeout --mesh default  # all changes of a kind
-undo  # print the plan to revert the latest change; --yes carries it out
+undo  # print the plan to revert the latest change; --yes applies it
 undo 42 --yes  # revert the transaction with that log index
-rollback --mesh default --to 2026-05-04T10:00:00Z  # print the plan; --yes carries it out
+rollback --mesh default --to 2026-05-04T10:00:00Z  # print the plan; --yes applies it
 status  # replicas, meshes and problems on one screen
 doctor  # what is broken, and what to do
 doctor dataplane web-1 --during 10s  # why requests through this proxy fail now
 doctor replicas --wait 2m --quiet  # after a restart: wait until all replicas have caught up
 doctor --config /etc/raftmesh/config.yaml  # check settings and certificates before a start
 top  # who calls whom, live
-top backend --window 10m --once  # the means of one service
+top backend --window 10m --once  # the averages of one service
 inspect dataplanes  # state, version and certificate of each proxy
 inspect dataplane web-1 --type status  # what Envoy acknowledged and rejected
 explain meshtimeout.spec.to.default  # the fields of a kind
@@ -67,7 +67,7 @@ restore mesh.backup --config /etc/raftmesh/config.yaml  # on each replica of a c
 log verify /var/lib/raftmesh  # check every byte of a stopped replica
 zone status  # the links between zones and the global control plane
 zone join https://global:5682 --ca-cert-file global-ca.pem  # connect a running zone
-migrate kuma --address https://kuma:5682 --ca-cert-file ca.pem --token "$TOKEN"  # the plan; --yes carries it out
+migrate kuma --address https://kuma:5682 --ca-cert-file ca.pem --token "$TOKEN"  # the plan; --yes applies it
 generate dataplane-token -f web-1.yaml --valid-for 30d  # for one proxy
 generate join-token -f web-1.yaml --uses 10  # for the machines of an auto-scaling group
 generate user-token --name jane --group ops --valid-for 24h  # for the API

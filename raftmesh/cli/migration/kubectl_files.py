@@ -63,7 +63,7 @@ def write_files(directory: Path, files: Mapping[str, Sequence[Manifest]]) -> lis
     try:
         directory.mkdir(parents=True, exist_ok=True)
         if any(directory.iterdir()):
-            raise CommandError(f"--output-dir: {directory} is not empty; name a new directory")
+            raise CommandError(f"--output-dir: {directory} is not empty; specify a new directory")
         for name in filter(files.get, COMMANDS):
             path = directory / name
             with private_file(path) as file:

@@ -128,7 +128,7 @@ def _in_zones_of_kuma(external: Document) -> Difference:
 def _identified(client: Client) -> Inventory:
     index = client.call("GET", "/").body
     if not isinstance(index, dict) or not isinstance(index.get("version"), str):
-        raise CommandError("--address: not the API of a control plane; expected e.g. http://kuma:5681")
+        raise CommandError("--address: not a control plane API; expected e.g. http://kuma:5681")
     config = _config(client)
     zone = at(config, "multizone", "zone")
     return Inventory(

@@ -17,7 +17,7 @@ from raftmesh.cli.migration.kept_settings import what_they_allow
 from raftmesh.cli.migration.kuma import COMPUTED, Inventory
 from raftmesh.cli.migration.older.mesh import TRANSLATED_FROM, format_names
 from raftmesh.cli.migration.selection import Action, Item, Migration, Outcome, key_of
-from raftmesh.cli.output import confirm_write, render
+from raftmesh.cli.output import confirm_write, pluralize, render
 from raftmesh.cli.parameters import FILE, PATH, flag
 from raftmesh.cli.resources.export import USER_KEYS
 from raftmesh.cli.tables import table
@@ -84,7 +84,7 @@ class MigrateFlags:
     allow_breaking_changes: bool = flag(
         BREAKING_FLAG,
         is_flag=True,
-        help="write although some requests would fare differently with the translations of older kinds",
+        help="write even if the translated legacy policies would handle some requests differently",
     )
     verbose: bool = flag("--verbose", is_flag=True, help="list every resource, unchanged ones included")
     yes: bool = flag("--yes", is_flag=True, help="do not ask for confirmation")
@@ -113,7 +113,7 @@ def settings_of(target: Client, found: Inventory) -> dict[str, Any]:
     rights to write of a zone's resources differ from those of a global control plane."""
     index = target.call("GET", "/").body
     if not isinstance(index, dict) or "raftmesh" not in index:
-        raise CommandError("--cp-address: the target is not a control plane of raftmesh")
+        raise CommandError("--cp-address: the target is not a raftmesh control plane")
     response = target.call("GET", "/config").body
     config = response if isinstance(response, dict) else {}
     mode = config.get("mode", "zone")
@@ -265,7 +265,7 @@ def is_incomplete(found: Inventory, made: Migration) -> bool:
 def report_lines(found: Inventory, made: Migration, outcome: Outcome) -> Iterator[str]:
     """Yield what was done, and what remains to be done by hand."""
     kept, skipped = len(made.of("keep")), len(made.of("skip"))
-    yield f"report: {outcome.written} written in {outcome.transactions} transactions, {kept} unchanged"
+    yield f"report: {outcome.written} written in {pluralize(outcome.transactions, 'transaction')}, {kept} unchanged"
     yield f"{skipped} not copied, {len(made.of('refuse'))} could not be copied"
     yield from (f"failed: a transaction of {count} resources: {reason}" for count, reason in outcome.failed)
     if outcome.differing:

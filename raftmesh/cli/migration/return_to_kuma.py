@@ -26,7 +26,7 @@ from raftmesh.cli.migration.global_source import GlobalInventory, read_global
 from raftmesh.cli.migration.manifests import add_manifests
 from raftmesh.cli.migration.reports import INCOMPLETE, MigrateFlags, Result, plan_entry
 from raftmesh.cli.migration.selection import key_of
-from raftmesh.cli.output import Progress, confirm_write, print_coloured
+from raftmesh.cli.output import Progress, confirm_write, pluralize, print_coloured
 from raftmesh.cli.resources.export import in_order
 from raftmesh.client.client import Client, path_of
 
@@ -66,7 +66,9 @@ def copy_back(flags: MigrateFlags, source: Client, target: Client) -> Result:
     if changes and not confirm_write(flags.yes):
         return Result(0, plan)
     failed = [problem for change in changes if (problem := _write(source, change))]
-    print(f"report: {len(changes) - len(failed)} changes written to the source, {len(failed)} failed")
+    print(
+        f"report: {pluralize(len(changes) - len(failed), 'change')} written to the source, {len(failed)} failed"
+    )
     if changes and not failed:
         failed = _differing(source, target, changes)
     print(
@@ -81,8 +83,8 @@ def _for_kubectl(found: GlobalInventory, changes: Sequence[Change], directory: P
     kubectl_files.check_names(sorted({*there, *(change.key for change in changes)}))
     if directory is None:
         raise CommandError(
-            "--output-dir: required, because the API of a Kuma on Kubernetes is read-only; name a directory for the "
-            "manifests of these changes"
+            "--output-dir: required, because the API of a Kuma on Kubernetes is read-only; specify a directory for "
+            "the manifests of these changes"
         )
 
     def stored(action: str) -> Iterator[kubectl_files.Manifest]:

@@ -37,7 +37,7 @@ from raftmesh.cli.migration.reports import (
 from raftmesh.cli.migration.selection import Migration, Outcome, is_user_key, plan, write
 from raftmesh.cli.migration.zone_copies import Copied, copy_zones
 from raftmesh.cli.migration.zone_moves import Move, moves_of, next_lines, zone_address, zone_lines
-from raftmesh.cli.output import Progress, print_coloured
+from raftmesh.cli.output import Progress, pluralize, print_coloured
 from raftmesh.client.client import Client, reason_headers
 
 FOLLOW_INTERVAL_S = 5.0
@@ -196,7 +196,7 @@ def _more_lines(takeover: Takeover) -> Iterator[str]:
             "them at the source first"
         )
     for zone in (move.zone for move in takeover.moves if _has_producers(takeover, move.zone)):
-        yield f"zone {zone} has producer policies, and stays allowed to (`raftmesh zone allow --producer-policies`)"
+        yield f"zone {zone} has producer policies and keeps that right (`raftmesh zone allow --producer-policies`)"
     yield from zone_lines(takeover.moves)
 
 
@@ -206,7 +206,7 @@ def _has_producers(takeover: Takeover, zone: str) -> bool:
 
 
 def _copied_lines(copied: Copied) -> Iterator[str]:
-    yield f"zones: {copied.changed} resources copied"
+    yield f"zones: {pluralize(copied.changed, 'resource')} copied"
     yield from (f"failed: {problem}" for problem in copied.problems)
 
 

@@ -81,7 +81,7 @@ def next_lines(moves: Sequence[Move], address: str, *, is_alone: bool = False) -
         yield "all zones are connected here; the source is no longer needed, and nothing more is copied from it"
         return
     zone = next((move for move in waiting if move.there.connected), waiting[0]).zone
-    yield f"next: let zone {zone} connect here. Set this for its control plane, and restart that:"
+    yield f"next: let zone {zone} connect here. Set this on its control plane, and restart it:"
     yield f"    KUMA_MULTIZONE_ZONE_GLOBAL_ADDRESS={address}"
     if address.startswith("grpcs:"):
         yield "    KUMA_MULTIZONE_ZONE_KDS_ROOT_CA_FILE: the CA of this Global's certificate, if the zone verifies it"

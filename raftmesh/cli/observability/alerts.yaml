@@ -11,13 +11,13 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: Control plane {{ $labels.control_plane }} has no quorum, or cannot be scraped
-      description: Nothing can be written; proxies keep their configuration. Start the missing replicas.
+      description: Writes are unavailable; proxies keep their configuration. Start the missing replicas.
   - alert: RaftmeshReplicaDown
     expr: up{job="raftmesh"} == 0
     for: 2m
     labels: {severity: warning}
     annotations:
-      summary: Replica {{ $labels.instance }} does not answer
+      summary: Replica {{ $labels.instance }} is down
       description: Check its process, and that diagnostics.interface lets Prometheus connect.
   - alert: RaftmeshReplicaCutOff
     expr: |
@@ -26,13 +26,13 @@ groups:
     for: 2m
     labels: {severity: warning}
     annotations:
-      summary: Replica {{ $labels.instance }} does not reach the others
+      summary: Replica {{ $labels.instance }} cannot reach its peers
       description: Check the network between the replicas; run `raftmesh doctor`.
   - alert: RaftmeshFrequentElections
     expr: max by (control_plane) (changes(raft_term{job="raftmesh"}[15m])) > 5
     labels: {severity: warning}
     annotations:
-      summary: Control plane {{ $labels.control_plane }} keeps electing leaders
+      summary: Control plane {{ $labels.control_plane }} has frequent leader elections
       description: Look for a slow disk, a busy machine or packet loss; consider a longer raft.electionTimeout.
 - name: raftmesh-lag
   rules:
@@ -45,7 +45,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: Replica {{ $labels.instance }} is more than a minute behind
-      description: Its proxies miss changes. Check its disk, CPU and network; run `raftmesh doctor`.
+      description: Its proxies are not receiving recent changes. Check its disk, CPU and network; run `raftmesh doctor`.
   - alert: RaftmeshZoneLagging
     expr: max by (control_plane, zone) (zone_link_lag_seconds{job="raftmesh"}) > 60
     for: 2m
@@ -65,8 +65,8 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: Changes between zone {{ $labels.zone }} and Global wait for an operator
-      description: Run `raftmesh zone confirm {{ $labels.zone }}` on Global, which shows them and asks.
+      summary: Changes between zone {{ $labels.zone }} and Global are waiting for confirmation
+      description: Run `raftmesh zone confirm {{ $labels.zone }}` on Global to review and confirm them.
 - name: raftmesh-proxies
   rules:
   - alert: RaftmeshProxiesHeld
@@ -74,14 +74,14 @@ groups:
     for: 5m
     labels: {severity: critical}
     annotations:
-      summary: After a restore, {{ $value }} proxies get no changes, and perhaps no new certificates
+      summary: After a restore, {{ $value }} proxies are not receiving changes, and may not be receiving new certificates
       description: Run `raftmesh cluster held` for the differences, and `raftmesh cluster confirm` to send them.
   - alert: RaftmeshConfigurationRejected
     expr: sum by (control_plane, mesh, dataplane) (xds_resources_rejected{job="raftmesh"}) > 0
     for: 1m
     labels: {severity: warning}
     annotations:
-      summary: Proxy {{ $labels.mesh }}/{{ $labels.dataplane }} rejects its configuration
+      summary: Proxy {{ $labels.mesh }}/{{ $labels.dataplane }} is rejecting its configuration
       description: Envoy's reason is in `raftmesh inspect dataplane {{ $labels.dataplane }} -m {{ $labels.mesh }} --type status`.
 - name: raftmesh-certificates
   rules:
@@ -91,16 +91,16 @@ groups:
     for: 2m
     labels: {severity: critical}
     annotations:
-      summary: Proxies of mesh {{ $labels.mesh }} get no new certificates
-      description: Their connections fail when the old ones expire. The log of the control plane has the reason.
+      summary: Certificates are not being renewed in mesh {{ $labels.mesh }}
+      description: Connections will fail when the current certificates expire. See the control plane's log for the cause.
   - alert: RaftmeshAuthorityExpiresSoon
     expr: |
       min by (control_plane, mesh, backend) (certificate_authority_expiration_timestamp_seconds{job="raftmesh"})
       - time() < 30 * 86400
     labels: {severity: warning}
     annotations:
-      summary: Authority {{ $labels.backend }} of mesh {{ $labels.mesh }} expires in {{ $value | humanizeDuration }}
-      description: Rotate it; all mutual TLS of the mesh ends with it.
+      summary: CA {{ $labels.backend }} of mesh {{ $labels.mesh }} expires in {{ $value | humanizeDuration }}
+      description: Rotate the CA. All mTLS traffic in the mesh will fail when it expires.
   - alert: RaftmeshReplicaCertificateExpiresSoon
     expr: |
       min by (control_plane, instance, file) (certificate_file_expiration_timestamp_seconds{job="raftmesh"})
@@ -116,21 +116,21 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: The token of a {{ $labels.type }} expires in {{ $value | humanizeDuration }}, and is not being renewed
-      description: It cannot connect again afterwards. `raftmesh doctor` names it; replace its token file.
+      description: It cannot reconnect after that. Run `raftmesh doctor` to identify it, and replace its token file.
   - alert: RaftmeshExternalAuthorityFailing
     expr: max by (control_plane, authority, mesh) (external_authority_failing{job="raftmesh"}) == 1
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: Authority {{ $labels.authority }} does not sign for mesh {{ $labels.mesh }}
-      description: The log has the reason. Proxies keep their certificates; new ones get none.
+      summary: CA {{ $labels.authority }} is failing to sign certificates for mesh {{ $labels.mesh }}
+      description: See the log for the cause. Existing proxies keep their certificates; new proxies cannot get one.
   - alert: RaftmeshReplicaLocked
     expr: max by (control_plane, instance) (encryption_locked{job="raftmesh"}) == 1
     for: 1m
     labels: {severity: critical}
     annotations:
-      summary: Replica {{ $labels.instance }} cannot decrypt secrets, and serves nothing
-      description: Give it the master key that its log names.
+      summary: Replica {{ $labels.instance }} cannot decrypt secrets and is not serving
+      description: Provide the master key named in its log.
 - name: raftmesh-disk
   rules:
   - alert: RaftmeshDiskAlmostFull
@@ -142,11 +142,11 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: Replica {{ $labels.instance }} has {{ $value | humanize1024 }}B left for its log
-      description: Free space on the file system of raft.dataDir.
+      description: Free up space on the file system of raft.dataDir.
   - alert: RaftmeshReplicaReadOnly
     expr: max by (control_plane, instance) (raft_read_only{job="raftmesh"}) == 1
     for: 1m
     labels: {severity: critical}
     annotations:
       summary: Replica {{ $labels.instance }} cannot write to its disk
-      description: Run `raftmesh doctor` for the reason. It resumes by itself when there is space again.
+      description: Run `raftmesh doctor` for the reason. Writes resume automatically when space is available.

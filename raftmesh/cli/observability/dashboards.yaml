@@ -19,7 +19,7 @@ dashboards:
       unit: reqps
       queries:
         "{{destination}}": topk(20, sum by (destination) (rate(mesh_traffic_requests_total{MESH}[$__rate_interval])))
-    - title: Failed part of the requests
+    - title: Error rate
       unit: percentunit
       queries:
         "{{source}} → {{destination}}": >-
@@ -35,7 +35,7 @@ dashboards:
     - title: Dataplanes
       queries:
         "{{control_plane}}": max by (control_plane) (mesh_dataplanes{MESH})
-    - title: Least remaining lifetime of a proxy's certificate
+    - title: Minimum remaining proxy certificate lifetime
       unit: percentunit
       queries:
         "{{control_plane}}": min by (control_plane) (certificate_proxy_remaining_ratio{MESH})
@@ -46,7 +46,7 @@ dashboards:
       mesh: mesh_dataplanes{CP}
       service: up{job="raftmesh-proxies", control_plane=~"$control_plane", mesh="$mesh"}
     problems:
-      Proxies that do not answer: sum(1 - up{SERVICE})
+      Proxies down: sum(1 - up{SERVICE})
       Failed requests per second, as callers see them: sum(rate(mesh_traffic_errors_total{MESH, destination="$service"}[$__rate_interval]))
     graphs:
     - title: Requests by caller
@@ -59,11 +59,11 @@ dashboards:
       queries:
         "{{destination}}": sum by (destination) (rate(mesh_traffic_requests_total{MESH, source="$service"}[$__rate_interval]))
         "{{destination}}, failed": sum by (destination) (rate(mesh_traffic_errors_total{MESH, source="$service"}[$__rate_interval]))
-    - title: Responses of the application
+    - title: Application responses
       unit: reqps
       queries:
         "{{envoy_response_code}}": sum by (envoy_response_code) (rate(envoy_cluster_upstream_rq{SERVICE, envoy_cluster_name=~"(localhost|self_inbound)_.*"}[$__rate_interval]))
-    - title: Latency of the application
+    - title: Application latency
       unit: ms
       queries:
         p50: histogram_quantile(0.5, sum by (le) (rate(envoy_cluster_upstream_rq_time_bucket{SERVICE, envoy_cluster_name=~"(localhost|self_inbound)_.*"}[$__rate_interval])))
@@ -72,7 +72,7 @@ dashboards:
       unit: reqps
       queries:
         "{{dataplane}}": sum by (dataplane) (rate(envoy_cluster_upstream_rq_total{SERVICE, envoy_cluster_name=~"(localhost|self_inbound)_.*"}[$__rate_interval]))
-    - title: Bytes of the application
+    - title: Application throughput
       unit: Bps
       queries:
         received: sum(rate(envoy_cluster_upstream_cx_tx_bytes_total{SERVICE, envoy_cluster_name=~"(localhost|self_inbound)_.*"}[$__rate_interval]))
@@ -84,7 +84,7 @@ dashboards:
       mesh: mesh_dataplanes{CP}
       dataplane: up{job="raftmesh-proxies", control_plane=~"$control_plane", mesh="$mesh"}
     problems:
-      Does not answer: max(1 - up{PROXY})
+      Down: max(1 - up{PROXY})
       Without control plane: max(1 - envoy_control_plane_connected_state{PROXY})
       Rejected resources: sum(xds_resources_rejected{MESH, dataplane="$dataplane"}) or 0 * max(mesh_dataplanes{MESH})
       Clusters without healthy endpoint: sum(envoy_cluster_membership_healthy{PROXY, envoy_cluster_name!~".*passthrough.*|.*direct_access.*"} == bool 0)
@@ -110,7 +110,7 @@ dashboards:
     - title: Open connections
       queries:
         "{{envoy_cluster_name}}": sum by (envoy_cluster_name) (envoy_cluster_upstream_cx_active{PROXY})
-    - title: Memory of Envoy
+    - title: Envoy memory
       unit: bytes
       queries:
         allocated: sum(envoy_server_memory_allocated{PROXY})
@@ -119,7 +119,7 @@ dashboards:
     title: Control plane
     description: Replicas, their log, and the streams of proxies and zones.
     problems:
-      Replicas that do not answer: sum(1 - up{CP})
+      Replicas down: sum(1 - up{CP})
       Replicas without quorum: sum(1 - min by (instance) (raft_has_quorum{CP}))
       Replicas that cannot write: sum(max by (instance) (raft_read_only{CP}))
       Rejected resources: sum(xds_resources_rejected{CP}) or 0 * max(view_index{CP})
@@ -134,7 +134,7 @@ dashboards:
       unit: ops
       queries:
         "{{control_plane}}": max by (control_plane) (rate(raft_applied_index{CP}[$__rate_interval]))
-    - title: Duration of writes
+    - title: Write latency
       unit: s
       queries:
         p50: histogram_quantile(0.5, sum by (le) (rate(store_bucket{CP}[$__rate_interval])))
@@ -143,26 +143,26 @@ dashboards:
       queries:
         "{{instance}}": sum by (instance) (xds_streams_active{CP})
         waiting: sum(xds_streams_waiting{CP})
-    - title: Answers of proxies
+    - title: xDS ACKs and NACKs
       unit: ops
       queries:
         "{{confirmation}}": sum by (confirmation) (rate(xds_requests_received{CP}[$__rate_interval]))
-    - title: Time until proxies acknowledge
+    - title: xDS ACK latency
       unit: ms
       queries:
         p99: histogram_quantile(0.99, sum by (le) (rate(xds_delivery_bucket{CP}[$__rate_interval])))
-    - title: Requests to the API
+    - title: API requests
       unit: reqps
       queries:
         "{{code}}": sum by (code) (rate(api_server_http_request_duration_seconds_count{CP}[$__rate_interval]))
     - title: Connected zones
       queries:
         "{{zone}}": max by (zone) (zone_link_connected{CP})
-    - title: Lag of zones
+    - title: Zone sync lag
       unit: s
       queries:
         "{{zone}}": max by (zone) (zone_link_lag_seconds{CP})
-    - title: Free disk
+    - title: Free disk space
       unit: bytes
       queries:
         "{{instance}}": min by (instance) (raft_disk_free_bytes{CP})
@@ -170,13 +170,13 @@ dashboards:
       unit: s
       queries:
         "{{instance}}": min by (instance) (certificate_file_expiration_timestamp_seconds{CP}) - time()
-        "authority of {{mesh}}": min by (mesh) (certificate_authority_expiration_timestamp_seconds{CP}) - time()
+        "CA of {{mesh}}": min by (mesh) (certificate_authority_expiration_timestamp_seconds{CP}) - time()
         "token of a {{type}}": min by (type) (token_expiration_timestamp_seconds{CP}) - time()
-    - title: CPU of workers
+    - title: Worker CPU
       unit: percentunit
       queries:
         "{{instance}}": sum by (instance) (rate(process_cpu_seconds_total{CP}[$__rate_interval]))
-    - title: Memory of workers
+    - title: Worker memory
       unit: bytes
       queries:
         "{{instance}}": sum by (instance) (process_resident_memory_bytes{CP})

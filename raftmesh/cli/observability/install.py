@@ -49,7 +49,7 @@ class SetupFlags:
     name: str = flag(
         "--name", default="default", help="the label control_plane, e.g. the zone (default: default)"
     )
-    mesh: str = flag("-m", "--mesh", default="default", help="of the MeshMetric (default: default)")
+    mesh: str = flag("-m", "--mesh", default="default", help="the mesh of the MeshMetric (default: default)")
     prometheus_url: str = flag(
         "--prometheus-url",
         default="http://localhost:9090",
@@ -60,7 +60,7 @@ class SetupFlags:
         "--collector-address", default="127.0.0.1", metavar="HOST[:PORT]", help="where the collector listens"
     )
     otlp_backend: str = flag(
-        "--otlp-backend", default="", metavar="URL", help="where it forwards to, by gRPC (default: its log)"
+        "--otlp-backend", default="", metavar="URL", help="where it forwards to, over gRPC (default: its log)"
     )
 
 
@@ -73,7 +73,7 @@ class SetupFlags:
     help="where to write them (default: observability)",
 )
 @pass_flags(SetupFlags)
-@click.option("--overwrite", is_flag=True, help="replace files that exist with other contents")
+@click.option("--overwrite", is_flag=True, help="overwrite existing files whose contents differ")
 @output_option()
 def observability(directory: str, flags: SetupFlags, overwrite: bool, output: str) -> None:
     """Write files for Prometheus, Grafana and OpenTelemetry."""

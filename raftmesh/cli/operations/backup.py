@@ -69,7 +69,7 @@ def backup(path: Path, report: str, connection: Connection) -> None:
         raise CommandError(f"--output {path}: is a directory; must be a file")
     is_piped = str(path) == "-"
     if is_piped and is_terminal(sys.stdout):
-        raise CommandError("--output -: standard output is a terminal; redirect it, or name a file")
+        raise CommandError("--output -: standard output is a terminal; redirect it, or specify a file")
     reader, size = SnapshotReader("the backup"), 0
     try:
         with _standard_output() if is_piped else private_file(path) as file, Progress() as progress:
@@ -167,7 +167,7 @@ def _with_settings(flags: ReplicaFlags) -> ReplicaFlags:
 
 
 @command()
-@click.argument("file", type=PATH, help="a file of `raftmesh backup`")
+@click.argument("file", type=PATH, help="a file created by `raftmesh backup`")
 @pass_flags(ReplicaFlags)
 @output_option()
 def restore(file: Path, flags: ReplicaFlags, output: str) -> None:

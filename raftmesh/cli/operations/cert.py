@@ -48,7 +48,7 @@ def ca(directory: Path, days: int, key: Path | None, output: str) -> None:
     "--host",
     "hosts",
     multiple=True,
-    help="a DNS name or IP address at which proxies and API clients reach the replica; repeat for more",
+    help="a DNS name or IP address at which proxies and API clients reach the replica; can be repeated",
 )
 @click.option(
     "--days", type=_DAYS, default=NODE_DAYS, show_default=True, metavar="N", help="how long it is valid"

@@ -182,7 +182,7 @@ def promote(node_id: str, output: str, connection: Connection) -> None:
 def remove(node_id: str, output: str, connection: Connection) -> None:
     """Remove a replica; a leader transfers its leadership first."""
     response = connection.client().call("DELETE", f"/cluster/members/{quote(node_id, safe='')}").body
-    _print_outcome(output, response, f"{node_id} is removed; its process can be stopped for good")
+    _print_outcome(output, response, f"{node_id} is removed; its process can be stopped permanently")
 
 
 @cluster.command("transfer-leader")
@@ -235,7 +235,10 @@ class JoinFlags:
         "--cp-address", multiple=True, required=True, metavar="URL", help="API of a replica"
     )
     ca_cert_file: str = flag(
-        "--ca-cert-file", type=FILE, default="", help="also verify the API by this CA; the token suffices"
+        "--ca-cert-file",
+        type=FILE,
+        default="",
+        help="also verify the API with this CA; the token alone is sufficient",
     )
     node_id: str = flag("--node-id", required=True, metavar="ID", help="the new replica's raft.nodeId")
     address: str = flag("--address", required=True, metavar="HOST:PORT", help=_RAFT_ADDRESS)
@@ -246,7 +249,7 @@ class JoinFlags:
         "--data-dir", type=FILE, default="/var/lib/raftmesh", help="raft.dataDir in the printed settings"
     )
     timeout_s: float = flag(
-        "--api-timeout", type=DURATION, default="1m", help="timeout of one request, e.g. 30s (default: 1m)"
+        "--api-timeout", type=DURATION, default="1m", help="timeout for each request, e.g. 30s (default: 1m)"
     )
 
 
@@ -270,7 +273,7 @@ def join_cluster(flags: JoinFlags, output: str) -> None:
         request = join_protocol.make_request(found, flags.node_id, flags.address, key)
         response = client.call("POST", "/cluster/join", body=request).body
         if not isinstance(response, dict):
-            raise CommandError("--cp-address: not the API of a raftmesh control plane")
+            raise CommandError("--cp-address: not a raftmesh control plane API")
         ca, certificate, voters = join_protocol.check_response(found, flags.node_id, key, response)
         shared = json.loads(response.get("settings") or "{}")
         save_node(flags.tls_dir, flags.node_id, ca, certificate, private_pem(key))

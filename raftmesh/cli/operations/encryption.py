@@ -73,13 +73,13 @@ def status(output: str, connection: Connection) -> None:
 
 @encryption.command()
 @click.option("--master-key", default="", metavar="ID", help="default: the first in the replica's settings")
-@click.option("--force", is_flag=True, help="although replicas lack that key; they will be locked")
+@click.option("--force", is_flag=True, help="rotate even if some replicas lack that key; they will be locked")
 @click.option(
     "--wait",
     "wait_s",
     type=DURATION,
     default="2m",
-    help="how long to wait for its end; 0s: not at all (default: 2m)",
+    help="how long to wait for it to finish; 0s: do not wait (default: 2m)",
 )
 @output_option(TABLE)
 @connection_options
@@ -95,7 +95,8 @@ def rotate(master_key: str, force: bool, wait_s: float, output: str, connection:
     show(output, state, _summary(state))
     if state["state"] != "on" and wait_s:
         raise CommandError(
-            f"the rotation has not ended within {format_s(wait_s)}, and continues; see `raftmesh encryption status`"
+            f"the rotation did not finish within {format_s(wait_s)} and is still running; see `raftmesh encryption "
+            "status`"
         )
 
 

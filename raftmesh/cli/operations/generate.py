@@ -101,7 +101,7 @@ class DataplaneFlags:
     )
     mesh: str = flag("-m", "--mesh", default="", shell_complete=complete_names("mesh"), help=_MESH_HELP)
     tag: Sequence[str] = flag(
-        "--tag", multiple=True, metavar="K=V", help="a tag that the Dataplane may have; repeat for more"
+        "--tag", multiple=True, metavar="K=V", help="a tag that the Dataplane may have; can be repeated"
     )
     proxy_type: str | None = flag(
         "--proxy-type",
@@ -142,8 +142,8 @@ def dataplane_request(flags: DataplaneFlags) -> tuple[dict[str, Any], dict[str, 
     claims = dataplane_claims(flags.name, mesh, tags, flags.proxy_type or "dataplane", flags.workload)
     if not flags.unbound and not names_something(claims):
         raise CommandError(
-            "name the proxy with -f DATAPLANE_FILE, --name, --workload or --tag; "
-            "a token for any proxy of the mesh requires --unbound"
+            "specify the proxy with -f DATAPLANE_FILE, --name, --workload or --tag; a token for any proxy of the "
+            "mesh requires --unbound"
         )
     body: dict[str, Any] = {"name": flags.name, "mesh": mesh, "tags": tags, "type": flags.proxy_type or ""}
     optional = {"workload": flags.workload, "unbound": flags.unbound}
@@ -173,7 +173,7 @@ def _dataplane_in_file(path: str, pairs: Sequence[str], mesh: str) -> Resource:
     document = {"mesh": mesh or DEFAULT_MESH} | documents[0]
     dataplane = decode_document(0, document)
     if mesh not in ("", dataplane.mesh):
-        raise CommandError(f"--mesh: the Dataplane is in mesh {dataplane.mesh!r}; leave the flag out")
+        raise CommandError(f"--mesh: the Dataplane is in mesh {dataplane.mesh!r}; omit the flag")
     return dataplane
 
 
@@ -189,9 +189,13 @@ def _dataplane_in_file(path: str, pairs: Sequence[str], mesh: str) -> Resource:
 @var_option
 @mesh_option("", _MESH_HELP)
 @click.option("--uses", default=1, metavar="N", help="how many machines may join (default: 1)")
-@click.option("--name-prefix", help="how the names of their Dataplanes begin (default: SERVICE-)")
+@click.option("--name-prefix", help="the prefix of their Dataplane names (default: SERVICE-)")
 @click.option(
-    "--valid-for", "valid_s", type=LIFETIME, default="1h", help="for how long they may join (default: 1h)"
+    "--valid-for",
+    "valid_s",
+    type=LIFETIME,
+    default="1h",
+    help="how long the token can be used to join (default: 1h)",
 )
 @click.option(
     "--token-valid-for",
@@ -255,7 +259,7 @@ def zone_token(
 
 @generate.command()
 @click.option("--name", required=True, help="the name of the user")
-@click.option("--group", "group_lists", multiple=True, help="a group of the user; repeat for more")
+@click.option("--group", "group_lists", multiple=True, help="a group of the user; can be repeated")
 @click.option("--role", type=click.Choice(ready_roles.ROLES), help="limit the user to this role")
 @mesh_option("", "the mesh of an owner (default: default)")
 @click.option("--service", default="", help="the service of a service-owner")

@@ -31,7 +31,7 @@ def held(output: str, connection: Connection) -> None:
     elif plan["items"]:
         print(*_lines(plan["items"]), sep="\n")
         print(
-            "Apply again what was changed after the backup, or send these changes with `raftmesh cluster confirm`."
+            "Reapply the changes made after the backup, or send these changes with `raftmesh cluster confirm`."
         )
     else:
         print(_NOTHING)
@@ -54,7 +54,7 @@ def confirm(yes: bool, output: str, connection: Connection) -> int:
         return 1 if tokens else 0
     count = client.call("POST", "/cluster/held/confirm", body={"tokens": tokens}).body["confirmed"]
     lines = [
-        "confirmed; the changes are sent once proxies have had the time to reconnect, at most 90 s after the start"
+        "confirmed; the changes are sent once proxies have had time to reconnect, at most 90 s after the start"
     ]
     if count < len(tokens):
         lines.append(

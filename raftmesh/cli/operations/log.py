@@ -12,7 +12,7 @@ import orjson
 
 from raftmesh.cli.command import group
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.output import show
+from raftmesh.cli.output import pluralize, show
 from raftmesh.cli.parameters import PATH, output_option
 from raftstore.codec import CodecError, decode_batch
 from raftstore.consensus.entry_types import MEMBERSHIP, NO_OP, Change
@@ -56,7 +56,10 @@ def _verified_lines(found: offline_recovery.Found) -> Iterator[str]:
     log = found.log
     yield (f"node {found.node_id} of cluster {found.cluster_id}: the data is intact")
     entries = f"entries {log.first_index} to {log.last_index}" if log.last_index else "no entries"
-    yield (f"log: {log.segments} segments, {log.records} records, {entries}, committed to {log.commit_index}")
+    yield (
+        f"log: {pluralize(log.segments, 'segment')}, {pluralize(log.records, 'record')}, {entries}, "
+        f"committed to {log.commit_index}"
+    )
     term, index = found.last
     yield (f"last entry: {index} of term {term}")
     yield (f"elections: term {log.term}, vote {log.vote or 'none'}")

@@ -33,7 +33,7 @@ COMMON_NAME_CHARS_MAX = 64
     "hostnames",
     multiple=True,
     metavar="H1,H2",
-    help="a name for which it is valid; repeat for more",
+    help="a name for which it is valid; can be repeated",
 )
 @click.option(
     "--key-type", type=click.Choice(("rsa", "ecdsa")), default="rsa", help="the algorithm of the key"

@@ -20,7 +20,7 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.cli.operations import zone_confirm, zone_join, zone_permissions
 from raftmesh.cli.operations.zone_confirm import any_zone_argument, zone_argument
 from raftmesh.cli.operations.zone_permissions import PermissionFlags
-from raftmesh.cli.output import show
+from raftmesh.cli.output import pluralize, show
 from raftmesh.cli.parameters import LIFETIME, TABLE, output_option, pass_flags
 from raftmesh.cli.tables import age, table
 from raftmesh.client.client import Client
@@ -138,7 +138,7 @@ def details(link: Document, now: datetime) -> Iterator[str]:
     for problem in link["problems"]:
         side = "the peer: " if problem["side"] == "peer" else ""
         yield f"  {_named(problem)}: {side}{problem['reason']}"
-    yield f"held:        {zone_confirm.count_of(link)} differences"
+    yield f"held:        {pluralize(zone_confirm.count_of(link), 'difference')}"
     yield from zone_confirm.plan_lines(link)
 
 
@@ -206,7 +206,7 @@ def _switch(client: Client, zone: str, output: str, *, enabled: bool) -> None:
         raise _unknown(zone, client)
     headers = {"If-Match": response.headers["ETag"]}
     client.call("PUT", path, body={**response.body, "enabled": enabled}, headers=headers)
-    outcome = "others can use its services" if enabled else "others cannot use its services any more"
+    outcome = "other zones can use its services" if enabled else "other zones can no longer use its services"
     text = f"{zone} is {'enabled' if enabled else 'disabled'}: {outcome}"
     show(output, {"zone": zone, "enabled": enabled}, text)
 

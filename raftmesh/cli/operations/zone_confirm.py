@@ -224,8 +224,8 @@ def _returns(
     if not is_global:
         if not force and any(link.get("roots") and link["connected"] for link in holding):
             raise CommandError(
-                "the Mesh or its Secrets are held, so the zone may get another CA than other zones; run this on "
-                "Global, which changes it in steps, or here with --force"
+                "the Mesh or its Secrets are held, so the zone may end up with a different CA from other zones; run "
+                "this on Global, which changes it in steps, or here with --force"
             )
         return []
     returns = returns_of(client, every)
@@ -244,7 +244,7 @@ def _print_plan(
         if waits and link["zone"] in zones:
             waits += (f"  {line}" for line in zone_permissions.lines(link["permissions"]))
         elif waits:
-            waits.append("  it goes on waiting until it is confirmed by name")
+            waits.append("  it keeps waiting until it is confirmed by name")
         if lines := [*waits, *plan_lines(link)]:
             print(f"zone {link['zone']}:", *lines, sep="\n")
     for returning in returns:

@@ -34,7 +34,7 @@ from raftmesh.cli.common import (
     served_kinds,
 )
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.output import Progress, confirm_write, narration, show
+from raftmesh.cli.output import Progress, confirm_write, narration, pluralize, show
 from raftmesh.cli.parameters import DURATION, PATH, TABLE, flag, output_option, pass_flags, yes_option
 from raftmesh.cli.resources.export import read
 from raftmesh.client.client import Client
@@ -81,7 +81,7 @@ class JoinFlags:
     prefer: str | None = flag(
         "--prefer",
         type=click.Choice(("zone", "global")),
-        help="whose resource counts where both have another one",
+        help="which side wins when both have different versions of a resource",
     )
     wait_s: float = flag(
         "--timeout", type=DURATION, default="1m", help="how long to wait for the connection (default: 1m)"
@@ -117,7 +117,7 @@ def join(global_api: str, flags: JoinFlags, yes: bool, output: str, connection: 
     link, copied = sides.zone.call("GET", "/global-link").body, 0
     with narration(output):
         if link["by"] == "join" and link.get("cluster") == sides.cluster:
-            print(f"{sides.name} has joined already")
+            print(f"{sides.name} has already joined")
         elif link["by"]:
             remedy = "multizone.zone.globalAddress" if link["by"] == "settings" else "`raftmesh zone leave`"
             raise CommandError(f"{sides.name} is a zone of {', '.join(link['addresses'])}; see {remedy}")
@@ -149,7 +149,7 @@ def _sides(connection: Connection, global_api: str, flags: JoinFlags) -> Sides:
         remedy = "set RAFTMESH_GLOBAL_TOKEN to a token of an administrator of Global"
         raise CommandError(f"{global_api}: {error}; {remedy}") from None
     if not isinstance(index, dict) or not isinstance(config, dict):
-        raise CommandError(f"{global_api}: not the API of a control plane")
+        raise CommandError(f"{global_api}: not a control plane API")
     overview = global_.call("GET", f"/zones+insights/{name}", missing_ok=True)
     joined = zone.call("GET", "/global-link").body.get("cluster") == index.get("clusterId")
     insight = None if overview.status == 404 or joined else overview.body
@@ -191,8 +191,8 @@ def _compared(flags: JoinFlags, sides: Sides) -> Comparison:
         print(line)
     if comparison.differing and not flags.prefer:
         raise CommandError(
-            "both sides have other resources of these names; repeat with --prefer global to keep those of Global, "
-            "or with --prefer zone to replace them there, for all its zones"
+            "both sides have different resources with these names; repeat with --prefer global to keep those of "
+            "Global, or with --prefer zone to replace them there, for all its zones"
         )
     return comparison
 
@@ -228,7 +228,7 @@ def _connect(flags: JoinFlags, sides: Sides, made: Comparison) -> int:
     print(f"{sides.name} reaches Global at {', '.join(body['addresses'])}, and is admitted")
     documents = [*made.missing, *(made.replacing if flags.prefer == "zone" else ())]
     _copy(sides, documents)
-    print(f"{len(documents)} resources were copied to Global")
+    print(f"copied {pluralize(len(documents), 'resource')} to Global")
     if not sides.is_kuma:  # an earlier release has no such path, and needs no confirmation
         sides.global_.call("PUT", f"/zone-links/{sides.name}/takeover", body={}, missing_ok=True)
     sides.zone.call("PUT", "/global-link", body=body)
@@ -264,7 +264,7 @@ def _addresses(sides: Sides) -> Iterator[str]:
 
 def _wait(sides: Sides, timeout_s: float) -> None:
     """Wait until the zone is connected. Raises CommandError with the reason if it is not in time."""
-    deadline, reason = time.monotonic() + timeout_s, "no attempt was made yet"
+    deadline, reason = time.monotonic() + timeout_s, "no attempt has been made yet"
     with Progress() as progress:
         while time.monotonic() < deadline:
             response = sides.zone.call("GET", f"/zone-links/{sides.name}", missing_ok=True)

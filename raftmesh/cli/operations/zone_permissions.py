@@ -65,13 +65,13 @@ class PermissionFlags:
         "--max-resources",
         type=int,
         metavar="N",
-        help="store at most so many of its resources (default 100000); other zones get at most a tenth of that",
+        help="store at most this many of its resources (default 100000); other zones get at most a tenth of that",
     )
     max_bytes: int | None = flag(
         "--max-bytes",
         type=int,
         metavar="N",
-        help="store at most so many bytes of them (default 268435456); other zones get at most a 32nd of that",
+        help="store at most this many bytes of them (default 268435456); other zones get at most a 32nd of that",
     )
 
 
@@ -96,8 +96,8 @@ def changes(flags: PermissionFlags) -> dict[str, Any]:
         raise CommandError("no permission is given; see `raftmesh zone allow --help`")
     if found.get("withoutToken") and not found.get("from"):
         raise CommandError(
-            "--without-token: requires --from CIDR, the addresses of the zone's control plane; otherwise anybody who "
-            "reaches the port for zones would get the keys and CAs of all meshes"
+            "--without-token: requires --from CIDR, the addresses of the zone's control plane; otherwise anyone who "
+            "can reach the KDS port would get the keys and CAs of all meshes"
         )
     return found
 

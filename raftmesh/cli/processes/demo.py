@@ -113,7 +113,7 @@ async def first_response(mesh: Demo) -> None:
 
         print("waiting for the first requests through the proxies", flush=True)
         try:
-            await until("the first requests are answered", answered)
+            await until("the first requests succeeded", answered)
         except ScenarioFailed as error:
             last = probe.tally.failures[-1] if probe.tally.failures else "none"
             raise ScenarioFailed(f"{error}\nthe last failure of a request: {last}") from None

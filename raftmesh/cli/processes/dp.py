@@ -125,7 +125,7 @@ def options_from(flags: RunFlags) -> Options:
     """Return the options of the runner, checked as far as possible without a control plane. Raises BadInput."""
     resource = None
     if flags.dataplane_file and flags.dataplane:
-        raise BadInput("--dataplane-file and --dataplane exclude each other")
+        raise BadInput("--dataplane-file and --dataplane are mutually exclusive")
     text = flags.dataplane
     if flags.dataplane_file:
         content = read_limited(flags.dataplane_file, DATAPLANE_FILE_BYTES_MAX, "--dataplane-file")

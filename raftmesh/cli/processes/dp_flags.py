@@ -48,7 +48,7 @@ class RunFlags:
         "--cp-address",
         multiple=True,
         metavar="URL",
-        help="the URL of a control plane; repeat for more (default: https://localhost:5678)",
+        help="the URL of a control plane; can be repeated (default: https://localhost:5678)",
     )
     name: str = _flag("--name", variables="DATAPLANE_NAME", help="name of the proxy (default: from the file)")
     mesh: str = _flag(
@@ -158,12 +158,12 @@ class RunFlags:
     keep_envoy: bool = flag(
         "--keep-envoy",
         is_flag=True,
-        help="if this runner is killed, Envoy goes on, and the next runner takes it over",
+        help="if this runner is killed, Envoy keeps running, and the next runner adopts it",
     )
     envoy_component_log_level: str = _flag(
         "--envoy-component-log-level",
         variables="DATAPLANE_RUNTIME_ENVOY_COMPONENT_LOG_LEVEL",
-        help="the same for parts of Envoy, e.g. upstream:debug,rbac:debug",
+        help="log levels of Envoy components, e.g. upstream:debug,rbac:debug",
     )
     bootstrap_timeout_s: float = _flag(
         "--bootstrap-timeout",
@@ -235,13 +235,13 @@ class RunFlags:
         "--access-log-size",
         default=100,
         metavar="MB",
-        help="move a larger file of access logs to FILE.1; 0: never, e.g. with logrotate (default: 100)",
+        help="rotate an access log to FILE.1 when it exceeds this size; 0: never, e.g. with logrotate (default: 100)",
     )
     metrics_cert_path: str = _flag(
         "--metrics-cert-path",
         variables="DATAPLANE_RUNTIME_METRICS_CERT_PATH",
         type=FILE,
-        help="for scrapes with TLS",
+        help="the certificate for serving metrics over TLS",
     )
     metrics_key_path: str = _flag(
         "--metrics-key-path",
@@ -253,5 +253,6 @@ class RunFlags:
         "--spire-socket",
         variables="DATAPLANE_RUNTIME_SPIRE_SOCKET_PATH",
         type=FILE,
-        help="of the SPIRE agent, for a MeshIdentity of type Spire (default: /tmp/spire-agent/public/api.sock)",
+        help="the socket of the SPIRE agent, for a MeshIdentity of type Spire (default: "
+        "/tmp/spire-agent/public/api.sock)",
     )

@@ -48,7 +48,7 @@ class InstallFlags:
         multiple=True,
         required=True,
         metavar="URL",
-        help="port 5678 of a replica; repeat for more",
+        help="port 5678 of a replica; can be repeated",
     )
     token_file: str = flag(
         "--token-file",
@@ -66,13 +66,15 @@ class InstallFlags:
     mesh: str = flag("-m", "--mesh", default="default", help="the name of the mesh")
     name: str = flag("--name", default="", help="name of the proxy (default: SERVICE-HOST)")
     address: str = flag(
-        "--address", default="", help="this host's address for other proxies (default: found)"
+        "--address", default="", help="this host's address for other proxies (default: detected)"
     )
     exclude_inbound_ports: str = flag(
-        "--exclude-inbound-ports", default="", help="besides 22, such as 9100,9182"
+        "--exclude-inbound-ports",
+        default="",
+        help="inbound ports to exclude in addition to 22, such as 9100,9182",
     )
     exclude_outbound_ports: str = flag(
-        "--exclude-outbound-ports", default="", help="not redirected, such as 5432"
+        "--exclude-outbound-ports", default="", help="outbound ports to exclude, such as 5432"
     )
     no_cache: bool = flag("--no-cache", is_flag=True, help="keep no configuration or certificate on disk")
 
@@ -130,7 +132,7 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
     address = flags.address or routes[0].own
     if is_loopback(address):
         raise BadInput(
-            f"--address: name this host's address for other proxies, as {address} only works on this host"
+            f"--address: specify this host's address for other proxies, as {address} only works on this host"
         )
     tags = {"kuma.io/service": service, "kuma.io/protocol": flags.protocol}
     document = {
@@ -203,7 +205,7 @@ def token_to_install(installation: Installation, join_token_file: str) -> str:
 
 def _require_root() -> None:
     if os.geteuid():
-        raise BadInput("this needs root privileges; run it with sudo")
+        raise BadInput("this command requires root privileges; run it with sudo")
 
 
 @command()
@@ -239,7 +241,7 @@ def _local(url: str) -> tuple[Address, str]:
     type=SECONDS,
     default="200ms",
     show_default=True,
-    help="the pause between checks",
+    help="the interval between checks",
 )
 @click.option(
     "--request-timeout",
@@ -247,10 +249,10 @@ def _local(url: str) -> tuple[Address, str]:
     type=SECONDS,
     default="1s",
     show_default=True,
-    help="the timeout of one check",
+    help="the timeout for each check",
 )
 @click.option("--unix-socket", type=FILE, default="", help="ask this socket for /ready instead of --url")
-@click.option("--pid", default=0, help="end, too, if this process has ended")
+@click.option("--pid", default=0, help="stop waiting if this process has exited")
 def wait(url: str, timeout_s: float, pause_s: float, request_s: float, unix_socket: str, pid: int) -> None:
     """Wait until the proxy of this host is ready."""
     address, path = (Address(path=unix_socket), "/ready") if unix_socket else _local(url)
@@ -258,7 +260,7 @@ def wait(url: str, timeout_s: float, pause_s: float, request_s: float, unix_sock
     with Progress() as progress:
         while time.monotonic() < deadline:
             if pid and not Path(f"/proc/{pid}").exists():
-                raise CommandError(f"the proxy, process {pid}, has ended; see its log")
+                raise CommandError(f"the proxy, process {pid}, has exited; see its log")
             try:
                 response = request(address, "GET", path, timeout_s=request_s or timeout_s)
                 if response.status == 200:

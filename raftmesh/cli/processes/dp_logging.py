@@ -34,7 +34,7 @@ class LogFlags:
         default=_SIZE_MB,
         metavar="MB",
         show_default=True,
-        help="move a larger log to FILE.1",
+        help="rotate the log to FILE.1 when it exceeds this size",
     )
     log_max_retained_files: int = flag(
         "--log-max-retained-files",

@@ -58,7 +58,7 @@ For certificates and proxies, see `raftmesh docs installation`."""
     default="",
     help="the raftmesh that the units run (default: this one)",
 )
-@click.option("--overwrite", is_flag=True, help="replace files that exist with other contents")
+@click.option("--overwrite", is_flag=True, help="overwrite existing files whose contents differ")
 @output_option()
 def systemd(directory: str, given_program: str, overwrite: bool, output: str) -> None:
     """Write units for a replica, for proxies, and for daily backups."""

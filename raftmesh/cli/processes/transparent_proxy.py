@@ -100,44 +100,44 @@ FLAGS: Final = (
     _Flag(
         "--redirect-dns-tcp",
         "redirect.dns.tcp",
-        "redirect queries by TCP, too (default: unless the proxy may lack TCP)",
+        "also redirect DNS queries over TCP (default: unless the proxy may lack TCP)",
         is_switch=True,
     ),
     _Flag("--redirect-dns-port", "redirect.dns.port", "the runner's port for DNS (default: 15053)"),
     _Flag(
         "--skip-dns-conntrack-zone-split",
         "redirect.dns.skipConntrackZoneSplit",
-        "do not track queries in zones of their own",
+        "do not track queries in separate conntrack zones",
         is_switch=True,
     ),
-    _Flag("--vnet", "redirect.vnet.networks", "INTERFACE:RANGE of a network of containers", is_list=True),
+    _Flag("--vnet", "redirect.vnet.networks", "INTERFACE:RANGE of a container network", is_list=True),
     _Flag(
         "--redirect-inbound-insert-instead-of-append",
         "redirect.inbound.insertRedirectInsteadOfAppend",
-        "redirect before the rules of others",
+        "insert the redirect ahead of existing rules",
         is_switch=True,
     ),
     _Flag(
         "--redirect-outbound-insert-instead-of-append",
         "redirect.outbound.insertRedirectInsteadOfAppend",
-        "redirect before the rules of others",
+        "insert the redirect ahead of existing rules",
         is_switch=True,
     ),
     _Flag(
         "--drop-invalid-packets",
         "dropInvalidPackets",
-        "drop what connection tracking calls invalid",
+        "drop packets that connection tracking marks as invalid",
         is_switch=True,
     ),
     _Flag("--wait", "wait", "seconds to wait for the lock of iptables-legacy (default: 5)"),
-    _Flag("--wait-interval", "waitInterval", "microseconds between its tries"),
-    _Flag("--max-retries", "retry.maxRetries", "how often to try again (default: 4)"),
+    _Flag("--wait-interval", "waitInterval", "microseconds between attempts to acquire that lock"),
+    _Flag("--max-retries", "retry.maxRetries", "how many times to retry (default: 4)"),
     _Flag("--sleep-between-retries", "retry.sleepBetweenRetries", "default: 2s"),
     _Flag("--iptables-logs", "log.enabled", "log redirected packets in the kernel's log", is_switch=True),
     _Flag(
         "--disable-comments",
         "comments.disabled",
-        "rules without comments: cannot be removed by command",
+        "omit comments from the rules; uninstall then cannot remove them",
         is_switch=True,
     ),
     _Flag(
@@ -197,7 +197,7 @@ def settings_from(paths: Sequence[str], given: Mapping[str, Any], environ: Mappi
                 value = list(value) if flag.path.endswith("UIDs") else ",".join(value)
             flags[flag.path] = value
     if flags.get("redirect.dns.enabled") == flags.get("redirect.dns.captureAll") == "true":
-        raise BadInput("--redirect-dns: excludes --redirect-all-dns-traffic; name one of them")
+        raise BadInput("--redirect-dns and --redirect-all-dns-traffic are mutually exclusive")
     settings = merge_settings(documents, environ, flags)
     if settings.redirect.dns.capture_all:
         settings.redirect.dns.enabled = True
@@ -214,7 +214,7 @@ def _start_logging(settings: Settings) -> None:
 @click.option(
     "--require-proxy", is_flag=True, help="fail, and change nothing, unless the proxy accepts connections"
 )
-@click.option("--if-changed", is_flag=True, help="do nothing if these settings are installed already")
+@click.option("--if-changed", is_flag=True, help="do nothing if these settings are already installed")
 def install_redirection(paths: Sequence[str], require_proxy: bool, if_changed: bool, **given: Any) -> None:
     """Redirect this host's traffic to its proxy."""
     run_install(settings_from(paths, given, os.environ), require_proxy=require_proxy, if_changed=if_changed)
@@ -232,7 +232,7 @@ def run_install(settings: Settings, *, require_proxy: bool = False, if_changed: 
         return
     _require_root()
     if if_changed and is_installed(settings, uid):
-        print("these rules are installed already")
+        print("these rules are already installed")
         return
     tests: Sequence[Callable[[], None]] = list(ssh_tests(ports))
     if require_proxy:
@@ -273,15 +273,13 @@ def _is_used(settings: Settings) -> bool:
 
 def _require_root() -> None:
     if os.geteuid():
-        raise BadInput("this needs root privileges; run it with sudo")
+        raise BadInput("this command requires root privileges; run it with sudo")
 
 
 def _store_firewalld(settings: Settings, uid: int) -> None:
     path = Path(firewalld.PATH)
     if not path.parent.is_dir():
-        raise BadInput(
-            f"storeFirewalld: {path.parent} does not exist; install firewalld, or leave the option out"
-        )
+        raise BadInput(f"storeFirewalld: {path.parent} does not exist; install firewalld, or omit the option")
     text = firewalld.direct_xml(
         rules_as_text(settings, uid, hardened=True), path.read_text() if path.exists() else ""
     )

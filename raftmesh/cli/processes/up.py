@@ -45,7 +45,7 @@ Body = Callable[[], Coroutine[Any, Any, int]]
     "zones_count",
     type=click.IntRange(2, ZONES_MAX),
     metavar="N",
-    help="run a global control plane with so many zones, and traffic between them",
+    help="run a global control plane with this many zones, and traffic between them",
 )
 def up(script: bool, given_directory: str, ports: str | None, zones_count: int | None) -> int:
     """Run a demo on this machine: control planes, services and their Envoys."""

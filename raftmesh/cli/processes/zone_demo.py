@@ -77,12 +77,9 @@ def hints(mesh: LocalZones, link: str) -> str:
     first, zone = mesh.global_.replicas[0], mesh.zones[-1]
     pids = " ".join(str(replica.process.pid) for replica in mesh.global_.replicas)
     return (
-        f"\nSee {mesh.zones[0].name} at {link}\n"
-        "\nTry, in another terminal:\n"
-        f"  {raftmesh()} gui --cp-address {first.api}      # the page of Global\n"
-        f"  {raftmesh()} zone status --cp-address {first.api}      # the links, as Global sees them\n"
-        f"  {raftmesh()} zone status --cp-address {zone.cluster.replicas[0].api}      # and as {zone.name} does\n"
-        f"  kill -9 {pids}      # Global is away: traffic continues; it is restarted\n"
-        f"  curl {mesh.url}      # a request from {mesh.zones[0].name} to another zone\n"
-        "Press Ctrl-C to stop.\n"
+        f"\nSee {mesh.zones[0].name} at {link}\n\nTry, in another terminal:\n  {raftmesh()} gui --cp-address "
+        f"{first.api}      # the page of Global\n  {raftmesh()} zone status --cp-address {first.api}      # the "
+        f"links, as Global sees them\n  {raftmesh()} zone status --cp-address {zone.cluster.replicas[0].api}      # "
+        f"and as {zone.name} does\n  kill -9 {pids}      # Global is down: traffic continues; it is restarted\n  curl "
+        f"{mesh.url}      # a request from {mesh.zones[0].name} to another zone\nPress Ctrl-C to stop.\n"
     )

@@ -41,7 +41,7 @@ file_option = click.option(
     type=FILE,
     multiple=True,
     metavar="FILE|DIR|URL|-",
-    help="where to read documents from; repeat for more (default: standard input)",
+    help="where to read documents from; can be repeated (default: standard input)",
 )
 recursive_option = click.option("-R", "--recursive", is_flag=True, help="also read the subfolders of a DIR")
 var_option = click.option(
@@ -253,7 +253,7 @@ def _add_rendered(
         reason = str(error).removeprefix(f"{name}: ")
         raise CommandError(f"{name}: {problem}; {remedy}. Without it: {reason}") from None
     if missing and values:
-        warn(f"{name}: {problem}, so it is replaced by nothing; {remedy}")
+        warn(f"{name}: {problem}, so it is replaced with an empty string; {remedy}")
     result.documents.extend(parsed.documents)
     result.gaps.extend(parsed.gaps)
 

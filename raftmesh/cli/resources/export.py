@@ -87,7 +87,7 @@ def _header(index: Any) -> str:
     names = {"Product": "product", "Version": "version", "Hostname": "hostname"}
     names |= {"ClusterId": "clusterId", "InstanceId": "instanceId"}
     if not isinstance(index, dict) or "version" not in index:
-        raise CommandError("--cp-address: not the API of a control plane")
+        raise CommandError("--cp-address: not a control plane API")
     return "# " + ", ".join(f"{name}: {index.get(key, '')}" for name, key in names.items())
 
 

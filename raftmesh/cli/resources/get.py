@@ -70,7 +70,7 @@ def _complete_types(ctx: click.Context, param: click.Parameter, incomplete: str)
     "kind_name",
     metavar="TYPE",
     shell_complete=_complete_types,
-    help="a kind, such as meshes or meshtimeout; several with commas; all, policies or services; or TYPE/NAME",
+    help="a kind, such as meshes or meshtimeout; or a comma-separated list; all, policies or services; or TYPE/NAME",
 )
 @click.argument(
     "name", default="", shell_complete=complete_names(), help="the name of one resource (default: all)"
@@ -84,10 +84,13 @@ def _complete_types(ctx: click.Context, param: click.Parameter, incomplete: str)
 )
 @click.option("-w", "--watch", is_flag=True, help="after the list, print each change until interrupted")
 @click.option(
-    "--if-none-match", default="", metavar="VERSION", help="only if the resource has another version by now"
+    "--if-none-match",
+    default="",
+    metavar="VERSION",
+    help="only if the resource's version differs from this one",
 )
-@click.option("--size", type=int, help="how many resources at most")
-@click.option("--offset", default="", help="skip so many resources")
+@click.option("--size", type=int, help="the maximum number of resources")
+@click.option("--offset", default="", help="skip this many resources")
 @at_option
 @connection_options
 def get(

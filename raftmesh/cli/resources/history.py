@@ -71,7 +71,7 @@ def history(
 ) -> None:
     """Show who changed what, when and why: the audit log."""
     if kind_name and is_all:
-        raise CommandError("KIND and --all exclude each other")
+        raise CommandError("KIND and --all are mutually exclusive")
     if is_following and (at or output not in ("text", "jsonl")):
         raise CommandError("--follow: cannot be used with --at or -o json")
     client, kind = connection.client(), kind_of(kind_name) if kind_name else None

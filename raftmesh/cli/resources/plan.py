@@ -21,7 +21,7 @@ import msgspec
 from cp.write.field_diff import of_document
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.output import print_coloured, show
+from raftmesh.cli.output import pluralize, print_coloured, show
 from raftmesh.cli.parameters import output_option
 from raftmesh.cli.resources.documents import file_option, read_input, recursive_option, var_option, variables
 from raftmesh.cli.resources.locations import annotated_warning, locate_errors
@@ -104,7 +104,7 @@ def effect_lines(planned: Plan) -> Iterator[str]:
     """Yield the proxies that would change or lose their identity, and the calls of the last days that would fail."""
     yield from proxy_lines(planned)
     if total := planned.without_identity_total:
-        yield f"{_proxies(total)} would be without identity:"
+        yield f"{pluralize(total, 'proxy', 'proxies')} would have no identity:"
     for proxy in planned.without_identity:
         effect = "plain text" if proxy["plainText"] else "no certificate"
         yield f"    {proxy['mesh']}/{proxy['name']}: {effect}: {proxy['reason']}"
@@ -120,7 +120,7 @@ def effect_lines(planned: Plan) -> Iterator[str]:
 def proxy_lines(planned: Plan) -> Iterator[str]:
     """Yield the proxies that would change, with their changed Envoy resources."""
     if planned.proxies_total:
-        yield f"{_proxies(planned.proxies_total)} would change:"
+        yield f"{pluralize(planned.proxies_total, 'proxy', 'proxies')} would change:"
     elif not planned.proxies_reason and planned.has_changes:
         yield "no proxy would change"
     for proxy in planned.proxies:
@@ -136,7 +136,3 @@ def proxy_lines(planned: Plan) -> Iterator[str]:
         yield f"    and {more} more"
     if planned.proxies_reason:
         yield f"changes of proxies are unknown: {planned.proxies_reason}"
-
-
-def _proxies(count: int) -> str:
-    return f"{count} {'proxy' if count == 1 else 'proxies'}"

@@ -29,7 +29,7 @@ if_none_match_option = click.option(
 def expected_version(if_match: str, if_none_match: str | None, documents: int) -> int | None:
     """Return the version that the flags require of the only document, or None. Raises CommandError."""
     if if_match and if_none_match:
-        raise CommandError("--if-match and --if-none-match exclude each other")
+        raise CommandError("--if-match and --if-none-match are mutually exclusive")
     if not (if_match or if_none_match):
         return None
     version = version_of(if_match, "--if-match") if if_match else ABSENT

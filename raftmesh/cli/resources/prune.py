@@ -32,7 +32,7 @@ selector_option = click.option(
     "--selector",
     multiple=True,
     metavar="LABEL=VALUE",
-    help="a label that resources must have; repeat for more",
+    help="a label that resources must have; can be repeated",
 )
 
 

@@ -38,7 +38,7 @@ _NAME = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9._-]{0,61}[A-Za-z0-9])?")  # the va
 
 
 @command()
-@click.argument("folder", metavar="DIR", type=PATH, help="the folder; its subfolders are read, too")
+@click.argument("folder", metavar="DIR", type=PATH, help="the folder; its subfolders are also read")
 @click.option(
     "--name",
     default="",
@@ -87,7 +87,7 @@ def sync(
     transactions = list(batches(difference.operations.items()))
     if len(transactions) > 1 and not in_batches:
         raise CommandError(
-            f"{len(difference.operations)} changes do not fit into one transaction ({TRANSACTION_DOCUMENTS_MAX} "
+            f"{len(difference.operations)} changes do not fit in one transaction ({TRANSACTION_DOCUMENTS_MAX} "
             "resources, 4 MiB); nothing was written. Sync them in steps, or use --in-batches, which is not atomic"
         )
     results: list[Result] = []

@@ -39,7 +39,7 @@ class Consent:
         help="take over resources from the folder with this name",
     )
     allow_mass_deletion: bool = flag(
-        "--allow-mass-deletion", is_flag=True, help="delete even most or all of the folder's resources"
+        "--allow-mass-deletion", is_flag=True, help="allow deleting most or all of the folder's resources"
     )
 
 

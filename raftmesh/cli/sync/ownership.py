@@ -111,7 +111,7 @@ def drift_of(declared: Document | None, stored: Document | None, changes: Sequen
             f": {last.reason}" if last.reason else ""
         )
     if declared and stored and label_of(stored, DIGEST) and has_same_labels(declared, stored):
-        return "changed outside of the folder"
+        return "changed outside the folder"
     return ""
 
 

@@ -339,7 +339,7 @@ async def test_requests_go_on_without_runner_and_control_plane(site: Site) -> No
             proxy.start()
 
             async def took_over(proxy: Supervisor = proxy) -> bool:
-                return "which a former runner started" in proxy.log()
+                return "which a previous runner started" in proxy.log()
 
             await until("the new runner takes Envoy over", took_over)
             await more()

@@ -225,7 +225,7 @@ async def test_a_folder_may_be_larger_than_a_transaction_but_its_changes_may_not
     many = [SECRET.format("eA==").replace("key", f"s{n}") for n in range(TRANSACTION_DOCUMENTS_MAX)]
     write(folder / "many.yaml", *many)
     ran = await sync()
-    assert (ran.status, "do not fit into one transaction" in ran.err, await stored(api)) == (1, True, {})
+    assert (ran.status, "do not fit in one transaction" in ran.err, await stored(api)) == (1, True, {})
     assert (await sync("--in-batches")).status == 0
     index = api.worker.live.index
     write(folder / "one.yaml", timeout("one", 1))

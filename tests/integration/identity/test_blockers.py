@@ -85,7 +85,7 @@ def test_the_remedies() -> None:
 @pytest.mark.parametrize(
     ("to", "text"),
     [
-        (identity(only="web"), "api would be without identity: no MeshIdentity selects it"),
+        (identity(only="web"), "api would have no identity: no MeshIdentity selects it"),
         (identity(), "give the Dataplane the label kuma.io/workload"),
         (identity(provider={"type": "Spire", "spire": {}}), "needs the provider Bundled"),
     ],
@@ -105,12 +105,12 @@ def test_in_the_identity(to: Document, text: str) -> None:
         ([], Replacement("", EXPIRED.certificate, EXPIRED.key), "is only valid"),
         ([IN_FILES], Replacement(), "is of type provided"),
         ([IN_FILES], Replacement("builtin"), "--current-cert-file: required"),
-        ([mesh()], Replacement(), "has no authority"),
+        ([mesh()], Replacement(), "has no CA"),
         ([mesh(), identity("a"), identity("b")], Replacement(), "one of a, b"),
         (
             [secret(CERTIFICATE, intermediate().certificate)],
             Replacement("", WITHOUT_KEY_ID.certificate, WITHOUT_KEY_ID.key),
-            "another subject",
+            "a different subject",
         ),
     ],
 )

@@ -41,7 +41,7 @@ async def test_plans_write_nothing(world: World, capsys: Output) -> None:
     await asyncio.to_thread(
         main, ["plan", as_file(world, mesh()), "--no-config", f"--cp-address={world.api}"]
     )
-    assert "2 proxies would be without identity:\n    default/api: plain text" in capsys.readouterr().out
+    assert "2 proxies would have no identity:\n    default/api: plain text" in capsys.readouterr().out
     assert not world.worker.live.view.list("MeshIdentity") and backend(world) == "ca-1"
 
 
@@ -78,9 +78,9 @@ async def test_to_another_trust_domain(world: World, capsys: Output) -> None:
 async def test_status_and_the_way_back_name_the_mode(world: World, capsys: Output) -> None:
     await carry_out(world.api, "migrate-identity")
     assert await command(world.api, "status") == 0
-    assert "plain text" not in capsys.readouterr().out
+    assert "plaintext" not in capsys.readouterr().out
     await apply(world, PERMISSIVE)
     assert await command(world.api, "status") == 0
-    assert "plain text is accepted" in capsys.readouterr().out
+    assert "plaintext is also accepted" in capsys.readouterr().out
     assert await command(world.api, "migrate-identity", "--back") == 0
     assert "gets the mode STRICT" in capsys.readouterr().out

@@ -255,7 +255,7 @@ async def test_the_leader_is_removed_after_it_handed_over(
     leader = await leader_of(cluster, api)
     others = [replica for replica in cluster.replicas if replica is not leader]
     told = await succeed("cluster", "remove", leader.name, *at(leader))
-    assert told == f"{leader.name} is removed; its process can be stopped for good\n"
+    assert told == f"{leader.name} is removed; its process can be stopped permanently\n"
     await until("it is not ready any more", lambda: unready(api, leader))
     done = await raftmesh("cluster", "members", *at(leader))
     assert f"{leader.name} was removed from the cluster, and its data is outdated" in done.err
@@ -334,7 +334,7 @@ async def test_a_log_is_read_offline(cluster: LocalMesh, api: Api, machines: Mac
     assert ["MeshTimeout", "default", "seen"] in puts
     damage(first)
     assert "is corrupt at" in await fail("log", "verify", str(data_dir(first)))
-    assert "is damaged at" in await fail("log", "dump", str(data_dir(first)))
+    assert "is corrupt at" in await fail("log", "dump", str(data_dir(first)))
     assert "not a data directory" in await fail("log", "verify", str(machines.directory("empty")))
     assert "not a data directory" in await fail("log", "dump", str(machines.directory("empty")))
 

@@ -1,4 +1,4 @@
-"""Messages recommend this project's own command."""
+"""Messages recommend this project's own command, and use the standard terms of the field."""
 
 from __future__ import annotations
 
@@ -12,6 +12,27 @@ PACKAGES = ("cp", "dp", "kds", "mesh", "raftmesh", "raftstore", "xds")
 _RECOMMENDED = re.compile(r"(?:kumactl|kuma-dp|kuma-cp) [a-z]+")
 # Its keys are the commands of Kuma.
 EXEMPT = ROOT / "raftmesh/cli/kuma/verdicts.py"
+# A regular expression for each phrase to avoid, and what to write instead.
+BANNED = {
+    r"\b(turns?|turned|turning) (\w+ )?away\b": "denies, rejects",
+    r"\b(no|an|invalid) answer\b|\b(did|does) not answer\b": "response, respond",
+    r"\b(the|an|no|old|new|both|all|bundled) authorit(y|ies)\b": "CA",
+    r"\bin trouble\b": "has a problem",
+    r"\bmend\b": "fix",
+    r"\bcertificates? (that end|ends)\b": "expires",
+    r"\b(goes|go|went) on\b": "continues",
+    r"\bexclude each other\b": "are mutually exclusive",
+    r"\b(exists|installed|joined) already\b": "already exists",
+    r"\bso many\b": "this many",
+    r"\bwhole number\b": "integer",
+    r"\bis damaged\b": "is corrupt",
+    r"\bbug of\b": "bug in",
+    r"\bleave (it|the \w+) out\b": "omit",
+    r"\bsomebody\b|\bwhoever\b": "the user or component",
+    r"\bis no (certificate|name|text|bandwidth|host name)\b": "is not a",
+}
+# Its messages are stored in the status of resources, so their wording is kept.
+_STORED = "cp/pki/controllers/identity_status.py"
 _DOCUMENTED = ast.Module | ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef
 
 
@@ -37,3 +58,27 @@ def test_no_message_recommends_a_command_of_kuma() -> None:
         if _RECOMMENDED.search(str(each.value))
     ]
     assert not found, "\n".join(found)
+
+
+def texts() -> Iterator[tuple[str, str]]:
+    """The location and text of each string in the product, the web UI, the alerts and the dashboards."""
+    for package in PACKAGES:
+        for path in sorted((ROOT / package).rglob("*.py")):
+            for string in strings(ast.parse(path.read_text())):
+                yield f"{path.relative_to(ROOT)}:{string.lineno}", str(string.value)
+    for path in sorted([*ROOT.glob("cp/ui/**/*.js"), *ROOT.glob("raftmesh/cli/observability/*.yaml")]):
+        for number, line in enumerate(path.read_text().splitlines(), 1):
+            if not line.lstrip().startswith(("//", "/*", "*", "#")):
+                yield f"{path.relative_to(ROOT)}:{number}", line
+
+
+def test_messages_use_standard_terms() -> None:
+    banned = {re.compile(pattern, re.IGNORECASE): instead for pattern, instead in BANNED.items()}
+    violations = [
+        f"{location}: {match[0]!r}; write: {instead}"
+        for location, text in texts()
+        if " " in text and not location.startswith(_STORED)
+        for pattern, instead in banned.items()
+        if (match := pattern.search(text))
+    ]
+    assert not violations, "\n".join(violations)

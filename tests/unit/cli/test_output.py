@@ -118,7 +118,7 @@ def test_doctor_fits_a_terminal(terminal: tuple[TextIO, int]) -> None:
     assert passed == "\033[32mok\033[0m       cp-1: disk, clock"
     assert failed == "\033[31merror\033[0m    cp-1: replicas"
     assert max(map(len, wrapped)) <= 100 and " ".join(wrapped).split() == message.split()
-    assert totals == "1 errors, 0 warnings"
+    assert totals == "1 error, 0 warnings"
 
 
 @pytest.mark.parametrize("command", ["version", "dp version"])

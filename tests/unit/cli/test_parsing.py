@@ -22,7 +22,7 @@ HELP = "Run '{} --help' for usage.\n"
         (["top", "--window"], "Option '--window' requires an argument.", "raftmesh top"),
         (
             ["revoke", "user-token", "--name=a", "--id=b"],
-            "--name and --id exclude each other",
+            "--name and --id are mutually exclusive",
             "raftmesh revoke user-token",
         ),
         (["get"], "the following arguments are required: TYPE", "raftmesh get"),

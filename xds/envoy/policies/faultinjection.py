@@ -111,7 +111,7 @@ def kilobits(limit: str) -> int:
     """Return a bandwidth such as "50Mbps" in kilobits per second. Raises ValueError."""
     match = _LIMIT.fullmatch(limit)
     if match is None:
-        raise ValueError(f"responseBandwidth.limit: {limit!r} is no bandwidth such as 50Mbps")
+        raise ValueError(f"responseBandwidth.limit: {limit!r} is not a valid bandwidth such as 50Mbps")
     return int(match[1] or 0) * _KBPS[match[2]]
 
 

@@ -122,7 +122,7 @@ def _without_inbounds_of(mesh: OldMesh, choices: Sequence[Choice], newer: Sequen
             (each for each in candidates if not any(has_tags(each, other) for other in taken)), None
         )
         if narrow is None:
-            text = f"no longer allows clients of some instances of {tags[SERVICE_TAG]}, as no tag tells them from"
+            text = f"no longer allows clients of some instances of {tags[SERVICE_TAG]}, as no tag separates them from"
             mesh.report(
                 "breaks", choice.old, f"{text} those with a newer policy; write a {PERMISSION} for them"
             )

@@ -113,7 +113,7 @@ def test_the_operator_is_not_locked_out(host: None) -> None:
         threading.Thread(target=greet, daemon=True).start()
         tests: list[Callable[[], None]] = list(ssh_tests([22]))
         assert len(tests) == 1
-        with pytest.raises(CannotInstall, match="port 22: SSH is not reached"):
+        with pytest.raises(CannotInstall, match="port 22: SSH is unreachable"):
             install(merge_settings([{"redirect": {"inbound": {"includePorts": [22]}}}]), PROXY_UID, tests)
         assert rules() == before
         install(merge_settings([{"redirect": {"inbound": {"excludePorts": [22]}}}]), PROXY_UID, tests)
@@ -173,7 +173,7 @@ def test_open_connections_stay(monkeypatch: pytest.MonkeyPatch, has_iptables: bo
 
 def test_the_proxy_must_be_the_user_that_is_exempt(host: None) -> None:
     settings = merge_settings([])
-    with pytest.raises(CannotInstall, match="port 15001: nothing listens"):
+    with pytest.raises(CannotInstall, match="port 15001: nothing is listening"):
         proxy_listens(settings, PROXY_UID)
     with socket.create_server(("0.0.0.0", 15001)), socket.create_server(("0.0.0.0", 15006)):
         proxy_listens(settings, 0)

@@ -31,7 +31,7 @@ async def checks(cli: Cli, api: Api, *arguments: str, status: int = 0) -> dict[t
 
 async def test_a_new_control_plane_is_well(api: Api, cli: Cli) -> None:
     ran = await cli("doctor", api=api)
-    assert (ran.status, ran.out.splitlines()[-1]) == (0, "0 errors, 1 warnings"), ran.out + ran.err
+    assert (ran.status, ran.out.splitlines()[-1]) == (0, "0 errors, 1 warning"), ran.out + ran.err
     assert "localhostIsAdmin is true" in ran.out.splitlines()[-2]  # of the fixture
     for name in ("settings", "open access", "certificates", "disk", "replicas", "clock"):
         assert f"  {name} " in ran.out, name
@@ -54,7 +54,7 @@ async def test_a_settings_file_is_checked_before_the_first_start(cli: Cli, tmp_p
     file = tmp_path / "config.yaml"
     file.write_text(f"raft: {{dataDir: {tmp_path}/data}}\napiServer: {{http: {{port: 9}}}}\n")
     ran = await cli("doctor", "--config", str(file))
-    assert (ran.status, "0 errors, 1 warnings" in ran.out) == (0, True), (
+    assert (ran.status, "0 errors, 1 warning" in ran.out) == (0, True), (
         ran.out + ran.err
     )  # it does not run yet
     assert not (tmp_path / "data").exists()

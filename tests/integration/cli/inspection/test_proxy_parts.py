@@ -69,7 +69,7 @@ async def test_from_the_layout_to_the_policies_and_routes_of_its_parts(api: Api,
     [
         (("--type", "routes"), "--type=routes needs --outbound"),
         (("--route", "kri"), "--route needs --outbound"),
-        (("--inbound", "a", "--outbound", "b"), "exclude each other"),
+        (("--inbound", "a", "--outbound", "b"), "are mutually exclusive"),
         (("--type", "stats", "--outbound", "b"), "need --type=policies or --type=routes"),
         (("--type", "layout", "--outbound", "b"), "--type=layout"),
     ],

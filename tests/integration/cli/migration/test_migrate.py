@@ -79,7 +79,7 @@ async def test_what_changed_since_is_shown_and_copied(source: Api, target: Api, 
     again = await cli(*command, api=target)
     assert '    ~ spec.to[0].default.connectionTimeout: "3s" -> "9s"\n' in again.out
     assert "only in the target, kept and in force: MeshTimeout default/t2\n" in again.out
-    assert "report: 1 written in 1 transactions" in again.out
+    assert "report: 1 written in 1 transaction" in again.out
 
 
 async def test_what_was_deleted_there_does_not_come_here(source: Api, target: Api, cli: Cli) -> None:
@@ -176,7 +176,7 @@ async def test_pages_are_followed(target: Api, serve: Serve, cli: Cli) -> None:
 @pytest.mark.parametrize(
     ("lists", "said"),
     [
-        ({"index": "<html>"}, "--address: not the API of a control plane"),
+        ({"index": "<html>"}, "--address: not a control plane API"),
         ({"Mesh": "<html>"}, "/meshes: the response is not a list of resources"),
         ({"Mesh": {"items": ["m"]}}, "/meshes: the response is not a list of resources"),
         (

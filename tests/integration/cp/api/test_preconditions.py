@@ -64,7 +64,7 @@ async def test_a_retry_applies_once_and_gets_the_first_answer(api: Api) -> None:
 
 async def test_a_write_whose_fate_is_unknown_can_be_repeated_once(api: Api) -> None:
     await api.mesh()
-    api.store.refuse = UnknownOutcome("the leader did not answer in time")
+    api.store.refuse = UnknownOutcome("the leader did not respond in time")
     unknown = await api.put(T1, TIMEOUT, headers={"If-None-Match": "*"})
     assert (unknown.status, unknown.json["title"]) == (504, "Unknown outcome")
     api.store.refuse = None

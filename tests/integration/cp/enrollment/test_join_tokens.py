@@ -101,7 +101,7 @@ async def test_a_refusal_costs_no_use(plane: Plane) -> None:
     join = await plane.join_token()
     for reason, document in (
         ("another machine has joined", dataplane("web-1")),
-        ("exists already", dataplane("web-2")),
+        ("already exists", dataplane("web-2")),
         ("must begin with 'web-'", dataplane("payments-1")),
         ("belongs to another service", dataplane("web-admin-2")),
         ("tags", dataplane("web-3", "payments")),

@@ -72,12 +72,12 @@ async def test_who_leads_next_carries_a_change_on(four: Replicas) -> None:
     under_way = await leader.run(
         leader.core.membership.add("n4", address(four, "n4"), voter=True, wait=False)
     )
-    assert under_way.startswith("n4 is still to become a voter")
+    assert under_way.startswith("n4 is waiting to become a voter")
     await four.stop(leader.id)
     successor = await four.leader()
     await eventually(successor.core.membership.pending, "it knows what is to be done")
     assert "n4" not in successor.core.node.voters
-    with pytest.raises(Refused, match="one change at a time: n4 is still to become a voter"):
+    with pytest.raises(Refused, match="one change at a time: n4 is waiting to become a voter"):
         await successor.admin.remove(leader.id)
     await four.start("n4")
     await eventually(lambda: votes(list(four.running.values()), "n1", "n2", "n3", "n4"), "it votes")

@@ -141,9 +141,9 @@ async def test_a_store_that_is_there_and_does_not_answer_is_told_apart(tmp_path:
     await eventually(lambda: all(request.sent for request in client._requests.values()), "they have left")
     for request in client._requests.values():
         client._timed_out(request)
-    with pytest.raises(Unavailable, match="did not answer in time"):
+    with pytest.raises(Unavailable, match="did not respond in time"):
         await reading
-    with pytest.raises(UnknownOutcome, match="did not answer in time"):
+    with pytest.raises(UnknownOutcome, match="did not respond in time"):
         await writing
     waiting = asyncio.create_task(client.submit(put("b")))
     await asyncio.sleep(0)  # it waits for its turn to be sent

@@ -25,7 +25,7 @@ def test_it_needs_the_secret_and_the_machine(tmp_path: Path, monkeypatch: pytest
     assert {each.stat().st_mode & 0o777 for each in (path, tmp_path / "first")} == {0o600}
     assert list(read(path, key("a", "first"))) == CHUNKS
     for other in (key("b", "first"), key("a", "second")):
-        with pytest.raises(ValueError, match="another host or with another key"):
+        with pytest.raises(ValueError, match="another host or with a different key"):
             next(read(path, other))
     with pytest.raises(BadInput, match="at least 32 random bytes"):
         host_key(encrypted_file.MACHINE_ID)
@@ -38,7 +38,7 @@ def test_each_flipped_bit_and_each_truncation_is_noticed(tmp_path: Path) -> None
     for at in range(len(whole)):
         for damaged in (whole[:at], whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :]):
             path.write_bytes(damaged)
-            with pytest.raises(ValueError, match="is damaged"):
+            with pytest.raises(ValueError, match="is corrupt"):
                 list(read(path, KEY))
 
 

@@ -40,7 +40,7 @@ def test_a_torn_tail_is_reported_and_left_alone(log: Path) -> None:
     file.write_bytes(file.read_bytes()[:-5])
     assert "5 bytes" not in verify(log).torn and "removed" in verify(log).torn
     before = file.read_bytes()
-    with pytest.raises(Corrupt, match="is damaged at offset"):
+    with pytest.raises(Corrupt, match="is corrupt at offset"):
         list(dump(log))
     assert file.read_bytes() == before
 

@@ -57,7 +57,7 @@ def test_the_cluster_id_comes_from_the_ca_alone(tmp_path: Path) -> None:
 def test_an_authority_is_never_overwritten(tmp_path: Path) -> None:
     create_ca(tmp_path)
     before = (tmp_path / "ca.key").read_bytes()
-    with pytest.raises(BadCertificate, match="exists already"):
+    with pytest.raises(BadCertificate, match="already exists"):
         create_ca(tmp_path)
     assert (tmp_path / "ca.key").read_bytes() == before
 

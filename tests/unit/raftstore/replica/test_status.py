@@ -34,7 +34,7 @@ async def test_a_leader_that_nobody_answers_says_so(tmp_path: Path) -> None:
     await three.start()
     try:
         leader, followers = await three.leader(), await three.followers()
-        late = f"the leader {leader.id} did not answer in time"
+        late = f"the leader {leader.id} did not respond in time"
         await eventually(
             lambda: followers[0].core.status_reporter.why_no_leader() == late, "what a follower would say"
         )

@@ -54,7 +54,7 @@ def test_a_new_replica_is_registered_as_what_it_shall_be() -> None:
 
 def test_one_change_at_a_time_unless_it_is_the_same_replica() -> None:
     under_way = record(d=VOTER)
-    with pytest.raises(Refused, match="one change at a time: d is still to become a voter"):
+    with pytest.raises(Refused, match="one change at a time: d is waiting to become a voter"):
         added(under_way, ABC, "e", "e:1", OBSERVER)
     with pytest.raises(Refused, match="one change at a time"):
         removed(under_way, ABC, "a", "a:1")
@@ -98,7 +98,7 @@ def test_a_replica_that_was_added_is_replaced_like_one_of_the_first(was: Wanted)
     voters = {*ABC, "d"} if was is VOTER else ABC
     both = replaced(record(d=was), voters, "d", "e", "e:1")
     assert {node_id: line.wanted for node_id, line in both.items()} == {"d": REMOVED, "e": VOTER}
-    with pytest.raises(Refused, match="f is still to become a voter"):
+    with pytest.raises(Refused, match="f is waiting to become a voter"):
         replaced(record(d=was, f=VOTER), voters, "d", "e", "e:1")
 
 

@@ -68,7 +68,7 @@ async def test_reports_count_for_the_proxy_of_the_token(
     assert (await cli("suggest", "reachable-backends", "--strict", api=api)).status == 1
     with (tmp_path / "both").open("w") as file, redirect_stdout(file), redirect_stderr(file):
         await cli("suggest", "reachable-backends", api=api)
-    assert (tmp_path / "both").read_text().count("Fits the calls") == 1
+    assert (tmp_path / "both").read_text().count("Based on the calls") == 1
 
 
 async def test_a_stream_ends_with_its_token(api: Api, stream: Open) -> None:

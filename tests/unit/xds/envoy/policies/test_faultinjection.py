@@ -77,7 +77,7 @@ def test_values_of_one_tag_are_joined() -> None:
 
 def test_bandwidths() -> None:
     assert [kilobits(text) for text in ("5kbps", "5 Mbps", "1Gbps")] == [5, 5_000, 1_000_000]
-    with pytest.raises(ValueError, match="'5 apples' is no bandwidth"):
+    with pytest.raises(ValueError, match="'5 apples' is not a valid bandwidth"):
         kilobits("5 apples")
 
 
