@@ -1,7 +1,8 @@
-"""The pages of docs/howto, pasted one after the other: three replicas, six Envoys, and a Prometheus."""
+"""The pages of docs/howto, pasted one after the other: three replicas, nine Envoys, and a Prometheus."""
 
 from __future__ import annotations
 
+import os
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -9,9 +10,31 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.howto.pages import PAGES, UNSHARE, Terminal, matches, reading_order, steps, terminal
+from tests.support.howto.pages import PAGES, UNSHARE, Step, Terminal, matches, reading_order, steps, terminal
 
 ORDER = reading_order()
+# What the guide to migration starts from. Without KUMA_CP, a second raftmesh is the source: it has Kuma's API.
+KUMA = """
+export KUMA_API_SERVER_HTTP_PORT=6681 KUMA_API_SERVER_HTTPS_PORT=6682 KUMA_DP_SERVER_PORT=6678
+export KUMA_DIAGNOSTICS_SERVER_PORT=6680 KUMA_MONITORING_ASSIGNMENT_SERVER_PORT=6676 KUMA_INTER_CP_SERVER_PORT=6683
+export KUMA_INTER_CP_CATALOG_INSTANCE_ADDRESS=127.0.0.1 KUMA_API_SERVER_AUTHN_LOCALHOST_IS_ADMIN=true
+export RAFTMESH_RAFT_DATA_DIR=data/source RAFTMESH_RAFT_LISTEN=127.0.0.1:6683
+export RAFTMESH_DEFAULTS_MESH_SERVICES_MODE=Disabled
+./start kuma {program} run
+cat > legacy-1.yaml <<END
+type: Dataplane
+mesh: default
+name: legacy-1
+networking:
+  address: 127.0.1.10
+  inbound: [{{port: 8080, servicePort: 9008, tags: {{kuma.io/service: legacy}}}}]
+END
+"""
+KUMA_TOKEN = """
+curl -sf http://127.0.0.1:6681/tokens/dataplane -H 'Content-Type: application/json' -o legacy-1.token \\
+  -d '{"mesh": "default", "name": "legacy-1", "tags": {"kuma.io/service": ["legacy"]}, "validFor": "1h"}'
+echo issued
+"""
 
 
 class Reader:
@@ -54,18 +77,22 @@ def test_a_page_works_as_it_is_written(reader: Reader, page: str) -> None:
 
 @pytest.mark.process
 @pytest.mark.envoy
-def test_machines_join_as_it_is_written(tmp_path: Path) -> None:
+def test_the_unnumbered_pages_work_as_they_are_written(tmp_path: Path) -> None:
     if not shutil.which("unshare") or subprocess.run([*UNSHARE, "true"], capture_output=True).returncode:
         pytest.skip("needs unshare and root, to create namespaces")
     with terminal(tmp_path) as made:
         for page in ("README.md", "enroll.md"):
             for step in steps((PAGES / page).read_text()):
                 made.follow(step)
+        made.follow(Step(KUMA.format(program=os.environ.get("KUMA_CP", "raftmesh cp")), None))
+        made.follow(Step(KUMA_TOKEN, "issued\n"))
+        for step in steps((PAGES / "migrate-from-kuma.md").read_text()):
+            made.follow(step)
 
 
 def test_every_job_is_listed_and_shows_a_result() -> None:
     index = (PAGES / "README.md").read_text()
-    assert len(ORDER) == 12
+    assert len(ORDER) == 16
     for page in ORDER[1:]:
         assert f"]({page})" in index
         assert any(step.shown for step in steps((PAGES / page).read_text())), page

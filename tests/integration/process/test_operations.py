@@ -95,6 +95,7 @@ class Machines:
             "apiServer": {"http": {"interface": HOST, "port": api}, "https": {"enabled": False}},
             "dpServer": {"interface": HOST, "port": dp_server},
             "general": {"workDir": str(self.directory(name) / "work")},
+            "defaults": {"meshServicesMode": "Disabled"},
             "diagnostics": {"serverPort": diagnostics},
             "monitoringAssignmentServer": {"port": mads},
             "raft": {"electionTimeout": "300ms", **raft},
