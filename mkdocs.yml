@@ -100,6 +100,7 @@ nav:
   - kubernetes-rig.md
   - dependencies.md
   - releasing.md
+  - CONTRIBUTING.md
   - "*"
   - Decision records:
     - adr/*
