@@ -190,7 +190,7 @@ async def test_a_change_is_planned_applied_seen_in_the_past_and_rolled_back(
     await user.sees(user.main, "timeout9s7s")
 
     await user.open("proxies")
-    slider = page.get_by_role("slider", name="Moment")
+    slider = page.get_by_role("slider", name="Point in time")
     await slider.drag_to(slider, target_position={"x": 1, "y": 20})
     await user.sees(user.main, "No proxies")
     await user.click("Timeline")

@@ -100,7 +100,7 @@ def test_in_the_identity(to: Document, text: str) -> None:
         ([], Replacement(certificate=ROOT.certificate), "--key-file: required"),
         ([], Replacement("builtin", ROOT.certificate), "--cert-file: has no effect"),
         ([], Replacement("vault", ROOT.certificate), "--authority: required"),
-        ([], Replacement("", b"text", ROOT.key), "no certificate"),
+        ([], Replacement("", b"text", ROOT.key), "no PEM certificate"),
         ([], Replacement("", ROOT.certificate, EXPIRED.key), "does not match"),
         ([], Replacement("", EXPIRED.certificate, EXPIRED.key), "is only valid"),
         ([IN_FILES], Replacement(), "is of type provided"),

@@ -125,7 +125,10 @@ async def test_zones_keep_what_a_restored_global_has_lost_until_its_plan_is_conf
 
         plan = await cli("zone", "confirm", api=top)
         assert f"+ {PERMISSIONS} default/wide" in plan.out and f"- {PERMISSIONS} default/deny" in plan.out
-        assert "zone kuma cannot hold differences" in plan.out and "nothing was written" in plan.out
+        assert (
+            "zone kuma can neither hold nor report differences" in plan.out
+            and "nothing was written" in plan.out
+        )
         assert (await cli("zone", "confirm", "--yes", api=top)).status == 0
         await eventually(lambda: names(east, PERMISSIONS) == names(new, PERMISSIONS) == {"wide", "anew"})
         await eventually(lambda: len(kuma.live.view.list(PERMISSIONS)) == 2)

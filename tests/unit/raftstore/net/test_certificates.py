@@ -100,7 +100,7 @@ def test_missing_or_damaged_files_are_named(tmp_path: Path) -> None:
     with pytest.raises(BadCertificate, match=r"n1\.key"):
         load_tls(tmp_path, "n1")
     (tmp_path / "n1.pem").write_text("nonsense")
-    with pytest.raises(BadCertificate, match=r"n1\.pem holds no certificate"):
+    with pytest.raises(BadCertificate, match=r"n1\.pem contains no PEM certificate"):
         load_tls(tmp_path, "n1")
 
 

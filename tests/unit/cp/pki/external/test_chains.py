@@ -40,7 +40,7 @@ ROOT, MIDDLE, LEAF = (
 )
 ONLY_SERVERS = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH])
 WRONG = {
-    "text": (b"sorry", "no certificates"),
+    "text": (b"sorry", "no PEM certificates"),
     "key": (made("other", "root", names(URI)), "key does not match"),
     "no names": (made("leaf", "root"), URI),
     "more names": (made("leaf", "root", names(URI, "spiffe://default/db")), "default/db"),
