@@ -51,12 +51,16 @@ nav:
   - glossary.md
 - How-to guides:
   - howto/README.md
-  - Common tasks:
+  - Step by step:
     - howto/add-a-service.md
     - howto/call-a-service.md
     - howto/split-traffic.md
+    - howto/timeouts-and-retries.md
+    - howto/rate-limits.md
     - howto/switch-mtls-on.md
     - howto/allow-only.md
+    - howto/external-services.md
+    - howto/renew-tokens.md
     - howto/open-a-gateway.md
     - howto/metrics-and-traces.md
     - howto/back-up-and-restore.md
