@@ -7,7 +7,6 @@ Each puts a fault of an earlier version back (docs/known-faults.md).
 
 from __future__ import annotations
 
-import dataclasses
 import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -57,13 +56,6 @@ def _overlooking_rules(meets: Any) -> Any:
 def _with_access_logs_of_producers(kinds: Any) -> Any:
     object.__setattr__(kinds["MeshAccessLog"], "producer_fields", ("backends",))  # the kind is frozen
     return kinds
-
-
-def _with_access_logs_of_producers(kinds: Mapping[str, Any]) -> Mapping[str, Any]:
-    return {
-        **kinds,
-        "MeshAccessLog": dataclasses.replace(kinds["MeshAccessLog"], producer_fields=("backends",)),
-    }
 
 
 def _without_zone(labels_of: Any) -> Any:
