@@ -28,7 +28,7 @@ def pages() -> dict[str, list[str]]:
 
 
 def _description(kind: Kind) -> str:
-    return kind.description or schema_of(kind.spec_type).get("description", "")
+    return kind.description or schema_of(kind.model).get("description", "")
 
 
 def _page(kind: Kind) -> Iterator[str]:
