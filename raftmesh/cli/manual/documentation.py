@@ -13,7 +13,7 @@ from raftmesh.cli.errors import CommandError
 
 
 @command("docs")
-@click.argument("page", required=False)
+@click.argument("page", required=False, help="the name of a page, such as concepts/policies")
 def docs(page: str | None) -> None:
     """Print a page of the documentation, or list all pages."""
     folder = _folder()
