@@ -51,8 +51,8 @@ def test_elliptic_curves_are_keys_too() -> None:
     [
         (lambda: key(8448), "8448 bits; at most 8192"),
         (lambda: key(16384), "longer than 8192 bytes"),
-        (lambda: key(2048, dmp1=3), "damaged"),
-        (lambda: key(2048, iqmp=3), "damaged"),
+        (lambda: key(2048, dmp1=3), "corrupt"),
+        (lambda: key(2048, iqmp=3), "corrupt"),
         (lambda: pem(ed25519.Ed25519PrivateKey.generate()), "neither RSA nor ECDSA"),
         (lambda: b"-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n", None),
     ],

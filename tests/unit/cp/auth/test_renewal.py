@@ -107,7 +107,7 @@ def test_what_cannot_be_renewed_is_said_from_the_start() -> None:
         ("signed offline", view(), KEYS, sign(PEMS[2], "ci", CLAIMS, NOW, 60), True),
         ("no signing key", view_of([of_global]), KEYS, FIRST, True),
         ("jti", view(), KEYS, without_id, True),
-        ("users", of_users, USER, issue(of_users, USER, {"Name": "jane"}, NOW, 60), True),
+        ("user tokens", of_users, USER, issue(of_users, USER, {"Name": "jane"}, NOW, 60), True),
     ):
         with pytest.raises(NotRenewable, match=reason):
             renew(at, keys, token, NOW, offline, is_issuer=is_issuer)
