@@ -127,7 +127,7 @@ def read_input(
 ) -> Input:
     """Read the sources, by default standard input, and warn about gaps. Raises CommandError.
 
-    require_values: fail instead of replacing a variable without a value by nothing.
+    require_values: fail if a variable has no value, instead of keeping it or replacing it by nothing.
     """
     result, folders = Input([], []), _Folders(recursive)
     for source in sources or ["-"]:
@@ -243,7 +243,7 @@ def _add_rendered(
     missing = list(dict.fromkeys(each for each in _VARIABLE.findall(text) if each not in values))[:_NAMED_MAX]
     problem = f"no value for {', '.join(f'{{{{ {each} }}}}' for each in missing)}"
     remedy = f"set {' '.join(f'-v {each}=VALUE' for each in missing)}"
-    if missing and values and require_values:
+    if missing and require_values:
         raise CommandError(f"{name}: {problem}; {remedy}")
     try:
         parsed = parse(name, _VARIABLE.sub(lambda match: values.get(match[1], ""), text) if values else text)

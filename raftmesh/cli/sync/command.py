@@ -28,12 +28,13 @@ from raftmesh.cli.resources.locations import Loaded, locate_errors
 from raftmesh.cli.resources.plan import CHANGES, describe_key, print_plan
 from raftmesh.cli.sync import ownership
 from raftmesh.cli.sync.comparison import Consent, Declared, Difference, compare
-from raftmesh.cli.sync.ownership import DIGEST, OWNER
+from raftmesh.cli.sync.ownership import DIGEST, KEY, OWNER
 from raftmesh.client.client import Client, reason_headers
 from raftmesh.client.errors import Conflict
 from raftmesh.client.models import Operation, Result
 
 NAME_FILE = ".raftmesh-sync"
+_DIGEST_PATHS = (f"labels.{DIGEST}", f"labels.{KEY}")
 _NAME = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9._-]{0,61}[A-Za-z0-9])?")  # the value of a label
 
 
@@ -185,7 +186,7 @@ def _plan(client: Client, transaction: Mapping[ResourceKey, Operation], declared
         planned = client.plan(operations)
     results = [
         msgspec.structs.replace(
-            result, changes=tuple(each for each in result.changes if each.path != f"labels.{DIGEST}")
+            result, changes=tuple(each for each in result.changes if each.path not in _DIGEST_PATHS)
         )
         for result in planned.results
         if result.outcome != "unchanged"

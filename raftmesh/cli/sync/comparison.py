@@ -66,7 +66,7 @@ def compare(client: Client, name: str, given: Input, declared: Declared, flags: 
     owned = {
         key: each
         for key, each in list_labelled(client, {OWNER: name}, index).items()
-        if not cluster.is_copy(each)
+        if ownership.owner_of(each) == name and not cluster.is_copy(each)
     }
     stored = {**_stored(client, declared.keys() - owned.keys(), index), **owned}
     changed = sorted(_changed(client, declared, stored), key=lambda key: key.kind != "Mesh")

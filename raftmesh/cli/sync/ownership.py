@@ -3,6 +3,8 @@
 A folder has a name, and each resource that it wrote has that name in a label. A second label has a digest of the
 document that was written. So a resource that differs from a document with the same digest was changed behind the
 folder's back. Where the labels were lost with that change, the history tells the same, as long as it is retained.
+A third label has a digest of the resource's key: whoever copies a resource to another name or mesh copies its labels,
+too, and the folder must not delete that copy.
 """
 
 from __future__ import annotations
@@ -18,10 +20,12 @@ from mesh.redaction import redact_resource
 from mesh.resource import DISPLAY_NAME, ORIGIN, ZONE, Resource, ResourceKey
 from raftmesh.cli.names import label_of
 from raftmesh.cli.resources.locations import Loaded
+from raftmesh.cli.resources.prune import key_of
 from raftmesh.client.models import Document, Event
 
 OWNER = "raftmesh.io/sync"
 DIGEST = "raftmesh.io/sync-digest"
+KEY = "raftmesh.io/sync-key"
 CONTAINERS = ("Mesh", "Zone")  # deleting one also deletes resources that the folder does not own
 MASS_DELETION_MIN = 5
 _REASON = "sync "
@@ -61,18 +65,27 @@ def with_owner(resource: Resource, document: Loaded, folder: str) -> Loaded:
     labels = head["labels"] = {
         name: value for name, value in (head.get("labels") or {}).items() if name != DIGEST
     }
-    labels[OWNER] = folder
+    labels[OWNER], labels[KEY] = folder, _digest(list(resource.key))
     if redact_resource(resource) == resource:
         content = {field: value for field, value in owned.items() if field not in _NOT_CONTENT}
-        labels[DIGEST] = hashlib.sha256(orjson.dumps(content, option=orjson.OPT_SORT_KEYS)).hexdigest()[:16]
+        labels[DIGEST] = _digest(content)
     return owned
 
 
+def _digest(value: object) -> str:
+    return hashlib.sha256(orjson.dumps(value, option=orjson.OPT_SORT_KEYS)).hexdigest()[:16]
+
+
+def owner_of(stored: Document) -> str:
+    """Return the name of the folder that wrote a resource under this type, mesh and name, or ""."""
+    return label_of(stored, OWNER) if label_of(stored, KEY) == _digest(list(key_of(stored))) else ""
+
+
 def has_same_labels(declared: Document, stored: Document | None) -> bool:
-    """Return whether a resource has the owner and digest of a document from `with_owner`."""
+    """Return whether a resource has the owner and digests of a document from `with_owner`."""
     head = declared["metadata"] if "apiVersion" in declared else declared
     return stored is not None and all(
-        label_of(head, label) == label_of(stored, label) for label in (OWNER, DIGEST)
+        label_of(head, label) == label_of(stored, label) for label in (OWNER, KEY, DIGEST)
     )
 
 
@@ -97,7 +110,7 @@ def foreign_owner(folder: str, stored: Document | None, changes: Sequence[Event]
     changes: from `changes_since_sync`. A resource whose label was overwritten is still the folder's, but not one
     that somebody deleted and created again.
     """
-    if stored is None or (owner := label_of(stored, OWNER)) == folder:
+    if stored is None or (owner := owner_of(stored)) == folder:
         return None
     return None if not owner and changes and all(each.op == "put" for each in changes) else owner
 

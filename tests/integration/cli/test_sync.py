@@ -219,6 +219,23 @@ async def test_copies_from_other_clusters_are_not_pruned(api: Api, sync: Sync) -
     assert "copy-4x7w" in await stored(api)
 
 
+async def test_a_resource_that_was_copied_with_its_labels_belongs_to_no_folder(
+    api: Api, sync: Sync, folder: Path
+) -> None:
+    await sync()
+    one = (await api.get("/meshes/default/meshtimeouts/one")).json
+    labels = {name: value for name, value in one["labels"].items() if name.startswith(OWNER)}
+    await put(api, yaml.safe_dump(one | {"name": "by-hand", "labels": labels}))
+    assert ((await sync()).status, "by-hand" in await stored(api)) == (0, True)
+    write(folder / "new.yaml", timeout("by-hand", 1))
+    assert "belongs to no folder" in (await sync()).err
+
+
+async def test_a_variable_without_a_value_is_not_written(sync: Sync, folder: Path) -> None:
+    write(folder / "secret.yaml", SECRET.format("'{{ key }}'"))
+    assert "no value for {{ key }}; set -v key=VALUE" in (await sync()).err
+
+
 async def test_a_folder_may_be_larger_than_a_transaction_but_its_changes_may_not(
     api: Api, sync: Sync, folder: Path
 ) -> None:
