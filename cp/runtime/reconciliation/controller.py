@@ -3,12 +3,20 @@
 A controller is one function and a declaration, in a module of `cp/controllers` or of another package that the worker
 searches (CONTROLLER_PACKAGES in cp/process/worker.py):
 
+    from dataclasses import replace
+
+    from cp.runtime.reconciliation.controller import Context, Controller, own_key
+    from cp.runtime.reconciliation.reconciler import Result, Writes
+    from kds.submission import guard_unchanged, put_of
+    from mesh.resource import ResourceKey
+    from mesh.view import View
+
     def reconcile(context: Context, key: ResourceKey, view: View, now: float) -> Result:
         stored = view.get(*key)
         if stored is None or "team" in stored.labels:
             return None
         labelled = replace(stored, labels={**stored.labels, "team": "unknown"})
-        return Writes((put_of(labelled),), (unchanged(view, key),), "every Mesh has a team")
+        return Writes((put_of(labelled),), (guard_unchanged(view, key),), "every Mesh has a team")
 
     CONTROLLER = Controller(name="team-labels", watches={"Mesh": own_key}, reconcile=reconcile)
 

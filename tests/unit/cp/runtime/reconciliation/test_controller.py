@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
+import re
+import textwrap
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
@@ -17,7 +20,6 @@ from cp.runtime.reconciliation.controller import Context, Controller, Placement,
 from cp.runtime.reconciliation.leadership import POLL_S
 from cp.runtime.reconciliation.reconciler import FREE_WRITES, Result, RetryLater, Writes
 from cp.runtime.view.live import LiveView
-from kds.submission import guard_unchanged, put_of
 from mesh.resource import ResourceKey
 from mesh.view import View
 from raftstore.errors import StoreError, UnknownOutcome
@@ -26,15 +28,11 @@ from raftstore.types import Outcome, Txn
 from tests.support.cp.runtime.controllers import run_controller
 from tests.support.virtualtime import run
 
-
-def label(context: Context, key: ResourceKey, view: View, now: float) -> Result:
-    stored = view.get(*key)
-    if stored is None or "team" in stored.labels:
-        return None
-    labelled = replace(stored, labels={**stored.labels, "team": "unknown"})
-    return Writes((put_of(labelled),), (guard_unchanged(view, key),), "every Mesh has a team")
-
-
+# The tests run the example that contributors copy.
+_LINES = re.findall(r"^    .*", inspect.getdoc(inspect.getmodule(Controller)), re.MULTILINE)
+EXAMPLE: dict[str, Any] = {}
+exec(textwrap.dedent("\n".join(_LINES)), EXAMPLE)  # noqa: S102
+label = EXAMPLE["reconcile"]
 LABELS = Controller(name="labels", watches={"Mesh": own_key}, reconcile=label)
 
 
