@@ -12,9 +12,11 @@ from typing import TYPE_CHECKING
 
 import click
 
+from mesh.naming import HASHED_NAME_CHARS_MAX
 from mesh.registry import KINDS, Kind
-from mesh.resource import Resource, ResourceKey
+from mesh.resource import DISPLAY_NAME, ORIGIN, ZONE, Resource, ResourceKey
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.names import label_of
 from raftmesh.client.client import Client
 from raftmesh.client.errors import ApiError
 from raftmesh.client.models import Delete, Document
@@ -87,7 +89,11 @@ def deletions(client: Client, given: Input, resources: Sequence[Resource], label
 
 
 def list_labelled(client: Client, labels: Labels, index: int) -> dict[ResourceKey, Document]:
-    """Return the writable resources with these labels at a log index. Meshes are last: they contain the others."""
+    """Return the writable resources with these labels at a log index. Meshes are last: they contain the others.
+
+    Copies from other clusters are omitted: they have the labels of their originals, but are not ours to delete.
+    """
+    link = client.call("GET", "/global-link").body
     kinds = sorted(
         (kind for kind in KINDS.values() if kind.path and not kind.read_only),
         key=lambda kind: kind.name == "Mesh",
@@ -96,7 +102,19 @@ def list_labelled(client: Client, labels: Labels, index: int) -> dict[ResourceKe
         key_of(document): document
         for kind in kinds
         for document in _readable(client, kind, None, labels, index)
+        if not _is_copy(document, link["zone"], is_federated=bool(link["by"]))
     }
+
+
+def _is_copy(document: Document, zone: str, *, is_federated: bool) -> bool:
+    """Return whether another cluster wrote a resource. zone, is_federated: of this control plane."""
+    origin, name = label_of(document, ORIGIN), document["name"]
+    if origin != "zone":
+        return origin == "global" and is_federated
+    # Global reports the zone name "default", which a zone may have, too. The hash in the name tells its copies.
+    shown = label_of(document, DISPLAY_NAME) or name
+    is_hashed = shown != name and name.startswith(f"{shown[:HASHED_NAME_CHARS_MAX]}-")
+    return is_hashed or label_of(document, ZONE) not in ("", zone)
 
 
 def _readable(client: Client, kind: Kind, mesh: str | None, labels: Labels, index: int) -> list[Document]:

@@ -17,7 +17,7 @@ from raftmesh.cli.resources.locations import Loaded
 from raftmesh.cli.resources.plan import describe_key
 from raftmesh.cli.resources.prune import key_of, list_labelled
 from raftmesh.cli.sync import ownership
-from raftmesh.cli.sync.ownership import CONTAINERS, OWNER, Cluster
+from raftmesh.cli.sync.ownership import CONTAINERS, OWNER
 from raftmesh.client.client import Client
 from raftmesh.client.errors import ApiError, NotFound
 from raftmesh.client.models import Delete, Document, Event, Operation, Put, decode_response
@@ -61,12 +61,11 @@ class Difference:
 
 def compare(client: Client, name: str, given: Input, declared: Declared, flags: Consent) -> Difference:
     """Return what has to be written. Raises CommandError if that needs consent which was not given."""
-    index, link = client.index(), client.call("GET", "/global-link").body
-    cluster = Cluster(link["zone"], bool(link["by"]))
+    index = client.index()
     owned = {
         key: each
         for key, each in list_labelled(client, {OWNER: name}, index).items()
-        if ownership.owner_of(each) == name and not cluster.is_copy(each)
+        if ownership.owner_of(each) == name
     }
     stored = {**_stored(client, declared.keys() - owned.keys(), index), **owned}
     changed = sorted(_changed(client, declared, stored), key=lambda key: key.kind != "Mesh")

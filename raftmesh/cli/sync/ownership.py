@@ -11,13 +11,12 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import NamedTuple
 
 import orjson
 
 from cp.runtime.provenance import ACTOR
 from mesh.redaction import redact_resource
-from mesh.resource import DISPLAY_NAME, ORIGIN, ZONE, Resource, ResourceKey
+from mesh.resource import Resource, ResourceKey
 from raftmesh.cli.names import label_of
 from raftmesh.cli.resources.locations import Loaded
 from raftmesh.cli.resources.prune import key_of
@@ -30,22 +29,6 @@ CONTAINERS = ("Mesh", "Zone")  # deleting one also deletes resources that the fo
 MASS_DELETION_MIN = 5
 _REASON = "sync "
 _NOT_CONTENT = ("creationTime", "modificationTime", "kri", "snis", "status")
-
-
-class Cluster(NamedTuple):
-    """The name of the control plane's zone, and whether it has a Global above it."""
-
-    zone: str
-    is_federated: bool
-
-    def is_copy(self, document: Document) -> bool:
-        """Return whether another cluster wrote the resource. Copies keep their labels, but are not ours to delete."""
-        origin = label_of(document, ORIGIN)
-        return (
-            label_of(document, DISPLAY_NAME) not in ("", document["name"])
-            or (origin == "global" and self.is_federated)
-            or (origin == "zone" and label_of(document, ZONE) not in ("", self.zone))
-        )
 
 
 def reason_of(folder: str, reason: str) -> str:

@@ -264,6 +264,9 @@ async def test_global_prunes_its_own_resources_but_not_those_of_a_zone(
     (folder / "one.yaml").unlink()
     assert (await cli("sync", str(folder), "--name", "shop", api=api)).status == 0
     assert list(await stored(api)) == ["of-east", "three", "two"]
+    write(folder / "one.yaml", timeout("one", **{OWNER: "shop"}))
+    await cli("apply", "-f", str(folder / "one.yaml"), "--prune", "-l", f"{OWNER}=shop", api=api)
+    assert list(await stored(api)) == ["of-east", "one"]
 
 
 async def test_a_user_who_may_not_read_secrets_can_sync_policies(
