@@ -1,7 +1,7 @@
 """The file in which a runner keeps its token for the next runner.
 
-It is written to the first of these directories that can be written: `--state-dir`; `--cache-dir`, encrypted like the
-cache, or else systemd's `$STATE_DIRECTORY`; that of the token file; the work directory. All of them are read.
+It is written to the first of these directories that can be written: `--state-dir`; `--cache-dir`, encrypted with the
+cache's key, or else systemd's `$STATE_DIRECTORY`; that of the token file; the work directory. All of them are read.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from urllib.parse import quote
 
 from dp.errors import BadInput
 from dp.options import TOKEN_FILE_BYTES_MAX, Options
-from raftstore.private_files import write_private
+from raftstore.private_files import remove_unfinished, write_private
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -83,9 +83,10 @@ class StateFile:
         if place.key is None:
             write_private(place.path, content)
         else:
-            from dp.cache import encrypted_file
+            from dp.cache import token_format
 
-            encrypted_file.write(place.path, place.key, [content])
+            remove_unfinished(place.path)
+            write_private(place.path, token_format.encrypt(content, place.key))
         if place.path == self._written:
             return
         self._written = place.path
@@ -109,11 +110,9 @@ def _read(place: Place) -> bytes:
     content = place.path.read_bytes()
     if place.key is None:
         return content
-    from dp.cache import encrypted_file, former_format
+    from dp.cache import token_format
 
-    if content.startswith(former_format.FORMAT):
-        return former_format.read_first_chunk(content.removeprefix(former_format.FORMAT), place.key)
-    return b"".join(encrypted_file.read(place.path, place.key))
+    return token_format.decrypt(content, place.key)
 
 
 def file_name(options: Options) -> str:

@@ -5,9 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from dp.cache import encrypted_file
+from dp.cache import encrypted_file, token_format
 from dp.cache.encrypted_file import create_secret, host_key, read, write
-from dp.cache.former_format import read_first_chunk
 from dp.errors import BadInput
 
 KEY, CHUNKS = bytes(32), [b"private key", b"listener"]
@@ -53,13 +52,17 @@ def test_a_write_that_fails_leaves_the_old_file(tmp_path: Path) -> None:
     assert [list(read(each, KEY)) for each in tmp_path.iterdir()] == [CHUNKS]
 
 
-def test_a_token_file_that_libsodium_wrote_is_read() -> None:
-    written = bytes.fromhex(
-        "4bb2c35b1f8e68128da4384e7ccdbdf55a2111d3349159fb0000002d0dfb87dda9e4c890dc5931928bd2e8e2d9442d32233815"
-        "ae42d57f50dfc97975d86b359c9aafae1d365e42f2e4"
+def test_a_token_file_is_read_and_written_as_libsodium_does(monkeypatch: pytest.MonkeyPatch) -> None:
+    stream = bytes.fromhex(
+        "136b3ca6ec31e57745429c4ee1c508a8349825caaad538870000002d472a5e9e93404e8aff3408ace854060752dc983a"
+        "1e40d662fe47de8fd83586cba3dac8dc9b90f9e4fa2062e179000000118f121009c2f2fe2053a5dc95756ab1fc87"
     )
-    assert read_first_chunk(written, KEY) == b'{"token": "a renewed token"}'
-    for at in (*range(24), *range(28, len(written))):
+    written, content = token_format.FORMAT + stream, b'{"token": "a renewed token"}'
+    assert token_format.decrypt(written, KEY) == content
+    for at in range(len(written)):
         for damaged in (written[:at], written[:at] + bytes([written[at] ^ 1]) + written[at + 1 :]):
             with pytest.raises(ValueError):
-                read_first_chunk(damaged, KEY)
+                token_format.decrypt(damaged, KEY)
+    assert token_format.encrypt(content, KEY) != written
+    monkeypatch.setattr("os.urandom", lambda size: stream[:size])
+    assert token_format.encrypt(content, KEY) == written
