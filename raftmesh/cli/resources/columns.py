@@ -51,7 +51,9 @@ def _field(name: str) -> Column:
 
 
 def _age(document: Document) -> str:
-    return age(str(document["creationTime"]), datetime.now(UTC)) if "creationTime" in document else "-"
+    """As in kumactl, this is the time since the last change."""
+    modified = document.get("modificationTime")
+    return age(str(modified), datetime.now(UTC)) if modified else "-"
 
 
 def _mtls(document: Document) -> str:

@@ -18,7 +18,7 @@ from mesh.resource import DISPLAY_NAME, ORIGIN, ZONE, Resource, ResourceKey
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import label_of
 from raftmesh.client.client import Client
-from raftmesh.client.errors import ApiError
+from raftmesh.client.errors import ApiError, NotFound
 from raftmesh.client.models import Delete, Document
 
 if TYPE_CHECKING:  # `get` uses the labels, and reads no files
@@ -121,6 +121,8 @@ def _readable(client: Client, kind: Kind, mesh: str | None, labels: Labels, inde
     """Without the right to read a resource, there is none to delete it. The owner of a mesh may read its Secrets."""
     try:
         return client.list(kind.name, mesh=mesh, labels=labels, at=index)
+    except NotFound:  # an earlier release does not have the kind
+        return []
     except ApiError as error:
         if error.status != 403:
             raise

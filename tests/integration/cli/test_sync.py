@@ -231,6 +231,20 @@ async def test_a_resource_that_was_copied_with_its_labels_belongs_to_no_folder(
     assert "belongs to no folder" in (await sync()).err
 
 
+async def test_a_kind_that_the_control_plane_does_not_know_is_skipped(
+    sync: Sync, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    listed = Client.items
+    monkeypatch.setattr(
+        Client,
+        "items",
+        lambda client, path, *more, **options: listed(
+            client, path.replace("meshtraces", "unknowns"), *more, **options
+        ),
+    )
+    assert (await sync()).status == 0
+
+
 async def test_a_variable_without_a_value_is_not_written(sync: Sync, folder: Path) -> None:
     write(folder / "secret.yaml", SECRET.format("'{{ key }}'"))
     assert "no value for {{ key }}; set -v key=VALUE" in (await sync()).err

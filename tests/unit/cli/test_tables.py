@@ -2,6 +2,8 @@ from datetime import UTC, datetime
 
 import pytest
 
+from mesh.registry import KINDS
+from raftmesh.cli.resources.columns import columns_of
 from raftmesh.cli.tables import age, fit_table, human_duration, table
 
 HOUR, DAY = 3600, 86400
@@ -32,6 +34,11 @@ def test_durations_get_coarser_as_they_grow(seconds: float, text: str) -> None:
 def test_the_zero_time_is_the_longest_duration_of_the_clock() -> None:
     assert age("0001-01-01T00:00:00Z", datetime(2026, 1, 1, tzinfo=UTC)) == "292y"
     assert age("", datetime(2026, 1, 1, tzinfo=UTC)) == "never"
+
+
+def test_the_age_of_a_resource_is_the_time_since_its_last_change() -> None:
+    times = {"creationTime": datetime.now(UTC).isoformat(), "modificationTime": "0001-01-01T00:00:00Z"}
+    assert dict(columns_of([KINDS["MeshTimeout"]], is_wide=False))["AGE"](times) == "292y"
 
 
 def test_columns_are_padded_but_for_the_last() -> None:
