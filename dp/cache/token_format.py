@@ -27,12 +27,12 @@ def encrypt(content: bytes, key: bytes) -> bytes:
 def decrypt(file: bytes, key: bytes) -> bytes:
     """Return the content of a file. Raises ValueError unless it is as it was written."""
     if not file.startswith(FORMAT) or len(file) < len(FORMAT) + _HEADER_BYTES:
-        raise ValueError("is damaged, or has the format of another release")
+        raise ValueError("is corrupt, or has the format of another release")
     header, rest = file[len(FORMAT) :][:_HEADER_BYTES], file[len(FORMAT) + _HEADER_BYTES :]
     ciphertext = rest[4 : 4 + int.from_bytes(rest[:4])][1:-_MAC_BYTES]
     content = _chacha20(_subkey(key, header), struct.pack("<II", 2, 1) + header[16:], ciphertext)
     if not hmac.compare_digest(file, _file(content, key, header)):
-        raise ValueError("is damaged, or was written on another host or with another key")
+        raise ValueError("is corrupt, or was written on another host or with a different key")
     return content
 
 
