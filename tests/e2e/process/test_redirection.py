@@ -284,7 +284,8 @@ async def test_only_traffic_for_the_host_itself_is_redirected_to_its_inbounds(si
         lines = (await asyncio.to_thread(site.server.run, program)).splitlines()
         (jump,) = [each for each in lines if each.endswith("-j KUMA_MESH_INBOUND")]
         assert "--dst-type LOCAL" in jump
-        assert len([each for each in lines if each.endswith("-j DROP")]) == 2, "the two ports of Envoy"
+        dropping = [each for each in lines if each.endswith("-j DROP") and "KUMA_MESH_REOPENED" not in each]
+        assert len(dropping) == 2, "the two ports of Envoy"
 
 
 async def test_doctor_reports_a_name_server_that_the_rules_miss(site: Site) -> None:
