@@ -117,6 +117,7 @@ async def test_a_target_that_is_away_ends_the_connection() -> None:
         await proxy.close()
 
 
+@pytest.mark.slow
 @pytest.mark.process
 async def test_as_a_process_it_says_that_it_carries_and_resets_now_and_then() -> None:
     with socket.create_server(("127.0.0.1", 0)) as free:

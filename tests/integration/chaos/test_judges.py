@@ -25,6 +25,7 @@ NAMED = {
 }
 
 
+@pytest.mark.slow
 async def test_a_right_control_plane_is_found_right() -> None:
     history, violations = await of_server(RIGHT)
     assert violations == []
@@ -33,6 +34,7 @@ async def test_a_right_control_plane_is_found_right() -> None:
     assert any(not each.is_write for each in history.operations)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wrong", WRONG, ids=lambda wrong: wrong.name)
 async def test_a_wrong_one_is_caught_by_the_promise_that_it_breaks(wrong: Wrong) -> None:
     _, violations = await of_server(wrong)
@@ -43,6 +45,7 @@ def test_all_that_were_asked_for_are_there() -> None:
     assert {build.name for build in BROKEN} >= NAMED
 
 
+@pytest.mark.slow
 def test_judges_end_with_one_line_that_counts(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--seeds", "0", "vote-not-durable", "resume-by-head-only", "watch-skips-on-overload"]) == 0
     assert capsys.readouterr().out.strip().splitlines()[-1] == "judges: caught 3 of 3"

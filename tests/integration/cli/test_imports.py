@@ -22,6 +22,7 @@ def imported_by(program: str, *arguments: str) -> set[str]:
     return set(done.stdout.splitlines()[-1].split())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "needless"),
     [("version", "mesh.kinds"), ("get meshes", "mesh.admission"), ("apply -f -", "mesh.admission")],
@@ -34,6 +35,7 @@ async def test_a_command_with_one_request_imports_no_server_and_no_event_loop(
     assert modules & {*HEAVY.split(), needless} == set()
 
 
+@pytest.mark.slow
 def test_supervisor_and_store_import_nothing_of_a_worker() -> None:
     modules = imported_by("import sys, raftmesh.cli.processes.run, cp.process.child, cp.process.store")
     assert modules & {"aiohttp", "grpc", "google.protobuf", "xds", "kds", "cp.api"} == set()

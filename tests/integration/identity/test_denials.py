@@ -14,7 +14,7 @@ from tests.support.identity.harness import apply, carry_out
 from tests.support.identity.traffic import OLD_ID, Migrating
 from tests.support.xds.model.identity.permissions import KIND, MESH, by_id, by_tags, subset
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy]
+pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
 
 
 async def test_denials_hold_with_either_certificate(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -113,6 +113,7 @@ def contents(view: View) -> dict[Any, Any]:
     return {**found, "ca": view.list("Mesh")[0].spec.enabled_ca}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("migrated", "text", "abortable"),
     [

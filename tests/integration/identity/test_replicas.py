@@ -19,7 +19,7 @@ from tests.support.identity.documents import MTLS, mesh
 from tests.support.identity.harness import SHORT_CONNECTIONS, carry_out
 from tests.support.policies.harness import DEADLINE_S
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy]
+pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
 
 
 @pytest.fixture

@@ -57,6 +57,7 @@ def chosen(kind: str) -> list[Shape]:
     return shapes(kind) if ALL_SHAPES else (together or shapes(kind))[:1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS_WRITTEN)
 def test_the_largest_resource_is_served_within_the_budget(kind: str) -> None:
     for shape in chosen(kind):
@@ -151,6 +152,7 @@ PRODUCTS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("documents", PRODUCTS if ALL_SHAPES else PRODUCTS[:1])
 def test_a_product_of_resources_is_sliced_or_ends_at_the_budget(documents: Any) -> None:
     added = view_of(documents(), ZONE)

@@ -8,6 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 PROGRAM = """
 import asyncio, itertools, logging, sys, time, uvloop
 from pathlib import Path
@@ -53,6 +55,7 @@ def run(activity: Path, end: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
 
 
+@pytest.mark.slow
 def test_it_interrupts_names_and_ends_and_the_successor_knows_the_mesh(tmp_path: Path) -> None:
     native = run(tmp_path / "activity", "native")
     assert native.stdout.splitlines() == [

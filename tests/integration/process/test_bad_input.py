@@ -19,7 +19,7 @@ from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Replica
 from tests.support.process.fixtures import ready
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 GARBAGE = (
     b"\x00" * 64,

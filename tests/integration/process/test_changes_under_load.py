@@ -15,7 +15,7 @@ from raftmesh.demo.traffic import Traffic
 from tests.support.process.changes_under_load import ALLOWED, MESH, Changes
 from tests.support.process.fixtures import add_probe
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy]
+pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
 
 
 async def test_no_request_fails_whatever_changes(cluster: LocalMesh, api: Api) -> None:

@@ -18,7 +18,7 @@ from raftmesh.demo.scenario import until
 from tests.support.howto.pages import PAGES, matches, steps
 from tests.support.paths import ROOT
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 
 async def output_of(command: list[str], cluster: LocalMesh, directory: Path) -> str:

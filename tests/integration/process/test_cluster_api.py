@@ -16,7 +16,7 @@ from raftmesh.demo.scenario import until
 from tests.support.process.cluster_api import path, timeout_policy
 from tests.support.process.fixtures import default_mesh, led, ready
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 WRITERS = 4
 KILL_AFTER = 40  # acknowledged writes

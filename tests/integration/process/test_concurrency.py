@@ -23,7 +23,7 @@ from raftmesh.demo.client import Api
 from tests.support.process.cluster_api import path, timeout_policy
 from tests.support.process.fixtures import default_mesh, ready, views_are_right
 
-pytestmark = [pytest.mark.process, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.asyncio(loop_scope="module")]
 
 INCREMENTERS = 6
 INCREMENTS = 8

@@ -15,7 +15,7 @@ from raftmesh.demo.cluster import Replica
 from tests.support.cp.process.run import store_of
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 WITHIN_S = 90.0
 

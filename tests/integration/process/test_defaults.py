@@ -14,7 +14,7 @@ from raftmesh.demo.cluster import Replica
 from raftmesh.demo.scenario import until
 from tests.support.process.fixtures import ready
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 WANTED = {(policy.kind, policy.name) for policy in default_policies(default_mesh())} | {
     ("Mesh", "default"),

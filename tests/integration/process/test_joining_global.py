@@ -15,7 +15,7 @@ from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 from tests.support.process.fixtures import add_probe, ready
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy]
+pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
 
 
 async def raftmesh(*arguments: str) -> tuple[int, str]:

@@ -28,7 +28,7 @@ from tests.support.process.cluster import corrupt
 from tests.support.process.cluster_api import path, timeout_policy
 from tests.support.process.fixtures import default_mesh, led, ready
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 
 @dataclass(frozen=True)

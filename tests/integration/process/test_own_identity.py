@@ -19,7 +19,7 @@ from raftmesh.demo.proxies import MESH, make_proxy
 from raftmesh.demo.scenario import until
 from tests.support.xds.envoy.worlds import MTLS
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy]
+pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
 
 STEP_S = 90.0
 TEAM = {"team": "bank"}

@@ -19,7 +19,7 @@ from tests.support.cp.proxies.world import node
 from tests.support.process.fixtures import default_mesh, ready
 from xds.types import CLUSTER
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 PROXIES = 150
 

@@ -22,7 +22,12 @@ from raftmesh.demo.scenario import ROUTE_PATH, until
 from raftmesh.demo.traffic import Traffic
 from tests.support.process.fixtures import default_mesh, ready, views_are_right
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.process,
+    pytest.mark.envoy,
+    pytest.mark.asyncio(loop_scope="module"),
+]
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

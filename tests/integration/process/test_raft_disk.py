@@ -18,7 +18,7 @@ from raftstore.port import Status
 from raftstore.types import Key, Put, Txn
 from tests.support.process.cluster import Cluster, StoreProcess
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 
 def put(name: str) -> Txn:

@@ -11,7 +11,7 @@ from raftstore.service.store_process import Exit
 from raftstore.types import Key, Put, Txn
 from tests.support.process.cluster import Cluster, corrupt
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 
 def put(name: str) -> Txn:

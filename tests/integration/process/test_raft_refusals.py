@@ -14,7 +14,7 @@ from raftstore.service.store_process import Exit
 from raftstore.types import Key, Put, Txn
 from tests.support.process.cluster import ROOT, Cluster, StoreProcess, corrupt
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 
 @pytest.fixture

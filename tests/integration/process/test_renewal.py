@@ -32,7 +32,7 @@ from tests.support.process.fixtures import add_probe
 LIFETIME_S = int(os.environ.get("TOKEN_LIFETIME_S", "8"))
 LIFETIMES = int(os.environ.get("TOKEN_LIFETIMES", "2"))
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy]
+pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
 
 
 class Runners:

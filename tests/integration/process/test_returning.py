@@ -20,7 +20,7 @@ from tests.support.process.fixtures import ready
 from xds.proto import msg
 from xds.types import ENDPOINT
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 OLD, NEW = 20_001, 20_002  # ports of the only endpoint of `backend`
 

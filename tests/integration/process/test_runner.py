@@ -18,7 +18,7 @@ from raftmesh.demo.scenario import until
 from tests.support.process.fixtures import default_mesh, ready
 from tests.support.process.telemetry import telemetry_arrives
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy]
+pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
 
 
 async def run(*arguments: str) -> asyncio.subprocess.Process:

@@ -27,7 +27,7 @@ from raftmesh.demo.traffic import Traffic
 from tests.support.cp.process.run import store_of
 from tests.support.process.fixtures import add_probe, default_mesh, ready
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy]
+pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
 
 INTERVAL_S = 2.0
 SETTLED_S = 0.5

@@ -29,6 +29,7 @@ def marker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return path
 
 
+@pytest.mark.slow
 @pytest.mark.process
 @pytest.mark.parametrize(
     "command", [[*CHILD, "store"], python("raftmesh.cli", "version")], ids=["replica", "demo"]
@@ -39,6 +40,7 @@ def test_a_child_does_not_import_from_the_working_directory(marker: Path, comman
     assert b"No module named" not in done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.process
 async def test_the_check_of_ssh_does_not_import_from_the_working_directory(
     marker: Path, monkeypatch: pytest.MonkeyPatch

@@ -28,7 +28,12 @@ from raftmesh.demo.zone_changes import KIND, history, policy
 from raftmesh.demo.zone_scenario import all_zones_connected
 from tests.support.process.fixtures import ready
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.process,
+    pytest.mark.envoy,
+    pytest.mark.asyncio(loop_scope="module"),
+]
 
 AWAY_S = 4.0
 

@@ -32,12 +32,14 @@ def imported(path: Path) -> set[str]:
     return names
 
 
+@pytest.mark.slow
 def test_the_contracts_of_one_way_imports_hold() -> None:
     linter = Path(sys.executable).parent / "lint-imports"
     done = subprocess.run([linter, "--no-cache"], cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.slow
 def test_only_the_engine_imports_pysyncobj() -> None:
     offenders = [
         str(path.relative_to(ROOT))
@@ -90,6 +92,7 @@ def test_the_planner_leaves_what_is_special_about_a_kind_to_hooks() -> None:
     assert not re.search(r"\.kind (==|!=|in) |\.owns\(", (ROOT / "cp/write/planner.py").read_text())
 
 
+@pytest.mark.slow
 def test_nobody_imports_pickle() -> None:
     offenders = [str(path) for path in modules() if imported(path) & {"pickle", "shelve", "marshal", "dill"}]
     assert offenders == []
@@ -167,6 +170,7 @@ def test_no_module_keeps_its_own_list_of_policies() -> None:
     assert offenders == []
 
 
+@pytest.mark.slow
 def test_yaml_is_read_in_one_place() -> None:
     """PyYAML's own loaders change their meaning between releases, and have no limits."""
     reading = re.compile(r"(safe_|full_|unsafe_)?load|parse|compose|scan|.*Loader")
@@ -217,6 +221,7 @@ def test_each_identity_is_computed_in_one_place() -> None:
     assert found == {identity: [module] for identity, (_, module) in RECIPES.items()}
 
 
+@pytest.mark.slow
 def test_fixtures_store_what_admission_gives() -> None:
     """A fixture that made stored resources itself hid that production never wrote a zone into a Dataplane."""
     of_the_codec = {

@@ -13,6 +13,8 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from cp.runtime.settings.kuma_names import WITHOUT_EFFECT
 from cp.runtime.settings.loader import load, redact_settings
 from cp.runtime.settings.schema import Config
@@ -70,6 +72,7 @@ def test_settings_in_examples_are_accepted(document: Path) -> None:
                 load(Path(file.name), {})
 
 
+@pytest.mark.slow
 @for_each(DOCUMENTS)
 def test_metrics_and_messages_that_a_document_quotes_exist(document: Path) -> None:
     missing = []

@@ -10,6 +10,8 @@ import re
 from functools import cache
 from pathlib import Path
 
+import pytest
+
 from chaos import guarantees
 from chaos.containers import faults as container_faults
 from chaos.hostile import broken_builds as insecure
@@ -92,6 +94,7 @@ def rows(document: Path, heading: str) -> dict[str, str]:
     return found
 
 
+@pytest.mark.slow
 @for_each(DOCUMENTS)
 def test_files_and_tests_that_a_document_names_exist(document: Path) -> None:
     missing = []

@@ -10,6 +10,7 @@ from collections import Counter
 from pathlib import Path
 
 import grimp
+import pytest
 
 from tests.support.paths import ROOT
 
@@ -90,6 +91,7 @@ def test_no_folder_has_more_modules_than_fit_a_head() -> None:
     assert FULL_FOLDERS - full_folders() == set(), "not full any more: take it from the list"
 
 
+@pytest.mark.slow
 def test_no_function_is_longer_than_a_screen() -> None:
     assert long_functions() - LONG_FUNCTIONS == set()
     assert LONG_FUNCTIONS - long_functions() == set(), "short enough by now: take it from the list"

@@ -6,6 +6,8 @@ import ast
 import re
 from collections.abc import Iterator
 
+import pytest
+
 from tests.support.paths import ROOT
 
 PACKAGES = ("cp", "dp", "kds", "mesh", "raftmesh", "raftstore", "xds")
@@ -48,6 +50,7 @@ def strings(tree: ast.AST) -> Iterator[ast.Constant]:
             yield node
 
 
+@pytest.mark.slow
 def test_no_message_recommends_a_command_of_kuma() -> None:
     found = [
         f"{path.relative_to(ROOT)}:{each.lineno}: {each.value[:80]!r}"

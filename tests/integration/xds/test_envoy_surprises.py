@@ -28,7 +28,7 @@ from xds.protocol.effects import Effect, Nacked
 from xds.server.stream import Stream
 from xds.types import CLUSTER, LISTENER, SECRET, Encoded
 
-pytestmark = [pytest.mark.envoy, pytest.mark.process]
+pytestmark = [pytest.mark.slow, pytest.mark.envoy, pytest.mark.process]
 
 PROTOCOLS = ["DELTA_GRPC", "GRPC"]
 # On an idle machine each takes less than a second. Without the rules it is 15 s, 50 s or never.

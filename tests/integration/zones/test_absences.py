@@ -11,7 +11,7 @@ from tests.support.zones.peers import Linked, linked
 from tests.support.zones.stores import until_equal
 from tests.support.zones.stories import both_ends
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 
 @both_ends

@@ -17,7 +17,7 @@ from tests.support.zones.peers import ControlPlane, linked
 from tests.support.zones.stores import until_equal
 from tests.support.zones.stories import both_ends
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.slow, pytest.mark.process]
 OF_GLOBAL = [kind for kind in WRITTEN if Kds.GLOBAL_TO_ZONES in kind.kds and kind.name != "Mesh"]
 OF_ZONES = [kind for kind in WRITTEN if Kds.ZONE_TO_GLOBAL in kind.kds]
 

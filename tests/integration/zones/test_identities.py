@@ -32,7 +32,7 @@ from tests.support.zones.kuma_zone import KumaZone
 from tests.support.zones.record import Kuma
 from tests.support.zones.traffic import SETTINGS
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy]
+pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
 
 CALLERS = [f"spiffe://default.{zone}.mesh.local/workload/web" for zone in ("own", "kuma")]
 WEB = "spiffe://default.west.mesh.local/service/web"

@@ -16,6 +16,7 @@ from tests.support.zones.peers import PAIRS, linked
 from tests.support.zones.stores import until_equal
 
 pytestmark = [
+    pytest.mark.slow,
     pytest.mark.process,
     pytest.mark.skipif("KUMA_IDLE_S" not in os.environ, reason="KUMA_IDLE_S, a duration, is not set"),
 ]

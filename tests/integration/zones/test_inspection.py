@@ -19,7 +19,12 @@ from tests.support.zones.harness import OWN, GlobalControlPlane, Zone
 from tests.support.zones.kuma_zone import KumaZone, kuma_global
 from tests.support.zones.peers import PAIRS, RAFTMESH, program
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.parametrize(("top", "zone"), PAIRS)]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.process,
+    pytest.mark.envoy,
+    pytest.mark.parametrize(("top", "zone"), PAIRS),
+]
 # What only the answer of an Envoy has.
 ASPECTS = {
     "xds": "BootstrapConfigDump",

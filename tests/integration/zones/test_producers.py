@@ -11,7 +11,7 @@ from tests.support.kds.rules.producers import WEB, route, service, timeout
 from tests.support.zones.changes import mesh_document
 from tests.support.zones.peers import RAFTMESH, linked
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 
 async def test_kuma_accepts_confined_policies(tmp_path: Path) -> None:

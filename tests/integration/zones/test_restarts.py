@@ -16,7 +16,7 @@ from tests.support.zones.peers import RAFTMESH, STEP_S, ControlPlane, Linked, li
 from tests.support.zones.stores import until_equal
 from tests.support.zones.stories import both_ends
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.slow, pytest.mark.process]
 POLICIES = tuple(f"t{number}" for number in range(4))
 PROXIES = tuple(f"dp-{number}" for number in range(4))
 

@@ -29,7 +29,7 @@ from tests.support.zones.peers import STEP_S, ControlPlane, Linked, linked
 from tests.support.zones.stores import until_equal
 from tests.support.zones.stories import both_ends
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 
 def has_ingresses(world: Linked) -> bool:

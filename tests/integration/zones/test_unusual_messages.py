@@ -22,7 +22,7 @@ from tests.support.zones.peers import PAIRS, RAFTMESH, STEP_S, Linked, linked
 from tests.support.zones.relay import Relay, adding, entries
 from tests.support.zones.stores import until_equal
 
-pytestmark = [pytest.mark.process, pytest.mark.parametrize(("top", "zone"), PAIRS)]
+pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.parametrize(("top", "zone"), PAIRS)]
 
 
 @pytest.fixture

@@ -160,6 +160,7 @@ def test_a_mesh_of_kuma_3_0_has_no_rules_by_tags() -> None:
     assert [each["toRules"] for each in rules if each["type"] == "MeshTimeout"] == [[]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("more", [{}, TRANSPARENT])
 def test_the_layout_has_the_outbounds_that_the_proxy_has(more: Json) -> None:
     outbound = [{"port": 1, "backendRef": {"kind": "MeshService", "name": "cart", "port": 80}}]

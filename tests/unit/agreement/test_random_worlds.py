@@ -15,6 +15,7 @@ REGRESSIONS: tuple[int, ...] = ()
 """Further seeds that once failed. A change of the generators changes their worlds, so test_found.py has the cases."""
 
 
+@pytest.mark.slow
 def test_inspection_and_peers_agree_with_the_configuration() -> None:
     seen = Seen()
     found = {seed: list(disagreements(complete_world(seed), seen))[:3] for seed in (*SEEDS, *REGRESSIONS)}
@@ -28,6 +29,7 @@ def is_found(rule: str) -> bool:
     return any(rule in each.rule for seed in SEEDS for each in disagreements(complete_world(seed), Seen()))
 
 
+@pytest.mark.slow
 def test_it_finds_policies_that_miss_the_services_of_other_zones(monkeypatch: pytest.MonkeyPatch) -> None:
     def without_zone_of_copies(meta: Meta) -> str:
         zone = "" if meta.origin is Origin.GLOBAL else meta.zone
@@ -37,6 +39,7 @@ def test_it_finds_policies_that_miss_the_services_of_other_zones(monkeypatch: py
     assert is_found("_rules lists one without effect")
 
 
+@pytest.mark.slow
 def test_it_finds_a_server_name_without_the_namespace(monkeypatch: pytest.MonkeyPatch) -> None:
     right = naming.hashed_sni
     monkeypatch.setattr(naming, "hashed_sni", lambda found, port: right(found._replace(namespace=""), port))

@@ -8,6 +8,8 @@ from chaos.judges import of_cores
 from chaos.kds.broken_cores import BROKEN
 from chaos.kds.simulated_link import Build, violation
 
+pytestmark = pytest.mark.slow
+
 SEEDS = 20
 
 

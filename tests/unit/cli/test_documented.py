@@ -41,6 +41,7 @@ def shown(document: Path) -> Iterator[tuple[str, bool]]:
             yield from ((each.replace("\\|", "|"), False) for each in _INLINE.findall(line))
 
 
+@pytest.mark.slow
 @for_each(DOCUMENTS)
 def test_command_lines_are_understood(document: Path) -> None:
     faults = {}
@@ -60,6 +61,7 @@ def test_the_reader_finds_commands_and_the_faults_in_them() -> None:
     assert REQUIRED in fault("raftmesh rollback")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", COMMANDS)
 def test_every_command_is_documented(command: str) -> None:
     told = {arguments(line)[0] for document in DOCUMENTS for line, _ in shown(document) if arguments(line)}

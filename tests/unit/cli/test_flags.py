@@ -13,6 +13,7 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 import click
+import pytest
 
 from raftmesh.cli import root
 from raftmesh.cli.manual.commands import walk
@@ -96,6 +97,7 @@ def unread(command: click.Command) -> list[str]:
     return [name for name in names if name not in (loaded if name in own else reads)]
 
 
+@pytest.mark.slow
 def test_each_argument_is_read() -> None:
     assert {each.command_path: names for each in walk() if (names := unread(each.command))} == {}
 

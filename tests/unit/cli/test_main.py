@@ -8,6 +8,7 @@ from cp.version import version
 from raftmesh.cli import main
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "shown"),
     [

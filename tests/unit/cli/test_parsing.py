@@ -9,6 +9,7 @@ from raftmesh.cli import main
 HELP = "Run '{} --help' for usage.\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "message", "command"),
     [

@@ -68,6 +68,7 @@ def is_explained(kind: str, field: str) -> bool:
     return any(_covers(each, field) for each in TESTED.get(kind, ())) or is_declared(kind, field)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", OTHERS)
 def test_each_field_is_known(kind: str) -> None:
     declared = fields_of(kind)
@@ -98,6 +99,7 @@ def _tests_in(path: str) -> frozenset[str]:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tests", [*TESTED.values(), REFERENCES], ids=[*TESTED, "targetRef"])
 def test_the_named_tests_exist(tests: dict[str, str]) -> None:
     for test in tests.values():
@@ -145,6 +147,7 @@ def _has_effect(document: Json, path: Path, whole: frozenset[Any]) -> bool:
     return any(_observed(other) != whole for other in variants(document, path) if _is_valid(other))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", sorted(SAMPLES.keys() & FIELDS.keys()))
 def test_what_is_declared_without_effect_has_none(kind: str) -> None:
     """Whoever makes such a field work removes the declaration."""
@@ -156,6 +159,7 @@ def test_what_is_declared_without_effect_has_none(kind: str) -> None:
                 assert all(_observed(other) == whole for other in others), path
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", SAMPLES)
 def test_each_field_has_an_effect(kind: str) -> None:
     """In one of the samples, that is: a field may depend on others."""

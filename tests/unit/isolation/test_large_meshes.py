@@ -37,6 +37,7 @@ def dataplane(in_mesh: str, service: str, tags: dict[str, str]) -> Json:
     return {"type": "Dataplane", "mesh": in_mesh, "name": service, "networking": networking}
 
 
+@pytest.mark.slow
 def test_an_ingress_fits_into_the_log_before_an_upgrade_is_finished() -> None:
     tags = {f"key-{n}": "value" for n in range(200)}
     ingress = {
@@ -57,6 +58,7 @@ def test_an_ingress_fits_into_the_log_before_an_upgrade_is_finished() -> None:
     assert {each.mesh for each in services} == {"large", "small"}
 
 
+@pytest.mark.slow
 def test_the_plan_of_an_egress_is_started_again_less_often_as_it_grows(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -44,6 +44,7 @@ def greedy(ctx: Context) -> int:
     return 1
 
 
+@pytest.mark.slow
 def test_a_derivation_that_needs_very_many_others_is_spread_over_slices() -> None:
     engine, query, leaves = Engine(View.empty(), Breakers(), "m"), root.query(5_000), list[int]()
     engine.watch(query)
@@ -112,6 +113,7 @@ def busy_and_quiet(proxies: int) -> list[Json]:
     ]
 
 
+@pytest.mark.slow
 def test_a_change_does_not_queue_behind_the_backlog_of_another_mesh() -> None:
     world, changes, derived = World(*busy_and_quiet(200)), list[object](), list[object]()
     for n in range(200):

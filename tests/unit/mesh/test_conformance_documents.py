@@ -47,6 +47,7 @@ def resources(value: Any) -> Iterator[dict[str, Any]]:
             yield from resources(item)
 
 
+@pytest.mark.slow
 def test_all_inputs_can_be_read_and_stored() -> None:
     count, refused = 0, []
     for path, document in documents("*.input.yaml", "*.policies.yaml", "*.dataplane.yaml", "*.request.json"):

@@ -126,6 +126,7 @@ def test_other_text_stays(text: str) -> None:
     assert without_keys(text) == text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "part", ["eyJ", ".eyJaaaaaaaa", "-----BEGIN PRIVATE KEY-----", "LS0tLS1CRUdJTi", "LS0tLS1CRUdJTi\n\n"]
 )

@@ -19,6 +19,7 @@ def test_every_sample_is_valid(kind: Kind) -> None:
     assert validate(decode(sample(kind))) == []
 
 
+@pytest.mark.slow
 @settings(max_examples=150, suppress_health_check=[HealthCheck.too_slow])
 @given(st.sampled_from(WRITTEN).flatmap(valid_documents))
 def test_what_is_valid_is_still_so_when_it_was_stored_and_told(document: dict[str, Any]) -> None:

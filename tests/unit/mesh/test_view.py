@@ -87,6 +87,7 @@ class Naive:
         return found
 
 
+@pytest.mark.slow
 @settings(max_examples=120, deadline=None)
 @given(st.lists(changes(), max_size=8))
 def test_a_view_equals_the_naive_one_and_its_changes_are_exact(batches: list[Any]) -> None:

@@ -45,12 +45,14 @@ events = st.builds(
 )
 
 
+@pytest.mark.slow
 @given(txns)
 def test_transactions_come_back_equal(txn: Txn) -> None:
     assert decode_txn(codec.encode_txn(txn)) == txn
     assert check_txn(txn) == codec.encode_txn(txn)
 
 
+@pytest.mark.slow
 @given(txns, st.data())
 def test_the_fast_decoder_takes_nothing_that_the_strict_one_refuses(txn: Txn, data: st.DataObject) -> None:
     encoded = bytearray(codec.encode_txn(txn))
@@ -65,6 +67,7 @@ def test_the_fast_decoder_takes_nothing_that_the_strict_one_refuses(txn: Txn, da
     assert results[0] == results[1]
 
 
+@pytest.mark.slow
 @given(st.one_of(st.integers(0, 2**64 - 1), st.text(max_size=300), st.binary(max_size=70_000)))
 def test_packed_bytes_are_those_of_msgpack(value: object) -> None:
     """Digests and logs of every release rest on it."""
@@ -72,16 +75,19 @@ def test_packed_bytes_are_those_of_msgpack(value: object) -> None:
     assert codec.pack(wire) == msgpack.packb(wire)
 
 
+@pytest.mark.slow
 @given(st.lists(txns, max_size=4), st.integers(0, 2**50))
 def test_batches_come_back_equal(batch: list[Txn], time_ms: int) -> None:
     assert decode_batch(codec.encode_batch(time_ms, batch)) == codec.Batch(time_ms, tuple(batch))
 
 
+@pytest.mark.slow
 @given(st.builds(Outcome, numbers, st.none() | st.integers(-1, 9), numbers))
 def test_outcomes_come_back_equal(outcome: Outcome) -> None:
     assert codec.outcome_from_wire(codec.unpack(codec.pack(codec.outcome_to_wire(outcome)), "x")) == outcome
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=60))
 def test_any_bytes_decode_or_raise_codec_error(data: bytes) -> None:
     for decode in (decode_txn, decode_batch):
@@ -101,6 +107,7 @@ values = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(values)
 def test_any_msgpack_value_decodes_or_raises_codec_error(value: object) -> None:
     data = msgpack.packb(value)

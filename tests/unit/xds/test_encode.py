@@ -91,6 +91,7 @@ def test_delta_response_equals_the_object_encoding(count: int, control_plane: st
     assert spliced == serialize(objects)
 
 
+@pytest.mark.slow
 def test_delta_response_is_read_alike_by_an_independent_decoder() -> None:
     resources = [e.encode(CLUSTER, name, cluster(name, seconds=3)) for name in ("a", "b")]
     decoded = decode(DELTA_RESPONSE, e.delta_response(CLUSTER, "n1", resources, ["gone"]))
@@ -123,6 +124,7 @@ def frame(endpoint: Any) -> bytes:
 REST = {"metadata": lb_endpoint("", 0, 1).metadata, "load_balancing_weight": {"value": 3}}
 
 
+@pytest.mark.slow
 @given(
     st.text(st.characters(min_codepoint=33, max_codepoint=126), min_size=1, max_size=ADDRESS_MAX),
     st.integers(min_value=0, max_value=65535),
@@ -143,6 +145,7 @@ LOCALITIES = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(LOCALITIES)
 def test_spliced_assignment_equals_the_object_encoding(
     localities: list[tuple[str, int, int | None, list[int]]],
@@ -162,6 +165,7 @@ def test_spliced_assignment_equals_the_object_encoding(
     assert spliced == e.encode(ENDPOINT, "backend", assignment("backend", built))
 
 
+@pytest.mark.slow
 def test_a_large_assignment_is_read_alike_by_an_independent_decoder() -> None:
     frames = tuple(e.socket_endpoint_frame(f"10.0.{i // 250}.{i % 250}", 8080) for i in range(1000))
     encoded = e.encode_assignment("backend", [e.LocalityEndpoints(frames, "zone-1", 1)])

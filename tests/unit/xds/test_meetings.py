@@ -127,6 +127,7 @@ def test_the_patience_for_a_first_request(event: str, offset: float) -> None:
     run(work())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("offset", MEETINGS)
 @pytest.mark.parametrize("event", ["ack", "nack", "request", "change", "close"])
 def test_the_time_that_a_route_waits_for_its_cluster(event: str, offset: float) -> None:
@@ -186,6 +187,7 @@ def test_the_time_that_a_removal_waits_for_who_comes_back(event: str, offset: fl
     run(work())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("offset", MEETINGS)
 @pytest.mark.parametrize("event", ["request", "change", "close", "another"])
 def test_the_time_until_the_gate_opens(event: str, offset: float) -> None:

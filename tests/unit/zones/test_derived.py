@@ -40,6 +40,7 @@ def comparable(mesh: str, found: Json) -> Json:
     return result
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mesh", [mesh for mesh in documents.MESHES if mesh != EGRESS])
 def test_clients_reach_the_same_in_the_same_way(zones: Zones, mesh: str) -> None:
     ours = destinations(zones.config(VIEWER, "web", mesh))
@@ -61,6 +62,7 @@ def test_zone_proxies_know_all_server_names_of_kumas(
     assert {name: ours.get(name) for name in KUMA[golden]} == KUMA[golden]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mesh", documents.MESHES)
 def test_what_clients_of_one_zone_ask_for_the_ingresses_of_the_other_know(zones: Zones, mesh: str) -> None:
     """Also those of a Kuma of the other line, which has the other form of server names only."""

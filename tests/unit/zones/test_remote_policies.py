@@ -100,12 +100,14 @@ def assert_only_for_east(zones: Zones, kind: str) -> None:
     assert ELEMENTS[kind][1] not in outbound(zones, "west")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ELEMENTS)
 def test_a_policy_of_global_or_of_the_caller(kind: str) -> None:
     assert_only_for_east(linked([policy(kind, BY_LABELS)]), kind)
     assert_only_for_east(linked(west=[policy(kind, BY_LABELS)]), kind)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["cart", "cart_demo_svc_80"])
 @pytest.mark.parametrize("kind", sorted(ELEMENTS.keys() - {"MeshAccessLog"}))
 def test_a_policy_of_the_producer(kind: str, name: str) -> None:
@@ -120,6 +122,7 @@ def passed_on_unchanged(document: Json) -> Zones:
     return zones
 
 
+@pytest.mark.slow
 def test_the_calling_zone_confines_what_its_global_has_not() -> None:
     zones = passed_on_unchanged(policy("MeshTimeout", BY_NAME | {"name": "cart_demo_svc_80"}))
     assert_only_for_east(zones, "MeshTimeout")
@@ -130,6 +133,7 @@ def test_the_calling_zone_confines_what_its_global_has_not() -> None:
     )
 
 
+@pytest.mark.slow
 def test_a_backend_by_name_is_in_the_zone_of_the_caller_or_of_the_producer() -> None:
     rules = [{"matches": EVERY_PATH, "default": {"backendRefs": [CANARY]}}]
     route = of(MESH, "MeshHTTPRoute", "canary", to=[{"targetRef": BY_LABELS, "rules": rules}])
@@ -166,6 +170,7 @@ def test_explanations_agree() -> None:
     assert "another destination" in reasons(explained(NEAR))[f"{stored.name} to[0]"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("identity", [False, True])
 def test_the_server_name_of_a_service_in_a_namespace(identity: bool) -> None:
     """A ZoneIngress of Kuma only knows hashed names, also for clients with a MeshIdentity."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 from chaos.proxies.schedule import Schedule
 
 
@@ -26,6 +28,7 @@ def test_the_hold_of_many_ends_with_the_clean_up_age() -> None:
     assert Schedule(27667375).violation() is None
 
 
+@pytest.mark.slow
 def test_the_trace_of_a_seed_repeats() -> None:
     command = [sys.executable, "-m", "chaos.proxies", "--seed", "3"]
     first, second = (

@@ -78,12 +78,14 @@ async def tried(fault: Fault, seconds: float = 0.5) -> Report:
         return await trial(Rig(cluster), fault, seconds, "trial", progress_s=3.0)
 
 
+@pytest.mark.slow
 async def test_a_fault_that_breaks_nothing() -> None:
     report = await tried(Fault("nothing", "", nothing), 3.0)
     assert report.violations == []
     assert report.during >= 20 and report.line().endswith("ok")
 
 
+@pytest.mark.slow
 async def test_writes_that_stop_are_a_violation_only_where_they_should_go_on() -> None:
     allowed = await tried(Fault("no-writes", "", no_writes, goes_on=False))
     assert allowed.violations == []
@@ -93,6 +95,7 @@ async def test_writes_that_stop_are_a_violation_only_where_they_should_go_on() -
     assert broken.line().endswith("VIOLATED")
 
 
+@pytest.mark.slow
 async def test_who_serves_without_a_quorum_is_not_fenced() -> None:
     report = await tried(Fault("cut-off", "", no_quorum_at_the_first), 3.0)
     assert [type(each) for each in report.violations] == [Fenced]

@@ -114,6 +114,7 @@ async def ask(url: str, token: str = "", body: Any = None) -> tuple[int, Any]:
         return response.status, await response.json()
 
 
+@pytest.mark.slow
 @in_module
 async def test_a_relay_on_loopback_gains_nothing(replica: Replica) -> None:
     for scheme, port in (("http", replica.http), ("https", replica.https)):
@@ -154,6 +155,7 @@ async def test_commands_find_the_token(replica: Replica, cli: Cli, tmp_path: Pat
             assert (ran.status, ran.err) == (0, ""), command
 
 
+@pytest.mark.slow
 async def test_a_replica_without_a_quorum_can_be_administered(cli: Cli, tmp_path: Path) -> None:
     lonely = Cluster(tmp_path, ["a", "b", "c"], iter(free_ports(15))).replicas[0]
 
@@ -178,6 +180,7 @@ async def test_other_clients_are_told_where_the_token_is(replica: Replica) -> No
     assert replica.token not in str(await ask(f"{replica.url}/config", replica.token))
 
 
+@pytest.mark.slow
 @in_module
 async def test_a_second_process_leaves_the_token_alone(replica: Replica) -> None:
     """It has other ports, and fails only at the lock of the data directory."""
@@ -229,6 +232,7 @@ async def test_a_hostile_server_gets_no_file(kind: str, cli: Cli, tmp_path: Path
     assert len(seen) == 2 and "marker" not in str(seen) and "Authorization" not in str(seen)
 
 
+@pytest.mark.slow
 @in_module
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to become another user")
 async def test_another_user_is_told_the_remedy(replica: Replica) -> None:
@@ -338,6 +342,7 @@ def test_a_token_in_the_environment_replaces_the_local_one(monkeypatch: pytest.M
     assert parse_flags(Connection, "get", "meshes", "--no-config").control_plane().token == "of a reader"
 
 
+@pytest.mark.slow
 async def test_a_context_finds_its_ca_from_any_directory(
     cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -122,6 +122,7 @@ def test_a_flag_turns_off_what_a_variable_turned_on(monkeypatch: pytest.MonkeyPa
     assert not options("--skip-verify=false").skip_verify
 
 
+@pytest.mark.slow
 @pytest.mark.process
 @pytest.mark.parametrize(("level", "is_logged"), [("info", True), ("off", False)])
 def test_the_runner_logs_to_a_file(tmp_path: Path, level: str, is_logged: bool) -> None:

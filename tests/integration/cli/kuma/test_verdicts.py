@@ -138,6 +138,7 @@ def test_each_verdict_is_about_something_recorded() -> None:
         assert listed.keys() <= {entry for name in below for entry in entries_of(name)}, command
 
 
+@pytest.mark.slow
 @pytest.mark.process
 def test_the_recording_is_that_of_the_real_binaries() -> None:
     if missing := [name for name in record_kuma_flags.BINARIES.values() if not os.environ.get(name)]:

@@ -73,6 +73,7 @@ def case(alert: str, replicas: str, name: str, values: str) -> dict[str, Any]:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("promtool"), reason="apt-get install prometheus")
 async def test_each_fault_fires_its_alert_and_no_other(cli: Cli, tmp_path: Path) -> None:
     await cli(

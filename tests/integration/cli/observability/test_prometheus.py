@@ -33,6 +33,7 @@ from tests.support.policies.refusals import BROKEN
 from tests.support.zones.peers import path_of
 
 pytestmark = [
+    pytest.mark.slow,
     pytest.mark.process,
     pytest.mark.envoy,
     pytest.mark.skipif(not shutil.which("prometheus"), reason="apt-get install prometheus"),

@@ -59,6 +59,7 @@ async def test_a_zone_leaves(api: Api, cli: Cli) -> None:
     assert ran.status == 0, ran.err
 
 
+@pytest.mark.slow
 async def test_a_zone_joins_with_its_keys(make_api: ApiFactory, on_global: Api, cli: Cli) -> None:
     """An interrupted command continues: the second one finds everything done."""
     zone = await make_api(**KEYS, KUMA_MULTIZONE_ZONE_NAME="east")

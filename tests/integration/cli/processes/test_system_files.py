@@ -60,6 +60,7 @@ def test_a_program_that_services_cannot_see(tmp_path: Path, capsys: pytest.Captu
     assert "/opt/raftmesh" in capsys.readouterr().err and not list(tmp_path.iterdir())
 
 
+@pytest.mark.slow
 def test_man_pages_have_every_flag_and_no_fault(tmp_path: Path) -> None:
     def page(name: str) -> str:
         return output_of(

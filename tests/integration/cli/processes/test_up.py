@@ -31,6 +31,7 @@ def test_the_keys_of_its_authority_are_private(tmp_path: Path) -> None:
     assert (tmp_path / "mesh").stat().st_mode & 0o777 == 0o700
 
 
+@pytest.mark.slow
 @pytest.mark.process
 def test_a_reader_that_closes_the_output_leaves_no_process_behind(tmp_path: Path) -> None:
     """`make demo | head`."""

@@ -43,6 +43,7 @@ async def test_from_a_url_with_variables(api: Api, cli: Cli, host: Host) -> None
     assert ran.err.startswith("Error: error while retrieving http://127.0.0.1:1/mesh.yaml: ")
 
 
+@pytest.mark.slow
 async def test_from_standard_input(api: Api) -> None:
     command = [sys.executable, "-m", "raftmesh.cli", "apply", "-f", "-", "--cp-address", api.base]
     process = await asyncio.create_subprocess_exec(
@@ -106,6 +107,7 @@ async def test_plan_tells_scripts_by_its_exit_status(api: Api, cli: Cli, tmp_pat
     assert (ran.status, ran.out) == (0, 'keep MeshTimeout "a" in mesh "default"\n')
 
 
+@pytest.mark.slow
 async def test_more_than_a_transaction_takes_goes_in_batches_when_asked(
     api: Api, cli: Cli, tmp_path: Path
 ) -> None:

@@ -94,6 +94,7 @@ def resources(listed: Answer) -> list[object]:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("selection", [["--mesh", "shop"], ["mesh", "shop"], ["--all"]])
 async def test_a_deleted_mesh_comes_back_whole(make_api: ApiFactory, cli: Cli, selection: list[str]) -> None:
     api = await make_api(

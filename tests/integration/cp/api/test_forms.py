@@ -40,6 +40,7 @@ async def test_a_manifest_that_is_read_can_be_written(api: Api, kind: Kind) -> N
     assert after.get("labels") == before.get("labels")
 
 
+@pytest.mark.slow
 @BY_NAME
 async def test_identifiers(api: Api, kind: Kind) -> None:
     document = await written(api, kind)

@@ -161,6 +161,7 @@ def check(answer: tuple[int, str]) -> None:
         assert '"title"' in text, text
 
 
+@pytest.mark.slow
 @FUZZ
 @given(document=documents, kind=st.sampled_from(KIND_PATHS), as_yaml=st.booleans())
 def test_documents(served: Served, document: Any, kind: str, as_yaml: bool) -> None:

@@ -6,6 +6,7 @@ import re
 from itertools import product
 from typing import Any
 
+import pytest
 from openapi_spec_validator import OpenAPIV31SpecValidator
 
 from cp.api.app import create_app
@@ -58,6 +59,7 @@ async def test_each_kind_has_its_operations(api: Api) -> None:
         assert (writes <= described) == (not kind.read_only), kind.name
 
 
+@pytest.mark.slow
 async def test_the_description_is_valid_openapi(api: Api) -> None:
     document = (await api.get("/openapi.json")).json
     assert [str(error) for error in OpenAPIV31SpecValidator(document).iter_errors()] == []

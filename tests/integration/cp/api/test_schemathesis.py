@@ -83,6 +83,7 @@ def running() -> Iterator[Running]:
     loop.close()
 
 
+@pytest.mark.slow
 def test_answers_are_as_described(running: Running) -> None:
     schema = schemathesis.openapi.from_dict(running.described)
     schema.config.base_url = running.base

@@ -11,6 +11,7 @@ from typing import Any
 
 import aiohttp
 import orjson
+import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 
@@ -131,6 +132,7 @@ async def survives(documents: dict[str, Json], directory: Path) -> None:
 
 
 # Each example starts a control plane three times, so a failing one is shown as it was found.
+@pytest.mark.slow
 @settings(
     max_examples=4,
     phases=[Phase.explicit, Phase.generate],

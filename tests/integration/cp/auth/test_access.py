@@ -172,6 +172,7 @@ async def test_nobody_hands_out_more_than_he_has(make_api: ApiFactory, access: s
         assert answer.status == status, (name, groups, answer.text)
 
 
+@pytest.mark.slow
 async def test_looks_and_the_cluster_need_a_role(api: Api) -> None:
     jane = await user(api, "jane")
     who = "jane/mesh-system:authenticated"
@@ -254,6 +255,7 @@ TRIED: list[tuple[dict[str, Any], tuple[str, str], set[tuple[str, str, str]]]] =
 ]
 
 
+@pytest.mark.slow
 async def test_rules_by_kind_name_mesh_and_access_for_users_and_groups(api: Api) -> None:
     jane = await user(api, "jane", "ops")
     await api.mesh("other")

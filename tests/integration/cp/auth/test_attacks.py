@@ -66,6 +66,7 @@ def attacks(client: str, valid: str) -> Iterator[tuple[str, str, str]]:
         yield str(changed), sign(pem, "1", claims | changed, now, 600), reason
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("client", CLIENTS)
 async def test_every_invalid_token_is_refused_everywhere(
     make_api: ApiFactory, tmp_path: Path, client: str, caplog: pytest.LogCaptureFixture

@@ -36,6 +36,7 @@ async def name_of(api: Api, headers: dict[str, str]) -> str:
 # --- this machine -------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", FORWARDED)
 @pytest.mark.parametrize("value", ["127.0.0.1", "", "for=127.0.0.1"])
 async def test_whoever_forwards_is_not_this_machine(api: Api, name: str, value: str) -> None:

@@ -195,6 +195,7 @@ async def written(api: Api, who: dict[str, str], document: dict[str, Any]) -> It
     return iter([("dry run", dry.text), ("conflict", conflict.text), ("fault", fault.text)])
 
 
+@pytest.mark.slow
 async def test_no_key_is_shown_anywhere(
     make_api: ApiFactory, caplog: pytest.LogCaptureFixture, tmp_path_factory: pytest.TempPathFactory
 ) -> None:

@@ -20,7 +20,7 @@ from tests.support.cp.worker import ApiFactory
 from tests.support.process.kuma_zones import kuma_process
 from tests.support.zones.peers import ControlPlane, linked, path_of, program
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 # (client, request for its token, whether it is admitted)
 ASKED: list[tuple[str, dict[str, Any], bool]] = [

@@ -144,6 +144,7 @@ async def started(make_api: ApiFactory, access: str = "static") -> Api:
     return api
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("access", ["static", "rbac"])
 async def test_who_may_write_what(make_api: ApiFactory, access: str) -> None:
     api = await started(make_api, access)

@@ -57,6 +57,7 @@ def test_only_these_routes_need_no_user() -> None:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("access", ["static", "rbac"])
 async def test_each_row(make_api: ApiFactory, access: str) -> None:
     """rbac: whoever has no role may read, and nothing else. static: the settings allow looks to every user."""

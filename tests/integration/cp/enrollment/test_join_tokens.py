@@ -228,6 +228,7 @@ async def test_records_are_deleted_after_their_join_token(
     running.cancel()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "wrong",
     [

@@ -77,6 +77,7 @@ async def test_connections_of_one_address(make_api: ApiFactory, port: str) -> No
     kept.pop()[1].close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sent", [b"", HEAD])
 @pytest.mark.parametrize("port", PORTS)
 async def test_time_for_a_head(make_api: ApiFactory, port: str, sent: bytes) -> None:

@@ -21,7 +21,7 @@ from dp.ports import free_ports
 from raftstore.net.certificates import create_ca, issue
 from tests.support.cp.process.run import store_of
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 READY_S = 60.0
 STOP_S = 30.0

@@ -65,6 +65,7 @@ def supervisor(tmp_path: Path, workers: int = 1) -> Supervisor:
     return Supervisor(config, str(tmp_path), (sys.executable, str(script), str(tmp_path)))
 
 
+@pytest.mark.slow
 @pytest.mark.process
 async def test_workers_stop_before_their_store(tmp_path: Path) -> None:
     parent = supervisor(tmp_path, workers=2)
@@ -77,6 +78,7 @@ async def test_workers_stop_before_their_store(tmp_path: Path) -> None:
     assert {"worker-0 stopped", "worker-1 stopped"} <= set(lines(tmp_path))
 
 
+@pytest.mark.slow
 @pytest.mark.process
 @pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 async def test_a_frozen_worker_is_replaced_and_the_store_is_not(
@@ -96,6 +98,7 @@ async def test_a_frozen_worker_is_replaced_and_the_store_is_not(
     assert [lines(tmp_path).count(f"{role} started") for role in ("store", "worker-0")] == [1, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.process
 async def test_a_child_that_dies_is_started_again(tmp_path: Path) -> None:
     (tmp_path / "worker-0").write_text("3")
@@ -111,6 +114,7 @@ async def test_a_child_that_dies_is_started_again(tmp_path: Path) -> None:
     await asyncio.wait_for(running, WAIT_S)
 
 
+@pytest.mark.slow
 @pytest.mark.process
 async def test_a_child_whose_first_start_fails_is_started_again(tmp_path: Path) -> None:
     """The system may refuse a process, for want of memory or of file descriptors; here its program is not there."""
@@ -128,6 +132,7 @@ async def test_a_child_whose_first_start_fails_is_started_again(tmp_path: Path) 
     await asyncio.wait_for(running, WAIT_S)
 
 
+@pytest.mark.slow
 @pytest.mark.process
 async def test_restarts_are_counted_where_a_worker_serves_them(tmp_path: Path) -> None:
     (tmp_path / "worker-0").write_text("3")
@@ -140,6 +145,7 @@ async def test_restarts_are_counted_where_a_worker_serves_them(tmp_path: Path) -
     await asyncio.wait_for(running, WAIT_S)
 
 
+@pytest.mark.slow
 @pytest.mark.process
 @pytest.mark.parametrize("was_healthy", [False, True])
 async def test_what_may_pass_stops_a_replica_at_its_start_only(tmp_path: Path, was_healthy: bool) -> None:
@@ -158,6 +164,7 @@ async def test_what_may_pass_stops_a_replica_at_its_start_only(tmp_path: Path, w
             await asyncio.wait_for(running, WAIT_S)
 
 
+@pytest.mark.slow
 @pytest.mark.process
 async def test_a_child_that_can_never_run_stops_everything(tmp_path: Path) -> None:
     (tmp_path / "store").write_text(str(os.EX_CONFIG))
@@ -168,6 +175,7 @@ async def test_a_child_that_can_never_run_stops_everything(tmp_path: Path) -> No
     assert lines(tmp_path).count("store started") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.process
 async def test_children_see_that_their_parent_is_gone(tmp_path: Path) -> None:
     parent = supervisor(tmp_path)

@@ -136,6 +136,7 @@ async def test_one_name_without_an_answer_does_not_delay_others(api: Api) -> Non
         task.cancel()
 
 
+@pytest.mark.slow
 async def test_names_without_an_answer_do_not_occupy_all_threads_for_ever(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.support.cp.worker import Api
 from xds.limits import PATCH_VALUES_MAX, PATCH_VALUES_WRITTEN_MAX
 
 
+@pytest.mark.slow
 async def test_many_large_patches_need_several_transactions(api: Api) -> None:
     """Each takes the event loop 0.3 s, and a transaction can have hundreds."""
     await api.mesh()

@@ -83,6 +83,7 @@ async def test_bad_calls_end_with_a_reason(
     assert any("was refused" in line and reason in line for line in caplog.messages)
 
 
+@pytest.mark.slow
 async def test_a_peer_that_never_answers_is_disconnected(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(supervision, "UNANSWERED_S", 2.0)
     async with channel(api) as client:

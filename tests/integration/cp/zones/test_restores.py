@@ -86,6 +86,7 @@ async def allow(top: Api, name: str, action: str = "Allow") -> None:
     ).status < 300
 
 
+@pytest.mark.slow
 async def test_zones_keep_what_a_restored_global_has_lost_until_its_plan_is_confirmed(
     clusters: Clusters,
     cli: Cli,  # noqa: F811
@@ -156,6 +157,7 @@ async def test_a_zone_waits_if_a_restored_global_has_lost_a_change_of_its_permis
     await eventually(lambda: names(east, PERMISSIONS))
 
 
+@pytest.mark.slow
 async def test_a_restored_global_refuses_a_token_that_its_zones_know_to_be_revoked(
     clusters: Clusters,
     cli: Cli,  # noqa: F811
@@ -219,6 +221,7 @@ def offered(api: Api) -> set[str]:
     return {each.service for found in view(api).list("ZoneIngress") for each in found.spec.available_services}
 
 
+@pytest.mark.slow
 async def test_a_name_stays_with_its_cluster_until_the_operator_gives_it_to_another(
     clusters: Clusters,
     cli: Cli,  # noqa: F811

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from mesh.records import LINK_STATUS
 from mesh.records.links import LinkStatus
 from raftmesh.demo.scenario import until
@@ -71,6 +73,7 @@ async def test_a_zone_has_the_resources_of_global_and_global_those_of_the_zone(m
         assert insight is not None and insight.spec.is_online
 
 
+@pytest.mark.slow
 async def test_a_zone_serves_without_global_and_finds_another_address(make_api: ApiFactory) -> None:
     async with local_global() as central:
         await central.put(MESH, timeout("a"))
@@ -85,6 +88,7 @@ async def test_a_zone_serves_without_global_and_finds_another_address(make_api: 
     assert insight is not None and not insight.spec.is_online
 
 
+@pytest.mark.slow
 async def test_a_global_that_lost_its_state_takes_nothing(make_api: ApiFactory) -> None:
     """Kuma's zones delete their resources then."""
     mtls = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin"}]}
@@ -107,6 +111,7 @@ async def test_a_global_that_lost_its_state_takes_nothing(make_api: ApiFactory) 
         assert zone.worker.live.view.get("Secret", "default", KEY).spec.data == "AQ=="  # type: ignore[union-attr]
 
 
+@pytest.mark.slow
 async def test_a_restored_global_brings_nothing_back(make_api: ApiFactory) -> None:
     """It has the same identity, and the protocol tells no age."""
     kind, backup = "MeshTrafficPermission", (MESH, secret(), permission("open", "Allow"))
@@ -129,6 +134,7 @@ async def test_a_restored_global_brings_nothing_back(make_api: ApiFactory) -> No
         await link(zone, connected=True, held=())
 
 
+@pytest.mark.slow
 async def test_a_running_zone_joins(make_api: ApiFactory) -> None:
     zone = await make_api(**ENVIRON)
     await zone.put("/meshes/default", MESH)
@@ -158,6 +164,7 @@ async def test_a_running_zone_joins(make_api: ApiFactory) -> None:
     assert (await zone.delete(f"/meshes/default/meshtimeouts/{copy.name}")).status == 200
 
 
+@pytest.mark.slow
 async def test_a_zone_moves_to_another_global(make_api: ApiFactory) -> None:
     """What it had from the first one stays, and becomes visible on the second."""
     zone = await make_api(**ENVIRON)

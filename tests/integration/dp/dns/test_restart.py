@@ -11,6 +11,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+import pytest
+
 from dp.dns.kept_sockets import FIRST
 from dp.dns.service import NAMES_FILE
 from tests.support.dp.dns.queries import NAMES, addresses, ask, ask_by_tcp, query
@@ -53,6 +55,7 @@ async def runner(directory: Path, sockets: list[socket.socket]) -> AsyncIterator
         await process.wait()
 
 
+@pytest.mark.slow
 async def test_queries_wait_while_the_runner_restarts(tmp_path: Path) -> None:
     work_dir = tmp_path / "web-1"
     work_dir.mkdir(mode=0o700)

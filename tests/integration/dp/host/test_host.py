@@ -88,6 +88,7 @@ def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
     assert not ours, ours
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to give files to another user")
 @pytest.mark.parametrize("part", ["links", "venv", "venv/bin", "venv/bin/raftmesh", "venv/lib/module.py"])
 def test_root_runs_nothing_that_another_user_can_change(tmp_path: Path, part: str) -> None:

@@ -28,7 +28,7 @@ from dp.metrics.families import parse
 from dp.ports import free_port
 from raftmesh.demo.scenario import until
 
-pytestmark = [pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = [pytest.mark.slow, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
 
 HOST, ELSEWHERE = "127.0.0.1", "127.0.9.9"
 PROCESS = "# HELP process_open_fds Open files.\n# TYPE process_open_fds gauge\nprocess_open_fds 7\n"

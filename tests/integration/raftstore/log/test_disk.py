@@ -104,6 +104,7 @@ while True:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.process
 def test_kill_9_loses_nothing_that_was_durable(tmp_path: Path) -> None:
     acknowledged = 0

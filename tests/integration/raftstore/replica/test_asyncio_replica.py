@@ -135,6 +135,7 @@ async def test_an_unknown_outcome_is_decided_once_whoever_is_asked_again(three: 
         assert [event.request_id for event in events] == ["r1"]
 
 
+@pytest.mark.slow
 async def test_alone_it_says_that_there_is_no_quorum(three: Replicas) -> None:
     followers = await three.followers()
     leader = await three.leader()

@@ -36,6 +36,7 @@ SELDOM = {
 }
 
 
+@pytest.mark.slow
 def test_invariants_hold_under_random_faults_which_reach_the_expected_situations() -> None:
     reached = Coverage()
     for seed in range(12):
@@ -50,6 +51,7 @@ def test_invariants_hold_under_random_faults_which_reach_the_expected_situations
     assert set(missing(reached)) <= SELDOM
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seed", [500471, 600203, 7731126, 8840791, 8840961, 734317907, 734322690, 734331354, 870436297, 870436524]
 )
@@ -57,6 +59,7 @@ def test_seeds_that_once_failed(seed: int) -> None:
     assert Schedule(seed).violation() is None
 
 
+@pytest.mark.slow
 def test_a_seed_can_be_repeated_exactly_and_so_can_its_recording() -> None:
     traces = []
     for _ in range(2):
@@ -70,6 +73,7 @@ def test_a_seed_can_be_repeated_exactly_and_so_can_its_recording() -> None:
     assert started == traces[0]
 
 
+@pytest.mark.slow
 def test_the_result_does_not_depend_on_the_number_of_processes(
     capsys: pytest.CaptureFixture[str],
 ) -> None:

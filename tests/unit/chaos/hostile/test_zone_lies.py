@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from chaos.hostile.zones import lies
 from chaos.hostile.zones.hostile_global import with_key
 from chaos.hostile.zones.wire import Copy, changes_of
@@ -21,6 +23,7 @@ def is_valid(copy: Copy) -> bool:
         return False
 
 
+@pytest.mark.slow
 def test_each_kind_that_other_zones_get_has_valid_variations() -> None:
     valid = [copy.kind for copy in lies.contents(seed=0, effort=1) if is_valid(copy)]
     shared = [kind.name for kind in KINDS.values() if Kds.TO_OTHER_ZONES in kind.kds]

@@ -10,6 +10,8 @@ import pytest
 
 from chaos.sim.runner import in_order
 
+pytestmark = pytest.mark.slow
+
 
 def test_results_are_in_the_order_of_seeds() -> None:
     assert list(islice(in_order(abs, 5, jobs=2), 20)) == list(range(5, 25))

@@ -7,6 +7,7 @@ import pytest
 from chaos.workload.fault_effects import Ineffective, noticed
 
 
+@pytest.mark.slow
 async def test_it_waits_until_the_condition_holds() -> None:
     asked = iter([False, False, True])
     await noticed("the third time", lambda: next(asked))
@@ -23,6 +24,7 @@ async def test_a_condition_may_be_awaited() -> None:
     assert next(asked, None) is None
 
 
+@pytest.mark.slow
 async def test_what_does_not_bite_is_an_error_that_says_so() -> None:
     with pytest.raises(Ineffective, match="another replica leads"):
         await noticed("another replica leads", lambda: False, within_s=0.15)

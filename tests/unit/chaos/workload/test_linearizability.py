@@ -100,6 +100,7 @@ def histories(draw: st.DrawFn) -> list[Operation]:
     return operations
 
 
+@pytest.mark.slow
 @given(histories())
 def test_the_search_agrees_with_brute_force(history: list[Operation]) -> None:
     assert is_linearizable(history) == by_brute_force(history)

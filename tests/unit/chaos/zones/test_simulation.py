@@ -18,12 +18,14 @@ from chaos.zones.schedule import Schedule
 FOUND = (302, 17)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1, *FOUND])
 def test_a_random_schedule_keeps_all_guarantees(seed: int) -> None:
     """Seed 0 restores Global from a backup, seed 1 a zone."""
     assert Schedule(seed).violation() is None
 
 
+@pytest.mark.slow
 def test_a_link_that_was_cut_sends_what_was_missed_and_compares_nothing() -> None:
     world = directed.run(directed.hand_over)
     assert world.comparisons == 2  # the first contact, in both directions
@@ -41,6 +43,7 @@ def test_older_states_of_a_restored_global_wait_for_the_operator() -> None:
     directed.run(directed.restored_with_older_states)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("build", BROKEN[-2:], ids=lambda build: build.name)
 def test_the_validator_notices_older_states_in_a_random_schedule(build: Build) -> None:
     assert isinstance(Schedule(0, build).violation(), NeverBackwards)
@@ -54,21 +57,25 @@ def test_a_mesh_that_one_zone_held_is_complete_everywhere_when_it_is_created_aga
     directed.run(directed.mesh_held_in_one_zone, zones=2)
 
 
+@pytest.mark.slow
 def test_fifty_zones_come_back_at_once() -> None:
     directed.run(directed.many_zones, zones=50)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("of_global", [False, True], ids=["zone", "global"])
 def test_a_hand_over_can_be_interrupted_at_every_step(of_global: bool) -> None:
     """The replica that holds the link dies, or all of Global; `make sim` does it after every message."""
     assert directed.interruptions(of_global=of_global, every=9) > 20
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("build", BROKEN, ids=lambda build: build.name)
 def test_a_broken_build_is_detected(build: Build) -> None:
     assert directed.violation(build) is not None
 
 
+@pytest.mark.slow
 def test_the_command_reports_violations(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--seed", "0", "--build", "link: resumes at the newest event"]) == 1
     assert "seed 0: EventsComplete" in capsys.readouterr().out

@@ -26,6 +26,7 @@ def test_every_command_is_in_one_group(capsys: pytest.CaptureFixture[str]) -> No
     assert "\nHistory:\n  history " in groups and "\n  raftmesh doctor\n" in examples
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", NAMES)
 def test_a_command_shows_examples_that_are_understood(name: str, capsys: pytest.CaptureFixture[str]) -> None:
     examples, text = examples_of(f"raftmesh {name}"), help_of(capsys, name)

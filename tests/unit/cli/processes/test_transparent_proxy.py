@@ -27,6 +27,7 @@ def settings(*arguments: str) -> Settings:
     return settings_from(params["paths"], params, {})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flag", FLAGS, ids=lambda flag: flag.name)
 def test_each_flag_changes_its_setting(flag) -> None:  # type: ignore[no-untyped-def]
     value = VALUES.get(flag.name, "" if flag.is_switch else "9")

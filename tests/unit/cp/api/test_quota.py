@@ -21,6 +21,7 @@ def taken(quota: Quota, stack: ExitStack, address: str) -> int:
     raise AssertionError("no limit")
 
 
+@pytest.mark.slow
 def test_some_streams_remain_for_others() -> None:
     quota = Quota(100, "watches")
     with ExitStack() as stack:

@@ -61,6 +61,7 @@ def test_a_token_is_renewed_from_half_its_lifetime_until_it_expires() -> None:
         renewed(FIRST, NOW + LIFE_S + SKEW_S + 1)
 
 
+@pytest.mark.slow
 @settings(max_examples=20, deadline=None)
 @given(st.lists(st.integers(LIFE_S // 2, LIFE_S), min_size=1, max_size=5), st.booleans())
 def test_all_generations_have_the_same_claims_and_are_revoked_together(

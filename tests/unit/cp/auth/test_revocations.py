@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -13,6 +14,7 @@ def test_a_list_that_was_written_by_hand() -> None:
     assert not parse(b",").covers({})
 
 
+@pytest.mark.slow
 @given(st.text(min_size=1))
 def test_no_name_can_add_or_change_other_entries(name: str) -> None:
     written = Revocations().with_id("a", 7).with_id("b").with_name(name + ",expires:b:1", 9)

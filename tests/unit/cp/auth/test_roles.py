@@ -205,6 +205,7 @@ def test_selectors_of_a_gateway_and_wildcards() -> None:
     assert not created(found, gateway())
 
 
+@pytest.mark.slow
 @settings(max_examples=300, derandomize=True, deadline=None)
 @given(pattern=st.text("ab*", max_size=8), text=st.text("ab", max_size=8))
 def test_wildcards_are_those_of_a_shell(pattern: str, text: str) -> None:
@@ -284,6 +285,7 @@ RULES = st.fixed_dictionaries(
 TIMEOUTS = st.builds(timeout, REFS, st.lists(REFS, max_size=3), st.lists(REFS, max_size=3))
 
 
+@pytest.mark.slow
 @settings(max_examples=200)
 @given(given=st.lists(RULES, min_size=1, max_size=3), more=RULES, policy=TIMEOUTS)
 def test_a_further_rule_takes_nothing_away(given: list[Json], more: Json, policy: Resource) -> None:
@@ -292,6 +294,7 @@ def test_a_further_rule_takes_nothing_away(given: list[Json], more: Json, policy
     )
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(when=st.lists(QUALIFIERS, min_size=1, max_size=3), policy=TIMEOUTS)
 def test_each_pair_of_entries_is_covered_by_one_qualifier(when: list[Json], policy: Resource) -> None:

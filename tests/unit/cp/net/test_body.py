@@ -11,6 +11,8 @@ from cp.net.request_body import parse_yaml
 from cp.problems import Problem
 from mesh.limits import YAML_VALUES_MAX
 
+pytestmark = pytest.mark.slow
+
 
 async def test_a_long_text_is_parsed_beside_the_loop() -> None:
     turns = 0

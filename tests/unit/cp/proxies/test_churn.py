@@ -10,6 +10,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 
+import pytest
+
 from chaos.memory.admission import admit_all
 from chaos.memory.store import MemoryStore
 from cp.proxies.lifecycle import removal
@@ -143,6 +145,7 @@ def _alive() -> dict[str, int]:
     }
 
 
+@pytest.mark.slow
 def test_nothing_remains_of_replaced_proxies_and_former_versions() -> None:
     async def story() -> None:
         async with replica_of(20) as replica:

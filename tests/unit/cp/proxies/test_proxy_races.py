@@ -18,6 +18,8 @@ from cp.proxies.lifecycle.departures import OTHERS_S
 from tests.support.cp.proxies.world import World, document
 from tests.support.virtualtime import MEETINGS, run
 
+pytestmark = pytest.mark.slow
+
 DELAY_S = 10.0
 LIFE_S = 5.0
 REMOVED_S = LIFE_S + DELAY_S

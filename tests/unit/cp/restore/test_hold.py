@@ -153,6 +153,7 @@ def gone(*numbers: int) -> list[Any]:
     return [each for number in numbers for each in (backend(number), silent(f"backend-{number}"))]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("patches", [[], [PATCH]])
 @pytest.mark.parametrize("is_early", [False, True])
 def test_the_checks_of_the_silent_instances_of_a_backup_need_no_operator(

@@ -33,6 +33,7 @@ class Work:
         await asyncio.Event().wait()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "failure",
     [OSError("no memory"), ValueError("a bug"), Ended("signal 9"), None, asyncio.CancelledError()],
@@ -167,6 +168,7 @@ WATCHED = {
 }
 
 
+@pytest.mark.slow
 def test_no_other_module_of_the_control_plane_starts_tasks() -> None:
     """One that nobody watches would end unnoticed. (xds/ and dp/ watch theirs: see their tests.)"""
     found = set()

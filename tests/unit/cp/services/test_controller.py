@@ -85,6 +85,7 @@ async def world() -> AsyncIterator[World]:
             await task
 
 
+@pytest.mark.slow
 async def test_a_service_appears(world: World) -> None:
     await world.put(resource(MESH), resource(dataplane("web-1", 8080)))
     found = await world.until("MeshService", "web")
@@ -93,6 +94,7 @@ async def test_a_service_appears(world: World) -> None:
     assert (await world.until("MeshService", "db")).spec.ports[0].port == 5432
 
 
+@pytest.mark.slow
 def test_only_a_leader_writes() -> None:
     async def main() -> None:
         world, tasks = World(), BackgroundTasks()
@@ -109,6 +111,7 @@ def test_only_a_leader_writes() -> None:
     run(main())
 
 
+@pytest.mark.slow
 async def test_what_could_not_be_written_is_written_later(world: World) -> None:
     world.store.refusals = 2
     await world.put(resource(MESH), resource(dataplane("web-1", 8080)))
@@ -116,6 +119,7 @@ async def test_what_could_not_be_written_is_written_later(world: World) -> None:
     assert world.store.refusals == 0
 
 
+@pytest.mark.slow
 async def test_who_is_overtaken_takes_what_the_other_wrote(world: World) -> None:
     own = {"type": "MeshService", "mesh": "default", "name": "web"}
     by_hand = resource(own | {"spec": {"ports": [{"port": 1, "targetPort": 1}], "selector": {}}})
@@ -126,6 +130,7 @@ async def test_who_is_overtaken_takes_what_the_other_wrote(world: World) -> None
     await world.until("MeshService", "db")
 
 
+@pytest.mark.slow
 async def test_an_ingress_still_belongs_to_its_proxy_when_its_services_change(world: World) -> None:
     """Otherwise other zones would send requests to it for days after it has ended."""
     ingress = resource(
@@ -149,6 +154,7 @@ async def test_an_ingress_still_belongs_to_its_proxy_when_its_services_change(wo
 # --- in virtual time ----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("offset_s", MEETINGS)
 @pytest.mark.parametrize("event", ["a proxy comes", "another replica leads for a moment", "a snapshot comes"])
 def test_a_retry_meets_an_event(event: str, offset_s: float) -> None:

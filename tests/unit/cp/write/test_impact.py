@@ -143,6 +143,7 @@ def documents(chance: random.Random) -> list[Any]:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_it_equals_the_difference_of_two_full_derivations(seed: int) -> None:
     chance = random.Random(seed)

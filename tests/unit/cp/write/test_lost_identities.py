@@ -37,6 +37,7 @@ def refusal(stored: list[Document], operation: Operation) -> str:
     return "; ".join(f"{each.field}: {each.reason}" for each in refused.value.invalid)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("stored", "operation"),
     [

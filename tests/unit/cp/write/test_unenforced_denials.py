@@ -21,6 +21,7 @@ def denial(target: Document = ALL, **tags: str) -> Document:
     return of_mesh("MeshTrafficPermission", "written", targetRef=target, **spec)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("stored", "policy", "code"),
     [

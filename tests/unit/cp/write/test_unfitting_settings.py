@@ -33,6 +33,7 @@ def rules(kind: str, top: Document, config: Document) -> Document:
     return of_mesh(kind, "written", targetRef=top, rules=[{"default": config}])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("policy", "code"),
     [

@@ -12,6 +12,7 @@ FAR = {"backendRef": {"kind": "MeshService", "labels": {"kuma.io/zone": "far"}, 
 OTHER_MESH = {"tags": {"kuma.io/service": "edge", "kuma.io/mesh": "other"}}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("stored", "outbound", "is_warned"),
     [

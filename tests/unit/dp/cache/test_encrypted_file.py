@@ -30,6 +30,7 @@ def test_it_needs_the_secret_and_the_machine(tmp_path: Path, monkeypatch: pytest
         host_key(encrypted_file.MACHINE_ID)
 
 
+@pytest.mark.slow
 def test_each_flipped_bit_and_each_truncation_is_noticed(tmp_path: Path) -> None:
     path = tmp_path / "file"
     write(path, KEY, CHUNKS)

@@ -82,5 +82,6 @@ def test_the_cache_is_no_way_around_a_refusal() -> None:
     assert received(RpcError("UNAUTHENTICATED", "revoked"), 0) == []
 
 
+@pytest.mark.slow
 def test_an_envoy_that_serves_gets_nothing_from_the_cache() -> None:
     assert received(RpcError("UNAVAILABLE", ""), 0, needs=0) == []

@@ -38,6 +38,7 @@ def saving(directory: Path) -> Iterator[Cache]:
     task.cancel()
 
 
+@pytest.mark.slow
 def test_a_change_is_on_disk_after_five_seconds_however_many_follow(tmp_path: Path) -> None:
     async def scenario() -> None:
         saved = []
@@ -56,6 +57,7 @@ def test_a_change_is_on_disk_after_five_seconds_however_many_follow(tmp_path: Pa
     run(scenario())
 
 
+@pytest.mark.slow
 def test_whenever_the_outage_begins_the_saved_certificate_lasts_half_its_life(tmp_path: Path) -> None:
     async def scenario(world: World) -> None:
         loop, began_s = asyncio.get_running_loop(), world.now_s

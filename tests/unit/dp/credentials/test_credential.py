@@ -77,6 +77,7 @@ def logged(caplog: pytest.LogCaptureFixture) -> list[str]:
     return [f"{each.levelname} {each.message}" for each in caplog.records if each.levelname != "INFO"]
 
 
+@pytest.mark.slow
 def test_it_is_renewed_at_half_its_life_across_restarts_with_a_wrong_clock(tmp_path: Path) -> None:
     async def work() -> None:
         host = Host(tmp_path)
@@ -134,6 +135,7 @@ def test_a_replaced_file_wins_and_a_mistake_can_be_undone(
     assert "last token stays in use" in unusable and refused.startswith("ERROR") and "generate" in refused
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reason", ["Kuma", "enableIssuer"])
 def test_what_cannot_be_renewed_is_said_once_at_the_start(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, reason: str

@@ -1,5 +1,6 @@
 """Pushed metrics, decoded by OpenTelemetry's own messages."""
 
+import pytest
 from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportMetricsServiceRequest
 
 from dp.metrics.families import parse
@@ -7,6 +8,7 @@ from dp.metrics.open_telemetry import Distribution, Metric, Point, Scope, batche
 from dp.metrics.otlp import encode_request
 
 
+@pytest.mark.slow
 def test_each_type_of_metric() -> None:
     labels = (("a", "b"),)
     metrics = [

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -25,6 +26,7 @@ def as_copy(resource: Resource) -> Resource:
     return replace(resource, labels={**resource.labels, "kuma.io/origin": "global"})
 
 
+@pytest.mark.slow
 @given(st.dictionaries(HASHES, HASHES, max_size=50))
 def test_the_parts_of_a_range_add_up_to_it(hashes: dict[int, int]) -> None:
     digests = Digests(Item(hash, value, ResourceKey("Mesh", "", str(hash))) for hash, value in hashes.items())
@@ -60,6 +62,7 @@ def compare(sender: list[Resource], receiver: list[Resource]) -> tuple[set[str],
     return sent, {names[hash] for hash in absent}, hashes
 
 
+@pytest.mark.slow
 @given(
     st.dictionaries(st.integers(0, 300), st.sampled_from(["same", "other", "here", "there"]), max_size=120)
 )
@@ -76,6 +79,7 @@ def test_a_comparison_finds_exactly_what_differs(resources: dict[int, str]) -> N
     assert absent == {f"t{number}" for number, what in resources.items() if what == "there"}
 
 
+@pytest.mark.slow
 def test_equal_sets_cost_sixteen_sums_and_one_difference_a_few_more() -> None:
     many = [as_copy(timeout(f"t{number}")) for number in range(2_000)]
     assert compare(many, many) == (set(), set(), PARTS)

@@ -108,6 +108,7 @@ def test_a_silent_peer_is_given_up() -> None:
     run(work())
 
 
+@pytest.mark.slow
 def test_a_peer_that_never_acknowledges_gets_one_window() -> None:
     async def work() -> None:
         async with cluster("zone") as zone:
@@ -159,6 +160,7 @@ def test_events_that_the_receiver_cannot_use_are_refused_and_both_sides_know() -
     receiving(refuses)
 
 
+@pytest.mark.slow
 def test_a_commit_that_exceeds_a_transaction_is_divided() -> None:
     async def divides(zone: TestCluster, one: Session) -> None:
         changes = [Change("MeshTimeout", "default", f"t{n}", value(timeout(f"t{n}"))) for n in range(2_500)]

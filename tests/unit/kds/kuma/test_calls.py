@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
+import pytest
+
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
 from cp.runtime.view.live import LiveView
@@ -112,6 +114,7 @@ async def test_changes_travel_and_a_new_call_repeats_nothing() -> None:
         assert central.live.index == index + 1
 
 
+@pytest.mark.slow
 async def test_a_zone_that_lost_its_store_deletes_only_what_the_operator_allows() -> None:
     async with sides() as (zone, central):
         names = [f"t{number}" for number in range(20)]
@@ -130,6 +133,7 @@ async def test_a_zone_that_lost_its_store_deletes_only_what_the_operator_allows(
             await eventually(lambda: not copies.held)
 
 
+@pytest.mark.slow
 async def test_a_copy_whose_mesh_comes_later_is_stored_then() -> None:
     async with sides() as (zone, central):
         await zone.put({"type": "Mesh", "name": "late"}, timeout("a"), timeout("b") | {"mesh": "late"})
@@ -167,6 +171,7 @@ async def test_a_resource_of_global_is_not_overwritten() -> None:
         assert ResourceKey("MeshTimeout", "default", copy.name) in copies.refused
 
 
+@pytest.mark.slow
 async def test_long_lists_are_handled_in_steps() -> None:
     async with sides() as (zone, central):
         names = [f"t{number}" for number in range(250)]

@@ -55,6 +55,7 @@ def test_a_mesh_has_the_bytes_and_the_version_that_kuma_computes() -> None:
     assert entry.name == "default."
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", STORIES)
 def test_recorded_messages_are_rebuilt_to_the_original_bytes(name: str) -> None:
     for line in sync_messages(name):
@@ -70,6 +71,7 @@ def test_recorded_messages_are_rebuilt_to_the_original_bytes(name: str) -> None:
                 assert hashlib.sha256(entry.resource.value).hexdigest() == entry.version
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", STORIES)
 def test_recorded_resources_are_encoded_to_the_original_bytes(name: str) -> None:
     for line in sync_messages(name):

@@ -28,6 +28,7 @@ REFUSED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rpc", [DOWN, UP])
 @pytest.mark.parametrize("name", STORIES)
 def test_our_side_sends_what_kuma_sent(name: str, rpc: str) -> None:
@@ -38,6 +39,7 @@ def test_our_side_sends_what_kuma_sent(name: str, rpc: str) -> None:
                 assert side.sent[kind] == side.recorded[kind], kind
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rpc", [DOWN, UP])
 @pytest.mark.parametrize("name", STORIES)
 def test_our_side_stores_what_kuma_sends(name: str, rpc: str) -> None:

@@ -117,6 +117,7 @@ def is_copy(stored: Resource | None, where: str) -> bool:
     return stored is not None and (stored.origin == "zone") is (where == "global")
 
 
+@pytest.mark.slow
 @given(STEPS)
 @settings(max_examples=120, deadline=None)
 def test_random_changes_converge(steps: list[tuple[str, str, str, str, bool]]) -> None:

@@ -51,6 +51,7 @@ OF_GLOBAL, OF_EAST = {"kuma.io/origin": "global"}, {"kuma.io/origin": "zone", "k
 EMPTY = View.empty()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS.values(), ids=lambda kind: kind.name)
 def test_directions(kind: Kind) -> None:
     expected = POLICY_KDS if kind.is_policy else DIRECTIONS.get(kind.name, Kds.NONE)

@@ -203,6 +203,7 @@ def parts(whole: Resource) -> list[Resource | Withheld]:
     ]
 
 
+@pytest.mark.slow
 @given(st.data())
 @settings(max_examples=150, deadline=None)
 def test_every_policy_is_rewritten_or_withheld(data: st.DataObject) -> None:

@@ -54,6 +54,7 @@ def stored(line: Line, sent: Resource) -> Resource:
     return replace(sent, name=sent.display_name, labels=labels, status=status)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", STORIES)
 def test_copies_are_equal_to_those_of_kuma(name: str) -> None:
     zones = receivers(name)

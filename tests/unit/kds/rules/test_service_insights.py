@@ -84,6 +84,7 @@ def test_it_goes_with_the_last_service() -> None:
     assert [key.kind for key in found.removed] == ["ServiceInsight"]
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.tuples(st.sampled_from("abc"), st.sampled_from(["web", "api", "gone"]), st.booleans()), max_size=12

@@ -41,6 +41,7 @@ def test_every_kind_that_zones_send_has_rows() -> None:
     assert FIELDS.keys() == {kind.name for kind in KINDS.values() if Kds.ZONE_TO_GLOBAL in kind.kds}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", FIELDS)
 def test_rows_and_declared_fields_agree(kind: str) -> None:
     """What reaches other zones has no `*`, and each field that names a zone is Global's."""

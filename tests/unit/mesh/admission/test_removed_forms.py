@@ -19,6 +19,7 @@ def spec(**fields: Any) -> dict[str, Any]:
     return {"spec": fields}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "fields", "named"),
     [

@@ -46,6 +46,7 @@ def missing(sent: Any, kept: Any, path: str = "", absent: list[Any] = ABSENT) ->
     return [] if sent == kept else [path]
 
 
+@pytest.mark.slow
 @QUICK
 @given(strategies.documents)
 def test_what_decodes_comes_back_as_it_was_sent(document: dict[str, Any]) -> None:
@@ -59,6 +60,7 @@ def test_what_decodes_comes_back_as_it_was_sent(document: dict[str, Any]) -> Non
         assert again.status == resource.status
 
 
+@pytest.mark.slow
 @QUICK
 @given(strategies.documents, st.integers(0, 2**50), st.integers(0, 2**44))
 def test_stored_values_round_trip(document: dict[str, Any], version: int, time_ms: int) -> None:
@@ -74,6 +76,7 @@ def test_stored_values_round_trip(document: dict[str, Any], version: int, time_m
     assert encode_value(stored) == value
 
 
+@pytest.mark.slow
 @QUICK
 @given(strategies.documents, st.integers(0, 2**44))
 def test_the_text_of_a_resource_is_that_of_its_document(document: dict[str, Any], time_ms: int) -> None:
@@ -102,6 +105,7 @@ def test_fields_of_flat_kinds_are_none_of_the_head() -> None:
             )
 
 
+@pytest.mark.slow
 @QUICK
 @given(strategies.documents)
 def test_kubernetes_manifests_mean_the_same(document: dict[str, Any]) -> None:
@@ -111,6 +115,7 @@ def test_kubernetes_manifests_mean_the_same(document: dict[str, Any]) -> None:
     assert again.spec == resource.spec
 
 
+@pytest.mark.slow
 @QUICK
 @given(strategies.documents, st.data())
 def test_faults_are_told_never_raised_otherwise(document: dict[str, Any], data: st.DataObject) -> None:
@@ -140,6 +145,7 @@ def spoil(value: Any, data: st.DataObject) -> Any:
     return data.draw(strategies.JSON)
 
 
+@pytest.mark.slow
 @QUICK
 @given(strategies.JSON)
 def test_any_json_is_answered(document: Any) -> None:
@@ -199,6 +205,7 @@ def test_what_is_no_resource_is_refused(document: Any, text: str) -> None:
         decode(document)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("levels", [70, 500, 900, 950, 990, 1010, 100_000])
 def test_deeply_nested_documents_are_refused(levels: int) -> None:
     nested: Any = "x"

@@ -64,6 +64,7 @@ def test_out_of_range(text: str) -> None:
         parse_ns(text)
 
 
+@pytest.mark.slow
 @given(st.text(max_size=20) | st.from_regex(r"[-+0-9.hmsnuµ]{0,12}", fullmatch=True))
 def test_the_form_in_schemas_is_the_parsers(text: str) -> None:
     try:

@@ -126,6 +126,7 @@ TOKENS = (
 )
 
 
+@pytest.mark.slow
 @given(st.text('{}. -`"abcN\n', max_size=20) | st.lists(st.sampled_from(TOKENS), max_size=25).map("".join))
 def test_nothing_else_is_raised(text: str) -> None:
     try:

@@ -118,6 +118,7 @@ def test_reports_of_msgspec_become_field_errors() -> None:
     assert error == FieldError("spec.parts[0].name", "Expected `str`, got `int`")
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None, suppress_health_check=list(HealthCheck))
 @given(strategies.documents)
 def test_what_decodes_has_no_faults(document: dict[str, Any]) -> None:

@@ -151,6 +151,7 @@ documents = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(documents)
 def test_what_pyyaml_writes_is_read_back(document: Any) -> None:
     """Settings, bootstraps and exports are written by PyYAML's dumper."""

@@ -52,6 +52,7 @@ def test_a_good_one() -> None:
     assert faults(GOOD) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("edit", "field", "reason"),
     [

@@ -74,6 +74,7 @@ class Quiet(Transport):  # type: ignore[misc]
     """A transport that does nothing."""
 
 
+@pytest.mark.slow
 def test_a_lagging_follower_catches_up_in_chunks_over_a_faulty_network() -> None:
     cluster = Cluster("ABC", 1, config=RaftConfig(append_batch_bytes=4 * KIB))
     cluster.make_leader("A")

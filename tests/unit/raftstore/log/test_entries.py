@@ -126,6 +126,7 @@ def test_it_is_the_plain_list_that_it_stands_for(seed: int) -> None:
         assert len(log) == len(plain) and log.last_index == (plain[-1][1] if plain else 0)
 
 
+@pytest.mark.slow
 def test_a_log_reads_its_own_segments_back() -> None:
     disk = MemoryDisk()
     wal = Wal.open(disk, cluster_id="c", node_id="n", segment_bytes=1 << 18)

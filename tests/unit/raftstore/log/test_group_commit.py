@@ -6,6 +6,8 @@ import asyncio
 import errno
 import threading
 
+import pytest
+
 from chaos.memory.disk import MemoryDisk
 from raftstore.driver.asyncio_driver import AsyncioDriver
 from raftstore.driver.interface import Lane
@@ -69,6 +71,7 @@ async def test_what_gathers_during_a_sync_shares_the_next() -> None:
     await written.close()
 
 
+@pytest.mark.slow
 async def test_a_full_disk_is_waited_for_and_nothing_is_lost() -> None:
     written = Written(GatedDisk())
     written.add()
@@ -89,6 +92,7 @@ async def test_a_full_disk_is_waited_for_and_nothing_is_lost() -> None:
     assert ReplicaWal.open(written.disk, cluster_id="c", node_id="n1").last_index == 3
 
 
+@pytest.mark.slow
 async def test_a_write_that_does_not_return_is_trouble_until_it_does() -> None:
     written = Written(GatedDisk())
     written.disk.gate.clear()
@@ -114,6 +118,7 @@ async def test_a_vote_does_not_hold_up_the_loop_and_is_withheld_until_it_is_dura
     await written.close()
 
 
+@pytest.mark.slow
 async def test_a_vote_that_finds_the_disk_full_is_withheld() -> None:
     written = Written(GatedDisk())
     written.wal.setCurrentTerm(1, "n1")

@@ -72,6 +72,7 @@ def test_after_a_torn_batch_the_next_one_may_need_a_new_segment() -> None:
         assert open_wal(copy).last_index == 2 and len(copy.list()) == 2
 
 
+@pytest.mark.slow
 def test_the_batch_after_a_torn_one_may_be_torn_too() -> None:
     disk = MemoryDisk()
     lengths = write(disk, [1, 3])
@@ -108,6 +109,7 @@ def test_every_prefix_of_a_whole_log_opens() -> None:
         assert indexes == list(range(1, len(indexes) + 1))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_random_work_cut_at_every_byte_is_the_work_up_to_there(seed: int) -> None:
     """Entries, cuts, clears and votes, each durable before the next: a prefix of the bytes is a prefix of them."""
@@ -235,6 +237,7 @@ def test_a_newer_format_is_refused_by_name() -> None:
         open_wal(disk)
 
 
+@pytest.mark.slow
 @example([1, 1], 61773, True)  # zeros in place of the header's length and checksum
 @given(st.lists(st.integers(1, 5), min_size=1, max_size=6), st.integers(0, 1 << 30), st.booleans())
 def test_damage_anywhere_never_invents_or_reorders(batches: list[int], seed: int, hole: bool) -> None:

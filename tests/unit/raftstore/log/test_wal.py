@@ -351,6 +351,7 @@ def test_what_is_left_of_an_earlier_life_is_never_read() -> None:
         open_wal(disk, 600)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(40))
 def test_a_torn_write_over_a_used_file_is_torn_not_corrupt(seed: int) -> None:
     """Any of its sectors may be missing, in any order."""
@@ -433,6 +434,7 @@ def do_something(wal: Wal, rng: random.Random, term: int) -> None:
         wal.flush()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(60))
 def test_random_work_and_power_cuts_keep_everything_marked_durable(seed: int) -> None:
     """After each cut the log is one that it was at or after the last moment all was durable."""

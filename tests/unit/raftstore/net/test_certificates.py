@@ -162,7 +162,7 @@ def test_a_renewed_certificate_is_taken_over_and_a_wrong_one_is_not(tmp_path: Pa
         ({"subjectAltName": (("URI", "raftmesh://c"),)}, "is not raftmesh"),
         (
             {"subjectAltName": (("URI", "raftmesh://c/a"),), "subject": ((("commonName", "b"),),)},
-            "disagrees",
+            "does not match its URI",
         ),
     ],
 )

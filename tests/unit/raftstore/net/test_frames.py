@@ -33,6 +33,7 @@ def drain(decoder: FrameDecoder) -> list:
     return found
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(st.lists(values, max_size=5), st.data())
 def test_any_cut_of_the_stream_gives_the_same_values(sent: list, data: st.DataObject) -> None:

@@ -74,6 +74,7 @@ def test_who_has_more_is_told_by_the_last_entry_not_by_elections(data: Path) -> 
     assert verify(data).last == (3, 9), "of a snapshot that is ahead of the log"
 
 
+@pytest.mark.slow
 def test_every_flipped_byte_of_the_log_is_found(data: Path) -> None:
     size = segment(data).stat().st_size
     for offset in range(0, size, 7):

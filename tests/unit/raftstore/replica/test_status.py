@@ -28,6 +28,7 @@ async def test_one_alone_leads_and_has_its_quorum(tmp_path: Path) -> None:
     assert status.read_only_reason == ""
 
 
+@pytest.mark.slow
 async def test_a_leader_that_nobody_answers_says_so(tmp_path: Path) -> None:
     """The links are up, so it is not that nobody can be reached."""
     three = Replicas(tmp_path, 3)
@@ -49,6 +50,7 @@ async def test_a_leader_that_nobody_answers_says_so(tmp_path: Path) -> None:
         await three.close()
 
 
+@pytest.mark.slow
 async def test_who_is_removed_learns_it_and_says_so(tmp_path: Path) -> None:
     """Rather than that the others cannot be reached."""
     three = Replicas(tmp_path, 3)

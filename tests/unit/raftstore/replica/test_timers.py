@@ -64,6 +64,7 @@ class Counted:
         return len({host.node.applied_index for host in self.cluster.hosts.values()}) == 1
 
 
+@pytest.mark.slow
 def test_writes_in_a_row_cost_one_append_one_reply_and_one_sync_for_each_replica(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -76,6 +77,7 @@ def test_writes_in_a_row_cost_one_append_one_reply_and_one_sync_for_each_replica
     assert counts["iterations of A"] <= 240 and counts["iterations of B"] <= 130
 
 
+@pytest.mark.slow
 def test_a_follower_whose_client_waits_learns_of_each_commit_and_the_other_does_not(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -109,6 +111,7 @@ def test_a_follower_applies_what_is_committed_although_its_disk_stalls(
     assert three.cluster.run(ANNOUNCE_S + STEP_S, three.is_applied_everywhere)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ids", ["A", "ABC"])
 def test_an_idle_replica_ticks_ten_times_a_second(monkeypatch: pytest.MonkeyPatch, ids: str) -> None:
     idle = Counted(monkeypatch, ids)

@@ -285,6 +285,7 @@ def test_large_transactions_do_not_share_an_entry() -> None:
 # --- both together -------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(
     st.lists(st.sampled_from(["submit", "flush", "decide", "lose", "switch", "refuse", "allow"]), max_size=60)

@@ -33,6 +33,7 @@ def quiet_core() -> Iterator[None]:
     logger.disabled = before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.stem)
 def test_it_passes_with_the_production_build(path: Path) -> None:
     assert Replay(Recording.parse(path.read_text())).violation() is None
@@ -49,6 +50,7 @@ def test_it_is_short_and_causes_its_violation_with_the_broken_build(path: Path) 
         assert violation is not None and what == f"# {type(violation).__name__}: {violation}"
 
 
+@pytest.mark.slow
 def test_shrinking_is_deterministic_and_stops_at_its_limit() -> None:
     build = by_name("request-id-table-dropped")
     schedule = Schedule(0, build)

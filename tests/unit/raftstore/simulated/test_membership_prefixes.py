@@ -18,6 +18,7 @@ CUTS = range(0, 40, 3)
 BACK_S = 0.7
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("crashed", ["leader", "new replica"])
 @pytest.mark.parametrize("change", ["add", "remove", "remove the leader", "replace"])
 def test_every_prefix_is_completed(change: str, crashed: str) -> None:

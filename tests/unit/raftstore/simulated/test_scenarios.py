@@ -16,6 +16,7 @@ from tests.support.paths import FIXTURES
 SCENARIOS = sorted((FIXTURES / "raft-scenarios").glob("*.txt"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)
 def test_the_trace_is_unchanged(path: Path) -> None:
     text = path.read_text()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -35,6 +36,7 @@ class Members:
         return sum(map(hash_of, self.held)) % MODULUS
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.sets(st.integers(0, 30), max_size=9), st.booleans()), max_size=60))
 def test_it_is_the_sum_of_the_members_hashes(steps: list[tuple[set[int], bool]]) -> None:
     members = Members()

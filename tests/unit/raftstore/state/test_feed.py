@@ -194,6 +194,7 @@ def fold(view: dict[Key, Record | bytes], item: FeedItem) -> None:
                 view.pop(event.key, None)
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**30))
 def test_every_reader_ends_with_the_state_whatever_its_pace(seed: int) -> None:
     rng = random.Random(seed)

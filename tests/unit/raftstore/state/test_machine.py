@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass, field
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -78,6 +79,7 @@ class Model:
             self.data[key] = (value, index)
 
 
+@pytest.mark.slow
 @settings(max_examples=200)
 @given(st.lists(st.lists(txns, max_size=4), max_size=8))
 def test_the_machine_agrees_with_the_model(entries: list[list[Txn]]) -> None:
@@ -93,6 +95,7 @@ def test_the_machine_agrees_with_the_model(entries: list[list[Txn]]) -> None:
         assert {r.key: (r.value, r.version) for r in machine.state.scan()} == model.data
 
 
+@pytest.mark.slow
 @given(st.lists(st.lists(txns, max_size=3), max_size=6))
 def test_replicas_converge_whatever_garbage_is_in_the_log(entries: list[list[Txn]]) -> None:
     one, two = StateMachine(), StateMachine()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -24,6 +25,7 @@ def fold(steps: list[tuple[Key, bytes | None]]) -> tuple[Records, dict[Key, Reco
     return records, model
 
 
+@pytest.mark.slow
 @given(changes, scopes)
 def test_records_are_a_dict_with_scopes(steps: list[tuple[Key, bytes | None]], scope: Scope) -> None:
     records, model = fold(steps)
@@ -37,6 +39,7 @@ def test_records_are_a_dict_with_scopes(steps: list[tuple[Key, bytes | None]], s
         assert records.get(key) == model[key]
 
 
+@pytest.mark.slow
 @given(changes)
 def test_the_digest_depends_on_content_and_not_on_the_way_there(
     steps: list[tuple[Key, bytes | None]],
@@ -55,6 +58,7 @@ def test_the_digest_depends_on_content_and_not_on_the_way_there(
         assert records.sum == 0 and not records.tree
 
 
+@pytest.mark.slow
 @given(changes, st.integers(1, 5))
 def test_an_edit_makes_what_single_changes_make(steps: list[tuple[Key, bytes | None]], every: int) -> None:
     """Whole value and digest, wherever one entry ends and the next begins; and the base stays."""

@@ -66,6 +66,7 @@ def test_requests_are_remembered_and_forgotten_alike_after_a_restore() -> None:
     assert one.state.digest() == two.state.digest() and two.duplicates == 1
 
 
+@pytest.mark.slow
 @settings(max_examples=40)
 @given(st.lists(txns, max_size=20))
 def test_any_state_survives(batch: list[Txn]) -> None:
@@ -122,6 +123,7 @@ def frames(data: bytes) -> list[bytes]:
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", ["lost", "doubled", "swapped", "cut", "longer"])
 def test_chunks_that_are_intact_but_wrong_together_are_refused(change: str) -> None:
     preamble, head, first, second, *rest = frames(DATA)

@@ -56,6 +56,7 @@ async def watched(event: Callable[[Writer], object], after_s: float) -> tuple[Wr
     return writer, items
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("moment", MOMENTS)
 @pytest.mark.parametrize("event", [name for name in EVENTS if "compacted" not in name])
 def test_no_bookmark_takes_the_place_of_an_event(event: str, moment: str) -> None:

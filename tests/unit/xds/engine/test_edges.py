@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
 from xds.engine.edges import TUPLE_MAX, Edges, with_edge, without_edge
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.booleans(), st.integers(0, 2 * TUPLE_MAX))))
 @example([(adds, number) for adds in (True, True, False) for number in range(2 * TUPLE_MAX)])
 def test_members_are_unique_and_keep_their_order(steps: list[tuple[bool, int]]) -> None:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.support.xds.engine.fakes import KIND, MESH, Cells
 from xds.engine import Context, DerivationFailed, Engine, derivation
+
+pytestmark = pytest.mark.slow
 
 NAMES = [f"n{i}" for i in range(6)]
 GROUPS = ["g", "h", "i"]

@@ -67,6 +67,7 @@ def test_envoy_accepts(world: str, tmp_path: Path) -> None:
     validate(config, tmp_path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("world", WORLDS)
 def test_a_second_decoder_reads_the_same(world: str) -> None:
     documents, name = WORLDS[world]

@@ -211,6 +211,7 @@ def spoiled(sample: Json) -> Iterator[Json]:
             yield changed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", SAMPLES)
 def test_no_text_of_a_stored_policy_becomes_an_invalid_pattern(kind: str) -> None:
     view = view_of(WORLD)

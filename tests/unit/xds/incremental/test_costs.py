@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import gc
 
+import pytest
+
 from mesh.view import View
 from tests.support.xds.envoy.worlds import MTLS, mesh_service, node, policy
 from tests.support.xds.incremental.costs import (
@@ -22,6 +24,7 @@ CHURNED = 10_000
 AT_ONCE = 250
 
 
+@pytest.mark.slow
 def test_no_slice_runs_many_derivations_whatever_changes() -> None:
     world = World()
     limit = {"local": {"http": {"requestRate": {"num": 5, "interval": "10s"}}}}
@@ -56,6 +59,7 @@ def test_a_proxy_with_much_of_its_own_does_not_hold_up_the_loop_when_it_connects
     assert snapshot is not None and len(snapshot[ENDPOINT]) == SERVICES
 
 
+@pytest.mark.slow
 def test_ten_thousand_resources_that_come_and_go_leave_nothing_behind() -> None:
     world = World(proxies=3)
     _churn(world, 2 * AT_ONCE)  # what is made once and kept is made

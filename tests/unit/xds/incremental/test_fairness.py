@@ -5,8 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+import pytest
+
 from tests.support.xds.envoy.worlds import node
 from tests.support.xds.incremental.costs import PROXIES, SLICE_RUNS_MAX, World, proxy, timeout
+
+pytestmark = pytest.mark.slow
 
 # Proxies that connect in one iteration: together more work than a slice.
 AT_ONCE = 10

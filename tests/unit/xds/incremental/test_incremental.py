@@ -183,6 +183,7 @@ def calm() -> list[Resource]:
 MOVES = st.tuples(st.integers(0, len(POOL) - 1), st.integers(0, 7))
 
 
+@pytest.mark.slow
 @settings(max_examples=6, phases=PHASES)
 @given(st.lists(st.lists(MOVES, min_size=1, max_size=3), min_size=1, max_size=8))
 def test_any_history_of_a_mesh_ends_as_if_made_from_nothing(history: list[list[Move]]) -> None:
@@ -192,6 +193,7 @@ def test_any_history_of_a_mesh_ends_as_if_made_from_nothing(history: list[list[M
         found.check()
 
 
+@pytest.mark.slow
 @settings(max_examples=5, phases=PHASES)
 @given(st.lists(st.tuples(st.lists(MOVES, min_size=1, max_size=6), st.integers(0, 40)), max_size=6))
 def test_in_slices_too_and_what_a_proxy_was_told_never_refers_to_what_it_was_not(
@@ -270,6 +272,7 @@ def walk() -> Walk:
     return walked
 
 
+@pytest.mark.slow
 def test_the_walk_puts_every_kind_that_proxies_depend_on(walk: Walk) -> None:
     assert walk.kinds >= {kind.name for kind in POLICY_KINDS.values()}
     assert walk.kinds >= {"MeshService", "MeshExternalService", "MeshMultiZoneService", "MeshGateway"}
@@ -290,6 +293,7 @@ def all_derivations() -> set[str]:
     return found
 
 
+@pytest.mark.slow
 def test_an_independent_decoder_reads_the_same_from_what_is_emitted(walk: Walk) -> None:
     """Every resource by name, and of each name the first contents: it is pure Python, and slow."""
     seen: Counter[tuple[str, str]] = Counter()

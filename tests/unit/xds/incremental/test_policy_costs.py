@@ -73,6 +73,7 @@ def test_a_policy_that_selects_nobody_derives_next_to_nothing() -> None:
     assert not mesh.put(to_all("MeshTimeout", {"idleTimeout": "1s"}, targetRef=nobody))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", [documents.access_log, documents.timeout])
 def test_a_new_policy_for_all_costs_about_as_much_as_its_change(change: Callable[[int, int], Change]) -> None:
     mesh = Mesh()
@@ -97,6 +98,7 @@ def test_a_log_of_inbounds_leaves_outbounds_alone_and_shared() -> None:
     assert not PLANS & runs.keys() and runs["outbound._parts"] == SERVICES * SERVICES
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "variants"), [("%KUMA_SOURCE_SERVICE%", SERVICES), ("%KUMA_SOURCE_ADDRESS%", PROXIES)]
 )
@@ -106,6 +108,7 @@ def test_a_log_of_outbounds_is_encoded_once_for_each_text(text: str, variants: i
     assert runs["outbound._parts"] == variants * SERVICES and not runs["outbound.backend_cluster"]
 
 
+@pytest.mark.slow
 def test_a_policy_for_one_service_is_compared_with_its_proxies_only() -> None:
     mesh = Mesh()
     denied = [{"targetRef": {"kind": "Mesh"}, "default": {"action": "Deny"}}]

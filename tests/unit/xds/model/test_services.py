@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from tests.support.xds.envoy.worlds import dataplane, mesh, resource, view_of
 from xds.engine import Engine
 from xds.model.inputs.services import services_of
@@ -27,6 +29,7 @@ def test_gateways_count_where_they_are_asked_for() -> None:
     assert found.get(services_of, "default", True) == ("a", "edge")
 
 
+@pytest.mark.slow
 def test_a_proxy_that_moves_to_another_service_of_its_shard_is_seen() -> None:
     """A shard knows its members, not what they changed to."""
     names = [f"s{number}" for number in range(400)]

@@ -466,6 +466,7 @@ def test_a_node_that_tells_too_much_is_refused() -> None:
     assert Playbook(delta()) >> Raw(serialize(request)) << Refused("RESOURCE_EXHAUSTED")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("field", ["subscribe", "unsubscribe", "versions"])
 def test_too_many_names_are_refused(field: str) -> None:
     names = [str(number) for number in range(NAMES_PER_TYPE_MAX + 1)]

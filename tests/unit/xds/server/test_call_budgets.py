@@ -86,6 +86,7 @@ async def test_a_long_request_needs_a_token(path: str, token: str) -> None:
     await server.stop(0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", [DELTA, HEALTH, LOAD])
 @pytest.mark.parametrize(
     ("token", "address", "kept"),
@@ -178,6 +179,7 @@ async def test_an_authenticated_proxy_has_a_budget_of_its_own() -> None:
     await server.stop(0)
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_storm_of_proxies_behind_one_address_is_admitted() -> None:
     """Without refunds, the budget of the address would pay for a hundred."""

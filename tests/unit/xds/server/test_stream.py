@@ -7,6 +7,8 @@ import time
 from collections.abc import Mapping
 from dataclasses import MISSING, fields
 
+import pytest
+
 from chaos.memory.admission import admit_all
 from tests.support.xds.fixtures import StaticSource, cluster
 from tests.support.xds.server.stream import Wire, first_request, settle
@@ -86,6 +88,7 @@ async def test_a_client_that_leaves_during_admission_is_not_connected() -> None:
     assert (source.handles, admission.opened.cancelled()) == ([], True)
 
 
+@pytest.mark.slow
 async def test_that_the_loop_was_busy_is_not_taken_for_silence() -> None:
     wire = Wire()
     stream = open_stream(wire, mesh(), first_request_timeout=0.05)
@@ -129,6 +132,7 @@ async def test_a_broken_protocol_ends_the_stream() -> None:
     stream.on_close()
 
 
+@pytest.mark.slow
 async def test_the_clock_releases_what_waits() -> None:
     """A removal on a resumed stream waits for types that never come; the timer sends it."""
     source, wire = mesh(), Wire()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -35,6 +36,7 @@ def test_no_rate_is_no_limit() -> None:
     assert bucket.wait(0.0) == 0
 
 
+@pytest.mark.slow
 @given(st.lists(st.floats(0, 10), max_size=60), st.integers(1, 5), st.integers(1, 50))
 def test_never_more_than_burst_and_rate_allow(times: list[float], burst: int, rate: int) -> None:
     bucket = Bucket(rate, burst)

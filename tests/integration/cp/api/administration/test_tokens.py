@@ -122,6 +122,7 @@ async def test_issued_over_http(make_api: ApiFactory) -> None:
     assert (await api.get("/global-secrets", headers=REMOTE | bearer)).status == 200
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "body", "faults"),
     [

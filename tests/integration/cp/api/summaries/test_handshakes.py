@@ -99,6 +99,7 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
         await found.close()
 
 
+@pytest.mark.slow
 @pytest.mark.process
 @pytest.mark.envoy
 async def test_doctor_names_lasting_refusals_but_no_scan_or_health_check(
@@ -152,6 +153,7 @@ async def test_doctor_names_lasting_refusals_but_no_scan_or_health_check(
     assert await errors() == []
 
 
+@pytest.mark.slow
 @pytest.mark.process
 @pytest.mark.envoy
 async def test_doctor_names_the_address_of_an_application_that_is_down(

@@ -17,7 +17,7 @@ from raftmesh.client.contexts import ContextFile, ControlPlane
 from tests.support.cp.auth.login.glewlwyd import CLIENT, CLIENT_SECRET, PUBLIC_CLIENT, Glewlwyd, running
 from tests.support.cp.worker import Answer, Api, ApiFactory
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 
 @pytest.fixture(scope="module")

@@ -44,6 +44,7 @@ def test_keys_are_neither_beside_the_data_nor_given_to_joining_replicas() -> Non
     assert shared_settings(load(None, environ).config) == {}
 
 
+@pytest.mark.slow
 @needs_vault
 @pytest.mark.process
 async def test_vault_is_only_needed_to_start_and_to_rotate(make_api: ApiFactory, tmp_path: Path) -> None:

@@ -30,7 +30,7 @@ from tests.support.identity.traffic import OLD_ID, Migrating
 from tests.support.policies.fixtures import show_logs
 from tests.support.policies.harness import DEADLINE_S
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy]
+pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
 
 
 class External(Migrating):

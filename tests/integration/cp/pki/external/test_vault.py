@@ -76,6 +76,7 @@ def request_of(seen: Seen) -> dict[str, Any]:
     }
 
 
+@pytest.mark.slow
 @needs_vault
 @pytest.mark.process
 async def test_with_a_real_vault(tmp_path: Path) -> None:

@@ -107,6 +107,7 @@ async def assert_a_write_is_reported(api: Api, backend: Backend) -> None:
     assert b"GlobalSecret/a" in backend.received and SECRET.encode() not in backend.received
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["grpc", "http/protobuf"])
 async def test_by_settings(
     backend: Backend, make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch, protocol: str
@@ -129,6 +130,7 @@ async def test_by_the_variables_of_kuma(
         await make_api()
 
 
+@pytest.mark.slow
 @pytest.mark.process
 @pytest.mark.skipif("OTELCOL" not in os.environ, reason="OTELCOL, the path of a real collector, is not set")
 async def test_through_a_collector_with_the_installed_file(
@@ -162,6 +164,7 @@ async def test_a_missing_collector_is_logged_and_stops_nothing(
     await api.mesh()
 
 
+@pytest.mark.slow
 def test_the_sdk_is_not_loaded_unless_it_is_used() -> None:
     code = "import sys, cp.process.worker; sys.exit('opentelemetry.sdk.resources' in sys.modules)"
     subprocess.run([sys.executable, "-c", code], check=True)

@@ -333,6 +333,7 @@ class Journal:
         return
 
 
+@pytest.mark.slow
 @pytest.mark.envoy
 @pytest.mark.process
 async def test_envoy_fails_over_to_another_control_plane_and_is_sent_nothing_again(
@@ -411,6 +412,7 @@ async def play(certificate: Certificate) -> None:
         await scenario(certificate)
 
 
+@pytest.mark.slow
 @pytest.mark.process
 def test_uvloop_hands_connections_over_alike(certificate: Certificate) -> None:
     """TLS transports are the loop's own, and in production it is uvloop.

@@ -87,12 +87,14 @@ def quiet_core() -> Iterator[None]:
     logger.disabled = before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_the_production_build_passes(name: str) -> None:
     cluster = Directed(name).run()
     assert cluster.history.acknowledged
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("timer_order", [TimerOrder.BEFORE, TimerOrder.AFTER])
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_timers_that_fire_in_the_iteration_of_an_event_lose_nothing(
@@ -102,12 +104,14 @@ def test_timers_that_fire_in_the_iteration_of_an_event_lose_nothing(
     Directed(name).run(Build(timer_order=timer_order))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", STOCK_FAILS)
 def test_the_unguarded_core_fails(name: str) -> None:
     with pytest.raises(STOCK_FAILS[name]):
         Directed(name).run(STOCK)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [build.name for build in BROKEN])
 def test_each_broken_build_is_detected_by_its_schedule(name: str) -> None:
     scenario, violation = SCHEDULE_OF_BUILD[name]

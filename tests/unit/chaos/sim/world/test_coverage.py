@@ -35,6 +35,7 @@ def test_the_situations_that_a_script_reaches_are_counted() -> None:
     assert replay.cluster.reached[Reached.SET_ASIDE] == 0
 
 
+@pytest.mark.slow
 def test_stats_prints_the_counts(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     assert (
         main(["--seeds", "1", "--first-seed", "4", "--jobs", "1", "--stats", "--found", str(tmp_path)]) == 0

@@ -59,6 +59,7 @@ def busy(*more: Json) -> Zone:
     return zone
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", CASES)
 def test_changes(case: str) -> None:
     written, ended = CASES[case]

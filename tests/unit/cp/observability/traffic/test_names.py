@@ -23,6 +23,7 @@ MORE = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("cluster", "locality", "target"),
     [

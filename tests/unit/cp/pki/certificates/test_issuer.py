@@ -109,6 +109,7 @@ async def test_a_very_large_key_keeps_no_other_mesh_waiting(
     assert await slow.certificate()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("slept_s", [0.0, 0.6 * 86_400])
 def test_a_certificate_is_renewed_in_time_also_after_the_machine_slept(pair: Pair, slept_s: float) -> None:
     """Timers stand still while it sleeps: the certificate ended before they were due."""
@@ -128,6 +129,7 @@ def test_a_certificate_is_renewed_in_time_also_after_the_machine_slept(pair: Pai
     in_virtual_time(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("offset_s", MEETINGS)
 def test_another_authority_meets_the_renewal(pair: Pair, offset_s: float) -> None:
     async def scenario(world: World) -> None:
@@ -149,6 +151,7 @@ def test_another_authority_meets_the_renewal(pair: Pair, offset_s: float) -> Non
     in_virtual_time(scenario)
 
 
+@pytest.mark.slow
 async def test_what_cannot_be_issued_is_tried_again(world: World, pair: Pair) -> None:
     """An authority that has ended, say, by a clock that was wrong."""
     await world.authority(pair)

@@ -13,6 +13,7 @@ from raftstore.replica.snapshots import purging
 from tests.support.cp.pki.encryption.workers import DATA, NEW, OLD, Follower, has_plain_text, secret
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("before", [(), (OLD,)], ids=["from plain text", "from another key"])
 def test_after_each_step_the_new_key_alone_reads_everything_and_continues(before: tuple[str, ...]) -> None:
     async def scenario() -> None:

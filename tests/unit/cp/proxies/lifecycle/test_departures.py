@@ -197,6 +197,7 @@ def test_a_silent_proxy_with_a_stand_in_is_deleted_much_later(registered: int | 
     assert deleted(attempt) == {"Dataplane", "DataplaneInsight"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("registered", [None, 5])
 def test_the_last_instance_outlives_the_clean_up_age(registered: int | None) -> None:
     rig = silent_among(0, registered=registered)
@@ -204,6 +205,7 @@ def test_the_last_instance_outlives_the_clean_up_age(registered: int | None) -> 
     assert rig.core.silent(rig.view, 81 * HOUR_S) == {"default": {proxy(name="web-0").key: "last"}}
 
 
+@pytest.mark.slow
 def test_many_silent_proxies_are_held_until_the_clean_up_age() -> None:
     assert silent_among(1, 9).next()[0] == DELAYS.dataplane_age_s
 

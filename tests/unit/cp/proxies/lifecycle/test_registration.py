@@ -125,6 +125,7 @@ def test_a_proxy_that_leaves_is_taken_away_after_the_delay() -> None:
     run(story())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at", [0, 1])
 def test_a_proxy_that_comes_back_stays(at: int) -> None:
     async def story() -> None:
@@ -205,6 +206,7 @@ def test_what_is_registered_already_is_not_written_again() -> None:
     run(story())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("who", "said"),
     [
@@ -278,6 +280,7 @@ def test_zone_proxies_come_and_go_like_others() -> None:
     run(story())
 
 
+@pytest.mark.slow
 def test_what_a_proxy_registered_with_an_earlier_release_goes_with_it() -> None:
     """Then, an insight did not tell the Dataplane's version, and ids of streams named no worker."""
 
@@ -296,6 +299,7 @@ def test_what_a_proxy_registered_with_an_earlier_release_goes_with_it() -> None:
     run(story())
 
 
+@pytest.mark.slow
 def test_proxies_have_time_to_come_back_from_when_there_is_a_quorum() -> None:
     async def story() -> None:
         async with World(delay_s=DELAY_S) as world:
@@ -318,6 +322,7 @@ def silent_names(world: World) -> set[str]:
     return {each.name for each in world.live.view.list("DataplaneInsight") if each.spec.is_silent}
 
 
+@pytest.mark.slow
 def test_a_proxy_that_died_during_the_restart_of_a_single_replica_is_silent_and_then_deleted() -> None:
     async def story() -> None:
         async with World(silent=SilentProxies()) as world:
@@ -337,6 +342,7 @@ def test_a_proxy_that_died_during_the_restart_of_a_single_replica_is_silent_and_
     run(story())
 
 
+@pytest.mark.slow
 def test_no_proxy_is_deleted_while_all_are_out_of_touch(caplog: pytest.LogCaptureFixture) -> None:
     async def story() -> None:
         async with World(silent=SilentProxies(retention=60.0)) as world:

@@ -53,11 +53,13 @@ def is_admitted(document: Json, source: str, setting: str = "fromLoopback") -> b
     return True
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("address", LOCAL)
 def test_no_field_takes_a_local_address_from_another_machine(address: str) -> None:
     assert [each for each in with_address(address) if is_admitted(each, OWN)] == []
 
 
+@pytest.mark.slow
 def test_ordinary_addresses_are_admitted() -> None:
     documents = [
         *(each for address in ("10.0.0.8", "fd00::1", "web.test") for each in with_address(address)),

@@ -204,6 +204,7 @@ ADMISSIONS: list[tuple[Json, Json, str]] = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("token", "document", "reason"), ADMISSIONS)
 def test_a_proxy_registers_only_the_service_and_type_of_its_token(
     token: Json, document: Json, reason: str
@@ -243,6 +244,7 @@ ROUTE = {
 LISTENER = {"listeners": [{"port": 80, "protocol": "HTTP"}]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "selecting",
     [
@@ -270,6 +272,7 @@ def test_a_new_proxy_is_told_if_something_selects_by_what_would_be_left_out(sele
     play(story)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("token", [claims("web-1"), dataplane_claims("web-1", "default", {}, ""), bound(V1)])
 def test_a_proxy_does_not_replace_what_an_operator_wrote(token: Json) -> None:
     async def story(plane: Plane) -> None:
@@ -297,6 +300,7 @@ def test_a_zone_ingress_neither_names_services_nor_replaces_what_an_operator_wro
     play(story)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scope", [["ingress"], ["ingress", "cp"]])
 def test_a_zone_ingress_with_the_token_of_a_control_plane_is_reported(scope: list[str]) -> None:
     async def story(plane: Plane) -> None:
@@ -307,6 +311,7 @@ def test_a_zone_ingress_with_the_token_of_a_control_plane_is_reported(scope: lis
     play(story)
 
 
+@pytest.mark.slow
 def test_a_stream_ends_when_its_dataplane_becomes_another_service() -> None:
     async def story(plane: Plane) -> None:
         wire = await plane.connect(claims(service="web"), sidecar("host-1"))
@@ -353,6 +358,7 @@ def test_a_token_without_a_name_does_not_take_that_of_another_proxy() -> None:
     play(story)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("setting", "admitted"), [("newTokens", ["old"]), ("allTokens", []), ("none", ["new", "old"])]
 )
@@ -383,6 +389,7 @@ def test_one_token_registers_a_limited_number_of_proxies_and_bytes() -> None:
     play(story, RAFTMESH_DP_SERVER_LIMITS_PROXIES_PER_TOKEN="3")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("labels", [{"app": "bank"}, {}])
 @pytest.mark.parametrize(("by_operator", "any_name"), [(False, True), (False, False), (True, False)])
 def test_a_token_for_a_service_does_not_take_a_proxy_without_one(

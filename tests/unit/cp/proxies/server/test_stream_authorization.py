@@ -32,6 +32,7 @@ async def test_an_empty_claim_allows_anything_and_others_must_fit(claims: dict[s
     await admission().admit(node(brought), token(**claims))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("claims", "reason"),
     [

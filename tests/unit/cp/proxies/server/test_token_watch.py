@@ -202,6 +202,7 @@ def test_the_end_of_a_token_is_seen_after_the_machine_slept() -> None:
     run(work())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("expires", [float("nan"), float("inf"), 10**400, -(10**400), -1])
 def test_tokens_that_nobody_verified_may_claim_any_time(expires: float) -> None:
     async def work() -> None:
@@ -225,6 +226,7 @@ def test_without_authentication_tokens_end_nothing() -> None:
     run(work())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("offset", MEETINGS)
 @pytest.mark.parametrize("event", ["revoke", "change", "close"])
 def test_the_end_of_a_token_meets_everything_else(event: str, offset: float) -> None:

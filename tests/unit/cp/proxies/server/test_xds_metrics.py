@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.server import xds_metrics
 from cp.proxies.server.xds_metrics import XdsMetrics
@@ -12,6 +14,7 @@ from xds.protocol.status import Rejection
 from xds.types import CLUSTER, LISTENER
 
 
+@pytest.mark.slow
 async def test_counters() -> None:
     metrics, connections = Metrics(), Connections()
     observer = XdsMetrics(metrics, connections)

@@ -136,6 +136,7 @@ STEPS = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(STEPS, max_size=60))
 def test_nothing_is_forgotten_doubled_or_repeated_without_a_pause(
     steps: list[tuple[str, int, float]],

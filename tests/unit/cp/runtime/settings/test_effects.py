@@ -41,6 +41,7 @@ def without_effect(path: str) -> bool:
     return any(path == name or path.startswith(f"{name}.") for name in WITHOUT_EFFECT)
 
 
+@pytest.mark.slow
 def test_each_setting_is_read_or_named_as_without_effect() -> None:
     assert {path for path, _, _ in settings_of(Config)} >= set(SCHEMA.settings)
     assert sorted(path for path in unread(Config, sources()) if not without_effect(path)) == []

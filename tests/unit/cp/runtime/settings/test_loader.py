@@ -74,6 +74,7 @@ def test_all_problems_at_once_each_with_path_value_and_remedy(tmp_path: Path) ->
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "environ", "expected"),
     [

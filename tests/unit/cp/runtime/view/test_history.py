@@ -67,6 +67,7 @@ def test_bytes_are_bounded_too_but_the_last_commit_stays() -> None:
     assert [c.index for c in history.after(5)] == [6]
 
 
+@pytest.mark.slow
 def test_the_limit_in_bytes_is_one_of_memory_also_if_each_view_is_listed() -> None:
     limit, stored = 1_000_000, [resource(dataplane(number, 1_000)) for number in range(1_000)]
     live = LiveView(MemoryStore())

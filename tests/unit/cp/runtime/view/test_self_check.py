@@ -97,6 +97,7 @@ def keep_deleted(view: View) -> View:
     return view.with_changes(view.index, [(mesh("gone").key, mesh("gone"))])[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("damage", "name"), [(lose, "b"), (keep_stale, "a"), (keep_deleted, "gone")])
 async def test_what_is_wrong_is_named_counted_and_repaired(
     checked: Checked, damage: Callable[[View], View], name: str, caplog: pytest.LogCaptureFixture
@@ -127,6 +128,7 @@ async def test_what_is_lost_before_more_is_written_is_found_later(checked: Check
     assert "b" in checked.names
 
 
+@pytest.mark.slow
 async def test_nothing_written_meanwhile_is_taken_for_a_difference(checked: Checked) -> None:
     await checked.put(*(mesh(f"m{n}") for n in range(1000)))
 

@@ -11,6 +11,7 @@ from tests.support.mesh.kinds.policies.verdicts import VERDICTS, Verdict
 ZONE = ControlPlane(mode="zone", zone="default")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("verdict", VERDICTS, ids=lambda verdict: verdict.document["type"])
 def test_verdict(verdict: Verdict) -> None:
     admitted = admit_document(verdict.document, ZONE)

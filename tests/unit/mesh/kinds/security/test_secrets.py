@@ -24,6 +24,7 @@ def mesh(backend: dict[str, Any]) -> dict[str, Any]:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("data", ["e", "ä", "eA=", "!!!!"])
 def test_data_is_base64(data: str) -> None:
     assert faults(secret("a", data)) == only("data", "has to be base64-encoded bytes")

@@ -15,6 +15,8 @@ from mesh.policy.merging import last_match
 from mesh.policy.merging.last_match import Clients, are_disjoint, are_exact, chosen_clients
 from mesh.policy.merging.subset import Steps, Subset, Tag, alternatives
 
+pytestmark = pytest.mark.slow
+
 SELECTORS = st.dictionaries(st.sampled_from("abc"), st.sampled_from("xy")).map(
     lambda tags: tuple(sorted(Tag(*pair) for pair in tags.items()))
 )

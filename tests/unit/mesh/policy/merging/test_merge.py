@@ -42,6 +42,7 @@ def test_rfc_7396(target: Any, patch: Any, result: Any) -> None:
     assert merge_patch(target, patch) == result
 
 
+@pytest.mark.slow
 @CALM
 @given(OBJECTS, OBJECTS)
 def test_merging_changes_neither_argument(one: dict[str, Any], other: dict[str, Any]) -> None:
@@ -50,12 +51,14 @@ def test_merging_changes_neither_argument(one: dict[str, Any], other: dict[str, 
     assert repr((one, other)) == before
 
 
+@pytest.mark.slow
 @CALM
 @given(OBJECTS)
 def test_the_same_conf_twice_is_the_conf(config: dict[str, Any]) -> None:
     assert merge_configs("MeshTimeout", [config, config]) == [config]
 
 
+@pytest.mark.slow
 @CALM
 @given(OBJECTS, OBJECTS)
 def test_the_later_conf_is_always_kept(one: dict[str, Any], other: dict[str, Any]) -> None:

@@ -59,6 +59,7 @@ def _first(rules: list[SubsetRule], tags: Mapping[str, str]) -> Any:
     return None
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(
     st.lists(
@@ -97,6 +98,7 @@ def test_repeated_selectors_are_one_group() -> None:
     assert len(rule.rule.entries) == 2000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("keys", "values"), [(14, 1), (2000, 1), (6, 10)])
 def test_the_work_for_overlapping_selectors_is_limited(keys: int, values: int) -> None:
     selectors = [({f"t{key}": str(value)}, "Allow") for key in range(keys) for value in range(values)]

@@ -49,6 +49,7 @@ def test_a_well_formed_message_passes(kind: str) -> None:
     assert fault(good(kind)) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "field"), [(k, f) for k, shape in SHAPES.items() for f in shape])
 @pytest.mark.parametrize("value", [-1, 1.5, "1", b"1", NUMBER_MAX + 1, {}, [[1]], [None]])
 def test_a_field_of_a_wrong_shape_is_named(kind: str, field: str, value: object) -> None:
@@ -117,6 +118,7 @@ def messages(draw: st.DrawFn) -> dict[str, Any]:
     return good(kind, **fields)
 
 
+@pytest.mark.slow
 @settings(max_examples=120, deadline=None)
 @given(st.lists(st.tuples(st.sampled_from("BCZ"), messages()), max_size=12), st.booleans())
 def test_no_sequence_of_messages_makes_a_node_raise(sequence: list[tuple[str, Any]], leads: bool) -> None:

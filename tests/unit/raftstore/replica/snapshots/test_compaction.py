@@ -26,6 +26,7 @@ def config(root: Path) -> StoreConfig:
     return StoreConfig(node_id="n1", data_dir=str(root / "data"), snapshot_entries=50, keep_entries=10)
 
 
+@pytest.mark.slow
 async def test_a_snapshot_is_made_when_due_and_the_log_is_cut(tmp_path: Path) -> None:
     store = await EmbeddedStore.open(config(tmp_path))
     replica = store.replica
@@ -43,6 +44,7 @@ async def test_a_snapshot_is_made_when_due_and_the_log_is_cut(tmp_path: Path) ->
     await again.close()
 
 
+@pytest.mark.slow
 async def test_writes_go_on_while_a_snapshot_is_made(tmp_path: Path) -> None:
     store = await EmbeddedStore.open(config(tmp_path))
     await asyncio.gather(*(store.submit(put(f"w{n}", b"x" * 1000)) for n in range(3000)))
@@ -124,6 +126,7 @@ class Meeting(RealDisk):
             self._inside.release()
 
 
+@pytest.mark.slow
 async def test_what_two_snapshots_let_go_of_goes_one_after_the_other(tmp_path: Path) -> None:
     store = await EmbeddedStore.open(config(tmp_path))
     compactor = store.replica.core.compactor

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from raftstore.replica.snapshots.purging import REQUEST, receipt_key
 from raftstore.types import Put, Txn
 from tests.support.raftstore.replicas import Replicas, put, read
@@ -15,6 +17,7 @@ def holding(root: Path) -> set[str]:
     return {path.parent.name for path in root.rglob("*") if path.is_file() and OLD in path.read_bytes()}
 
 
+@pytest.mark.slow
 async def test_also_a_replica_that_was_down_purges_while_writes_go_on(tmp_path: Path) -> None:
     replicas = Replicas(tmp_path, 3)
     await replicas.start()

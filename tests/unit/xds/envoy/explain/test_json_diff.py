@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -54,6 +55,7 @@ def test_long_lists_are_compared_from_both_ends() -> None:
     assert apply({"l": before}, operations({"l": before}, {"l": after[5:]})) == {"l": after[5:]}
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(OBJECTS, OBJECTS)
 def test_applied_to_one_they_give_the_other(before: Any, after: Any) -> None:

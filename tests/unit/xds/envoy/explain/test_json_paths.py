@@ -56,6 +56,7 @@ def test_an_element_keeps_its_identity_when_others_go() -> None:
     assert counterpart(before, [before[1], before[3]], (3, "n")) == 4
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(), unique=True, min_size=1, max_size=12), st.data())
 def test_what_is_still_there_is_found(items: list[int], data: st.DataObject) -> None:
     index = data.draw(st.integers(0, len(items) - 1))

@@ -22,6 +22,7 @@ def test_elements_for_others() -> None:
     assert found["slow to[2]"] == "targets MeshService 'gone', which does not exist"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("made", "reason"),
     [

@@ -24,6 +24,7 @@ from tests.support.xds.envoy.worlds import node, rendered, resource, view_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 
 
+@pytest.mark.slow
 def test_samples() -> None:
     """Each kind has samples, with each of its fields."""
     assert set(SAMPLES) == {kind.name for kind in POLICY_KINDS.values()}
@@ -91,6 +92,7 @@ CASES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "number", "path"), CASES)
 def test_a_field_counts(tried: Tried, kind: str, number: int, path: Path) -> None:
     sample = SAMPLES[kind][number]

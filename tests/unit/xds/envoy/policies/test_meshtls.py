@@ -77,6 +77,7 @@ def mode(name: str, section: str = "") -> dict[str, Any]:
     return rules("MeshTLS", {"mode": name}, name=f"of-{section or 'mesh'}", targetRef=target)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("family", ["ipv4", "ipv6"])
 @pytest.mark.parametrize("issuer", ["mtls", "identity"])
 @pytest.mark.parametrize(

@@ -70,6 +70,7 @@ def test_unknown_fields_have_no_effect() -> None:
     assert "connectTimeuot" in warning
 
 
+@pytest.mark.slow
 def test_large_patches_are_refused_in_little_time() -> None:
     check = "{timeout: 1s, interval: 1s, unhealthyThreshold: 1, healthyThreshold: 1, tcpHealthCheck: {}}"
     value = f"name: a\nhealthChecks: [{', '.join([check] * 100)}]"

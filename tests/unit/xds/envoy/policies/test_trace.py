@@ -33,6 +33,7 @@ def provider(sidecar: Sidecar, listener: str) -> dict[str, Any]:
     return found
 
 
+@pytest.mark.slow
 def test_zipkin() -> None:
     sidecar = traced(ZIPKIN, sampling={"overall": 50, "random": "12.5"}, tags=TAGS)
     found = provider(sidecar, HTTP_OUT)

@@ -355,6 +355,7 @@ def test_secrets_come_from_the_provider_and_rotate_alone() -> None:
     assert "transportSocket" not in web.json(CLUSTER)["backend"]
 
 
+@pytest.mark.slow
 def test_incremental_equals_full_after_any_of_these_events() -> None:
     tproxy = dataplane("tp", 7000, tags={"kuma.io/protocol": "http"}, networking=TRANSPARENT)
     service = mesh_service("backend", 9001, vip="241.0.0.1")
@@ -396,6 +397,7 @@ def test_an_address_that_an_inbound_has_is_no_outbounds() -> None:
     assert set(rendered(stream.snapshot())[LISTENER]) == {"inbound:192.168.0.1:80", "outbound:192.168.0.1:81"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("offset", MEETINGS)
 @pytest.mark.parametrize("event", ["connect", "connect and leave", "change"])
 def test_the_end_of_what_is_kept_for_a_proxy_meets_everything_else(event: str, offset: float) -> None:

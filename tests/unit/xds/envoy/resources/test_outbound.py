@@ -91,6 +91,7 @@ KINDS = {
 HTTP = ("http", "http2", "grpc")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("protocol", [*HTTP, "tcp", "kafka"])
 def test_listeners(kind: str, protocol: str) -> None:
@@ -124,6 +125,7 @@ def test_listeners(kind: str, protocol: str) -> None:
     assert ("requestHeadersTimeout" in config) == (not tags)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("protocol", [*HTTP, "tcp"])
 def test_clusters_speak_http2_inside_the_mesh(kind: str, protocol: str) -> None:

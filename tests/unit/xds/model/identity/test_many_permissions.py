@@ -92,6 +92,7 @@ def cost(documents: list[Json]) -> tuple[int, int]:
     return pstats.Stats(profile).total_calls, len(json.dumps(sidecar.listener(HTTP_IN)))  # type: ignore[attr-defined]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shape", SHAPES)
 def test_work_and_size_are_proportional(shape: str) -> None:
     """Four times the input; a logarithm is allowed for, a square would be 16."""
@@ -100,6 +101,7 @@ def test_work_and_size_are_proportional(shape: str) -> None:
     assert all(large[at] - base[at] < 6.5 * (small[at] - base[at]) for at in (0, 1)), (base, small, large)
 
 
+@pytest.mark.slow
 @settings(max_examples=25, deadline=None)
 @given(st.lists(st.tuples(TAGS, st.sampled_from(ACTIONS)), min_size=1, max_size=7), st.booleans())
 def test_both_forms_allow_and_count_by_the_last_element(

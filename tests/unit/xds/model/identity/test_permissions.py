@@ -28,6 +28,7 @@ from tests.support.xds.model.identity.permissions import (
 GUEST = dataplane("guest", address="192.168.0.9")
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(st.lists(st.tuples(TAGS, st.sampled_from(["Allow", "Deny"])), min_size=1, max_size=5))
 def test_the_last_element_that_matches_a_client_decides(entries: list[tuple[dict[str, str], str]]) -> None:
@@ -62,6 +63,7 @@ def test_a_denial_holds_beside_many_overlapping_selectors(kind: str) -> None:
     assert admits(sidecar, old("other"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mtls", "labels"),
     [(False, {}), (True, {}), (True, {"app": "guest"})],
@@ -79,6 +81,7 @@ def test_a_denial_by_tags_denies_clients_without_tags(mtls: bool, labels: Json) 
 EVERYBODY = [("Prefix", "spiffe://default"), ("Prefix", "spiffe://new.test")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("denied", "mtls"),
     [
@@ -94,6 +97,7 @@ def test_a_denial_of_one_id_covers_the_others_of_its_client(denied: tuple[str, s
     assert admits(sidecar, NEW_OTHER) and admits(sidecar, old("other"))
 
 
+@pytest.mark.slow
 def test_rules_do_not_switch_a_denial_in_from_off() -> None:
     allowed = by_id(allow=EVERYBODY)
     sidecar = Sidecar(allowed, by_tags((subset(service="guest"), "Deny")))

@@ -76,6 +76,7 @@ def answer(config: dict[str, Any], request: Request) -> str | int:
     return 404
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
 def test_requests_take_their_route(case: Case, derived: dict[str, Any]) -> None:
     config = derived[f"edge:HTTP:{PORTS[case.name]}:*"]
