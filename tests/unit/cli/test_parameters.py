@@ -12,6 +12,7 @@ from tests.support.cli.arguments import parse
 
 # The commands without -o json, each with what it prints instead.
 WITHOUT_JSON = {
+    "prints a page of the documentation": ("docs",),
     "a log": ("up", "cp run", "dp run"),
     "nothing": ("dp wait",),
     "a script or rules": ("completion", "install transparent-proxy", "uninstall transparent-proxy"),
