@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import functools
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from contextvars import ContextVar
 from typing import Any
 
 import pytest
@@ -20,7 +19,6 @@ from raftstore.types import Delete, Key, Put, Txn
 from tests.support.virtualtime import run
 
 NEW = Key("GlobalSecret", "", "new")
-WORKER = ContextVar("worker", default="")  # inherited by the tasks that a worker starts
 
 
 def in_virtual_time(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
@@ -44,7 +42,8 @@ class Cluster:
         decode = live_module.decode_value
 
         def decode_by_build(key: Any, *rest: Any) -> Any:
-            if key == NEW and WORKER.get().startswith("old"):
+            task = asyncio.current_task()
+            if key == NEW and task is not None and task.get_name().startswith("old"):
                 raise Undecodable("unknown value")
             return decode(key, *rest)
 
@@ -54,9 +53,7 @@ class Cluster:
         for name in ids:
             live = self.views[name] = LiveView(self.log)
             records = self.records[name] = UnreadableRecords(live, self, self._withdrawing(name))
-            token = WORKER.set(name)
             self._tasks += asyncio.create_task(live.run(), name=name), asyncio.create_task(records.run())
-            WORKER.reset(token)
         await asyncio.sleep(2)
 
     def _withdrawing(self, name: str) -> Callable[[str], None]:
@@ -68,7 +65,7 @@ class Cluster:
 
     async def query_workers(self, query: bytes) -> Mapping[str, Sequence[bytes]]:
         return {
-            name: [] if name in self.down else [each.answering(bytes)(query)]
+            name: [] if name in self.down else [each.wrap_query_handler(bytes)(query)]
             for name, each in self.records.items()
         }
 
