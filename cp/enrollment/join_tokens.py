@@ -113,7 +113,9 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
         return Enrollment(signed_with_newest(reader, keys, _claims(join, name, holder, now_s)), None)
     uses = JOIN_TOKEN_USES.get(reader, own["jti"]) or JoinTokenUses(own["exp"], 0)
     if uses.count >= join.uses:
-        raise CannotEnroll(f"the join token has reached its limit of {join.uses} uses; generate another one")
+        raise CannotEnroll(
+            f"the join token has reached its limit of uses ({join.uses}); generate another one"
+        )
     _check_dataplane(reader, join, dataplane)
     if not is_own and not is_free:
         raise CannotEnroll(

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from mesh.naming import domain_prefix
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import GLOBAL_PORTS, HOST, ZONE_PORTS, Cluster, Replica
 from raftmesh.demo.local import make_directory
@@ -40,7 +41,7 @@ PERMISSION: dict[str, Any] = {
     "mesh": MESH,
     "name": "allow-all",
     "spec": {
-        "rules": [{"default": {"allow": [{"spiffeID": {"type": "Prefix", "value": f"spiffe://{MESH}/"}}]}}]
+        "rules": [{"default": {"allow": [{"spiffeID": {"type": "Prefix", "value": domain_prefix(MESH)}}]}}]
     },
 }
 # `web` calls the MeshServices `backend` of all zones as one service.

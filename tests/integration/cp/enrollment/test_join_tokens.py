@@ -173,7 +173,7 @@ async def test_a_runner_that_lost_the_response_and_restarted_takes_no_second_use
         patch.setattr(plane.api.store, "submit", losing)
         await start()
     token = await start()
-    assert (await plane.enroll(path.read_text(), dataplane("web-2")))[1].startswith("all 1 uses")
+    assert "limit of uses (1)" in (await plane.enroll(path.read_text(), dataplane("web-2")))[1]
     path.unlink()
     assert await start() == token
     path.write_text(await plane.join_token())
@@ -181,7 +181,7 @@ async def test_a_runner_that_lost_the_response_and_restarted_takes_no_second_use
     await plane.revoke(name="web-1")
     assert await plane.bootstrap(await start(), dataplane("web-1")) == 200
     next(plane.directory.glob("*.credential")).unlink()
-    with pytest.raises(BootstrapRefused, match="all 1 uses"):
+    with pytest.raises(BootstrapRefused, match="limit of uses"):
         await start()
 
 
