@@ -152,6 +152,15 @@ async def test_traffic_leaves_through_the_egress_if_the_mesh_wants_it(zones: Two
     await fail_over(west)
     await zones.top.call("PUT", f"/meshes/{MESH}", body)
 
+    async def is_direct() -> bool:
+        before = await passed_bytes()
+        return (await west.request(west.ports.elsewhere)).text == "east" and await passed_bytes() == before
+
+    async def passed_bytes() -> int:
+        return await west.proxies["egress"].stat("cluster.default.*backend.*upstream_cx_tx_bytes_total")
+
+    await until("requests bypass the egress again", is_direct, DEADLINE_S)
+
 
 async def test_an_external_service_that_only_another_zone_may_reach(zones: TwoZones) -> None:
     """Its label names the zone: through the egress here, the ingress there, and the egress there."""

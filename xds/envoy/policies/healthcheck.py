@@ -45,6 +45,8 @@ def edit_backend(draft: Draft, backend: Backend | External) -> None:
         if isinstance(backend, Backend) and backend.remote:
             # Otherwise Envoy uses removed endpoints while they are healthy, and a disabled zone keeps its traffic.
             draft["ignore_health_on_host_removal"] = True
+            # Their replacements are then needed at once; by default, Envoy would use them a second after their check.
+            draft.setdefault("common_lb_config", {})["update_merge_window"] = seconds(0)
 
 
 def _common(config: PolicyConfig, log_dirs: tuple[str, ...]) -> Draft:

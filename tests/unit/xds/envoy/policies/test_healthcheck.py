@@ -116,6 +116,7 @@ def test_endpoints_of_other_zones_are_dropped_at_once_when_they_are_removed() ->
     }
     world = Sidecar(to("MeshHealthCheck", CONF), everywhere)
     assert world.cluster("default_api___mzsvc_80")["ignoreHealthOnHostRemoval"]
+    assert world.cluster("default_api___mzsvc_80")["commonLbConfig"]["updateMergeWindow"] == "0s"
     assert "ignoreHealthOnHostRemoval" not in world.cluster(HTTP_CLUSTER)
 
 
