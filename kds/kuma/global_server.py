@@ -232,9 +232,9 @@ class GlobalServer:
         from this side."""
         call, task = self.admitted(method, context), asyncio.current_task()
         assert task is not None
-        call.ended.add_done_callback(lambda _: task.cancel())
-        self._calls.add(call)
         try:
+            await self._open(call, context)
+            call.ended.add_done_callback(lambda _: task.cancel())
             yield call
         except asyncio.CancelledError:
             if not call.ended.done():
@@ -252,7 +252,7 @@ class GlobalServer:
             except CallRefused as refused:
                 await self._refuse(context, refused)
             else:
-                await self._refuse(context, await self._served(call))
+                await self._refuse(context, await self._served(call, context))
 
         return handle
 
@@ -267,10 +267,18 @@ class GlobalServer:
             zone = str(dict(context.invocation_metadata() or ()).get(ZONE_HEADER, ""))
             self._zones.refused(zone, self._client_of(context.peer()), refused)
 
-    async def _served(self, call: ZoneCall) -> CallRefused:
-        """Serve a call. Returns the status with which it ends."""
+    async def _open(self, call: ZoneCall, context: Any) -> None:
+        """Count a stream as open, and send its headers.
+
+        grpcio would send them with the first message, and cannot send a status if that write is cancelled.
+        """
         self._calls.add(call)
+        await context.send_initial_metadata(())
+
+    async def _served(self, call: ZoneCall, context: Any) -> CallRefused:
+        """Serve a call. Returns the status with which it ends."""
         try:
+            await self._open(call, context)
             await race(self._zones.serve(call), call.ended)
             if call.ended.done():
                 return call.ended.result()
