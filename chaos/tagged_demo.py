@@ -12,6 +12,7 @@ from typing import Any
 
 import yaml
 
+from mesh.formats import yaml_loader
 from raftmesh.demo import cluster, local, proxies, scenario, zones
 
 _BACKEND = {"kuma.io/service": "backend"}
@@ -92,12 +93,12 @@ def _tagged(document: dict[str, Any]) -> dict[str, Any]:
 
 def _tag_service(service: proxies.Service) -> proxies.Service:
     path = service.token_path.with_suffix(".yaml")
-    path.write_text(yaml.safe_dump(_tagged(yaml.safe_load(path.read_text())), sort_keys=False))
+    path.write_text(yaml.safe_dump(_tagged(yaml_loader.load(path.read_text())), sort_keys=False))
     return service
 
 
 def _tag_default_mesh(control_plane: cluster.Cluster) -> None:
     for replica in control_plane.replicas:
-        config = yaml.safe_load(replica.config_path.read_text())
+        config = yaml_loader.load(replica.config_path.read_text())
         config["defaults"] = {"meshServicesMode": "Disabled"} | config.get("defaults", {})
         replica.config_path.write_text(yaml.safe_dump(config, sort_keys=False))

@@ -100,7 +100,7 @@ async def test_a_write_that_does_not_return_is_trouble_until_it_does() -> None:
     written.commit.schedule()
     assert written.commit.problem == "", "every write takes its time"
     await eventually(lambda: written.commit.problem)
-    assert "stalls" in written.commit.problem
+    assert "stalled" in written.commit.problem
     written.disk.gate.set()
     await eventually(lambda: written.wal.durable_index == 1)
     assert written.commit.problem == ""
