@@ -51,4 +51,4 @@ def missing(commands: Sequence[str]) -> list[str]:
 
 def cli_module(checkout: Path) -> str:
     """Return the module that `python -m` runs as the command `raftmesh` of a checkout, which may be a former build."""
-    return "raftmesh.cli" if (checkout / "raftmesh/cli/__main__.py").exists() else "cp.cli"
+    return "cp.cli" if (checkout / "cp" / "cli" / "__main__.py").exists() else "raftmesh.cli"
