@@ -11,9 +11,9 @@ import contextlib
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 
+from chaos import fault_proxy
 from chaos.containers.docker_api import EngineError
-from chaos.containers.rig import DATA_DIR, Containers, Place
-from chaos.fault_proxy import CARRIES
+from chaos.containers.rig import DATA_DIR, Containers, Place, python_command
 from chaos.workload.fault_effects import noticed
 from chaos.workload.trial import Fault
 
@@ -126,7 +126,7 @@ async def proxied(rig: Containers, how: tuple[str, ...]) -> AsyncIterator[None]:
 
         async def carried() -> bool:
             found = [await engine.said(proxy) for proxy in proxies]
-            return sum(CARRIES in text for text in found) >= len(proxies) // 2
+            return sum(fault_proxy.CARRIES in text for text in found) >= len(proxies) // 2
 
         await noticed("replicas communicate through the proxies", carried)
         yield
@@ -139,7 +139,7 @@ async def _proxy(
     taken = [each for each in place.names if each.startswith(RAFT_NAMES)]
     body = {
         "Image": place.image,
-        "Entrypoint": ["python", "-m", "chaos.fault_proxy"],
+        "Entrypoint": python_command(fault_proxy),
         "Cmd": ["--listen", RAFT_PORT, "--target", f"{name}:{RAFT_PORT}", *how],
         "Tty": True,
         "Labels": {PROXY_OF: rig.project},

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import inspect
 import time
+from types import ModuleType
 from typing import Any, NamedTuple
 
 from chaos.containers.docker_api import Engine, EngineError
-from chaos.workload.history import Stalled
-from chaos.workload.replica_log import from_lines
+from chaos.workload import replica_log
+from chaos.workload.history import Stalled, commits_of_workload
 from cp.net.api_client import FAILURES, ApiClient
 from raftstore.types import Commit
 
@@ -29,6 +31,11 @@ SMALL_BYTES_MAX = 1 << 30
 
 class NothingToTest(Exception):
     """There is no cluster; the message explains how to start one."""
+
+
+def python_command(module: ModuleType) -> list[str]:
+    """The command that runs a module of `chaos` in the image, which has only the product."""
+    return ["python", "-c", inspect.getsource(module)]
 
 
 class Place(NamedTuple):
@@ -152,12 +159,12 @@ class Containers:
             self.headers = {"Authorization": f"Bearer {token.strip()}"}
 
     async def logs(self, after: int, upto: int) -> dict[str, list[Commit]]:
-        command = ["python", "-m", "chaos.workload.replica_log", "--after", str(after), "--upto", str(upto)]
+        command = [*python_command(replica_log), "--after", str(after), "--upto", str(upto)]
         found = {}
         for name in self.replicas:
             try:
                 text = await self.engine.run(await self.container(name), command)
             except EngineError:
                 continue  # compacted at this replica; another one has it
-            found[name] = from_lines(text.splitlines())
+            found[name] = commits_of_workload(replica_log.from_lines(text.splitlines()))
         return found

@@ -19,7 +19,7 @@ from chaos.commands import CommandFailed
 from chaos.processes.clocks import WallClock
 from chaos.processes.namespaces import RAFT_PORT, Network
 from chaos.processes.volumes import Volume
-from chaos.workload.history import Stalled
+from chaos.workload.history import Stalled, commits_of_workload
 from chaos.workload.replica_log import read_log
 from cp.auth import tokens
 from cp.auth.users import ADMIN, ADMIN_GROUP
@@ -226,4 +226,4 @@ class Replicas:
 
     async def logs(self, after: int, upto: int) -> dict[str, list[Commit]]:
         found = {member.name: await read_log(member.run_dir, after, upto) for member in self}
-        return {name: commits for name, commits in found.items() if commits is not None}
+        return {name: commits_of_workload(commits) for name, commits in found.items() if commits is not None}

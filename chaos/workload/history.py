@@ -118,6 +118,11 @@ def told_by_log(commit: Commit) -> Commit | None:
     return Commit(commit.index, events) if events else None
 
 
+def commits_of_workload(log: Sequence[Commit]) -> list[Commit]:
+    """The commits of a log that have events of our kind, as `told_by_log` returns them."""
+    return [told for commit in log if (told := told_by_log(commit))]
+
+
 def _from_log(event: Event) -> Event:
     value = None
     if event.value is not None:

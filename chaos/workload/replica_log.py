@@ -3,25 +3,24 @@
     python -m chaos.workload.replica_log --after N --upto M      one commit per line, as JSON
 
 Watches are served from the view of a worker, whose history begins when the worker starts. The store has the
-whole log, so the observations of the clients are compared with it.
+whole log, so the observations of the clients are compared with it. This module imports nothing of `chaos`, because it
+also runs in containers, which have only the product.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
-import json
 import sys
 import tempfile
 from collections.abc import Iterable
 from pathlib import Path
 
-from msgspec.structs import asdict, replace
+import msgspec
 
-from chaos.workload.history import told_by_log
 from raftstore.errors import Compacted, StoreError
 from raftstore.service.client import SocketStore
-from raftstore.types import Bookmark, Commit, Event, Key, Op
+from raftstore.types import Bookmark, Commit
 
 READ_S = 60.0
 
@@ -40,8 +39,8 @@ async def read_log(directory: Path, after: int, upto: int) -> list[Commit] | Non
         try:
             async with asyncio.timeout(READ_S):
                 async for item in store.feed(after):
-                    if isinstance(item, Commit) and item.index <= upto and (told := told_by_log(item)):
-                        found.append(told)
+                    if isinstance(item, Commit) and item.index <= upto:
+                        found.append(item)
                     if isinstance(item, Commit | Bookmark) and item.index >= upto:
                         return found
         except (Compacted, StoreError, TimeoutError):
@@ -52,32 +51,11 @@ async def read_log(directory: Path, after: int, upto: int) -> list[Commit] | Non
 
 
 def to_lines(commits: Iterable[Commit]) -> list[str]:
-    return [json.dumps([_plain(event) for event in commit.events]) for commit in commits]
+    return [msgspec.json.encode(commit).decode() for commit in commits]
 
 
 def from_lines(lines: Iterable[str]) -> list[Commit]:
-    found = []
-    for line in lines:
-        events = tuple(_event(each) for each in json.loads(line))
-        found.append(Commit(events[0].index, events))
-    return found
-
-
-def _plain(event: Event) -> dict[str, object]:
-    value = None if event.value is None else event.value.decode()
-    return asdict(replace(event, value=None)) | {"value": value}
-
-
-def _event(plain: dict[str, object]) -> Event:
-    value = plain["value"]
-    key = plain["key"]
-    assert isinstance(key, list) and (value is None or isinstance(value, str))
-    changed = {
-        "key": Key(*key),
-        "op": Op(str(plain["op"])),
-        "value": value.encode() if value is not None else None,
-    }
-    return Event(**{**plain, **changed})  # type: ignore[arg-type]
+    return [msgspec.json.decode(line, type=Commit) for line in lines]
 
 
 def main() -> int:
