@@ -9,10 +9,40 @@ from msgspec import Struct
 
 from mesh.proxies.external_access import DIRECT, DIRECT_FROM
 
-Severity = Literal["error", "warning", "info"]
+Severity = Literal["error", "warning", "unknown", "info"]
+Status = Literal["error", "warning", "unknown", "ok"]
 Direction = Literal["inbound", "outbound", ""]
 Subject = tuple[str, str, str, str]
 """What a diagnostic is about: its type, mesh, name and zone."""
+
+
+class FailingCall(Struct, frozen=True, rename="camel"):
+    """The calls from one service to another that a problem affects. All rates are per second.
+
+    rate: of all calls. error_rate: of those that this problem makes fail. retried_rate: of the failed attempts that
+    were retried. caller: empty for clients outside the mesh.
+    """
+
+    caller: str
+    caller_mesh: str
+    service: str
+    mesh: str
+    rate: float
+    error_rate: float
+    retried_rate: float = 0.0
+
+
+class Change(Struct, frozen=True):
+    """The change of a resource in the commit `index`. time: RFC 3339. Proxies join and leave."""
+
+    index: int
+    time: str
+    action: Literal["created", "updated", "deleted", "joined", "left"]
+    type: str
+    mesh: str
+    name: str
+    actor: str
+    undoable: bool
 
 
 class Diagnostic(Struct, frozen=True, omit_defaults=True, rename="camel"):
@@ -22,6 +52,11 @@ class Diagnostic(Struct, frozen=True, omit_defaults=True, rename="camel"):
         type: A kind of resource, or "Service".
         message: A predicate of `name`; for a counter, what follows the `count`.
         detail: The words of Envoy or of a peer; for a counter, the reason without names. May be empty.
+        service: The service to which the problem belongs, if any.
+        instances: The Dataplanes at fault, if they are known.
+        since: When it began, in RFC 3339, if that is known.
+        calls: The calls that it makes fail, including those further up the chain; the worst first.
+        change: The change with which it began, if one fits.
         counter: The name of the counter of Envoy that shows the problem, if one does.
         count: Its value, which is the number of failures since Envoy started.
         cluster: The cluster of Envoy that is affected, if one is.
@@ -38,6 +73,11 @@ class Diagnostic(Struct, frozen=True, omit_defaults=True, rename="camel"):
     message: str
     detail: str
     remedy: str
+    service: str = ""
+    instances: tuple[str, ...] = ()
+    since: str = ""
+    calls: tuple[FailingCall, ...] = ()
+    change: Change | None = None
     counter: str = ""
     count: int = 0
     cluster: str = ""
@@ -52,6 +92,13 @@ class Diagnostics(Struct, frozen=True):
 
     total: int
     items: list[Diagnostic]
+
+
+class Diagnosis(Diagnostics, frozen=True):
+    """All problems at `time` (RFC 3339). status: the worst severity among them, or "ok" if there are none."""
+
+    status: Status
+    time: str
 
 
 class SampledDiagnostics(Diagnostics, frozen=True):

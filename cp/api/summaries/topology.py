@@ -80,8 +80,8 @@ class _LatestTopology:
 async def list_diagnostics(request: web.Request, context: Context) -> Diagnostics:
     """What is broken, the most urgent first."""
     view = await view_for(request, context)
-    diagnostics = _diagnose(
-        context, view, await topology_for(context, view), _time_ms(request, context, view)
+    diagnostics = diagnose_state(
+        context, view, await topology_for(context, view), judged_at_ms(request, context, view)
     )
     if mesh := request.query.get("mesh"):
         diagnostics = [each for each in diagnostics if each.mesh in (mesh, "")]
@@ -127,7 +127,7 @@ async def get_topology(request: web.Request, context: Context) -> Json:
     """All meshes, services and proxies with their state."""
     since = read_number("since", request.query["since"]) if "since" in request.query else None
     view = await view_for(request, context)
-    topology, time_ms = await topology_for(context, view), _time_ms(request, context, view)
+    topology, time_ms = await topology_for(context, view), judged_at_ms(request, context, view)
     history, proxies = context.live.history, topology.proxies
     if since is None or not history.base_index <= since <= view.index:
         since, keys = None, list(proxies)
@@ -143,7 +143,7 @@ async def get_topology(request: web.Request, context: Context) -> Json:
         "services": topology.services,
         "proxies": [proxies[key] for key in keys if key in proxies],
         "removed": [list(key) for key in keys if key not in proxies],
-        "troubles": limit_diagnostics(_diagnose(context, view, topology, time_ms)),
+        "troubles": limit_diagnostics(diagnose_state(context, view, topology, time_ms)),
     }
     return dict(to_builtins(body))
 
@@ -158,14 +158,15 @@ def _own_zone(context: Context) -> str:
     return "" if context.config.mode == "global" else context.config.multizone.zone.name
 
 
-def _time_ms(request: web.Request, context: Context, view: View) -> int:
+def judged_at_ms(request: web.Request, context: Context, view: View) -> int:
     """The time by which certificates are judged: that of a past state, or now."""
     history = context.live.history
     past = (history.time_ms_at(view.index) or history.oldest_time_ms) if "at" in request.query else None
     return past or time.time_ns() // 1_000_000
 
 
-def _diagnose(context: Context, view: View, topology: Topology, time_ms: int) -> list[Diagnostic]:
+def diagnose_state(context: Context, view: View, topology: Topology, time_ms: int) -> list[Diagnostic]:
+    """Return the problems that follow from the state in the log, the most urgent first."""
     now_s, config, zone = time_ms / 1000, context.config, _own_zone(context)
     holds = bool(zone) and config.xds_server.silent_proxies.hold_removals
     # Certificates are renewed without a quorum too, but that cannot be recorded.
