@@ -105,8 +105,6 @@ def short_name(kind: str) -> str:
 
 @cache
 def _short_names() -> frozenset[str]:
-    from mesh.registry import KINDS  # the modules of the kinds import this one
-
     return frozenset(kind.short for kind in KINDS.values() if kind.short)
 
 

@@ -187,7 +187,7 @@ def history_pages(session: Session, params: Mapping[str, str]) -> Iterator[dict[
 
 def kind_of(name: str) -> Kind:
     """Return the kind with this name, singular, plural or short name. Raises Error, which suggests similar ones."""
-    # Declaring the kinds takes a sixth of the time of a command, and many commands name none.
+    # Many commands name no kind.
     from mesh.kinds.removed import removed_kind
     from mesh.registry import KINDS, kind_by_arg
 

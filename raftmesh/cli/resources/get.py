@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cache
 from typing import Any
 
 import click
@@ -37,12 +38,17 @@ from raftmesh.client.models import Commit, Document
 NOT_MODIFIED = 304
 _TABLES = ("table", "wide")
 _HEAD = frozenset({"creationTime", "kri", "labels", "mesh", "modificationTime", "name", "type"})
-_OF_MESH = [each for each in KINDS.values() if each.scope == "mesh" and each.arg and not each.admin_only]
-GROUPS = {
-    "all": [KINDS["Mesh"], *_OF_MESH],
-    "policies": [kind for kind in _OF_MESH if kind.is_policy],
-    "services": [kind for kind in _OF_MESH if kind.is_destination],
+GROUPS: dict[str, Callable[[Kind], bool]] = {
+    "all": lambda kind: True,
+    "policies": lambda kind: kind.is_policy,
+    "services": lambda kind: kind.is_destination,
 }
+
+
+@cache
+def _group(name: str) -> list[Kind]:
+    of_mesh = (each for each in KINDS.values() if each.scope == "mesh" and each.arg and not each.admin_only)
+    return [*([KINDS["Mesh"]] if name == "all" else []), *filter(GROUPS[name], of_mesh)]
 
 
 @dataclass(frozen=True)
@@ -56,7 +62,7 @@ class _Selection:
 
     def matches(self, document: Document) -> bool:
         key = key_of(document)
-        mesh = key.name if key.kind == "Mesh" and self.kinds == GROUPS["all"] else key.mesh
+        mesh = key.name if key.kind == "Mesh" and self.kinds == _group("all") else key.mesh
         is_named = KINDS[key.kind] in self.kinds and self.name in ("", key.name)
         return is_named and (not mesh or self.mesh in (None, mesh)) and has_labels(document, self.labels)
 
@@ -132,7 +138,7 @@ def get(
         sys.stdout.write(_get_page(client, selection, output, paging))
     else:
         documents = _list(client, selection)[1]
-        if kinds == GROUPS["services"] and output in _TABLES and not selector:
+        if kinds == _group("services") and output in _TABLES and not selector:
             documents += _services_by_tags(client, selection.mesh, documents)
         sys.stdout.write(
             _formatted(kinds, {"total": len(documents), "items": documents, "next": None}, output)
@@ -143,7 +149,8 @@ def _kinds_and_name(argument: str, name: str) -> tuple[list[Kind], str]:
     if "/" in argument:
         kind, name = kind_and_name(argument, name)
         return [kind], name
-    kinds = [kind for word in argument.split(",") for kind in GROUPS.get(word) or [kind_of(word)]]
+    words = argument.split(",")
+    kinds = [kind for word in words for kind in (_group(word) if word in GROUPS else [kind_of(word)])]
     return list(dict.fromkeys(kinds)), name
 
 

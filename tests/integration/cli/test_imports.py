@@ -11,6 +11,7 @@ import pytest
 from tests.support.cp.worker import Api
 
 HEAVY = "asyncio aiohttp uvloop grpc google.protobuf cryptography raftstore xds kds urllib.request"
+OTHER_KINDS = "mesh.admission mesh.kinds.traffic.meshretry"
 RUN = "import sys; from raftmesh.cli import main; assert main(sys.argv[1:]) == 0"
 MESH = "type: Mesh\nname: imported\n"
 
@@ -25,14 +26,14 @@ def imported_by(program: str, *arguments: str) -> set[str]:
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "needless"),
-    [("version", "mesh.kinds"), ("get meshes", "mesh.admission"), ("apply -f -", "mesh.admission")],
+    [("version", "mesh.kinds"), ("get meshes", OTHER_KINDS), ("apply -f -", OTHER_KINDS)],
 )
 async def test_a_command_with_one_request_imports_no_server_and_no_event_loop(
     api: Api, command: str, needless: str
 ) -> None:
     modules = await asyncio.to_thread(imported_by, RUN, *command.split(), "--cp-address", api.base)
     assert "raftmesh.client.transport" in modules
-    assert modules & {*HEAVY.split(), needless} == set()
+    assert modules & {*HEAVY.split(), *needless.split()} == set()
 
 
 @pytest.mark.slow

@@ -86,3 +86,10 @@ def test_insights_exist_and_have_the_scope_of_what_they_tell_of() -> None:
     for kind in KINDS.values():
         if kind.has_insight:
             assert KINDS[kind.has_insight].scope == kind.scope
+
+
+def test_every_name_of_a_kind_finds_it_whether_or_not_a_module_has_that_name() -> None:
+    for kind in KINDS.values():
+        for name in filter(None, (kind.name, kind.arg, kind.path)):
+            assert kind_by_arg(name) is kind, name
+    assert KINDS.get("meshtimeout") is None and KINDS.get("Base") is None
