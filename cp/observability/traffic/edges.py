@@ -4,22 +4,36 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Iterable, Iterator
+from itertools import zip_longest
 from typing import Any, NamedTuple
 
 import msgspec
 
+from cp.observability.traffic.failures import Failure
 from mesh.documents.json_form import rfc3339
 
 TAGGED = "Service"
 """The kind of a destination that is known by its `kuma.io/service` tag."""
 INBOUND = "Inbound"
 """The kind of the application behind a proxy's own inbound."""
+PASSTHROUGH = "Passthrough"
+"""The kind of all addresses that the mesh does not know."""
+UNROUTED = "Unrouted"
+"""The kind of the destination of requests that match no route of a gateway."""
+ZONE_PROXIES = ("ZoneIngress", "ZoneEgress")
+"""The kinds of the sources that pass the calls of others on."""
+
+LATENCY_BOUNDS_MS = (
+    0.5, 1, 2, 3, 5, 7.5, 10, 15, 20, 30, 50, 75, 100, 150, 200, 300, 500, 750, 1_000, 1_500, 2_000, 3_000, 5_000,
+    10_000, 15_000, 30_000, 60_000,
+)  # fmt: skip
+"""Running proxies have these in their bootstrap, so they cannot change."""
 
 Span = tuple[float, float]
 
 
 class Source(NamedTuple):
-    """A calling service: all its proxies. kind: "Service" or "Gateway"."""
+    """A calling service: all its proxies. kind: "Service", "Gateway" or one of ZONE_PROXIES."""
 
     mesh: str
     name: str
@@ -49,10 +63,35 @@ class Target(NamedTuple):
 Edge = tuple[Source, Target]
 
 
-class Values(msgspec.Struct, array_like=True, gc=False):
-    """What is known of one edge. Its errors began between errors_since and errors_by; both are 0 without errors.
+Shares = list[tuple[Failure, float]]
+"""Failures, each with its rate per second."""
 
-    Per second: rate, error_rate, latency_us (the sum of latencies), timed (requests with a latency).
+ProxyKey = tuple[str, str, str]
+"""The kind, mesh and name of a Dataplane, ZoneIngress or ZoneEgress."""
+
+
+class Values(msgspec.Struct, array_like=True, gc=False, omit_defaults=True):
+    """What is known of one edge, or of a share of it. All counts are per second. New fields go to the end.
+
+    Attributes:
+        rate: Requests as the caller's application made them, without retries; for TCP, connections.
+        error_rate: Those that failed.
+        latency_us: The sum of the latencies of the `timed` requests.
+        active: Open requests or connections; a level.
+        errors_since: The errors began between this time and `errors_by`; both are 0 without errors.
+        last_error: The end of the newest report with a failure or a failed attempt.
+        retried_rate: Failed attempts of requests that succeeded in the end.
+        statuses: By class: "2xx" to "5xx", and "none" for no response.
+        grpc: By gRPC status, such as "OK".
+        buckets: Requests by latency: up to each of LATENCY_BOUNDS_MS, then beyond. Trailing zeros are left out.
+        failures: The reasons of `error_rate`. In a Summary: joined with the other end, the most frequent first.
+        retried: The reasons of `retried_rate`; only in a Summary.
+        attempts: Input of the join: all failed attempts, with their addresses.
+        suspects: Input of the join: responses such as 403, which are failures only if a proxy sent them.
+        versions: The share of each `version` of the destination.
+        instances: Of an inbound: the share of each Dataplane.
+        callers: Of an inbound: the share of each SPIFFE ID, without latencies; "" for callers without an identity.
+        serves: Of an inbound: the destinations that lead to it, as `Target.addressed` returns them.
     """
 
     first_seen: float
@@ -64,13 +103,28 @@ class Values(msgspec.Struct, array_like=True, gc=False):
     active: float = 0.0
     errors_since: float = 0.0
     errors_by: float = 0.0
+    last_error: float = 0.0
+    retried_rate: float = 0.0
+    statuses: dict[str, float] = {}
+    grpc: dict[str, float] = {}
+    buckets: list[float] = []
+    failures: Shares = []
+    retried: Shares = []
+    attempts: Shares = []
+    suspects: Shares = []
+    versions: dict[str, Values] = {}
+    instances: dict[str, Values] = {}
+    callers: dict[str, Values] = {}
+    serves: list[Target] = []
 
     def add(self, other: Values) -> None:
-        """Add what another worker knows."""
+        """Add what another worker knows, or another edge. `other` is neither changed nor shared."""
         self.first_seen = min(self.first_seen, other.first_seen)
         self.last_seen = max(self.last_seen, other.last_seen)
+        self.last_error = max(self.last_error, other.last_error)
         self.rate += other.rate
         self.error_rate += other.error_rate
+        self.retried_rate += other.retried_rate
         self.latency_us += other.latency_us
         self.timed += other.timed
         self.active += other.active
@@ -78,15 +132,83 @@ class Values(msgspec.Struct, array_like=True, gc=False):
             self.errors_since = min(self.errors_since or other.errors_since, other.errors_since)
         if other.errors_by:
             self.errors_by = min(self.errors_by or other.errors_by, other.errors_by)
+        for mine, theirs in ((self.statuses, other.statuses), (self.grpc, other.grpc)):
+            for name, rate in theirs.items():
+                mine[name] = mine.get(name, 0.0) + rate
+        if other.buckets:
+            self.buckets = [a + b for a, b in zip_longest(self.buckets, other.buckets, fillvalue=0.0)]
+        for shares, more in zip(self._shares(), other._shares(), strict=True):
+            if more:
+                shares[:] = added_up([*shares, *more])
+        for parts, others in zip(self._parts(), other._parts(), strict=True):
+            for name, part in others.items():
+                parts.setdefault(name, Values(part.first_seen, part.last_seen)).add(part)
+        self.serves += [each for each in other.serves if each not in self.serves]
+
+    def percentile_ms(self, share: float) -> float | None:
+        """Return the latency below which a share (0.95) of the requests lie, interpolated; None without latencies."""
+        wanted, lower = share * sum(self.buckets), 0.0
+        for rate, upper in zip(self.buckets, LATENCY_BOUNDS_MS, strict=False):
+            if rate and wanted <= rate * (1 + 1e-9):
+                return lower + (upper - lower) * wanted / rate
+            wanted, lower = wanted - rate, upper
+        return lower if any(self.buckets) else None
 
     def shorten_window(self, start: float, end: float) -> None:
         """Turn the means between two times into those since the edge was first seen, if that was in between."""
         if start < self.first_seen < end:
-            factor = (end - start) / (end - self.first_seen)
-            self.rate *= factor
-            self.error_rate *= factor
-            self.latency_us *= factor
-            self.timed *= factor
+            self._scale((end - start) / (end - self.first_seen))
+
+    def _scale(self, factor: float) -> None:
+        self.rate *= factor
+        self.error_rate *= factor
+        self.retried_rate *= factor
+        self.latency_us *= factor
+        self.timed *= factor
+        self.statuses = {name: rate * factor for name, rate in self.statuses.items()}
+        self.grpc = {name: rate * factor for name, rate in self.grpc.items()}
+        self.buckets = [rate * factor for rate in self.buckets]
+        for shares in self._shares():
+            shares[:] = [(failure, rate * factor) for failure, rate in shares]
+        for parts in self._parts():
+            for part in parts.values():
+                part._scale(factor)
+
+    def _shares(self) -> tuple[Shares, ...]:
+        return self.failures, self.retried, self.attempts, self.suspects
+
+    def _parts(self) -> tuple[dict[str, Values], ...]:
+        return self.versions, self.instances, self.callers
+
+
+def added_up(shares: Iterable[tuple[Failure, float]]) -> Shares:
+    """Return each failure once, the most frequent first."""
+    rates: dict[Failure, float] = {}
+    for failure, rate in shares:
+        rates[failure] = rates.get(failure, 0.0) + rate
+    return sorted(rates.items(), key=lambda share: (-share[1], share[0]))
+
+
+class Reporting(msgspec.Struct, array_like=True, gc=False):
+    """How one proxy reports.
+
+    Attributes:
+        heard_at: When its newest report arrived.
+        due: After this time without another report, it is silent.
+        detailed: False if it only sends load reports, which lack reasons, latencies and most failures.
+        observed_s: How much of the window its reports cover; less than the window if some were lost.
+        rate: Its outgoing requests and connections per second, in its newest report.
+        error_rate: Those that failed, as far as the proxy itself knows.
+        capped_at: When it last counted more distinct series than it, or the control plane, keeps.
+    """
+
+    heard_at: float
+    due: float
+    detailed: bool = True
+    observed_s: float = 0.0
+    rate: float = 0.0
+    error_rate: float = 0.0
+    capped_at: float = 0.0
 
 
 class Query(msgspec.Struct, frozen=True):
@@ -113,6 +235,7 @@ class Part(msgspec.Struct):
     for. rows: by position in `targets`. observed: when each service reported. proxies: how many of each report now.
     series: (rates, error rates) of each edge of the query; empty for all zeros.
     has_restarted: an earlier process of this worker knew traffic, and its counts are lost.
+    reporting: the proxies that were heard lately; only if the query asks for rates.
     """
 
     workers: int = 1
@@ -124,6 +247,7 @@ class Part(msgspec.Struct):
     observed: list[tuple[Source, list[Span]]] = []
     proxies: list[tuple[Source, int]] = []
     series: list[tuple[list[float], list[float]]] = []
+    reporting: list[tuple[ProxyKey, Reporting]] = []
 
     def edges(self) -> Iterator[tuple[Source, Target, Values]]:
         for source, rows in self.rows:

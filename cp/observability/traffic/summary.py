@@ -10,11 +10,17 @@ from itertools import chain, zip_longest
 from cp.observability.traffic import limits
 from cp.observability.traffic.edges import (
     INBOUND,
+    PASSTHROUGH,
+    UNROUTED,
+    ZONE_PROXIES,
     Edge,
     Part,
+    ProxyKey,
     Query,
+    Reporting,
     Source,
     Span,
+    Target,
     Values,
     decode_part,
     timestamp,
@@ -40,6 +46,7 @@ class Summary:
     proxies: Counter[Source] = field(default_factory=Counter)
     series: dict[Edge, tuple[list[float], list[float]]] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
+    reporting: dict[ProxyKey, Reporting] = field(default_factory=dict)
 
     def add(self, query: Query, part: Part) -> None:
         """Add the response of one worker."""
@@ -53,6 +60,11 @@ class Summary:
                 known.add(values)
         for source, spans in part.observed:
             self.observed.setdefault(source, []).extend(spans)
+        for key, heard in part.reporting:
+            if (other := self.reporting.setdefault(key, heard)) is not heard:
+                newest = self.reporting[key] = max(heard, other, key=lambda each: each.heard_at)
+                newest.observed_s = heard.observed_s + other.observed_s
+                newest.capped_at = max(heard.capped_at, other.capped_at)
         for edge, (rates, errors) in zip(query.series, part.series, strict=False):
             before = self.series.get(edge, ([], []))
             self.series[edge] = _sums(before[0], rates), _sums(before[1], errors)
@@ -60,15 +72,36 @@ class Summary:
     def keep_meshes(self, is_kept: Callable[[str], bool]) -> None:
         """Remove the callers of other meshes."""
         meshes = {each.mesh for each in chain(self.observed, self.proxies, (edge[0] for edge in self.edges))}
+        meshes |= {key[1] for key in self.reporting}
         kept = set(filter(is_kept, meshes))
         if kept != meshes:
             self.edges = {edge: values for edge, values in self.edges.items() if edge[0].mesh in kept}
             self.observed = {each: spans for each, spans in self.observed.items() if each.mesh in kept}
             self.proxies = Counter({each: count for each, count in self.proxies.items() if each.mesh in kept})
+            self.reporting = {key: each for key, each in self.reporting.items() if key[1] in kept}
 
     def calls(self) -> Iterator[tuple[Edge, Values]]:
         """Yield the edges between services, sorted."""
-        return ((edge, self.edges[edge]) for edge in sorted(self.edges) if edge[1].kind != INBOUND)
+        return (each for each in self.outbounds() if each[0][1].kind not in (PASSTHROUGH, UNROUTED))
+
+    def outbounds(self) -> Iterator[tuple[Edge, Values]]:
+        """Yield all that services and gateways sent, sorted: the calls, passthrough and requests without a route."""
+        return self._edges(lambda source, target: target.kind != INBOUND and source.kind not in ZONE_PROXIES)
+
+    def inbounds(self) -> Iterator[tuple[Edge, Values]]:
+        """Yield what the proxies of each service received, sorted. The source is the service itself."""
+        return self._edges(lambda _, target: target.kind == INBOUND)
+
+    def hops(self) -> Iterator[tuple[Edge, Values]]:
+        """Yield what zone proxies passed on, sorted. The callers count these calls, too."""
+        return self._edges(lambda source, _: source.kind in ZONE_PROXIES)
+
+    def is_silent(self, proxy: ProxyKey) -> bool:
+        """Whether the present traffic of a proxy is unknown, because its report is overdue or it never sent one."""
+        return proxy not in self.reporting or self.reporting[proxy].due < self.now
+
+    def _edges(self, is_wanted: Callable[[Source, Target], bool]) -> Iterator[tuple[Edge, Values]]:
+        return ((edge, self.edges[edge]) for edge in sorted(self.edges) if is_wanted(*edge))
 
     def spans(self, source: Source | None = None) -> list[Span]:
         """When at least one proxy of a service reported; without one, of any service."""

@@ -1,0 +1,135 @@
+"""Why a request or connection failed: a closed set of reasons, their facts, and their wording. Pure (ADR 95)."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import NamedTuple
+
+
+class Reason(StrEnum):
+    """The values are part of the API; docs/traffic.md explains each."""
+
+    # The caller's proxy did not try, or gave up.
+    NO_ENDPOINTS = "no-endpoints"
+    NO_ROUTE = "no-route"
+    UNKNOWN_DESTINATION = "unknown-destination"
+    NAME_NOT_RESOLVED = "name-not-resolved"
+    PASSTHROUGH_BLOCKED = "passthrough-blocked"
+    CIRCUIT_OPEN = "circuit-open"
+    TIMEOUT = "timeout"
+    CANCELLED = "cancelled"
+    # Between the proxies, or between a proxy and a server outside the mesh.
+    CONNECTION_REFUSED = "connection-refused"
+    CONNECTION_FAILED = "connection-failed"
+    CONNECTION_CLOSED = "connection-closed"
+    PROTOCOL_ERROR = "protocol-error"
+    CALLER_NOT_TRUSTED = "caller-not-trusted"
+    SERVER_NOT_TRUSTED = "server-not-trusted"
+    WRONG_IDENTITY = "wrong-identity"
+    CERTIFICATE_EXPIRED = "certificate-expired"
+    CALLER_WITHOUT_MTLS = "caller-without-mtls"
+    SERVER_WITHOUT_TLS = "server-without-tls"
+    TLS_FAILED = "tls-failed"
+    NO_LISTENER = "no-listener"
+    # A policy.
+    DENIED = "denied"
+    RATE_LIMITED = "rate-limited"
+    FAULT_INJECTED = "fault-injected"
+    # Behind the destination's proxy.
+    APPLICATION_REFUSED = "application-refused"
+    APPLICATION_UNREACHABLE = "application-unreachable"
+    APPLICATION_CLOSED = "application-closed"
+    APPLICATION_ERROR = "application-error"
+    GRPC_ERROR = "grpc-error"
+    UNKNOWN = "unknown"
+
+
+CALLER, DESTINATION, ZONE_PROXY = "caller", "destination", "zone-proxy"
+
+
+class Failure(NamedTuple):
+    """A reason with its facts. A fact that is unknown, or does not apply, is empty.
+
+    Attributes:
+        reason: A value of Reason; a newer replica may send one that this build does not know.
+        status: The HTTP status of the response; 0 without one, and for TCP.
+        grpc_status: The gRPC status; 0 if it is no gRPC call.
+        instance: The name of the destination's Dataplane, or of the zone proxy in front of it.
+        address: The "ip:port" that was dialled. For the reasons "application-*", that of the application.
+        version: The `version` of the instance, or of the subset that has no endpoints.
+        policy: The name of the MeshTrafficPermission that denied the call; empty if none allows it.
+        peer: The caller as the destination saw it: its SPIFFE ID, or its IP address if the handshake failed.
+        seen_by: Whose proxy knew the reason: CALLER, DESTINATION or ZONE_PROXY.
+        via: "ZoneIngress" or "ZoneEgress" if `instance` and `address` are those of a zone proxy.
+    """
+
+    reason: str
+    status: int = 0
+    grpc_status: int = 0
+    instance: str = ""
+    address: str = ""
+    version: str = ""
+    policy: str = ""
+    peer: str = ""
+    seen_by: str = CALLER
+    via: str = ""
+
+
+GRPC_STATUSES = (
+    "OK", "CANCELLED", "UNKNOWN", "INVALID_ARGUMENT", "DEADLINE_EXCEEDED", "NOT_FOUND", "ALREADY_EXISTS",
+    "PERMISSION_DENIED", "RESOURCE_EXHAUSTED", "FAILED_PRECONDITION", "ABORTED", "OUT_OF_RANGE", "UNIMPLEMENTED",
+    "INTERNAL", "UNAVAILABLE", "DATA_LOSS", "UNAUTHENTICATED",
+)  # fmt: skip
+
+# {at} is " at ADDRESS" or nothing; {server} is "the destination", or the zone proxy in front of it.
+_WORDING: dict[str, str] = {
+    Reason.NO_ENDPOINTS: "the destination has no healthy instance{of_version}",
+    Reason.NO_ROUTE: "no route matches the request",
+    Reason.UNKNOWN_DESTINATION: "the route leads to a destination that does not exist",
+    Reason.NAME_NOT_RESOLVED: "the host name{named} does not resolve",
+    Reason.PASSTHROUGH_BLOCKED: "the address{named} is outside the mesh, and passthrough is not allowed",
+    Reason.CIRCUIT_OPEN: "the circuit breaker is open: too many connections or pending requests",
+    Reason.TIMEOUT: "the response did not arrive within the timeout",
+    Reason.CANCELLED: "the caller gave up before the response arrived",
+    Reason.CONNECTION_REFUSED: "{server} refused the connection{at}",
+    Reason.CONNECTION_FAILED: "{server} is unreachable{at}",
+    Reason.CONNECTION_CLOSED: "{server} closed the connection{at} without a complete response",
+    Reason.PROTOCOL_ERROR: "the two ends do not speak the same protocol",
+    Reason.CALLER_NOT_TRUSTED: "the caller's CA is not trusted",
+    Reason.SERVER_NOT_TRUSTED: "the destination's CA is not trusted",
+    Reason.WRONG_IDENTITY: "the server{at} has the certificate of another service",
+    Reason.CERTIFICATE_EXPIRED: "a certificate has expired or is not valid yet",
+    Reason.CALLER_WITHOUT_MTLS: "the caller{peer} has no mesh certificate, and the destination requires mTLS",
+    Reason.SERVER_WITHOUT_TLS: "the server{at} does not speak TLS",
+    Reason.TLS_FAILED: "the TLS handshake{at} failed",
+    Reason.NO_LISTENER: "the receiving proxy has no listener for this connection",
+    Reason.DENIED: "denied, because no permission allows the caller{peer}",
+    Reason.RATE_LIMITED: "rejected by a rate limit",
+    Reason.FAULT_INJECTED: "aborted by fault injection",
+    Reason.APPLICATION_REFUSED: "the application refused the connection{at}",
+    Reason.APPLICATION_UNREACHABLE: "the application is unreachable{at}",
+    Reason.APPLICATION_CLOSED: "the application closed the connection{at} without a complete response",
+    Reason.APPLICATION_ERROR: "the application responded with status {status}",
+    Reason.GRPC_ERROR: "the application responded with gRPC status {grpc}",
+}
+_SERVERS = {"ZoneIngress": "the zone ingress", "ZoneEgress": "the zone egress"}
+
+
+def describe(failure: Failure) -> str:
+    """Return the reason as a clause for users, such as "the application refused the connection at 10.0.0.10:8081"."""
+    if failure.reason == Reason.DENIED and failure.policy:
+        return f"denied by the permission {failure.policy}"
+    return _WORDING.get(failure.reason, "the proxy did not report a reason").format(
+        at=failure.address and f" at {failure.address}",
+        named=failure.address and f" {failure.address}",
+        of_version=failure.version and f" of version {failure.version}",
+        peer=failure.peer and f" {failure.peer}",
+        server=_SERVERS.get(failure.via, "the destination"),
+        status=failure.status,
+        grpc=grpc_name(failure.grpc_status),
+    )
+
+
+def grpc_name(status: int) -> str:
+    """Return the name of a gRPC status, such as "UNAVAILABLE"."""
+    return GRPC_STATUSES[status] if 0 <= status < len(GRPC_STATUSES) else "UNKNOWN"
