@@ -62,15 +62,15 @@ def locked_dir(path: Path, option: str) -> Iterator[Path]:
         yield path
 
 
-def _check_ours(path: Path, found: os.stat_result, option: str) -> None:
-    if not stat.S_ISDIR(found.st_mode):
+def _check_ours(path: Path, status: os.stat_result, option: str) -> None:
+    if not stat.S_ISDIR(status.st_mode):
         raise BadInput(f"{option} {path}: is not a directory; remove it, or use another one")
-    if found.st_uid != os.geteuid():
+    if status.st_uid != os.geteuid():
         raise BadInput(
-            f"{option} {path}: belongs to user {found.st_uid}, who could read the proxy's token; "
+            f"{option} {path}: belongs to user {status.st_uid}, who could read the proxy's token; "
             "remove it, or use another one"
         )
-    if found.st_mode & 0o022:
+    if status.st_mode & 0o022:
         raise BadInput(
             f"{option} {path}: other users can write to it; run `chmod 700 {path}`, or use another one"
         )

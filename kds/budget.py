@@ -14,6 +14,7 @@ from typing import NamedTuple
 from kds.link_status import permissions_of
 from mesh.documents.codec import encode_value
 from mesh.kinds.base import Kds
+from mesh.kinds.mesh import MESH
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.reader import Reader
 from mesh.registry import KINDS
@@ -135,5 +136,5 @@ def _shares(resource: Resource, reader: Reader) -> Iterator[Share]:
         not kind.is_policy or resource.labels.get(POLICY_ROLE) == "producer"
     ):
         yield SHARED
-    if resource.mesh and reader.get("Mesh", "", resource.mesh) is None:
+    if resource.mesh and MESH.get(reader, "", resource.mesh) is None:
         yield WITHOUT_MESH

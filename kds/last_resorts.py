@@ -25,6 +25,7 @@ import msgspec
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.zoneproxy import ZONE_INGRESS, ZONE_SERVICES
 from mesh.kinds.services.meshservice import MESH_MULTI_ZONE_SERVICE, MESH_SERVICE
+from mesh.kinds.services.others import MESH_ZONE_ADDRESS
 from mesh.kinds.zone import ZONE
 from mesh.proxies.identity import zone_of_proxy
 from mesh.proxies.serving import is_serving
@@ -98,11 +99,11 @@ class _Zones:
             if is_serving(ingress) and ingress.spec.is_advertised and self._is_enabled(zone):
                 self._ingresses[zone].append(ingress)
         heard = {
-            zone: [each for each in found if SILENT not in each.labels]
-            for zone, found in self._ingresses.items()
+            zone: [each for each in ingresses if SILENT not in each.labels]
+            for zone, ingresses in self._ingresses.items()
         }
-        self._heard = {zone for zone, found in heard.items() if found}
-        records = {zone: list(found or self._ingresses[zone]) for zone, found in heard.items()}
+        self._heard = {zone for zone, ingresses in heard.items() if ingresses}
+        records = {zone: list(ingresses or self._ingresses[zone]) for zone, ingresses in heard.items()}
         for part in ZONE_SERVICES.list(view):
             records.get(part.zone, []).append(part)
 
@@ -110,7 +111,7 @@ class _Zones:
             offers = known.get(record.key)
             return offers if offers is not None and offers.record is record else _offers_in(record)
 
-        self.offers = {zone: list(map(offers_in, found)) for zone, found in records.items()}
+        self.offers = {zone: list(map(offers_in, ingresses)) for zone, ingresses in records.items()}
 
     def _is_enabled(self, zone: str) -> bool:
         known = ZONE.get(self._view, "", zone)
@@ -123,12 +124,12 @@ class _Zones:
         for zone, records in self.offers.items():
             silent: dict[Service, set[Tags]] = defaultdict(set)
             for _, served, unserved in records if zone != self._receiver else ():
-                for service, found in (*unserved.items(), *(() if zone in self._heard else served.items())):
-                    silent[service].update(found)
+                for service, offers in (*unserved.items(), *(() if zone in self._heard else served.items())):
+                    silent[service].update(offers)
             gone = frozenset(
                 (service[0], tags)
-                for service, found in silent.items()
-                for tags in self._replaced(service, found)
+                for service, offers in silent.items()
+                for tags in self._replaced(service, offers)
             )
             yield from ((each.key, gone) for each in self._ingresses[zone] if gone)
 
@@ -201,7 +202,7 @@ class _Zones:
         if zone == self._receiver or zone in self._heard:
             return True
         addresses = (
-            each for each in self._view.list("MeshZoneAddress", mesh) if (each.zone or self._own) == zone
+            each for each in MESH_ZONE_ADDRESS.list(self._view, mesh) if (each.zone or self._own) == zone
         )
         return self._is_enabled(zone) and any(map(is_serving, addresses))
 

@@ -69,7 +69,7 @@ class KumaLink:
         problems = chain(refused.values(), sending.problems() if sending else ())
         return LinkStatus(
             self.zone,
-            language="kds",
+            protocol="kds",
             peer=self.peer,
             peer_version=self.peer_version,
             lag_events=lag_events,

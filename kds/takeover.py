@@ -35,7 +35,7 @@ from kds.kuma.zone.identity import GLOBAL_HEADER, MESHES_HEADER, PERMITTED_HEADE
 from kds.link_status import epoch_of, is_current
 from kds.port import CallRefused, LiveViews
 from kds.submission import guard_unchanged, put_of, submit_and_wait
-from mesh.kinds.zone import ZONE_INSIGHT, Zone
+from mesh.kinds.zone import ZONE, ZONE_INSIGHT, Zone
 from mesh.reader import Reader
 from mesh.records import CLUSTER_ID, LINK_STATUS, ZONE_PERMISSIONS, ZONE_TAKEOVER
 from mesh.records.links import Takeover
@@ -59,7 +59,7 @@ def takeover_of(reader: Reader, zone: str) -> Takeover | None:
     """None for a zone that has never tried to connect. One that an earlier release has served is taken over."""
     if (takeover := ZONE_TAKEOVER.get(reader, zone)) is not None:
         return takeover
-    return CONFIRMED if reader.get("ZoneInsight", "", zone) is not None else None
+    return CONFIRMED if ZONE_INSIGHT.get(reader, "", zone) is not None else None
 
 
 def is_of_earlier_release(reader: Reader, zone: str) -> bool:
@@ -86,7 +86,7 @@ def zones_ahead(view: View) -> list[str]:
         is_compared = link is not None and link.peer_epoch == epoch
         return not is_compared and (takeover.restored or not is_current(view, ZONE_TAKEOVER.key(zone)))
 
-    return [each.name for each in view.list("Zone") if is_ahead(each.name)] if epoch else []
+    return [each.name for each in ZONE.list(view) if is_ahead(each.name)] if epoch else []
 
 
 def why_refused(reader: Reader, zone: str) -> str:
@@ -112,7 +112,7 @@ def why_refused(reader: Reader, zone: str) -> str:
 
 
 def as_new(view: View) -> Takeover:
-    """Return the finding for a zone without meshes."""
+    """Return the takeover state of a zone without meshes."""
     if ahead := zones_ahead(view):
         reason = f"is new, and would get CAs and policies that zone {ahead[0]} may have replaced since"
         return Takeover("unknown", reason, restored=True)
@@ -132,7 +132,7 @@ def takeover_from_metadata(reader: View, headers: Mapping[str, str]) -> Takeover
 
 
 def lost_permissions(view: View, zone: str, headers: Mapping[str, str]) -> str:
-    """The finding for a zone of raftmesh that knows of later permissions than this Global has; "" for any other."""
+    """Return the state of a raftmesh zone that knows later permissions than this Global; "" for any other."""
     known = headers.get(PERMITTED_HEADER, "")[:20]
     if known.isdecimal() and int(known) > ZONE_PERMISSIONS.version(view, zone):
         return "had its permissions changed after that (`raftmesh zone allow`), so those here may be wider"
@@ -179,11 +179,11 @@ class Takeovers:
         known = takeover_of(self._live.view, zone)
         return known is not None and known.state != "unknown"
 
-    async def record(self, zone: str, found: Takeover) -> None:
-        """Record a finding, unless there is a decision. It creates the Zone, so that its link is shown."""
-        while not self.is_decided(zone) and takeover_of(self._live.view, zone) != found:
+    async def record(self, zone: str, takeover: Takeover) -> None:
+        """Record the state, unless there is a decision. It creates the Zone, so that its link is shown."""
+        while not self.is_decided(zone) and takeover_of(self._live.view, zone) != takeover:
             view, record = self._live.view, Key("Zone", "", zone)
-            writes = [put_of(ZONE_TAKEOVER.resource(found, zone))]
+            writes = [put_of(ZONE_TAKEOVER.resource(takeover, zone))]
             guards = [guard_unchanged(view, ZONE_TAKEOVER.key(zone)), Absent(Key("ZoneInsight", "", zone))]
             if view.get(*record) is None:
                 writes.append(put_of(Resource(*record, spec=Zone(enabled=True))))
@@ -205,7 +205,7 @@ class Takeovers:
     async def note_restore(self, zone: str, why: str = "") -> None:
         """Let a zone wait for the operator, if it is the first contact after a restore.
 
-        why: the finding; by default, that it cannot hold differences.
+        why: the state; by default, that it cannot hold differences.
         """
         while True:
             view, key = self._live.view, ZONE_TAKEOVER.key(zone)

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from mesh.formats import go_templates
-from mesh.kinds.services.hostnamegenerator import HostnameGenerator
+from mesh.kinds.services.hostnamegenerator import HOSTNAME_GENERATOR, HostnameGenerator
 from mesh.reader import Reader
 from mesh.resource import DISPLAY_NAME, ORIGIN, Resource
 from mesh.work import spend
@@ -65,7 +65,7 @@ def hostnames(reader: Reader, service: Resource, *, on_global: bool) -> list[Hos
     """
     origins = ("zone", "global") if on_global else (service.origin,)
     by_hostname: dict[str, set[str]] = {}
-    for generator in reader.list("HostnameGenerator"):
+    for generator in HOSTNAME_GENERATOR.list(reader):
         for origin in origins:
             if selects(generator, service, {**service.labels, ORIGIN: origin}):
                 name = render(generator, service, service.zone)

@@ -14,6 +14,8 @@ from typing import Any
 from mesh.kinds.base import required
 from mesh.kinds.mesh import MESH
 from mesh.kinds.observability.insights import (
+    MESH_INSIGHT,
+    SERVICE_INSIGHT,
     DataplanesByType,
     DataplaneStat,
     DpVersions,
@@ -70,7 +72,7 @@ def all_services_name(mesh: str) -> str:
 
 def mesh_insight(reader: Reader, mesh: str) -> Resource:
     """Return the MeshInsight of a mesh."""
-    return reader.get("MeshInsight", "", mesh) or Resource("MeshInsight", "", mesh, {}, _mesh(reader, mesh))
+    return MESH_INSIGHT.get(reader, "", mesh) or Resource("MeshInsight", "", mesh, {}, _mesh(reader, mesh))
 
 
 def _mesh(reader: Reader, mesh: str) -> MeshInsight:
@@ -138,7 +140,7 @@ def service_insight(reader: Reader, mesh: str) -> Resource:
     A mesh that has only MeshServices has none but its delegated gateways, which get no MeshService.
     """
     name = all_services_name(mesh)
-    stored = reader.get("ServiceInsight", mesh, name)
+    stored = SERVICE_INSIGHT.get(reader, mesh, name)
     return stored or Resource(
         "ServiceInsight", mesh, name, {}, ServiceInsight(services=_services(reader, mesh))
     )

@@ -58,13 +58,13 @@ def without_keys(text: str | bytes) -> str | bytes:
     return _IN_BYTES.sub(lambda match: _hidden_key(match[0].decode()).encode(), text)
 
 
-def _hidden_key(found: str) -> str:
+def _hidden_key(text: str) -> str:
     """Replace a key. Certificates in base64 have the same beginning, and are not secret."""
-    if not found.startswith("LS0tLS1CRUdJTi"):
+    if not text.startswith("LS0tLS1CRUdJTi"):
         return HIDDEN
-    encoded = re.sub(r"\\[rn]|[\s=]", "", found)
+    encoded = re.sub(r"\\[rn]|[\s=]", "", text)
     pem = base64.b64decode(encoded[: len(encoded) // 4 * 4])
-    return HIDDEN if b"PRIVATE KEY" in pem else found
+    return HIDDEN if b"PRIVATE KEY" in pem else text
 
 
 def may_hold_keys(kind: str) -> bool:

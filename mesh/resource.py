@@ -9,18 +9,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple
+from typing import Any, Generic, NamedTuple
 
-if TYPE_CHECKING:  # before Python 3.13, only the backport has defaults; it is not needed at run time
-    from typing_extensions import TypeVar
+from typing_extensions import TypeVar  # before Python 3.13, only the backport has defaults
 
-    Spec_co = TypeVar("Spec_co", covariant=True, default=Any)
-    SpecT = TypeVar("SpecT", default=Any)
-    ConfigT = TypeVar("ConfigT", default=Any)
-else:
-    from typing import TypeVar
-
-    Spec_co, SpecT, ConfigT = TypeVar("Spec_co", covariant=True), TypeVar("SpecT"), TypeVar("ConfigT")
+Spec_co = TypeVar("Spec_co", covariant=True, default=Any)
+Status_co = TypeVar("Status_co", covariant=True, default=Any)
+SpecT = TypeVar("SpecT", default=Any)
+StatusT = TypeVar("StatusT", default=Any)
+ConfigT = TypeVar("ConfigT", default=Any)
 
 DISPLAY_NAME = "kuma.io/display-name"
 ENV = "kuma.io/env"
@@ -75,8 +72,10 @@ class ResourceKey(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Resource(Generic[Spec_co]):
+class Resource(Generic[Spec_co, Status_co]):
     """One resource at one version: `Resource[Dataplane]`, or plain `Resource` for one of any kind.
+
+    The second parameter is the type of the status, as in `Resource[MeshService, MeshServiceStatus]`.
 
     version: the log index that wrote it; 0 if it is not stored.
     created_ms, modified_ms: Unix milliseconds; 0 means unknown and is rendered as the year 1.
@@ -87,7 +86,7 @@ class Resource(Generic[Spec_co]):
     name: str
     labels: Mapping[str, str] = field(default_factory=dict)
     spec: Spec_co = _NO_SPEC
-    status: Any = None
+    status: Status_co | None = None
     version: int = 0
     created_ms: int = 0
     modified_ms: int = 0

@@ -273,16 +273,16 @@ def _index_changes(
     key: ResourceKey,
     old: Resource | None,
     new: Resource | None,
-    found: dict[IndexKey, dict[ResourceKey, bool | None]],
+    changed: dict[IndexKey, dict[ResourceKey, bool | None]],
 ) -> None:
     after = entries(new) if new is not None else frozenset()
     if old is not None:
         before = entries(old)
         for gone in before - after:
-            found.setdefault(gone, {})[key] = None
+            changed.setdefault(gone, {})[key] = None
         after -= before
     for come in after:
-        found.setdefault(come, {})[key] = True
+        changed.setdefault(come, {})[key] = True
 
 
 def _apply(

@@ -306,9 +306,9 @@ def check_txn(txn: Txn) -> bytes:
     return encoded
 
 
-def _at_most(what: str, found: int, allowed: int, unit: str = "bytes") -> None:
-    if found > allowed:
-        raise TooLarge(f"{what}: {found} {unit}; the limit is {allowed}")
+def _at_most(what: str, actual: int, allowed: int, unit: str = "bytes") -> None:
+    if actual > allowed:
+        raise TooLarge(f"{what}: {actual} {unit}; the limit is {allowed}")
 
 
 def _size(text: str) -> int:

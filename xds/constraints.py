@@ -65,7 +65,7 @@ def violations(message: Message, *, partial: bool = False, path: str = "") -> It
         present = message.HasField(field.name) if field.has_presence else bool(value)
         rule = rules.get(field.name)
         if rule is not None and (present or not (partial or field.containing_oneof)):
-            yield from (f"{at}: {fault}" for fault in _violations(rule, field, value, present, partial))
+            yield from (f"{at}: {reason}" for reason in _violations(rule, field, value, present, partial))
         if present and field.message_type is not None:
             yield from _nested(field, value, partial, at)
     if descriptor.full_name in REGEX_MATCHERS:

@@ -82,8 +82,9 @@ def documents_of(kind: Kind) -> st.SearchStrategy[dict[str, Any]]:
             lambda top, spec: {**spec, **top}, st.fixed_dictionaries(head, optional=optional), flat
         )
     head["spec"] = values(kind.model)
-    if kind.status_type is not None:
-        optional["status"] = values(kind.status_type)
+    status_type: type[Model] | None = kind.status_type
+    if status_type is not None:
+        optional["status"] = values(status_type)
     return st.fixed_dictionaries(head, optional=optional)
 
 

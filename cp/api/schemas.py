@@ -161,6 +161,7 @@ COMPONENTS: dict[str, Spec] = {
         {
             "zone": TEXT,
             "connected": FLAG,
+            "protocol": one_of("", "events", "kds"),
             "language": one_of("", "events", "kds"),
             "replica": TEXT,
             "peer": TEXT,

@@ -97,11 +97,11 @@ def is_loopback(host: str) -> bool:
         return host == "localhost"
 
 
-def summary(found: Iterable[Grant]) -> str:
+def summary(granted: Iterable[Grant]) -> str:
     """Return all grants as one sentence."""
-    return "open access: " + "; ".join(f"{grant.who} may {grant.what}" for grant in found)
+    return "open access: " + "; ".join(f"{grant.who} may {grant.what}" for grant in granted)
 
 
-def log_level(found: Iterable[Grant]) -> int:
+def log_level(granted: Iterable[Grant]) -> int:
     """WARNING if a grant is risky."""
-    return logging.WARNING if any(grant.is_risky for grant in found) else logging.INFO
+    return logging.WARNING if any(grant.is_risky for grant in granted) else logging.INFO

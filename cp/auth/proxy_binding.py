@@ -19,6 +19,7 @@ import msgspec
 from cp.auth.proxy_claims import GATEWAY, Claims, check_dataplane, check_workload, types_of
 from cp.auth.tokens import InvalidToken, dataplane_claims
 from mesh.kinds.proxies.dataplane import Dataplane
+from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.proxies import identity
 from mesh.proxies.credential import Binding
 from mesh.proxies.local_addresses import local_addresses
@@ -187,7 +188,7 @@ def is_foreign_name(reader: Reader, mesh: str, name: str, services: set[str]) ->
     """Whether the name of a proxy says none of these services, but says another one or is selected by a resource."""
     said = _services_in(name)
     is_of_other = any(
-        reader.lookup("dataplane_by_service", mesh, each) or reader.get("MeshService", mesh, each)
+        reader.lookup("dataplane_by_service", mesh, each) or MESH_SERVICE.get(reader, mesh, each)
         for each in said
     )
     return not said & services and bool(is_of_other or reader.lookup("by_selected", mesh, DISPLAY_NAME, name))
@@ -200,21 +201,21 @@ def _check_claims(claims: Claims, binding: Binding, dataplane: Resource, reader:
     check_workload(claims, dataplane, reader)
 
 
-def _check_equal(bound: Description, found: Description) -> None:
+def _check_equal(bound: Description, actual: Description) -> None:
     for field in ("types", "labels", "tags"):
-        if getattr(bound, field) != getattr(found, field):
-            has, wanted = (msgspec.json.encode(getattr(each, field)).decode() for each in (found, bound))
+        if getattr(bound, field) != getattr(actual, field):
+            has, wanted = (msgspec.json.encode(getattr(each, field)).decode() for each in (actual, bound))
             raise InvalidToken(
                 f"the Dataplane has the {field} {has:.300}, and the token is for {wanted:.300}; {_REMEDY}"
             )
-    if found.local and not bound.local:
+    if actual.local and not bound.local:
         raise InvalidToken(
             f"the Dataplane has a local address, but the token's Dataplane does not; {_REMEDY}"
         )
 
 
-def _check_services(found: set[str], allowed: set[str]) -> None:
-    if foreign := found - allowed:
+def _check_services(services: set[str], allowed: set[str]) -> None:
+    if foreign := services - allowed:
         only = f"only {', '.join(sorted(allowed))}" if allowed else "no service"
         raise InvalidToken(f"the token admits {only}, not the service {min(foreign)!r:.260}; {_REMEDY}")
 

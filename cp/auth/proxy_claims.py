@@ -147,10 +147,10 @@ def _check_tags(dataplane: Resource, allowed: Any) -> None:
     labels = {name: value for name, value in dataplane.labels.items() if name != SERVICE_TAG}
     for tags in _tag_sets(dataplane):
         for tag, values in allowed.items():
-            found = {each[tag] for each in (tags, labels) if tag in each}
-            if not found:
+            present = {each[tag] for each in (tags, labels) if tag in each}
+            if not present:
                 raise InvalidToken(f"dataplane has no tag {tag!r} required by the token")
-            for value in found.difference(values):
+            for value in present.difference(values):
                 listed = " ".join(map(str, values))
                 raise InvalidToken(
                     f"dataplane contains tag {tag!r} with value {value!r} which is not allowed with this "

@@ -90,12 +90,14 @@ class Auditor:
         self._turns = iter(self._connections)
         return next(self._turns, None)
 
-    def _log(self, node: NodeInfo, found: list[Difference]) -> None:
+    def _log(self, node: NodeInfo, differences: list[Difference]) -> None:
         names = ", ".join(
             f"{each.type_url.rpartition('.')[2]} {each.name} ({each.what})"
-            for each in found[:NAMES_LOGGED_MAX]
+            for each in differences[:NAMES_LOGGED_MAX]
         )
-        more = f" and {len(found) - NAMES_LOGGED_MAX} more" if len(found) > NAMES_LOGGED_MAX else ""
+        more = (
+            f" and {len(differences) - NAMES_LOGGED_MAX} more" if len(differences) > NAMES_LOGGED_MAX else ""
+        )
         log.error(
             "the configuration of %s differs from one derived from scratch, which is a bug in raftmesh: %s%s; "
             "restart this replica to derive everything again",

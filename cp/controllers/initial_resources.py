@@ -26,6 +26,9 @@ from cp.write.provisioning import Absent, Need
 from mesh.admission.defaults import default_access, default_mesh, hostname_generators
 from mesh.documents.codec import to_document
 from mesh.features import Feature
+from mesh.kinds.mesh import MESH
+from mesh.kinds.security.accessrole import ACCESS_ROLE_BINDING
+from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.reader import Reader
 from mesh.records import ADMINISTRATORS_BOUND, CLUSTER_ID
 from mesh.resource import ORIGIN, ResourceKey
@@ -43,7 +46,7 @@ def provided_by(config: Config, external_roots: Absent = lambda reader, mesh: ()
             if config.access.type == "rbac":
                 yield from _first_administrators(reader)
             yield from _of_all_meshes(config, reader)
-        elif not is_federated(config, reader) and reader.get("Mesh", "", mesh) is not None:
+        elif not is_federated(config, reader) and MESH.get(reader, "", mesh) is not None:
             if signs_dataplane_tokens(config, reader):
                 yield from _signing_key(tokens.of_dataplanes(mesh), reader)
             yield from builtin_ca(reader, mesh)
@@ -102,7 +105,7 @@ def _first_administrators(reader: Reader) -> Iterator[Need]:
 
 def _bind_administrators(reader: Reader, now_s: float) -> list[dict[str, Any]]:
     """Only the marker, if other administrators are bound already."""
-    wanted = default_access()[-1:] if reader.list("AccessRoleBinding") else default_access()
+    wanted = default_access()[-1:] if ACCESS_ROLE_BINDING.list(reader) else default_access()
     return [to_document(each) for each in wanted if reader.get(*each.key) is None]
 
 
@@ -124,7 +127,7 @@ def _of_all_meshes(config: Config, reader: Reader) -> Iterator[Need]:
     users = config.api_server.authn.tokens
     if users.enable_issuer:
         yield from _signing_key(tokens.USER, reader)
-        has_token = reader.get("GlobalSecret", "", ADMIN_TOKEN) is not None
+        has_token = GLOBAL_SECRET.get(reader, "", ADMIN_TOKEN) is not None
         if users.bootstrap_admin_token and not has_token and tokens.USER.exist(reader):
             yield Need("token of the administrator", "", _admin_token)
 
@@ -142,7 +145,7 @@ def _local_key(config: Config, reader: Reader, mesh: str) -> Iterator[Need]:
     authn = config.dp_server.authn
     keys = tokens.of_dataplanes(mesh) if mesh else tokens.ZONE
     issues = (authn.dp_proxy.dp_token if mesh else authn.zone_proxy.zone_token).enable_issuer
-    has_mesh = not mesh or reader.get("Mesh", "", mesh) is not None
+    has_mesh = not mesh or MESH.get(reader, "", mesh) is not None
     if issues and has_mesh and keys.shared_serials(reader) and not keys.local.exist(reader):
         yield Need(f"signing key {keys.local.prefix}", mesh, partial(_new_local_key, keys.local))
 

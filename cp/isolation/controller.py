@@ -31,6 +31,8 @@ from kds.submission import guard_unchanged, put_of
 from mesh.documents.codec import encode_value
 from mesh.health.failures import failures, record_key, record_of, recorded_failures
 from mesh.health.set_aside import effective
+from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS, ZONE_INGRESS
 from mesh.proxies.types import INSIGHT_OF_KIND, TYPE_OF_KIND
 from mesh.records.values import GENERATORS, Failure
 from mesh.resource import Resource, ResourceKey
@@ -222,7 +224,7 @@ class FailureController(Collector):
             culprit = await find_culprit(self._trial, Question(mesh, self._nodes(view, mesh), error), view)
         except Inconclusive:
             culprit = None
-        owners = (view.get("Mesh", "", mesh), *view.list("ZoneIngress"), *view.list("ZoneEgress"))
+        owners = (MESH.get(view, "", mesh), *ZONE_INGRESS.list(view), *ZONE_EGRESS.list(view))
         resource = culprit.resource if culprit is not None else next(filter(None, owners), None)
         if resource is None:
             return None

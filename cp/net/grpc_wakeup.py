@@ -45,9 +45,9 @@ def poller() -> object:
     raise Moved(_moved(f"no thread runs a method of {POLLER}"))
 
 
-def sockets_of(found: object) -> list[socket.socket]:
+def sockets_of(poller: object) -> list[socket.socket]:
     """Return the pair through which a poller wakes the event loop. Raises Moved."""
-    held = [each for each in gc.get_referents(found) if isinstance(each, socket.socket)]
+    held = [each for each in gc.get_referents(poller) if isinstance(each, socket.socket)]
     if len(held) != SOCKETS:
         raise Moved(_moved(f"{POLLER} holds {len(held)} sockets, not {SOCKETS}"))
     return held

@@ -88,12 +88,18 @@ def is_witnessed(assignment: Encoded | None, absent: Set[Address]) -> bool:
     )
 
 
-def describe_changes(reason: str, found: list[Difference], session: Session, *, renews: bool) -> HeldChanges:
+def describe_changes(
+    reason: str, differences: list[Difference], session: Session, *, renews: bool
+) -> HeldChanges:
     """The differences for an insight. Proxies that have the same, and would lose the same, get the same token."""
-    decisive = [each for each in found if each.type_url != ENDPOINT] or found
+    decisive = [each for each in differences if each.type_url != ENDPOINT] or differences
     versions = {type_url: session.versions(type_url) for type_url in {each.type_url for each in decisive}}
     lost = [(*each, versions[each.type_url].get(each.name, "")) for each in decisive]
     # Of a state-of-the-world client only the fact that they differ is known.
-    whose = session.status.node.id if session.status.node and any(each.name == SOME for each in found) else ""
+    whose = (
+        session.status.node.id
+        if session.status.node and any(each.name == SOME for each in differences)
+        else ""
+    )
     token = hashlib.sha256(repr((whose, lost)).encode()).hexdigest()[:12]
-    return HeldChanges(reason, token, tuple(map(str, found[:CHANGES_MAX])), len(found), renews)
+    return HeldChanges(reason, token, tuple(map(str, differences[:CHANGES_MAX])), len(differences), renews)

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from cp.auth.revocations import parse
 from kds.link_status import epoch_of, is_current
 from kds.takeover import takeover_of
+from mesh.kinds.zone import ZONE
 from mesh.records import LINK_STATUS, ZONE_TAKEOVER
 from mesh.records.links import LinkStatus
 from mesh.view import View
@@ -27,7 +28,7 @@ def with_first_report(status: LinkStatus, before: LinkStatus | None, view: View)
         return replace(status, revoked=before.revoked if holds else "", revoked_epoch=epoch)
     if status.peer_epoch is None:  # it has not compared yet
         return status
-    zone = view.get("Zone", "", status.zone)
+    zone = ZONE.get(view, "", status.zone)
     is_in_backup = zone is not None and epoch_of(zone.version) < epoch
     return replace(status, revoked=status.revoked if is_in_backup else "", revoked_epoch=epoch)
 

@@ -25,7 +25,7 @@ from cp.services import ingresses, services, workloads
 from cp.services.addresses import Addresses
 from cp.services.limits import CONNECTING_S, ROUND_KEYS, SLICE
 from cp.services.serving import is_served
-from cp.services.statuses import address_of, found_of, observe_service, status_of
+from cp.services.statuses import found_of, observe_service, status_of
 from kds.link_status import epoch_of
 from kds.submission import guard_unchanged
 from mesh.admission.admit import complete
@@ -35,8 +35,10 @@ from mesh.features import Feature
 from mesh.hostnames import SELECTORS
 from mesh.kinds.common import EmptySpec
 from mesh.kinds.mesh import MESH
+from mesh.kinds.observability.insights import ZONE_INGRESS_INSIGHT
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.zoneproxy import ZoneServices
+from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.proxies.serving import LABELLED_KINDS, is_serving, serving_labels
 from mesh.proxies.silence import LAST_RESORT, silence_labels
 from mesh.resource import DISPLAY_NAME, MANAGED_BY, ORIGIN, WORKLOAD, ZONE, Resource, ResourceKey
@@ -44,6 +46,7 @@ from mesh.view import Changes, View
 from raftstore.types import Delete, Guard, Key, Put, Write
 from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.turns import Breakers, Turns
+from xds.model.inputs.facts import vips_of
 
 LEAVING = "kuma.io/deletion-grace-period-started-at"
 """Since when (Unix seconds) a generated resource has had no proxies. For users: replicas' clocks may differ by days,
@@ -283,7 +286,7 @@ class Generators:
         if resource is None or stored is None or key.kind not in SELECTORS:
             return resource
         status = self._of(key.mesh).engine.get(found_of, *key)
-        address = self._addresses.claim(key, address_of(stored))
+        address = self._addresses.claim(key, next(iter(vips_of(stored)), None))
         self._has_address[key] = address
         is_local = self._is_local(stored)
         if key.kind == "MeshService" and is_local and not self._is_ours(stored):
@@ -324,9 +327,9 @@ class Generators:
             return stored
         if stored is not None:
             self._look_at_parts(key.mesh)
-        found = self._of(key.mesh).engine.get(ingresses.services_of_part, key.mesh, key.name)
+        services = self._of(key.mesh).engine.get(ingresses.services_of_part, key.mesh, key.name)
         labels = {ORIGIN: "zone", ZONE: self._config.multizone.zone.name}
-        return Resource(*key, labels, ZoneServices(found)) if found else None
+        return Resource(*key, labels, ZoneServices(services)) if services else None
 
     def _look_at_parts(self, mesh: str) -> None:
         for key in (ResourceKey("ZoneServices", mesh, name) for name in ingresses.PARTS):
@@ -335,7 +338,7 @@ class Generators:
 
     def _is_of_backup(self, ingress: str) -> bool:
         """Whether nothing is known of an ingress since a restore. A write would tell other zones that it exists."""
-        insight = self._view.get("ZoneIngressInsight", "", ingress)
+        insight = ZONE_INGRESS_INSIGHT.get(self._view, "", ingress)
         return insight is not None and epoch_of(insight.version) < epoch_of(self._view.index)
 
     def _generated(self, key: ResourceKey, stored: Resource | None) -> Resource | None:
@@ -370,7 +373,7 @@ def _pause_s(stored: Resource | None, wanted: Resource) -> float:
     """For how long a write waits, so that further changes share it."""
     if wanted.kind == "ZoneIngress":
         return ingresses.PAUSE_S if stored is None or is_serving(stored) == is_serving(wanted) else 0.0
-    if wanted.kind != "MeshService" or stored is None or stored.status is None:
+    if not MESH_SERVICE.owns(wanted) or wanted.status is None or stored is None or stored.status is None:
         return 0.0
     before, counts = stored.status.dataplane_proxies, wanted.status.dataplane_proxies
     if not 0 < before.connected < counts.connected < counts.total:

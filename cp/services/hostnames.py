@@ -13,6 +13,7 @@ from typing import NamedTuple
 from mesh.formats.go_templates import TemplateError
 from mesh.hostnames import SELECTORS, render, selects
 from mesh.kinds.common import Address, Condition, HostnameGeneratorRef, HostnameGeneratorStatus
+from mesh.kinds.services.hostnamegenerator import HOSTNAME_GENERATOR
 from mesh.resource import ResourceKey
 from xds.engine import Context, derivation
 
@@ -67,7 +68,7 @@ def given_names(ctx: Context, kind: str, mesh: str, name: str) -> tuple[Given, .
     is_foreign = (
         kind == "MeshService" and service.origin == "global"
     )  # another zone must not take a local name
-    for generator in ctx.list("HostnameGenerator"):
+    for generator in HOSTNAME_GENERATOR.list(ctx):
         if not selects(generator, service, service.labels):
             continue
         hostname = problem = ""

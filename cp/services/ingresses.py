@@ -181,13 +181,13 @@ def _merged(
 
 @derivation
 def _of_service(ctx: Context, mesh: str, service: str) -> tuple[AvailableService, ...]:
-    found: Counter[tuple[tuple[str, str], ...]] = Counter()
+    counts: Counter[tuple[tuple[str, str], ...]] = Counter()
     for key in ctx.lookup("dataplane_by_service", mesh, service):
         instances = int(not is_silent(ctx, *key))
         for tags in _of_dataplane(ctx, mesh, key.name, service):
-            found[tags] += instances
+            counts[tags] += instances
     return tuple(
-        AvailableService(tags=dict(tags), instances=found[tags], mesh=mesh) for tags in sorted(found)
+        AvailableService(tags=dict(tags), instances=counts[tags], mesh=mesh) for tags in sorted(counts)
     )
 
 

@@ -10,6 +10,7 @@ from cp.services.hostnames import names_of
 from cp.services.limits import LISTED_MEMBERS_MAX
 from cp.services.proxies import Behind, proxies_behind
 from mesh.kinds.common import Address, Condition, HostnameGeneratorStatus, Vip
+from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.kinds.services.meshexternalservice import MeshExternalServiceStatus
 from mesh.kinds.services.meshservice import (
     MESH_SERVICE,
@@ -81,20 +82,20 @@ def observe_service(service: MeshService, proxies: Behind) -> MeshService:
 def issues_certificates(ctx: Context, mesh: str) -> bool:
     """Return whether proxies of a mesh get certificates: from its CA, or by a MeshIdentity."""
     settings = mesh_facts(ctx, mesh)
-    return (settings is not None and bool(settings.ca)) or bool(ctx.list("MeshIdentity", mesh))
+    return (settings is not None and bool(settings.ca)) or bool(MESH_IDENTITY.list(ctx, mesh))
 
 
-def _tls(before: str | None, found: Found) -> Tls:
+def _tls(before: str | None, derived: Found) -> Tls:
     """Whether clients may use TLS. Once all proxies had certificates, it stays so while the mesh has mTLS: a new proxy
     that is still waiting for its own must not make the clients of the others send plain text."""
-    ready = found.certified or (found.has_mtls and before == "Ready")
+    ready = derived.certified or (derived.has_mtls and before == "Ready")
     return Tls(status="Ready" if ready else "NotReady")
 
 
 @derivation
 def member(ctx: Context, mesh: str, name: str) -> MatchedMeshService:
     """Return a MeshService as listed by a MeshMultiZoneService."""
-    service = ctx.get("MeshService", mesh, name)
+    service = MESH_SERVICE.get(ctx, mesh, name)
     return MatchedMeshService(
         name=service.display_name if service is not None else name,
         namespace=service.namespace if service is not None else "",
@@ -103,39 +104,29 @@ def member(ctx: Context, mesh: str, name: str) -> MatchedMeshService:
     )
 
 
-def address_of(resource: Resource) -> str | None:
-    """Return the virtual address in the status of a destination."""
-    status = resource.status
-    if status is None:
-        return None
-    if resource.kind == "MeshExternalService":
-        return status.vip.ip or None
-    return next((vip.ip for vip in status.vips if vip.ip), None)
-
-
-def status_of(resource: Resource, found: Found, address: str, *, local: bool) -> Any:
+def status_of(resource: Resource, derived: Found, address: str, *, local: bool) -> Any:
     """Return the status to write. Fields that another zone decides are kept: whether TLS is ready, and the proxies of a
     service that is not local."""
     if resource.kind == "MeshExternalService":
         return MeshExternalServiceStatus(
-            vip=Vip(ip=address), addresses=found.addresses, hostname_generators=found.generators
+            vip=Vip(ip=address), addresses=derived.addresses, hostname_generators=derived.generators
         )
     if resource.kind == "MeshMultiZoneService":
         return MeshMultiZoneServiceStatus(
-            mesh_services=found.members[:LISTED_MEMBERS_MAX],
-            addresses=found.addresses,
+            mesh_services=derived.members[:LISTED_MEMBERS_MAX],
+            addresses=derived.addresses,
             vips=(Vip(ip=address),),
-            hostname_generators=found.generators,
-            conditions=(_matched(len(found.members)),),
+            hostname_generators=derived.generators,
+            conditions=(_matched(len(derived.members)),),
         )
     status = resource.status or MeshServiceStatus()
-    proxies = DataplaneProxies(**found.proxies.counts._asdict()) if local else status.dataplane_proxies
+    proxies = DataplaneProxies(**derived.proxies.counts._asdict()) if local else status.dataplane_proxies
     return msgspec.structs.replace(
         status,
-        tls=_tls(status.tls.status, found) if local else status.tls,
-        addresses=found.addresses,
+        tls=_tls(status.tls.status, derived) if local else status.tls,
+        addresses=derived.addresses,
         vips=(Vip(ip=address),),
-        hostname_generators=found.generators,
+        hostname_generators=derived.generators,
         dataplane_proxies=proxies,
     )
 

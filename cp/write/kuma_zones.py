@@ -29,7 +29,7 @@ def not_for_kuma(resource: Resource, reader: Reader) -> Iterator[str]:
     zones: dict[str, list[str]] = {}
     for zone in reader.list("Zone", ""):
         link = LINK_STATUS.get(reader, zone.name)
-        if link is not None and link.language == "kds":
+        if link is not None and link.protocol == "kds":
             receiver = Receiver(name=zone.name, version=parse_version(link.peer_version), features=_FEATURES)
             for loss in dict.fromkeys(_losses(resource, reader, receiver)):
                 zones.setdefault(loss, []).append(zone.name)

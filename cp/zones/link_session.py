@@ -41,6 +41,7 @@ from kds.rules.held_changes import LinkHold
 from kds.rules.incoming import FromGlobal
 from kds.rules.outgoing import ToGlobal
 from kds.rules.receiver import parse_version
+from mesh.kinds.mesh import MESH
 from mesh.kinds.security.transition import rotating_roots
 from mesh.kinds.zone import KdsSubscription, KdsVersion, KumaCpVersion
 from mesh.records import CLUSTER_ID, LINK_STATUS
@@ -108,7 +109,7 @@ class LinkSession:
             cluster=cluster.id,
             log=await link.log_id(),
             key=target.key,
-            meshes=len(self._live.view.list("Mesh")),
+            meshes=len(MESH.list(self._live.view)),
             global_id=self._known_cluster(),
             permitted=position.read(self._live.view, self._zone)[0].permitted,
         )

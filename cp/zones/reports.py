@@ -29,6 +29,7 @@ from cp.zones.subscriptions import close_subscriptions, update_subscription, wit
 from kds.link_status import REQUEST_KEY, epoch_of, newly_held, read_allowed, urgent
 from kds.submission import put_of, submit_and_wait
 from mesh.documents.codec import decode, encode_value
+from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.kinds.zone import ZONE, HealthCheck, KdsSubscription
 from mesh.records import (
     CONFIRMATION,
@@ -126,11 +127,11 @@ class LinkReports:
             status = claimed[-1].status(self._node_id)
             if before is not None and before.since == status.since:
                 status = replace(status, last_error=before.last_error)
-            if before is not None and status.language == "events" and status.peer_epoch is None:
+            if before is not None and status.protocol == "events" and status.peer_epoch is None:
                 # The zone reports again what it holds when it has compared.
                 status = replace(status, held_by_peer=before.held_by_peer, roots=before.roots)
             status = with_first_report(status, before, view)
-        elif view.get("Zone", "", zone) is None or not (refusal or (before and before.connected)):
+        elif ZONE.get(view, "", zone) is None or not (refusal or (before and before.connected)):
             return None
         elif before is None:
             status = LinkStatus(zone)
@@ -244,7 +245,7 @@ class Reporter:
         node_id = self._config.raft.node_id
         if REPLICA_PORT.get(self._live.view, node_id) != port:
             await self._write(put_of(REPLICA_PORT.resource(port, node_id)))
-        if self._live.view.get("GlobalSecret", "", REQUEST_KEY) is None:
+        if GLOBAL_SECRET.get(self._live.view, "", REQUEST_KEY) is None:
             data = base64.b64encode(secrets.token_bytes(32)).decode()
             key = decode({"type": "GlobalSecret", "name": REQUEST_KEY, "data": data})
             await self._write(put_of(key), Absent(Key(*key.key)))
@@ -260,7 +261,7 @@ class Reporter:
         await self._driver.stop(timeout_s)
 
     def _report_all(self) -> None:
-        for zone in self._live.view.list("Zone"):
+        for zone in ZONE.list(self._live.view):
             self.report(zone.name)
 
     def follow(self, view: View, changes: Changes) -> None:

@@ -44,6 +44,7 @@ from kds.link_status import newly_held, urgent
 from kds.port import CallRefused
 from mesh.documents.codec import to_document
 from mesh.features import Feature
+from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.kinds.zone import ZoneInsight
 from mesh.records import CONFIRMATION, GLOBAL_LINK, LINK_STATUS
 from mesh.records.links import LinkStatus
@@ -124,7 +125,7 @@ class ZoneSide:
     async def _lead(self, wanted: Hashable) -> None:
         """Connect, and report, for as long as the link is wanted in this form."""
         before = LINK_STATUS.get(self._live.view, self._zone)
-        self._unclosed = before is not None and before.connected and before.language == "kds"
+        self._unclosed = before is not None and before.connected and before.protocol == "kds"
         self._last_error = ""
         self._token_renews = before is not None and before.token_renews
         try:
@@ -145,7 +146,7 @@ class ZoneSide:
         backoff = Backoff(RETRY_S_MIN, RETRY_S_MAX)
         while True:
             view = self._live.view
-            if Feature.ZONE_IDENTITY.is_enabled(view) and view.get("GlobalSecret", "", CLUSTER_KEY) is None:
+            if Feature.ZONE_IDENTITY.is_enabled(view) and GLOBAL_SECRET.get(view, "", CLUSTER_KEY) is None:
                 await self._keep_secret(CLUSTER_KEY, secrets.token_hex(32), "the zone connects to Global")
             try:
                 target = await asyncio.to_thread(link_target, self._config, self._live.view)

@@ -87,10 +87,10 @@ class Relay:
 
         notes = [epoch_note(self._cache.resources)] if may_replay else []
 
-        def requested(message: bytes) -> bytes:
+        def record_request(message: bytes) -> bytes:
             return self._cache.request(message) + (notes.pop() if notes else b"")
 
-        def received(message: bytes) -> bytes:
+        def record_response(message: bytes) -> bytes:
             if not patience.expired():
                 patience.reschedule(None)
             if self._last_code:
@@ -107,8 +107,8 @@ class Relay:
 
         try:
             async with patience, self._connect(ADS) as control_plane:
-                requests = _copy(envoy, control_plane, requested)
-                await race(requests, _copy(control_plane, envoy, received), watch())
+                requests = _copy(envoy, control_plane, record_request)
+                await race(requests, _copy(control_plane, envoy, record_response), watch())
         except (RpcError, TimeoutError) as error:
             failure = (
                 error

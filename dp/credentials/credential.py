@@ -90,11 +90,11 @@ class Credential:
                 return bool(self._given()) and self._can_enroll_after(await self._renew(self._state.token))
         return False
 
-    def _can_enroll_after(self, answer: TokenResponse) -> bool:
+    def _can_enroll_after(self, response: TokenResponse) -> bool:
         """Another join token may mend any refusal; the one that was used only an expiry."""
-        if answer.outcome is not Outcome.REFUSED or not self._options.join_token_file:
+        if response.outcome is not Outcome.REFUSED or not self._options.join_token_file:
             return False
-        return bool(self._given() if EXPIRED in answer.text else self._replacement())
+        return bool(self._given() if EXPIRED in response.text else self._replacement())
 
     async def start(self) -> None:
         """Obtain the token, and write it for Envoy. Raises RunnerError."""
@@ -224,22 +224,24 @@ class Credential:
         self._use(self._state)
         return PAUSE_S_MIN
 
-    def _report(self, answer: TokenResponse) -> None:
+    def _report(self, response: TokenResponse) -> None:
         """Log each kind of failure once. An outage is no news about a token that cannot be renewed anyway."""
-        outcome, before = answer.outcome, self._reported
+        outcome, before = response.outcome, self._reported
         if outcome is before or (outcome is Outcome.UNREACHABLE and before not in (None, Outcome.VALID)):
             return
         self._reported = outcome
         if outcome is Outcome.REFUSED:
             log.error(
                 "token: cannot be renewed, and Envoy's next stream will be refused: %s. To fix this, %s",
-                answer.text,
+                response.text,
                 self.remedy,
             )
         elif outcome is Outcome.UNREACHABLE:
-            log.warning("token: no control plane responded to the renewal request; retrying: %s", answer.text)
+            log.warning(
+                "token: no control plane responded to the renewal request; retrying: %s", response.text
+            )
         elif outcome is not Outcome.VALID:
-            log.warning("token: will not be renewed: %s. Before it expires, %s", answer.text, self.remedy)
+            log.warning("token: will not be renewed: %s. Before it expires, %s", response.text, self.remedy)
 
 
 def _digest(token: str) -> str:

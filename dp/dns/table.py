@@ -54,10 +54,10 @@ class Table:
     def find(self, name: bytes, kind: bytes) -> bytes | None:
         """The address records for a name and type; empty if it has no address of this type, None if somebody else has
         to be asked."""
-        found = self._records.get(name)
-        if found is None:
+        records = self._records.get(name)
+        if records is None:
             return None
-        return found[0] if kind == A else found[1] if kind == AAAA else None
+        return records[0] if kind == A else records[1] if kind == AAAA else None
 
 
 def read(body: bytes) -> Table:

@@ -81,23 +81,23 @@ class Upstream:
             self._waiting.close()
             self._waiting = None
 
-    def wait(self, made: socket.socket, read: Callable[[], None]) -> None:
+    def wait(self, opened: socket.socket, read: Callable[[], None]) -> None:
         """Call `read` when the socket has something to read."""
         if self._waiting is None:
             self._waiting = select.epoll()
             asyncio.get_running_loop().add_reader(self._waiting.fileno(), self._read, self._waiting)
-        self._waiting.register(made.fileno(), select.EPOLLIN)
-        self._readers[made.fileno()] = read
+        self._waiting.register(opened.fileno(), select.EPOLLIN)
+        self._readers[opened.fileno()] = read
 
     def _read(self, waiting: select.epoll) -> None:
         for number, _ in waiting.poll(0):
             if number in self._readers:  # not closed by the ones before
                 self._readers[number]()
 
-    def end(self, made: socket.socket) -> None:
+    def end(self, opened: socket.socket) -> None:
         """Close a socket, and wait no longer for it."""
-        self._readers.pop(made.fileno(), None)
-        made.close()
+        self._readers.pop(opened.fileno(), None)
+        opened.close()
 
     def has_sent(self, query: bytes, client: tuple[Any, ...]) -> bool:
         """Return whether a query is one of ours, which the host redirected back to us."""
@@ -210,9 +210,9 @@ class _Attempt:
             self._close(way)
             raise
 
-    def _read(self, way: Way, made: socket.socket) -> None:
+    def _read(self, way: Way, opened: socket.socket) -> None:
         try:
-            message = made.recv(MESSAGE_BYTES_MAX)
+            message = opened.recv(MESSAGE_BYTES_MAX)
         except BlockingIOError:
             return
         except OSError as error:

@@ -170,10 +170,10 @@ async def request_async(
         raise Failed(f"no response within {timeout_s:g} s") from error
 
 
-def _settle(found: asyncio.Future[Response], result: Response | Exception) -> None:
-    if found.done():
+def _settle(future: asyncio.Future[Response], result: Response | Exception) -> None:
+    if future.done():
         return
     if isinstance(result, Exception):
-        found.set_exception(result)
+        future.set_exception(result)
     else:
-        found.set_result(result)
+        future.set_result(result)

@@ -44,12 +44,12 @@ def _family(name: str, kind: str, text: str, labels: Labels, values: list[tuple[
     return Family(PREFIX + name, kind, text, samples)
 
 
-def _histogram(name: str, text: str, labels: Labels, found: Durations) -> Family:
+def _histogram(name: str, text: str, labels: Labels, durations: Durations) -> Family:
     family = Family(PREFIX + name, "histogram", text)
     total = 0
-    for bound, count in zip([*map("{:g}".format, found.bounds), "+Inf"], found.counts, strict=True):
+    for bound, count in zip([*map("{:g}".format, durations.bounds), "+Inf"], durations.counts, strict=True):
         total += count
         family.samples.append(Sample(f"{family.name}_bucket", {**labels, "le": bound}, total))
-    family.samples.append(Sample(f"{family.name}_sum", labels, found.sum_s))
+    family.samples.append(Sample(f"{family.name}_sum", labels, durations.sum_s))
     family.samples.append(Sample(f"{family.name}_count", labels, total))
     return family

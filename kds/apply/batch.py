@@ -24,6 +24,7 @@ from kds.submission import guard_unchanged, put_of
 from mesh import write_hooks
 from mesh.admission.validation import validate
 from mesh.documents.codec import encode_value
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from mesh.write_hooks import Hooks, Update
@@ -167,7 +168,7 @@ class Batch:
         """See Draft."""
         self.deletes_mesh = True
         self.units[-1].writes.append(DeleteScope(Scope(None, mesh)))
-        if not self._base.list("Dataplane", mesh):
+        if not DATAPLANE.list(self._base, mesh):
             self.units[-1].guards.append(AbsentScope(Scope("Dataplane", mesh)))
 
     def _write(self, key: ResourceKey, new: Resource | None, write: Write) -> None:

@@ -24,6 +24,7 @@ import msgspec
 
 from kds.rules.held_changes import is_revocation_list
 from kds.rules.incoming import IncomingRules
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.reader import Reader
 from mesh.resource import K8S_NAMESPACE, Resource, ResourceKey
 
@@ -57,7 +58,7 @@ def meshes_in_use(deleted: Iterable[ResourceKey], reader: Reader) -> set[str]:
 
     Global refuses to delete such a mesh, but it does not know of proxies that joined while the zone was cut off.
     """
-    return {key.name for key in deleted if key.kind == "Mesh" and reader.list("Dataplane", key.name)}
+    return {key.name for key in deleted if key.kind == "Mesh" and DATAPLANE.list(reader, key.name)}
 
 
 def is_suspicious(kind: str, present: int, deleted: int, received: int = 0) -> bool:

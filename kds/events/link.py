@@ -108,7 +108,7 @@ class EventLink:
     def status(self) -> LinkStatus:
         """See Link."""
         session = self.session
-        known = LinkStatus(self._zone, language="events", replica=self._cluster.replica)
+        known = LinkStatus(self._zone, protocol="events", replica=self._cluster.replica)
         if session is None or session.peer is None or session.sender is None or session.receiver is None:
             return known
         sender, receiver, holding = session.sender, session.receiver, session.holding

@@ -8,6 +8,7 @@ is lost, or if two replicas receive the same events.
 from __future__ import annotations
 
 from kds.link_status import epoch_of, is_current
+from mesh.kinds.zone import ZONE
 from mesh.reader import Reader
 from mesh.records import LINK_POSITION
 from mesh.records.links import Position
@@ -21,6 +22,6 @@ def read(reader: Reader, zone: str) -> tuple[Position, int]:
 
 def current_zones(view: View) -> tuple[str, ...]:
     """Return the zones with which a restored Global has caught up; none if it was not restored."""
-    zones = (each.name for each in view.list("Zone")) if epoch_of(view.index) else ()
+    zones = (each.name for each in ZONE.list(view)) if epoch_of(view.index) else ()
     positions = ((zone, read(view, zone)[0]) for zone in zones if is_current(view, LINK_POSITION.key(zone)))
     return tuple(zone for zone, each in positions if not each.incomplete and not each.held)

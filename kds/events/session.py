@@ -28,6 +28,7 @@ from kds.port import LiveViews
 from kds.rules.incoming import FromGlobal, FromZone
 from kds.rules.outgoing import ToGlobal, ToZone
 from kds.rules.receiver import Receiver as Profile
+from mesh.kinds.mesh import MESH
 from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.records import CONFIRMATION_FOR_ZONE, ZONE_PERMISSIONS, ZONE_TAKEOVER
 from mesh.records.links import Allowed
@@ -240,7 +241,7 @@ class Session:
         permissions = permissions_of(view, self._zone)
         for mesh, pem in frame.roots.items():
             size += len(mesh) + len(pem)
-            if size <= ROOTS_BYTES_MAX and view.get("Mesh", "", mesh) and permissions.allows_mesh(mesh):
+            if size <= ROOTS_BYTES_MAX and MESH.get(view, "", mesh) and permissions.allows_mesh(mesh):
                 roots[mesh] = pem
         held = {each.kind: each.bounded() for each in frame.held if each.kind in KINDS}
         notice = "" if self._is_global else truncate_problem("", "", "", frame.notice)[3]

@@ -127,7 +127,7 @@ class ToZone:
                 for kind in SHARED_KINDS:
                     yield from after.lookup("by_zone", kind, key.name)
             if key.kind in ("MeshIdentity", "MeshTrust"):
-                yield from (trust.key for trust in after.list("MeshTrust", key.mesh))
+                yield from (trust.key for trust in MESH_TRUST.list(after, key.mesh))
 
     def _travels(self, resource: Resource, reader: Reader) -> bool:
         kind = KINDS[resource.kind]

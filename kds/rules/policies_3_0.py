@@ -51,8 +51,8 @@ def rewritten_policy(policy: Resource) -> Resource | Withheld:
             _balance(spec)
         if KINDS[policy.kind].has_rules and not spec.get("to") and not spec.get("rules"):
             raise _NoEqualForm("spec: has neither 'to' nor 'rules', and Kuma 3.0 requires one")
-    except _NoEqualForm as fault:
-        return Withheld(policy.key, str(fault))
+    except _NoEqualForm as error:
+        return Withheld(policy.key, str(error))
     new = replace(policy, spec=msgspec.convert(spec, KINDS[policy.kind].spec_type))
     for path, reason in removed_forms.find_removed_forms(new):
         return Withheld(policy.key, f"{path}: {reason}")

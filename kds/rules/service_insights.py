@@ -28,7 +28,7 @@ _known: WeakKeyDictionary[View, dict[str, Resource | None]] = WeakKeyDictionary(
 
 def service_insights(view: View) -> Iterator[Resource]:
     """Yield the ServiceInsights of all meshes."""
-    for mesh in view.list("Mesh"):
+    for mesh in MESH.list(view):
         insight = insight_to_send(view, mesh.name)
         if insight is not None:
             yield insight

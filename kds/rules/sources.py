@@ -75,7 +75,7 @@ class Sources:
         if self._joins and (before.count("ZoneServices") or after.count("ZoneServices")):
             is_scaled = before.count("ZoneIngress") != after.count("ZoneIngress")
             if is_scaled or any(key.kind == "ZoneServices" for key in changes.keys):
-                yield from (each.key for each in after.list("ZoneIngress"))
+                yield from (each.key for each in ZONE_INGRESS.list(after))
         if self._insights:
             yield from service_insights.affected_insights(before, after, changes)
         if self._parts:
@@ -107,10 +107,10 @@ def _apart(view: View) -> dict[str, tuple[AvailableService, ...]]:
         by_zone.setdefault(part.zone, {}).setdefault(part.mesh, []).extend(part.spec.available_services)
     ingresses = sum(each.zone in by_zone for each in ZONE_INGRESS.list(view))
     bytes_max = min(_JOINED_BYTES_MAX, _ALL_JOINED_BYTES_MAX // max(ingresses, 1))
-    found = {zone: fitting_offers(meshes.values(), bytes_max) for zone, meshes in by_zone.items()}
+    fitted = {zone: fitting_offers(meshes.values(), bytes_max) for zone, meshes in by_zone.items()}
     # In its own zone, an ingress may have no label.
     own = next((part.zone for part in ZONE_SERVICES.list(view) if part.origin != "global"), "")
-    return found | {"": found.get(own, ())}
+    return fitted | {"": fitted.get(own, ())}
 
 
 def _suffix(kind: str) -> str:

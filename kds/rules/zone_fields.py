@@ -139,14 +139,14 @@ def name_error(copy: Resource) -> str:
 
 def values(resource: Resource, rule: Rule) -> list[Any]:
     """Return the values of the fields of a resource that have this rule."""
-    found: list[Any] = []
+    collected: list[Any] = []
 
     def note(value: Any) -> Any:
-        found.append(value)
+        collected.append(value)
         return value
 
     _edited(resource.kind, resource.spec, rule, note)
-    return found
+    return collected
 
 
 def for_other_zones(resource: Resource) -> Resource:

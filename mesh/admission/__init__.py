@@ -1,1 +1,1 @@
-"""Admission: from a document to a resource or all its faults (labels, zone, defaults, validation)."""
+"""Admission: from a document to a resource or its validation errors (labels, zone, defaults, validation)."""

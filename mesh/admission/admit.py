@@ -92,9 +92,9 @@ def admit_document(
     step: Step = "document" if errors else "resource"
     if previous is not None and not errors:
         errors = labels.immutability(previous.labels, resource.labels)
-    if found := validate(resource, reader):
+    if validation_errors := validate(resource, reader):
         # Perhaps only because a field is misspelled. In a mesh of Kuma 3.0, such fields are errors already.
-        errors = list(dict.fromkeys([*errors, *found, *kuma_lines.unknown(document)]))
+        errors = list(dict.fromkeys([*errors, *validation_errors, *kuma_lines.unknown(document)]))
     return AdmissionResult(
         resource=resource,
         previous=previous,

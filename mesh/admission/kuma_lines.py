@@ -1,4 +1,4 @@
-"""Rules for documents that Kuma 2.14 and 3.0 judge differently. The mesh decides (`Mesh.compatibility`).
+"""Rules for documents that Kuma 2.14 and 3.0 validate differently. The mesh decides (`Mesh.compatibility`).
 
 On the older line a document is accepted with a warning, on the newer one it is refused: fields that its kind does not
 have, labels of Kuma's own prefixes that Kuma does not know, and names that are not DNS labels.
@@ -65,7 +65,7 @@ def validation_errors(
                 f'labels["{label}"]', "is managed by the control plane and cannot be set here; remove it"
             )
     if resource.kind in NAMED_AS_LABELS and previous is None:
-        yield from (FieldError("name", fault) for fault in label_1035_errors(resource.name))
+        yield from (FieldError("name", reason) for reason in label_1035_errors(resource.name))
     if isinstance(resource.spec, MeshPassthrough):
         yield from _domains_without_port(resource.spec)
     for path in _changed_templates(resource, previous):

@@ -85,7 +85,7 @@ def check(resource: Resource, control_plane: ControlPlane) -> list[FieldError]:
 
 
 def check_delete(resource: Resource, control_plane: ControlPlane) -> list[FieldError]:
-    """Faults that forbid deleting a stored resource here: only its origin may delete it."""
+    """Return the errors that forbid deleting a stored resource here: only its origin may delete it."""
     if not KINDS[resource.kind].wrapped:
         return []
     if control_plane.mode == "global":

@@ -13,6 +13,8 @@ from itertools import chain, islice
 from mesh import signing_secrets
 from mesh.errors import FieldError
 from mesh.formats.dns_names import is_1123_subdomain, label_1035_errors
+from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.security import secrets
 from mesh.kinds.security.accessrole import ACCESS_ROLE, AccessRole
 from mesh.limits import ERRORS_MAX, NAME_CHARS_MAX
@@ -41,17 +43,17 @@ def validate(resource: Resource, reader: Reader | None = None) -> list[FieldErro
         kind.validate(resource, before),
         signing_secrets.reference_errors(resource, before),
     )
-    faults = list(islice(errors, ERRORS_MAX))
-    if reader is not None and kind.scope == "mesh" and reader.get("Mesh", "", resource.mesh) is None:
-        faults.append(FieldError("mesh", f"mesh of name {resource.mesh} is not found"))
-    return faults
+    reported = list(islice(errors, ERRORS_MAX))
+    if reader is not None and kind.scope == "mesh" and MESH.get(reader, "", resource.mesh) is None:
+        reported.append(FieldError("mesh", f"mesh of name {resource.mesh} is not found"))
+    return reported
 
 
 def validate_delete(resource: Resource, reader: Reader) -> list[FieldError]:
     """Return all reasons why a stored resource must not be deleted, [] when there are none."""
     if resource.kind == "Secret":
         return list(secrets.in_use(resource, reader))
-    if resource.kind == "Mesh" and reader.list("Dataplane", resource.name):
+    if resource.kind == "Mesh" and DATAPLANE.list(reader, resource.name):
         message = "unable to delete mesh, there are still some dataplanes attached"
         return [FieldError("mesh", message)]
     return []

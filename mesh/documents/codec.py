@@ -89,7 +89,7 @@ def decode(
     A mesh-scoped document without a mesh belongs to mesh "default". Checks the structure only;
     `mesh.admission.validation.validate` checks the meaning.
 
-    Raises Undecodable if the document is not a resource, otherwise Invalid with all its faults.
+    Raises Undecodable if the document is not a resource, otherwise Invalid with all its errors.
     """
     raw = _to_json(document)
     declared = _kind_of(document, kind)
@@ -168,7 +168,7 @@ def _typed(raw: bytes, kind: Kind) -> Resource:
 
 
 def _with_care(document: dict[str, Any], kind: Kind) -> Resource:
-    """Decode a document in any spelling. Raise Invalid with all its faults."""
+    """Decode a document in any spelling. Raise Invalid with all its errors."""
     if not kind.wrapped:
         document = protobuf_json.normalize(kind.spec_type, document)
     document = _plain(document)

@@ -46,8 +46,9 @@ def document_schema(kind: Kind) -> Schema:
     spec = schema_of(kind.model)
     if kind.wrapped:
         properties["spec"] = spec
-        if kind.status_type is not None:
-            properties["status"] = {**schema_of(kind.status_type), "readOnly": True}
+        status_type: type[Model] | None = kind.status_type
+        if status_type is not None:
+            properties["status"] = {**schema_of(status_type), "readOnly": True}
     else:
         properties |= spec["properties"]
         required += spec.get("required", [])
@@ -136,16 +137,17 @@ def meanings(struct: mi.StructType) -> dict[str, str]:
     The key "" has what its own docstring says before that.
     """
     names = {field.name: field.encode_name for field in struct.fields}
-    found = {}
+    by_field = {}
     for declared in reversed([each for each in struct.cls.__mro__ if each not in Struct.__mro__]):
         text, *parts = re.split(r"(?:^|(?<=\.) )(`?[a-z]\w*`?(?:, \w+)*): ", description_of(declared))
-        found[""], current = text, [""]
+        by_field[""], current = text, [""]
         for head, meaning in zip(parts[::2], parts[1::2], strict=True):
             written = (names.get(each, each) for each in re.findall(r"\w+", head))
             if fields := [each for each in written if each in names.values()]:
-                found |= dict.fromkeys(current := fields, meaning)
+                by_field |= dict.fromkeys(current := fields, meaning)
             elif declared is struct.cls:  # it names a value, not a field
-                found |= {each: f"{found[each]} {head}: {meaning}" for each in current}
+                by_field |= {each: f"{by_field[each]} {head}: {meaning}" for each in current}
     return {
-        name: re.sub(r"\w+", lambda word: names.get(word[0], word[0]), text) for name, text in found.items()
+        name: re.sub(r"\w+", lambda word: names.get(word[0], word[0]), text)
+        for name, text in by_field.items()
     }

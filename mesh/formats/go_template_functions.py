@@ -62,8 +62,8 @@ def _println(*values: Any) -> str:
 def _printf(form: Any, *values: Any) -> str:
     rest = list(values)
 
-    def replaced(found: re.Match[str]) -> str:
-        flags, width, precision, verb = found.groups()
+    def replaced(match: re.Match[str]) -> str:
+        flags, width, precision, verb = match.groups()
         if verb == "%":
             return "%"
         if not rest:

@@ -80,14 +80,14 @@ def _comment(text: str, start: int, at: int, trims_before: bool) -> Action:
     return Action([], closing.end(), trims_before, closing.group(1) is not None, True)
 
 
-def _token(text: str, found: re.Match[str]) -> Token:
-    raw, kind = found.group(), found.lastgroup
+def _token(text: str, match: re.Match[str]) -> Token:
+    raw, kind = match.group(), match.lastgroup
     if kind == "string":
-        return Token("constant", raw, raw[1:-1] if raw[0] == "`" else _unquoted(text, found))
+        return Token("constant", raw, raw[1:-1] if raw[0] == "`" else _unquoted(text, match))
     if kind == "char":
-        return Token("constant", raw, ord(_unquoted(text, found)))
+        return Token("constant", raw, ord(_unquoted(text, match)))
     if kind == "number":
-        return Token("constant", raw, _number(text, found))
+        return Token("constant", raw, _number(text, match))
     if kind == "mark":
         return Token("mark", raw)
     if raw in _CONSTANTS:
@@ -95,15 +95,15 @@ def _token(text: str, found: re.Match[str]) -> Token:
     return Token("path" if raw[0] in ".$" else "function", raw)
 
 
-def _unquoted(text: str, found: re.Match[str]) -> str:
+def _unquoted(text: str, match: re.Match[str]) -> str:
     def character(escape: re.Match[str]) -> str:
         digits = escape.group(1) or escape.group(2) or escape.group(3)
         plain = _ESCAPED.get(escape.group(4) or "")
         if plain is None if not digits else not _is_character(int(digits, 16)):
-            raise _error(text, found.start(), f"invalid syntax: {escape.group()}")
+            raise _error(text, match.start(), f"invalid syntax: {escape.group()}")
         return chr(int(digits, 16)) if digits else str(plain)
 
-    return _ESCAPE.sub(character, found.group()[1:-1])
+    return _ESCAPE.sub(character, match.group()[1:-1])
 
 
 def _is_character(code: int) -> bool:
@@ -111,8 +111,8 @@ def _is_character(code: int) -> bool:
     return code <= 0x10FFFF and not 0xD800 <= code <= 0xDFFF
 
 
-def _number(text: str, found: re.Match[str]) -> int | float:
-    raw = found.group()
+def _number(text: str, match: re.Match[str]) -> int | float:
+    raw = match.group()
     for read in (lambda: int(raw, 0), lambda: float(raw)):
         try:
             number: int | float = read()
@@ -120,7 +120,7 @@ def _number(text: str, found: re.Match[str]) -> int | float:
             continue
         if abs(number) < _INT_MAX:
             return number
-    raise _error(text, found.start(), f'bad number syntax: "{raw}"')
+    raise _error(text, match.start(), f'bad number syntax: "{raw}"')
 
 
 def _error(text: str, at: int, message: str) -> TemplateError:

@@ -39,7 +39,7 @@ def normalize(declared: Any, value: Any) -> Any:
 
 
 def read(declared: type[_T], value: Any) -> _T:
-    """Return the typed value of a JSON value. Raises Invalid with all its faults."""
+    """Return the typed value of a JSON value. Raises Invalid with all its errors."""
     plain = normalize(declared, value)
     if errors := structural.validation_errors(declared, plain, ""):
         raise Invalid(errors)

@@ -1,7 +1,7 @@
 """Regular expressions of users, compiled by RE2, the engine that Envoy uses (ADR 78).
 
 Envoy rejects a whole listener or route configuration for one pattern that RE2 does not compile. So a pattern is checked
-with `fault` when it is written, and passes through `for_envoy` when configuration is derived.
+with `pattern_error` when it is written, and passes through `for_envoy` when configuration is derived.
 """
 
 from __future__ import annotations
@@ -28,17 +28,17 @@ _SUBSTITUTION = re.compile(r"(?:[^\\]|\\[0\\])*")
 
 
 class Checked(NamedTuple):
-    """fault: why the pattern is invalid, or "". instructions: the size of its program. work: the units of work
+    """error: why the pattern is invalid, or "". instructions: the size of its program. work: the units of work
     (mesh/work) that compiling it takes."""
 
-    fault: str
+    error: str
     instructions: int = 0
     work: int = 0
 
 
 def pattern_error(pattern: str) -> str:
     """Return why RE2 does not compile a pattern, or why it exceeds a limit; "" if it is valid. Raises Overrun."""
-    return check(pattern).fault
+    return check(pattern).error
 
 
 def check(pattern: str) -> Checked:
@@ -55,7 +55,7 @@ def check(pattern: str) -> Checked:
 
 
 def matcher_error(pattern: str) -> str:
-    """Return `fault` for the pattern of one of Envoy's matchers, which must not be empty either."""
+    """Return `pattern_error` for the pattern of one of Envoy's matchers, which must not be empty either."""
     return pattern_error(pattern) if pattern else "must not be empty"
 
 

@@ -56,7 +56,7 @@ def load(text: str, *, values_max: int = YAML_VALUES_MAX) -> Any:
 
 
 def load_all(text: str, *, values_max: int = YAML_VALUES_MAX) -> Iterator[Any]:
-    """Read each document of `text`, in order; an empty one is None. Raises YamlError when it reaches a fault.
+    """Read each document of `text`, in order; an empty one is None. Raises YamlError when it reaches an error.
 
     values_max: limit of scalars, lists and mappings in all documents together, with aliases expanded.
     """

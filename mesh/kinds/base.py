@@ -30,8 +30,8 @@ Declaring a kind
 
 Reading a kind
 --------------
-`DATAPLANE.get(reader, mesh, name)` and `DATAPLANE.list(reader, mesh)` return resources with typed specs, and
-`DATAPLANE.owns(resource)` narrows one of any kind.
+`DATAPLANE.get(reader, mesh, name)` and `DATAPLANE.list(reader, mesh)` return resources with typed specs and
+statuses, and `DATAPLANE.owns(resource)` narrows one of any kind.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ from msgspec import Meta
 from mesh.errors import FieldError
 from mesh.formats.durations import DURATION_CHARS_MAX, DURATION_PATTERN
 from mesh.reader import Reader
-from mesh.resource import ConfigT, Resource, SpecT
+from mesh.resource import ConfigT, Resource, SpecT, StatusT
 
 
 def default(value: Any) -> Any:
@@ -143,7 +143,7 @@ def no_warnings(resource: Resource) -> Iterable[str]:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
-class Kind(Generic[SpecT]):
+class Kind(Generic[SpecT, StatusT]):
     """The declaration of a kind.
 
     path: the URL segment ("meshtimeouts"), "" if the kind has no HTTP path.
@@ -163,7 +163,7 @@ class Kind(Generic[SpecT]):
     scope: Scope
     path: str
     spec_type: type[SpecT]
-    status_type: type[Model] | None = None
+    status_type: type[StatusT] | None = None
     path_aliases: tuple[str, ...] = ()
     arg: str = ""
     arg_aliases: tuple[str, ...] = ()
@@ -187,15 +187,15 @@ class Kind(Generic[SpecT]):
 
     is_policy: ClassVar[bool] = False
 
-    def get(self, reader: Reader, mesh: str, name: str) -> Resource[SpecT] | None:
+    def get(self, reader: Reader, mesh: str, name: str) -> Resource[SpecT, StatusT] | None:
         """Return the resource of this kind with a name, or None. mesh: "" for kinds of global scope."""
         return reader.get(self.name, mesh, name)
 
-    def list(self, reader: Reader, mesh: str | None = None) -> Sequence[Resource[SpecT]]:
+    def list(self, reader: Reader, mesh: str | None = None) -> Sequence[Resource[SpecT, StatusT]]:
         """Return the resources of this kind in a mesh, or in all meshes, sorted by mesh and name."""
         return reader.list(self.name, mesh)
 
-    def owns(self, resource: Resource) -> TypeGuard[Resource[SpecT]]:
+    def owns(self, resource: Resource) -> TypeGuard[Resource[SpecT, StatusT]]:
         """Return whether a resource is of this kind."""
         return resource.kind == self.name
 

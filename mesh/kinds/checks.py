@@ -87,7 +87,7 @@ def selector(path: str, tags: Mapping[str, str]) -> Errors:
     return _tags(path, tags, _SELECTOR_VALUE, SELECTOR_VALUE)
 
 
-def _tags(path: str, tags: Mapping[str, str], allowed: re.Pattern[str], fault: str) -> Errors:
+def _tags(path: str, tags: Mapping[str, str], allowed: re.Pattern[str], reason: str) -> Errors:
     for name in sorted(tags):
         value = tags[name]
         if not name:
@@ -97,7 +97,7 @@ def _tags(path: str, tags: Mapping[str, str], allowed: re.Pattern[str], fault: s
         if not value:
             yield FieldError(key(path, name), TAG_VALUE_EMPTY)
         elif not allowed.fullmatch(value):
-            yield FieldError(key(path, name), fault)
+            yield FieldError(key(path, name), reason)
 
 
 def tag_rule(path: str, tags: Mapping[str, str] | None) -> Errors:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -63,4 +64,4 @@ def is_unreachable(reader: Reader, service: Resource) -> bool:
     if is_named or is_open_to_all(reader, service, is_plain=is_plain):
         return False
     listeners = reader.lookup("by_label", "Dataplane", mesh, "kuma.io/listener-zoneegress", "enabled")
-    return is_plain or not (listeners or (has_ca and reader.list("ZoneEgress", "")))
+    return is_plain or not (listeners or (has_ca and ZONE_EGRESS.list(reader, "")))

@@ -11,7 +11,7 @@ import re
 from mesh.formats import go_templates
 from mesh.formats.go_templates import TemplateError
 from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
-from mesh.kinds.security.meshidentity import MeshIdentity, is_trust_domain
+from mesh.kinds.security.meshidentity import MESH_IDENTITY, MeshIdentity, MeshIdentityStatus, is_trust_domain
 from mesh.reader import Reader
 from mesh.resource import SERVICE_TAG, WORKLOAD, ZONE_TAG, Resource
 
@@ -33,7 +33,7 @@ def identities_selecting(reader: Reader, dataplane: Resource) -> list[Resource]:
     """Return the MeshIdentities that select a proxy: those with the most labels first, then by name."""
     identities = [
         (-len(labels), identity.name, identity)
-        for identity in reader.list("MeshIdentity", dataplane.mesh)
+        for identity in MESH_IDENTITY.list(reader, dataplane.mesh)
         if (labels := selector_of(identity)) is not None
         and all(dataplane.labels.get(key) == value for key, value in labels.items())
     ]
@@ -46,13 +46,13 @@ def selector_of(identity: Resource[MeshIdentity]) -> dict[str, str] | None:
     return None if selector is None else dict(selector.match_labels or {})
 
 
-def is_ready(identity: Resource) -> bool:
+def is_ready(identity: Resource[MeshIdentity, MeshIdentityStatus]) -> bool:
     """Return whether certificates of this identity can be issued."""
     conditions = identity.status.conditions if identity.status else ()
     return any(found.type == "Ready" and found.status == "True" for found in conditions)
 
 
-def is_in_use(identity: Resource[MeshIdentity]) -> bool:
+def is_in_use(identity: Resource[MeshIdentity, MeshIdentityStatus]) -> bool:
     """Return whether an identity is or was ready. If its CA fails later, its proxies keep their certificates."""
     was_ready = identity.status is not None and bool(identity.status.trust_domain)
     return identity.spec.provider is not None and (was_ready or is_ready(identity))
@@ -69,10 +69,10 @@ def announced_ids(reader: Reader, dataplane: Resource, zone: str) -> tuple[str, 
     return tuple(sorted({valid_id(each, dataplane, zone) for each in ids} - {""}))
 
 
-def trust_domain(identity: Resource[MeshIdentity], zone: str) -> str:
+def trust_domain(identity: Resource[MeshIdentity, MeshIdentityStatus], zone: str) -> str:
     """Return the trust domain of an identity, for the zone that wrote it, else `zone`. Raises TemplateError."""
     if identity.status is not None and identity.status.trust_domain:
-        return str(identity.status.trust_domain)
+        return identity.status.trust_domain
     template = identity.spec.spiffe_id.trust_domain if identity.spec.spiffe_id else None
     fields = {"Mesh": identity.mesh, "Zone": identity.zone or zone}
     domain = go_templates.parse(template or TRUST_DOMAIN).render(fields, identity.labels)

@@ -11,6 +11,8 @@ from mesh.kinds.base import required
 from mesh.kinds.mesh import MESH, restricts_outbound
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.proxies.dataplane_networking import Inbound, Listener
+from mesh.kinds.services.meshexternalservice import MESH_EXTERNAL_SERVICE
+from mesh.kinds.services.meshservice import MESH_MULTI_ZONE_SERVICE, MESH_SERVICE
 from mesh.policy.matching.destination import resolve_outbound
 from mesh.policy.matching.proxy import item_of
 from mesh.proxies.identity import identity_for, is_in_use, valid_id
@@ -63,14 +65,14 @@ def _listener(reader: Reader, dataplane: Resource, listener: Listener) -> Json:
 
 def _ingress_destinations(reader: Reader, mesh: str) -> Iterator[tuple[Resource, Any]]:
     """Destinations that other zones reach through an ingress: services of this zone, and multi-zone services."""
-    local = (each for each in reader.list("MeshService", mesh) if each.origin != "global")
-    for service in (*local, *reader.list("MeshMultiZoneService", mesh)):
+    local = (each for each in MESH_SERVICE.list(reader, mesh) if each.origin != "global")
+    for service in (*local, *MESH_MULTI_ZONE_SERVICE.list(reader, mesh)):
         yield from ((service, port) for port in ports_of(service))
 
 
 def _egress_destinations(reader: Reader, mesh: str) -> Iterator[tuple[Resource, Any]]:
     """Destinations that are reached through an egress."""
-    for service in reader.list("MeshExternalService", mesh):
+    for service in MESH_EXTERNAL_SERVICE.list(reader, mesh):
         yield from ((service, port) for port in ports_of(service))
 
 

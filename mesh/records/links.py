@@ -50,7 +50,8 @@ class Held(Struct, frozen=True, rename="camel"):
 class LinkStatus(Struct, frozen=True, rename="camel"):
     """One link. Times are RFC 3339; positions are log indexes, 0 if the peer runs Kuma.
 
-    language: "events" between clusters of raftmesh, "kds" with Kuma. sent, received: events or resources since connect.
+    protocol: "events" between clusters of raftmesh, "kds" with Kuma; stored under its earlier name.
+    sent, received: events or resources since connect.
     lag_events, lag_s: what the peer has not acknowledged yet, and since when.
     withheld, refused: totals; problems: the first hundred of both.
     token_expires_s: of the zone's newest token, in Unix seconds; 0 without one. token_renews: the zone renews it.
@@ -63,7 +64,7 @@ class LinkStatus(Struct, frozen=True, rename="camel"):
 
     zone: str
     connected: bool = False
-    language: str = ""
+    protocol: str = msgspec.field(default="", name="language")
     replica: str = ""  # that holds the link
     peer: str = ""  # address, or the instance id of the other side
     peer_version: str = ""

@@ -261,12 +261,12 @@ class Session:
         url, token, problem = local_access(address, self._tls, self._timeout_s)
         return _Target(url, headers | ({"Authorization": f"Bearer {token}"} if token else {}), problem)
 
-    def _error(self, answer: ApiResponse) -> ApiError:
+    def _error(self, response: ApiResponse) -> ApiError:
         """Return the error for a response; with the remedy, if access was denied for lack of the local token."""
-        error = api_error(answer.status, answer.body)
-        if self._target.problem and answer.status in (401, 403):
+        error = api_error(response.status, response.body)
+        if self._target.problem and response.status in (401, 403):
             error.args = (
-                f"{error if answer.status == 403 else 'Authentication required'}: {self._target.problem}",
+                f"{error if response.status == 403 else 'Authentication required'}: {self._target.problem}",
             )
         return error
 

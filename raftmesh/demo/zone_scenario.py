@@ -121,8 +121,8 @@ class ZoneScenario:
     async def _nothing_is_wrong(self) -> None:
         """Compare the histories: each change once in each zone, and nothing deleted anywhere."""
         for zone in self._mesh.zones:
-            if faults := await self._changes.faults(zone.cluster.running_replicas()[0]):
-                raise ScenarioFailed(f"{zone.name}: {'; '.join(faults)}")
+            if problems := await self._changes.faults(zone.cluster.running_replicas()[0]):
+                raise ScenarioFailed(f"{zone.name}: {'; '.join(problems)}")
         if gone := deleted_resources(await history(self._api, self._mesh.issuer())):
             raise ScenarioFailed(f"Global: deleted {', '.join(gone[:5])}")
         self._say(

@@ -177,7 +177,7 @@ def _zone(cluster: Cluster, free: Iterator[int], *, calls: bool) -> LocalZone:
         for kind, at in (("ingress", ingress), ("egress", egress))
     ]
     service = "web" if calls else "backend"
-    made = make_service(
+    created = make_service(
         directory,
         cluster,
         f"{service}-{name}",
@@ -187,7 +187,7 @@ def _zone(cluster: Cluster, free: Iterator[int], *, calls: bool) -> LocalZone:
         outbound if calls else None,
         BACKEND,
     )
-    return LocalZone(name, cluster, made, border[0], border[1], directory / TOKEN)
+    return LocalZone(name, cluster, created, border[0], border[1], directory / TOKEN)
 
 
 def _border(kind: str, zone: str, port: int) -> dict[str, Any]:

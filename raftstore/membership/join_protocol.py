@@ -123,14 +123,14 @@ def sealed_request(token: Token, node_id: str, address: str, csr: str) -> dict[s
 
 
 def check_response(
-    token: Token, node_id: str, key: ec.EllipticCurvePrivateKey, answer: Mapping[str, Any]
+    token: Token, node_id: str, key: ec.EllipticCurvePrivateKey, response: Mapping[str, Any]
 ) -> tuple[bytes, bytes, dict[str, str]]:
     """(ca.pem, certificate, voters: id -> address) of a valid response. Raises BadResponse."""
-    if not _is_sealed(token.key, answer):
+    if not _is_sealed(token.key, response):
         raise BadResponse("the response is not from the join token's cluster: do not trust that address")
     try:
-        ca, certificate = str(answer["ca"]).encode(), str(answer["certificate"]).encode()
-        voters = {str(k): str(v) for k, v in dict(answer["voters"]).items()}
+        ca, certificate = str(response["ca"]).encode(), str(response["certificate"]).encode()
+        voters = {str(k): str(v) for k, v in dict(response["voters"]).items()}
         cas = x509.load_pem_x509_certificates(ca)
         leaf = x509.load_pem_x509_certificate(certificate)
     except (KeyError, ValueError, TypeError) as error:

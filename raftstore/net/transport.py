@@ -160,9 +160,9 @@ class Link(asyncio.Protocol):
     def _take(self, value: Value) -> bool:
         """Deliver one value. Returns False if the link was closed because of it."""
         if self.peer is None:
-            fault = self._owner.hello_error(value, self)
-            if fault:
-                self.refuse(fault)
+            reason = self._owner.hello_error(value, self)
+            if reason:
+                self.refuse(reason)
                 return False
             self._decoder.bytes_max = limits.PEER_FRAME_BYTES_MAX
             self.peer = self.claimed

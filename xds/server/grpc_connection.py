@@ -211,14 +211,14 @@ class GrpcConnection(asyncio.Protocol):
 
     def _receive(self, data: bytes, transport: asyncio.Transport) -> None:
         try:
-            found = self.h2.receive_data(data)
-            for event in found:
+            events = self.h2.receive_data(data)
+            for event in events:
                 self._dispatch(event)
         except ProtocolError as error:  # its text may quote a header
             log.debug("closing the connection of %s: %s", self._address, type(error).__name__)
             self.close(ErrorCodes.PROTOCOL_ERROR)
             return
-        self._unframed_bytes = 0 if found else self._unframed_bytes + len(data)
+        self._unframed_bytes = 0 if events else self._unframed_bytes + len(data)
         if self._transport is not None and (
             self._control_frames > limits.CONTROL_FRAMES_MAX
             or self._unframed_bytes > limits.CONNECTION_BUFFER_BYTES_MAX

@@ -48,6 +48,8 @@ from kds.takeover import is_of_earlier_release
 from mesh.admission import sizes
 from mesh.documents.codec import rfc3339
 from mesh.features import cluster_version
+from mesh.kinds.mesh import MESH
+from mesh.kinds.security.secrets import SECRET
 from mesh.reader import Reader
 from mesh.records import LINK_STATUS, ZONE_HOLDER, ZONE_WITHOUT_TOKEN
 from mesh.records.links import LinkStatus
@@ -255,7 +257,7 @@ def size_checks(view: View) -> list[Check]:
 def _traffic(view: View) -> Iterable[Check]:
     return [
         Check("traffic", "warning", format_warning(mesh.name))
-        for mesh in view.list("Mesh")
+        for mesh in MESH.list(view)
         if denies_everything(mesh.name, view)
     ]
 
@@ -280,10 +282,10 @@ def _keys_of_zones(reader: Reader) -> Iterator[Check]:
     for link in LINK_STATUS.values(reader):
         if reason := next((each.reason for each in link.problems if "--signing-keys" in each.reason), ""):
             yield Check("zones", "warning", f"zone {link.zone} lacks a signing key: {reason}")
-        if link.language == "events" and is_of_earlier_release(reader, link.zone):
+        if link.protocol == "events" and is_of_earlier_release(reader, link.zone):
             first = ZONE_HOLDER.stored(reader, link.zone)  # since its first connection to this release
             sent_until_ms = max(sent_until_ms, first.created_ms if first is not None else math.inf)
-    keys = [each for each in reader.list("Secret") if is_private(each) and each.modified_ms < sent_until_ms]
+    keys = [each for each in SECRET.list(reader) if is_private(each) and each.modified_ms < sent_until_ms]
     if meshes := sorted({each.mesh for each in keys}):
         text = (
             f"an earlier release sent the private keys for dataplane tokens of the meshes {', '.join(meshes[:20])} to "

@@ -31,6 +31,7 @@ from cp.version import BASED_ON_KUMA, PRODUCT, version
 from mesh.documents.codec import rfc3339
 from mesh.features import cluster_version
 from mesh.kinds.base import Kind
+from mesh.kinds.mesh import MESH
 from mesh.records import CLUSTER_ID
 from mesh.registry import KINDS, PolicyKind
 from raftstore.errors import StoreError
@@ -50,7 +51,7 @@ async def current_metrics(context: Context) -> bytes:
     context.metrics.cluster_version.set(cluster_version(view))
     context.metrics.unreadable_records.set(len(context.live.unreadable))
     context.metrics.dataplanes.clear()
-    for mesh in view.list("Mesh"):
+    for mesh in MESH.list(view):
         context.metrics.dataplanes.labels(mesh.name).set(view.count("Dataplane", mesh.name))
     return context.metrics.expose()
 
@@ -123,7 +124,7 @@ async def get_readiness(context: Context) -> web.Response:
     reason = "no quorum confirms this replica's view; see `raftmesh cluster members`" if live.cut_off else ""
     if status is not None and any(member.role == "removed" for member in status.members):
         reason = "this replica was removed from the cluster"
-    elif not (reason or (live.ready and live.informed and live.was_current)):
+    elif not (reason or (live.ready and live.has_synced_view and live.was_current)):
         reason = "no quorum has confirmed this replica's view yet"
     ready = not reason
     body = {

@@ -38,6 +38,7 @@ from kds.rules.sharing import list_withheld
 from kds.takeover import confirm_takeover, takeover_of, why_refused
 from mesh.errors import FieldError
 from mesh.features import Feature
+from mesh.kinds.zone import ZONE
 from mesh.reader import Reader
 from mesh.records import (
     CONFIRMATION,
@@ -194,6 +195,7 @@ def document_of(link: LinkStatus, view: View) -> dict[str, Any]:
     document: dict[str, Any] = msgspec.to_builtins(link)
     del document["revoked"], document["revokedEpoch"]  # the value of a secret
     return document | {
+        "protocol": link.protocol,
         "allowedDeletions": allowed_deletions(view, link.zone),
         "permissions": msgspec.to_builtins(permissions_of(view, link.zone)),
         "address": holder_of(view, link.zone).address,
@@ -260,7 +262,7 @@ def known_links(config: Config, reader: Reader) -> Iterator[LinkStatus]:
     A zone that has left Global has none.
     """
     if config.mode == "global":
-        known = {zone.name: LinkStatus(zone.name) for zone in reader.list("Zone")}
+        known = {zone.name: LinkStatus(zone.name) for zone in ZONE.list(reader)}
         known |= {link.zone: link for link in LINK_STATUS.values(reader)}
         yield from (known[zone] for zone in sorted(known))
     elif is_federated(config, reader):

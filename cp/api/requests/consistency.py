@@ -27,7 +27,7 @@ INDEX = web.RequestKey("index", int)  # for the response header
 
 def synced_view(context: Context) -> LiveView:
     """Return the live view. Raises Problem (503) on a joining replica that has not received any state yet."""
-    if not context.live.informed:
+    if not context.live.has_synced_view:
         detail = "this replica has not received the cluster's log yet; use another replica, or retry"
         raise Problem(503, "Service unavailable", detail, headers={"Retry-After": "1"})
     return context.live

@@ -44,6 +44,7 @@ from cp.write.operations import DeleteOp, Expect, PutOp
 from cp.write.writer import Origin
 from mesh.documents.codec import to_kubernetes
 from mesh.health.failures import failures
+from mesh.kinds.mesh import MESH
 from mesh.naming import parse_kri
 from mesh.policy.inspection.telemetry_backends import with_status
 from mesh.redaction import redact_resource
@@ -75,7 +76,7 @@ async def get_resource(request: web.Request, context: Context) -> web.StreamResp
     view = await view_for(request, context)
     if wants_watch(request):
         return await watch(request, context, key.__eq__, key.kind, key.mesh)
-    if kind.scope == "mesh" and view.get("Mesh", "", key.mesh) is None:
+    if kind.scope == "mesh" and MESH.get(view, "", key.mesh) is None:
         raise not_found("Failed to retrieve Mesh")
     return _resource_response(request, context, view.get(*key), view)
 

@@ -71,12 +71,12 @@ async def dry_run(request: web.Request, context: Context, operations: list[Opera
 
 
 def _results(
-    request: web.Request, context: Context, view: View, made: Plan, changes: list[Change]
+    request: web.Request, context: Context, view: View, write_plan: Plan, changes: list[Change]
 ) -> Iterable[Json]:
     """One item per operation, then implied ones: default policies, the resources of a deleted mesh."""
     after = dict(changes)
-    asked = dict.fromkeys(result.key for result in made.results)
-    warned = {result.key: result.warnings for result in with_warnings(made.results, made.view)}
+    asked = dict.fromkeys(result.key for result in write_plan.results)
+    warned = {result.key: result.warnings for result in with_warnings(write_plan.results, write_plan.view)}
     for key in dict.fromkeys([*asked, *(key for key in after if not IDENTITY_ARRIVALS.matches(key))]):
         item = _result(key, view.get(*key), after[key], warned.get(key, ()), implied=key not in asked)
         if may_see(request, context, KINDS[key.kind], key):
@@ -118,15 +118,15 @@ def _calls(
     return body
 
 
-def changes_of(view: View, made: Plan) -> Iterable[Change]:
+def changes_of(view: View, write_plan: Plan) -> Iterable[Change]:
     """Each key that the transaction writes, once, with its new resource or None."""
     keys: dict[ResourceKey, None] = {}
-    for write in made.writes:
+    for write in write_plan.writes:
         if isinstance(write, DeleteScope):
             keys |= dict.fromkeys(each.key for each in view if write.scope.holds(Key(*each.key)))
         else:
             keys[ResourceKey(*write.key)] = None
-    return ((key, made.view.get(*key)) for key in keys)
+    return ((key, write_plan.view.get(*key)) for key in keys)
 
 
 def _differs(view: View, change: Change) -> bool:

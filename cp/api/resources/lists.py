@@ -20,6 +20,7 @@ from cp.net.responses import json_response
 from cp.problems import Problem, bad_parameter, not_found, not_valid
 from mesh.errors import FieldError
 from mesh.health.failures import failures
+from mesh.kinds.mesh import MESH
 from mesh.kinds.removed import removed_kind
 from mesh.policy.inspection.telemetry_backends import with_status
 from mesh.registry import Kind
@@ -53,7 +54,7 @@ async def list_in_mesh(request: web.Request, context: Context, mesh: str, plural
     kind = expect_kind(plural, "mesh", request.path)
     allowed_for(request, context)(kind, ResourceKey(kind.name, mesh, ""))
     view = await view_for(request, context)
-    if view.get("Mesh", "", mesh) is None:
+    if MESH.get(view, "", mesh) is None:
         raise not_found("Failed to retrieve Mesh")
     if wants_watch(request):
         return await watch(request, context, lambda key: key[:2] == (kind.name, mesh), kind.name, mesh)
@@ -74,14 +75,16 @@ async def list_all(request: web.Request, context: Context, plural: str) -> web.S
 
 
 def _page(
-    request: web.Request, context: Context, kind: Kind, found: Sequence[Resource], view: View
+    request: web.Request, context: Context, kind: Kind, resources: Sequence[Resource], view: View
 ) -> web.Response:
     offset, size = page_of(request.query)
     if keep := filters_of(request, kind):
-        found = [resource for resource in found if all(accept(resource) for accept in keep)]
-    following = next_page(request, context, offset + size, len(found))
-    shown = [with_status(resource, view) for resource in found[offset : offset + size]]
-    return context.documents.page(len(found), shown, following, sees_keys(request, context), failures(view))
+        resources = [resource for resource in resources if all(accept(resource) for accept in keep)]
+    following = next_page(request, context, offset + size, len(resources))
+    shown = [with_status(resource, view) for resource in resources[offset : offset + size]]
+    return context.documents.page(
+        len(resources), shown, following, sees_keys(request, context), failures(view)
+    )
 
 
 def next_page(request: web.Request, context: Context, offset: int, total: int, **pinned: str) -> str | None:

@@ -21,6 +21,7 @@ from cp.auth.rights import Right
 from cp.problems import bad_request, not_found
 from mesh.documents.codec import rfc3339
 from mesh.insights import service_insight
+from mesh.kinds.mesh import MESH
 from mesh.kinds.observability.insights import Service
 from mesh.overview import insight_of, to_overview
 from mesh.registry import KINDS, Kind, kind_by_path
@@ -168,14 +169,14 @@ async def _insights(request: web.Request, context: Context) -> list[Resource]:
     """The services of one mesh or of all; in a thread, since it iterates over all their proxies."""
     view = await _view(request, context)
     mesh = request.match_info.get("mesh")
-    meshes = [mesh] if mesh is not None else [each.name for each in view.list("Mesh")]
+    meshes = [mesh] if mesh is not None else [each.name for each in MESH.list(view)]
     return await asyncio.to_thread(lambda: [service_insight(view, each) for each in meshes])
 
 
 async def _view(request: web.Request, context: Context) -> View:
     view = await view_for(request, context)
     mesh = request.match_info.get("mesh")
-    if mesh is not None and view.get("Mesh", "", mesh) is None:
+    if mesh is not None and MESH.get(view, "", mesh) is None:
         raise not_found("Failed to retrieve Mesh")
     return view
 

@@ -127,9 +127,9 @@ def of_resources(context: Context, reader: Reader) -> Iterator[Expiration]:
             )
 
 
-def diagnose_expirations(found: Iterable[Expiration], now_s: float) -> Iterator[Diagnostic]:
+def diagnose_expirations(expirations: Iterable[Expiration], now_s: float) -> Iterator[Diagnostic]:
     """Yield the diagnostics of the CAs and tokens that are announced."""
-    for expiration in found:
+    for expiration in expirations:
         if not expiration.is_announced(now_s):
             continue
         subject = (
@@ -167,8 +167,8 @@ def certificate_files(config: Config) -> dict[Path, str]:
     if config.mode == "global" and (kds := config.multizone.global_.kds).tls_enabled:
         servers.append(("multizone.global.kds.tlsCertFile", kds.tls_cert_file, kds.tls_key_file))
     for setting, cert, key in servers:
-        if found := existing_files(config, cert, key):
-            files.setdefault(found[0], setting)
+        if existing := existing_files(config, cert, key):
+            files.setdefault(existing[0], setting)
     return files
 
 

@@ -210,8 +210,10 @@ def _of_cluster(config: Config, view: View) -> Iterator[Diagnostic]:
 
 def _changed_proxies(history: History, since: int, until: int) -> list[ResourceKey]:
     keys = {event.key for entry in history.between(since, until) for event in entry.commit.events}
-    found = {ResourceKey(_PROXY_KINDS[kind], mesh, name) for kind, mesh, name in keys if kind in _PROXY_KINDS}
-    return sorted(found)
+    proxies = {
+        ResourceKey(_PROXY_KINDS[kind], mesh, name) for kind, mesh, name in keys if kind in _PROXY_KINDS
+    }
+    return sorted(proxies)
 
 
 def _mesh(view: View, mesh: Resource[Mesh]) -> Json:

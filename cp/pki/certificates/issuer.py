@@ -21,6 +21,7 @@ from cp.pki.certificates.source_files import NotReadYet, SourceFiles
 from cp.pki.certificates.x509 import InvalidCa, KeyType
 from cp.runtime.view.clock import Clock
 from cp.runtime.view.live import LiveView
+from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.kinds.security.meshtls import KIND as MESH_TLS
 from mesh.kinds.security.transition import rotating_roots
 from mesh.reader import Reader
@@ -282,7 +283,7 @@ def backend_of_issuer(reader: Reader, issuer: str, read_file: ReadFile) -> Backe
     mesh, _, name = issuer.partition("/")
     if not name:
         return backend_of(reader, mesh, read_file)
-    identity = reader.get("MeshIdentity", mesh, name)
+    identity = MESH_IDENTITY.get(reader, mesh, name)
     return bundled_backend(reader, identity, read_file) if identity is not None else None
 
 

@@ -15,7 +15,8 @@ from cp.pki.certificates.x509 import Ca, Pair, new_ca
 from cp.write.provisioning import Document, Need
 from mesh.formats.go_templates import TemplateError
 from mesh.kinds.mesh import CertificateAuthorityBackend
-from mesh.kinds.security.meshidentity import MANAGER, bundled_of, ca_secret_names
+from mesh.kinds.security.meshidentity import MANAGER, MESH_IDENTITY, bundled_of, ca_secret_names
+from mesh.kinds.security.secrets import GLOBAL_SECRET, SECRET
 from mesh.proxies.identity import trust_domain
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.reader import Reader
@@ -34,7 +35,7 @@ def builtin_ca(reader: Reader, mesh: str) -> Iterator[Need]:
     if backend is None or backend.type != BUILTIN:
         return
     names = cert_secret(mesh, backend.name), key_secret(mesh, backend.name)
-    if all(reader.get("Secret", mesh, name) is None for name in names):
+    if all(SECRET.get(reader, mesh, name) is None for name in names):
         yield Need(f"authority {backend.name} of mesh {mesh}", mesh, partial(_builtin, mesh, backend))
 
 
@@ -49,13 +50,9 @@ def _builtin(
 
 def identity_cas(reader: Reader, mesh: str, zone: str) -> Iterator[Need]:
     """Yield the absent CAs of MeshIdentities with `autogenerate`. Each zone has its own; the keys never leave it."""
-    for identity in reader.list("MeshIdentity", mesh):
+    for identity in MESH_IDENTITY.list(reader, mesh):
         bundled, names = bundled_of(identity), ca_secret_names(identity)
-        if (
-            bundled is None
-            or bundled.ca is not None
-            or any(reader.get("Secret", mesh, each) for each in names)
-        ):
+        if bundled is None or bundled.ca is not None or any(SECRET.get(reader, mesh, each) for each in names):
             continue
         try:
             domain = trust_domain(identity, zone)
@@ -80,7 +77,7 @@ def admin_ca(reader: Reader) -> Iterator[Need]:
 
     It is created with the first proxy: a control plane without proxies needs none.
     """
-    if reader.get("GlobalSecret", "", ADMIN_CA) is None and any(reader.list(kind) for kind in TYPE_OF_KIND):
+    if GLOBAL_SECRET.get(reader, "", ADMIN_CA) is None and any(reader.list(kind) for kind in TYPE_OF_KIND):
         yield Need("authority of the proxies' admin interfaces", "", _admin)
 
 

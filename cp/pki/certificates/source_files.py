@@ -138,18 +138,18 @@ class SourceFiles:
         with contextlib.suppress(RuntimeError):  # the loop is closed
             self._loop.call_soon_threadsafe(self._ended, name, result)
 
-    def _ended(self, name: str, found: _Read) -> None:
+    def _ended(self, name: str, content: _Read) -> None:
         self._reading.pop(name).cancel()
-        self._take(name, found)
+        self._take(name, content)
 
-    def _take(self, name: str, found: _Read) -> None:
+    def _take(self, name: str, content: _Read) -> None:
         if self._closed:
             return
         before = self._known.pop(name, None)
         if len(self._known) >= REMEMBERED_MAX:
             del self._known[next(iter(self._known))]
-        self._known[name] = self._loop.time(), found
-        if before is None or before[1] != found:
+        self._known[name] = self._loop.time(), content
+        if before is None or before[1] != content:
             self._loop.call_soon(self._on_change)
         if self._again is None:
             self._again = self._loop.call_later(READ_AGAIN_S, self._ask_again)

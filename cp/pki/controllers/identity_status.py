@@ -20,6 +20,7 @@ from mesh.kinds.base import required
 from mesh.kinds.common import Condition
 from mesh.kinds.security.meshidentity import (
     MANAGER,
+    MESH_IDENTITY,
     MESH_TRUST,
     CaBundle,
     MeshIdentity,
@@ -34,7 +35,7 @@ from mesh.kinds.security.meshidentity import (
     origin_name,
     origin_of,
 )
-from mesh.kinds.security.secrets import in_use
+from mesh.kinds.security.secrets import SECRET, in_use
 from mesh.naming import kri_of
 from mesh.proxies.identity import trust_domain
 from mesh.reader import Reader
@@ -60,7 +61,7 @@ _ONLY_IDS = (
 
 def changes_of(reader: Reader, mesh: str, zone: str, read_file: ReadFile, now_s: float) -> Iterator[Change]:
     """The resources of a mesh that differ from what its identities need; None: to be deleted. now_s: Unix seconds."""
-    for identity in reader.list("MeshIdentity", mesh):
+    for identity in MESH_IDENTITY.list(reader, mesh):
         try:
             status, trust = _status_and_trust(reader, identity, zone, read_file, now_s)
         except NotReadYet:
@@ -74,7 +75,11 @@ def changes_of(reader: Reader, mesh: str, zone: str, read_file: ReadFile, now_s:
 
 
 def _status_and_trust(
-    reader: Reader, identity: Resource[MeshIdentity], zone: str, read_file: ReadFile, now_s: float
+    reader: Reader,
+    identity: Resource[MeshIdentity, MeshIdentityStatus],
+    zone: str,
+    read_file: ReadFile,
+    now_s: float,
 ) -> tuple[MeshIdentityStatus, Resource | None]:
     """The status of an identity, and its MeshTrust. Raises NotReadYet."""
     fixed = identity.status.trust_domain if identity.status else None
@@ -84,15 +89,15 @@ def _status_and_trust(
         domain = trust_domain(identity, zone)
         roots = _roots(reader, identity, read_file, now_s)
     except (InvalidCa, TemplateError) as error:
-        fault = Condition("Provider", "False", "ProviderValidationError", str(error))
-        return MeshIdentityStatus((fault, _FAILED), fixed), None
+        condition = Condition("Provider", "False", "ProviderValidationError", str(error))
+        return MeshIdentityStatus((condition, _FAILED), fixed), None
     if not creates_trust(identity):
         return MeshIdentityStatus((_PROVIDER, _READY), domain), None
     stored = MESH_TRUST.get(reader, identity.mesh, identity.name)
     if stored is not None and (stored.spec.trust_domain != domain or stored.origin == "global"):
         message = f'MeshTrust "{stored.display_name}" belongs to Global or to another trust domain; rename it'
-        fault = Condition("MeshTrustCreated", "False", "MeshTrustCreationError", message)
-        return MeshIdentityStatus((_PROVIDER, fault, _FAILED), fixed), None
+        condition = Condition("MeshTrustCreated", "False", "MeshTrustCreationError", message)
+        return MeshIdentityStatus((_PROVIDER, condition, _FAILED), fixed), None
     trust = stored or complete(
         Resource(
             "MeshTrust", identity.mesh, identity.name, spec=MeshTrust(trust_domain=domain, ca_bundles=())
@@ -147,15 +152,15 @@ def _with_roots(trust: Resource[MeshTrust], identity: Resource, roots: bytes) ->
 
 def generated_secrets(reader: Reader, mesh: str | None) -> list[Resource]:
     """Return the Secrets that this zone has generated for identities; of all meshes for None."""
-    labelled = (each for each in reader.list("Secret", mesh) if each.labels.get(MANAGED_BY) == MANAGER)
+    labelled = (each for each in SECRET.list(reader, mesh) if each.labels.get(MANAGED_BY) == MANAGER)
     return [each for each in labelled if each.origin != "global"]
 
 
 def _left_over(reader: Reader, mesh: str, now_s: float) -> Iterator[Resource]:
     """The MeshTrusts and generated keys of deleted identities."""
     untrusted: set[str] = set()
-    for trust in reader.list("MeshTrust", mesh):
-        if origin_of(trust) and trust.origin != "global" and not reader.get("MeshIdentity", mesh, trust.name):
+    for trust in MESH_TRUST.list(reader, mesh):
+        if origin_of(trust) and trust.origin != "global" and not MESH_IDENTITY.get(reader, mesh, trust.name):
             untrusted.update(generated_names(origin_name(trust)))
             yield trust
     for secret in generated_secrets(reader, mesh):

@@ -20,6 +20,8 @@ from cp.write.lost_identities import some_of
 from kds.submission import guard_unchanged, put_of
 from mesh.features import FIRST, cluster_version
 from mesh.kinds.mesh import MESH
+from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.proxies.mtls_rollout import next_step, recorded_step, token_of
 from mesh.proxies.serving import said_goodbye
 from mesh.records import MTLS_SKIPPED, MTLS_STEP
@@ -59,9 +61,9 @@ def awaited_proxies(view: View, mesh: str) -> dict[str, str]:
     """Return the proxies that the present step of a mesh waits for, each with the reason; none if there is no step."""
     token, awaited = token_of(view, mesh), {}
     skipped = set(_skipped(view, mesh))
-    for insight in view.list("DataplaneInsight", mesh) if token else ():
+    for insight in DATAPLANE_INSIGHT.list(view, mesh) if token else ():
         stream = newest(insight)
-        if stream is None or insight.name in skipped or view.get("Dataplane", mesh, insight.name) is None:
+        if stream is None or insight.name in skipped or DATAPLANE.get(view, mesh, insight.name) is None:
             continue
         status = stream.status
         if not is_open(stream):

@@ -98,5 +98,5 @@ class AcmPcaCa:
             return self._client
 
 
-def _pem(answer: dict[str, str]) -> bytes:
-    return f"{answer.get('Certificate', '')}\n{answer.get('CertificateChain', '')}".encode()
+def _pem(response: dict[str, str]) -> bytes:
+    return f"{response.get('Certificate', '')}\n{response.get('CertificateChain', '')}".encode()

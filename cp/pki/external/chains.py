@@ -33,17 +33,17 @@ def signing_request(key: PrivateKey, uris: Sequence[str]) -> bytes:
 
 def roots_of(chain: bytes, now_s: float) -> bytes:
     """PEM of the top of a CA's chain: what is below may be renewed freely. Raises ExternalError."""
-    found = _parsed(chain, "the CA's chain")
-    roots = [each for each in found if is_issued_by(each, each)] or found[-1:]
+    certificates = _parsed(chain, "the CA's chain")
+    roots = [each for each in certificates if is_issued_by(each, each)] or certificates[-1:]
     usable = [each for each in roots if _may_sign(each, 0) and _is_valid(each, now_s)]
     if not usable:
         raise ExternalError("the CA's chain does not end with a valid CA certificate")
     return _pem(usable)
 
 
-def verify_chain(answer: bytes, key: PrivateKey, uris: Sequence[str], roots: bytes, now_s: float) -> Leaf:
+def verify_chain(response: bytes, key: PrivateKey, uris: Sequence[str], roots: bytes, now_s: float) -> Leaf:
     """The certificate with its intermediates, valid while all of them are. Raises ExternalError with the remedy."""
-    leaf, *others = _parsed(answer, "the response")
+    leaf, *others = _parsed(response, "the response")
     if leaf.public_key() != key.public_key():
         raise ExternalError("the certificate's key does not match the request")
     names = _extension(leaf, x509.SubjectAlternativeName)

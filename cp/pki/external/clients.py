@@ -30,7 +30,8 @@ from cp.runtime.settings.external_services import external_backends, why_unusabl
 from cp.runtime.settings.schema import AuthoritySettings, Config
 from cp.write.provisioning import Document, Need
 from mesh.formats.durations import parse_s
-from mesh.kinds.mesh import CertificateAuthorityBackend, external_roots
+from mesh.kinds.mesh import MESH, CertificateAuthorityBackend, external_roots
+from mesh.kinds.security.secrets import SECRET
 from mesh.reader import Reader
 
 log = logging.getLogger(__name__)
@@ -83,7 +84,7 @@ class ExternalCas:
 
     def absent_roots(self, reader: Reader, mesh: str) -> Iterator[Need]:
         """Yield the Secrets with roots that a mesh lacks."""
-        for backend in external_backends(reader.get("Mesh", "", mesh)):
+        for backend in external_backends(MESH.get(reader, "", mesh)):
             if _lacks_roots(reader, mesh, backend):
                 name = f"roots of authority {backend.name} of mesh {mesh}"
                 yield Need(name, mesh, partial(self._fetch_roots, mesh, backend))
@@ -91,7 +92,7 @@ class ExternalCas:
     def states(self, reader: Reader) -> Iterator[tuple[str, str]]:
         """(description, why it cannot issue or "") of each CA that a mesh uses, as far as this worker knows."""
         now_s = asyncio.get_running_loop().time()
-        for mesh in reader.list("Mesh"):
+        for mesh in MESH.list(reader):
             for backend in external_backends(mesh):
                 external = external_of(backend)
                 problem = self._lane(external.name, mesh.name)[0].failure(now_s)
@@ -162,4 +163,4 @@ class ExternalCas:
 def _lacks_roots(reader: Reader, mesh: str, backend: CertificateAuthorityBackend) -> bool:
     if (backend.conf or {}).get("cert") is not None:
         return False
-    return reader.get("Secret", mesh, external_roots(mesh, backend)["secret"]) is None
+    return SECRET.get(reader, mesh, external_roots(mesh, backend)["secret"]) is None

@@ -86,7 +86,7 @@ async def note_applied_steps(context: Context, key: None, view: View, now: float
 def _note(
     connections: Connections,
     connection: Connection,
-    found: Mapping[str, Transition],
+    transitions: Mapping[str, Transition],
     switches: Mapping[str, _Switch],
     is_current: IsCurrent,
 ) -> None:
@@ -96,7 +96,7 @@ def _note(
     own, _, name = node.id.partition(".")
     tokens = tuple(
         each.token
-        for mesh, each in found.items()
+        for mesh, each in transitions.items()
         if (_only_adds_trust(each) or is_current(mesh, name) if own in ("", mesh) else each.cross_mesh)
     )
     switch = switches.get(own)

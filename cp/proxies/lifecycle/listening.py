@@ -101,12 +101,16 @@ def continue_subscription(
     return stream if may_listen or is_served else replace(stream, state="starting")
 
 
-def with_listening(stream: DiscoverySubscription, found: Listening) -> DiscoverySubscription:
+def with_listening(stream: DiscoverySubscription, listening: Listening) -> DiscoverySubscription:
     """Return a recorded stream with what it has shown since."""
-    if not found.has_started:
+    if not listening.has_started:
         return stream
-    kept = found.doubtful.intersection(stream.refused_ports) if found.has_responded else stream.refused_ports
-    refused = found.refused.union(kept)
+    kept = (
+        listening.doubtful.intersection(stream.refused_ports)
+        if listening.has_responded
+        else stream.refused_ports
+    )
+    refused = listening.refused.union(kept)
     state = None if stream.state == "starting" else stream.state
     return replace(stream, state=state, refused_ports=tuple(sorted(refused))[:PORTS_MAX])
 

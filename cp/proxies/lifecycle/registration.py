@@ -124,11 +124,11 @@ class Registrar:
         registration = self._begin(peer, self._identify(peer.node, peer.headers))
         peer.on_close(lambda: self._end(peer))
         while not self._served.is_admitted(registration, self._live.view, self._loop.time()):
-            judged = asyncio.Event()
-            registration.judged = judged.set
+            reconciled = asyncio.Event()
+            registration.on_reconciled = reconciled.set
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout_at(registration.begun_at + ADMISSION_S):
-                    await judged.wait()
+                    await reconciled.wait()
 
     def _begin(self, peer: Peer, proxy: NodeIdentity) -> Registration:
         if self._stopping:

@@ -93,7 +93,8 @@ class Registration:
     """One stream and its records in the log, from before its admission until after its end.
 
     begun_at: seconds; begun_index: of the view. recorded: the log has, or had, the stream.
-    current: the stored Dataplane is the one that the proxy sent. judged: called when `is_admitted` may have changed.
+    current: the stored Dataplane is the one that the proxy sent.
+    on_reconciled: called when `is_admitted` may have changed.
     superseded_by: the id of a stream that the log has after this one. is_doubted: the client has not answered since;
     `probe` asks it to.
     """
@@ -107,7 +108,7 @@ class Registration:
     report: Report | None = None
     listening: Listening = field(default_factory=Listening)
     problem: Problem | None = None
-    judged: Callable[[], None] = lambda: None
+    on_reconciled: Callable[[], None] = lambda: None
     superseded_by: str = ""
     is_doubted: bool = False
     probe: Callable[[], None] = lambda: None
@@ -262,7 +263,7 @@ class ServedProxies:
         if streams is not None and not all(each.is_doubted for each in streams.open.values()):
             presence = self._present(streams, insight, view, now)
             for registration in streams.open.values():
-                registration.judged()
+                registration.on_reconciled()
             return presence
         missing = self._absent(key, insight, view, now)
         if missing is None and not (streams is not None and streams.open):

@@ -41,7 +41,7 @@ def why_unusable(config: Config, kind: str, name: str, mesh: str) -> str:
 
 
 def unusable_ca_errors(mesh: Resource[Mesh], config: Config) -> Iterator[FieldError]:
-    """Faults of a Mesh that names an authority which it cannot use. Global needs one only to fetch the roots."""
+    """Yield the errors of a Mesh that names a CA which it cannot use. Global needs one only to fetch the roots."""
     for backend in external_backends(mesh):
         conf = backend.conf or {}
         if not conf.get("authority") or (config.mode == "global" and conf.get("cert")):

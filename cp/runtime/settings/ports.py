@@ -62,10 +62,10 @@ def listeners(config: Config) -> list[Listener]:
     return result
 
 
-def check_free(found: list[Listener]) -> None:
+def check_free(ports: list[Listener]) -> None:
     """Check that all ports can be opened. Raises Unusable with the first that cannot, and its setting."""
     seen: dict[int, str] = {}
-    for host, port, setting in found:
+    for host, port, setting in ports:
         if port == 0:
             continue
         if port in seen:

@@ -88,7 +88,7 @@ class LiveView:
         self.before_skipping: Callable[[], Awaitable[None]] | None = None  # see cp/runtime/view/unreadable.py
         self.view = View.empty()
         self.ready = False
-        self.informed = False  # see catch_up
+        self.has_synced_view = False  # see catch_up
         self.stale_reason = (
             ""  # why other replicas may have newer state, "" if not; see cp/runtime/view/catch_up.py
         )
@@ -125,7 +125,7 @@ class LiveView:
         """
         if self.index == 0:
             await self.become_current(lambda: self.index > 0)
-        self.informed = True
+        self.has_synced_view = True
 
     async def become_current(self, suffices: Callable[[], bool] = lambda: False) -> None:
         """Wait until the view includes all that was committed before this was called, which takes a quorum.

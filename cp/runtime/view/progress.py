@@ -22,5 +22,7 @@ async def view_indexes(workers: Workers | None, live: LiveView, node_id: str) ->
     if workers is None:
         return {node_id: live.view.index}
     responses = await workers.query_workers(_QUERY)
-    indexes = {member: [int(each) for each in found if each.isdigit()] for member, found in responses.items()}
-    return {member: min(found) for member, found in indexes.items() if found}
+    indexes = {
+        member: [int(each) for each in reported if each.isdigit()] for member, reported in responses.items()
+    }
+    return {member: min(reported) for member, reported in indexes.items() if reported}

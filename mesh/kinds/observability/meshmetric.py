@@ -146,8 +146,8 @@ def _patterns(spec: MeshMetric) -> Errors:
     left = REGEX_WORK_MAX
     for path, pattern in patterns(spec):
         checked = regexes.check(pattern)
-        if checked.fault:
-            yield FieldError(path, f"invalid regex: {checked.fault}; {regexes.REMEDY}")
+        if checked.error:
+            yield FieldError(path, f"invalid regex: {checked.error}; {regexes.REMEDY}")
         if (left := left - checked.work) < 0:
             yield FieldError(
                 path, "the regular expressions are too large in total; use fewer or simpler ones"

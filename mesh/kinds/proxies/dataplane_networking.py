@@ -198,7 +198,7 @@ _POSITIVE = "must have a positive value"
 
 
 def validate_networking(networking: Networking, *, probes: bool) -> Errors:
-    """Faults of the networking. probes: the Dataplane has probes, which a builtin gateway must not have."""
+    """Validate the networking. probes: the Dataplane has probes, which a builtin gateway must not have."""
     yield from _admin(networking)
     yield from checks.address("networking.address", networking.address)
     for position, inbound in enumerate(networking.inbound):

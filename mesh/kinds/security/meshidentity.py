@@ -228,9 +228,10 @@ def sources_on_replicas(identity: Resource) -> list[str]:
     ]
 
 
-def origin_of(trust: Resource) -> str:
+def origin_of(trust: Resource[MeshTrust, MeshTrustStatus]) -> str:
     """Return the KRI of the MeshIdentity for which a zone wrote a MeshTrust; "" if a user did."""
-    return (trust.status and trust.status.origin and trust.status.origin.kri) or ""
+    origin = trust.status.origin if trust.status else None
+    return (origin.kri or "") if origin else ""
 
 
 def origin_name(trust: Resource) -> str:

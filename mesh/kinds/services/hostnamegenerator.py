@@ -82,8 +82,8 @@ def _template(text: str) -> Errors:
     except TemplateError as error:
         yield FieldError(_TEMPLATE, f"couldn't render template with stub values: {error}")
         return
-    for fault in subdomain_errors(rendered):
-        message = f'template renders to "{rendered}" which is not a valid DNS name: {fault}'
+    for reason in subdomain_errors(rendered):
+        message = f'template renders to "{rendered}" which is not a valid DNS name: {reason}'
         yield FieldError(_TEMPLATE, message)
 
 

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.naming import parse_kri
 from mesh.policy.matching.proxy import Endpoint, Proxy, gateway_proxy, item_of, proxy_of
 from mesh.policy.matching.targetref import MatchedPolicies, consider, find_route, match_proxy
@@ -301,6 +302,6 @@ def selected_dataplanes(reader: Reader, policy: Resource) -> list[Resource]:
     item = item_of(policy)
     return [
         dataplane
-        for dataplane in sorted(reader.list("Dataplane", policy.mesh), key=lambda stored: stored.name)
+        for dataplane in sorted(DATAPLANE.list(reader, policy.mesh), key=lambda stored: stored.name)
         if consider(reader, item, proxy_of(reader, item_of(dataplane)), shadow=True).selected
     ]

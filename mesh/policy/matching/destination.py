@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from mesh.kinds.mesh import MESH
 from mesh.naming import parse_service_tag
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.metadata import Meta, Origin, with_section
@@ -38,7 +39,7 @@ def resolve(reader: Reader, policy: Meta, target: TargetRef) -> list[Destination
     """Destinations of one `to` element, in the order of the store; empty if none exists (yet)."""
     kind = target["kind"]
     if kind == "Mesh":
-        mesh = reader.get("Mesh", "", policy.mesh)
+        mesh = MESH.get(reader, "", policy.mesh)
         return [Destination(item_of(mesh).meta)] if mesh is not None else []
     if kind not in REAL_KINDS:
         return []

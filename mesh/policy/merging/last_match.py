@@ -79,7 +79,9 @@ def small_alternatives(selectors: Sequence[Subset]) -> list[Alternative] | None:
         return None
 
 
-def are_exact(found: Sequence[Alternative], selectors: Sequence[Subset], is_chosen: Sequence[bool]) -> bool:
+def are_exact(
+    alternatives: Sequence[Alternative], selectors: Sequence[Subset], is_chosen: Sequence[bool]
+) -> bool:
     """Return whether the alternatives that a chosen selector decides admit the same clients as `chosen_clients`.
 
     They do if each of them negates a tag of every later selector that overrides the deciding one.
@@ -87,18 +89,18 @@ def are_exact(found: Sequence[Alternative], selectors: Sequence[Subset], is_chos
     others = {selectors[at]: at for at, chosen in enumerate(is_chosen) if not chosen}
     return all(
         any(_negation(tag) in subset for tag in other)
-        for subset, (*_, deciding) in found
+        for subset, (*_, deciding) in alternatives
         if is_chosen[deciding]
         for other, at in others.items()
         if at > deciding and overlap(selectors[deciding], other)
     )
 
 
-def are_disjoint(found: Sequence[Alternative]) -> bool:
+def are_disjoint(alternatives: Sequence[Alternative]) -> bool:
     """Return whether a client with one value for each key matches at most one of the alternatives."""
     tags = [
         (set(subset), set(map(_negation, subset)), tuple(tag for tag in subset if not tag.negated))
-        for subset, _ in found
+        for subset, _ in alternatives
     ]
     return all(
         not own.isdisjoint(negations) or not overlap(required, other)

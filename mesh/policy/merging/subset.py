@@ -158,10 +158,12 @@ def _route_targets(route: Item) -> list[TargetRef]:
     return targets
 
 
-def _rules(kind: str, entries: Sequence[Entry], found: Iterable[Alternative]) -> list[SubsetRule]:
+def _rules(kind: str, entries: Sequence[Entry], alternatives: Iterable[Alternative]) -> list[SubsetRule]:
     # Subset rules have policies as origins, not elements of policies.
     entries = [Entry(Source(each.source.meta), each.top, each.target, each.config) for each in entries]
-    merged = ((subset, merge_entries(kind, [entries[at] for at in positions])) for subset, positions in found)
+    merged = (
+        (subset, merge_entries(kind, [entries[at] for at in positions])) for subset, positions in alternatives
+    )
     return [SubsetRule(subset, rule, index) for subset, rule in merged for index in range(len(rule.configs))]
 
 

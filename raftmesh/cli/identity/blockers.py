@@ -102,8 +102,8 @@ def _unverifiable(transition: Transition, before: MeshState, after: MeshState) -
         return
     if not transition.roots and (reason := unbridgeable(before.view, before.mesh)):
         yield reason
-    judged = after if transition.roots else before
-    chain = b"".join(certificates_in(enabled_roots(judged.view, judged.mesh)))
+    state = after if transition.roots else before
+    chain = b"".join(certificates_in(enabled_roots(state.view, state.mesh)))
     if chain and not has_root(chain):
         yield "the Mesh's CA certificate lacks its root, which a trust bundle needs; append it"
 

@@ -22,20 +22,20 @@ from raftmesh.cli.resources.documents import read
 _KIND_OF_SECRET = {kubernetes: kind for kind, kubernetes in SECRET_TYPES.items()}
 
 
-def add_manifests(found: GlobalInventory, files: Sequence[str]) -> None:
+def add_manifests(inventory: GlobalInventory, files: Sequence[str]) -> None:
     """Add the resources in these files that the API did not return. Raises CommandError."""
     known = {
         key_of(document)
-        for documents in (found.own.documents, *found.copies.values())
+        for documents in (inventory.own.documents, *inventory.copies.values())
         for document in documents
     }
     for manifest in _items(read(files, {})):
         if manifest.get("kind") == "ConfigMap" and at(manifest, "metadata").get("name") == CLUSTER_ID.name:
-            found.cluster_id = found.cluster_id or str(at(manifest, "data").get("config", ""))
+            inventory.cluster_id = inventory.cluster_id or str(at(manifest, "data").get("config", ""))
         document = _document(manifest)
         if document is not None and key_of(document) not in known:
-            found.add(document)
-            found.own.denied.pop(document["type"], None)
+            inventory.add(document)
+            inventory.own.denied.pop(document["type"], None)
 
 
 def _items(manifests: Iterable[Mapping[str, Any]]) -> Iterator[Mapping[str, Any]]:

@@ -103,12 +103,12 @@ def plan_entry(action: str, key: ResourceKey, reason: str = "") -> dict[str, str
     return {"action": action, "type": key.kind, "mesh": key.mesh, "name": key.name, "reason": reason}
 
 
-def result_of(status: int, made: Migration) -> Result:
+def result_of(status: int, migration: Migration) -> Result:
     """Return the result of a migration to this control plane."""
-    return Result(status, [plan_entry(item.action, item.key, item.reason) for item in made.items])
+    return Result(status, [plan_entry(item.action, item.key, item.reason) for item in migration.items])
 
 
-def settings_of(target: Client, found: Inventory) -> dict[str, Any]:
+def settings_of(target: Client, inventory: Inventory) -> dict[str, Any]:
     """Return the target's configuration. Raises CommandError if its mode differs from the source's: origins, zones and
     rights to write of a zone's resources differ from those of a global control plane."""
     index = target.call("GET", "/").body
@@ -117,9 +117,10 @@ def settings_of(target: Client, found: Inventory) -> dict[str, Any]:
     response = target.call("GET", "/config").body
     config = response if isinstance(response, dict) else {}
     mode = config.get("mode", "zone")
-    if mode != found.mode:
+    if mode != inventory.mode:
         raise CommandError(
-            f"--address: the source is a {found.mode} control plane, this is a {mode} one; both must have the same mode"
+            f"--address: the source is a {inventory.mode} control plane, this is a {mode} one; "
+            "both must have the same mode"
             + ("; add --global to connect a zone that runs alone to this Global" if mode == "global" else "")
         )
     return config
@@ -160,10 +161,10 @@ def _missing_settings(kept: dict[str, Any], present: dict[str, Any]) -> dict[str
 # --- the plan ---------------------------------------------------------------------------
 
 
-def _opened(found: Inventory) -> Iterator[str]:
+def _opened(inventory: Inventory) -> Iterator[str]:
     """The permissions that allow more here than in Kuma, which ignores `from` at proxies with a MeshIdentity."""
-    meshes = {each.get("mesh") for each in found.documents if each["type"] == "MeshIdentity"}
-    for each in found.documents:
+    meshes = {each.get("mesh") for each in inventory.documents if each["type"] == "MeshIdentity"}
+    for each in inventory.documents:
         if each["type"] != "MeshTrafficPermission" or each.get("mesh") not in meshes:
             continue
         elements = each.get("spec", {}).get("from") or ()
@@ -174,52 +175,54 @@ def _opened(found: Inventory) -> Iterator[str]:
             )
 
 
-def plan_lines(found: Inventory, made: Migration, *, verbose: bool) -> Iterator[str]:
+def plan_lines(inventory: Inventory, migration: Migration, *, verbose: bool) -> Iterator[str]:
     """The counts, then what changes, then what is not copied and why."""
-    yield from _counts(made)
-    for item in made.of("update"):
+    yield from _counts(migration)
+    for item in migration.of("update"):
         yield f"update {_name(item)}"
         yield from (f"    {of_document(change)}" for change in item.changes)
-    for item in made.of("create", "keep") if verbose else ():
+    for item in migration.of("create", "keep") if verbose else ():
         yield f"{item.action} {_name(item)}"
-    if found.mode == "global" and not found.is_taken_over:
+    if inventory.mode == "global" and not inventory.is_taken_over:
         yield "the zones of the source cannot move here after this; add --global to take them over"
-    yield from _left(found, made)
-    yield from _opened(found)
-    if made.only_here:
+    yield from _left(inventory, migration)
+    yield from _opened(inventory)
+    if migration.only_here:
         yield (
             "only in the target, kept and in force: "
-            f"{format_names([_name(Item(key, 'keep')) for key in made.only_here])}"
+            f"{format_names([_name(Item(key, 'keep')) for key in migration.only_here])}"
         )
-    if any(item.key.name.startswith(USER_KEYS) for item in made.of("create", "update")):
+    if any(item.key.name.startswith(USER_KEYS) for item in migration.of("create", "update")):
         yield "the signing keys of user tokens are written last; they may invalidate this cluster's user tokens"
 
 
-def _counts(made: Migration) -> Iterator[str]:
+def _counts(migration: Migration) -> Iterator[str]:
     actions: tuple[Action, ...] = ("create", "update", "keep", "skip", "refuse")
-    counted = Counter((item.key.kind, item.action) for item in made.items)
+    counted = Counter((item.key.kind, item.action) for item in migration.items)
     kinds = sorted({kind for kind, _ in counted})
     rows = [[kind, *(str(counted[kind, action]) for action in actions)] for kind in kinds]
     yield from table(["KIND", *(action.upper() for action in actions)], rows).splitlines()
 
 
-def _left(found: Inventory, made: Migration) -> Iterator[str]:
-    for kind, count in sorted(found.translated.items()):
+def _left(inventory: Inventory, migration: Migration) -> Iterator[str]:
+    for kind, count in sorted(inventory.translated.items()):
         yield f"translated: {count} {kind} into {REMOVED[kind].instead}"
     for effect, heading in _EFFECTS.items():
         yield from (
-            f"{heading}: {each.subject}: {each.text}" for each in found.differences if each.effect == effect
+            f"{heading}: {each.subject}: {each.text}"
+            for each in inventory.differences
+            if each.effect == effect
         )
-    for item in made.of("create", "update", "keep"):
+    for item in migration.of("create", "update", "keep"):
         yield from (f"warning: {_name(item)}: {each}" for each in item.warnings if is_about_service(each))
-    for reason, items in _by_reason(made.of("skip")):
+    for reason, items in _by_reason(migration.of("skip")):
         yield f"not copied: {format_names([_name(item) for item in items])}: {reason}"
-    for item in made.of("refuse"):
+    for item in migration.of("refuse"):
         yield f"cannot be copied: {_name(item)}: {item.reason}"
-    for kind, (count, reason) in sorted(found.left.items()):
+    for kind, (count, reason) in sorted(inventory.left.items()):
         if count:
             yield f"{'not copied' if reason == COMPUTED else 'cannot be copied'}: {count} {kind}: {reason}"
-    for kind, reason in sorted(found.denied.items()):
+    for kind, reason in sorted(inventory.denied.items()):
         yield f"cannot be copied: {kind}: {reason}"
 
 
@@ -235,16 +238,18 @@ def _name(item: Item) -> str:
     return f"{key.kind} {key.mesh}/{key.name}" if key.mesh else f"{key.kind} {key.name}"
 
 
-def breaking_changes(found: Inventory, made: Migration) -> int:
+def breaking_changes(inventory: Inventory, migration: Migration) -> int:
     """Return how many differences would make requests fail or escape a policy, including refused translations."""
-    translations = {key_of(each) for each in found.documents if TRANSLATED_FROM in (each.get("labels") or {})}
-    refused = sum(item.key in translations for item in made.of("refuse"))
-    return refused + sum(each.effect == "breaks" for each in found.differences)
+    translations = {
+        key_of(each) for each in inventory.documents if TRANSLATED_FROM in (each.get("labels") or {})
+    }
+    refused = sum(item.key in translations for item in migration.of("refuse"))
+    return refused + sum(each.effect == "breaks" for each in inventory.differences)
 
 
-def may_write(flags: MigrateFlags, found: Inventory, made: Migration) -> bool:
+def may_write(flags: MigrateFlags, inventory: Inventory, migration: Migration) -> bool:
     """Return whether the operator confirms the plan. Raises CommandError for --yes alone if it has breaking changes."""
-    if (count := breaking_changes(found, made)) and not flags.allow_breaking_changes:
+    if (count := breaking_changes(inventory, migration)) and not flags.allow_breaking_changes:
         text = f"the plan has {count} breaking changes; resolve them at the source, or accept them with {BREAKING_FLAG}"
         if flags.yes:
             raise CommandError(f"nothing was written: {text}")
@@ -253,24 +258,24 @@ def may_write(flags: MigrateFlags, found: Inventory, made: Migration) -> bool:
     return confirm_write(flags.yes)
 
 
-def is_incomplete(found: Inventory, made: Migration) -> bool:
+def is_incomplete(inventory: Inventory, migration: Migration) -> bool:
     """Return whether something that belongs to this control plane could not be copied."""
-    left = any(count and reason != COMPUTED for count, reason in found.left.values())
-    return bool(made.of("refuse") or found.denied or left or breaking_changes(found, made))
+    left = any(count and reason != COMPUTED for count, reason in inventory.left.values())
+    return bool(migration.of("refuse") or inventory.denied or left or breaking_changes(inventory, migration))
 
 
 # --- the report ---------------------------------------------------------------------------
 
 
-def report_lines(found: Inventory, made: Migration, outcome: Outcome) -> Iterator[str]:
+def report_lines(inventory: Inventory, migration: Migration, outcome: Outcome) -> Iterator[str]:
     """Yield what was done, and what remains to be done by hand."""
-    kept, skipped = len(made.of("keep")), len(made.of("skip"))
+    kept, skipped = len(migration.of("keep")), len(migration.of("skip"))
     yield f"report: {outcome.written} written in {pluralize(outcome.transactions, 'transaction')}, {kept} unchanged"
-    yield f"{skipped} not copied, {len(made.of('refuse'))} could not be copied"
+    yield f"{skipped} not copied, {len(migration.of('refuse'))} could not be copied"
     yield from (f"failed: a transaction of {count} resources: {reason}" for count, reason in outcome.failed)
     if outcome.differing:
         yield f"differing: {outcome.differing} resources were changed by another client since they were written"
     elif not outcome.failed:
         yield "verified: everything that was written is identical to the source"
-    if is_incomplete(found, made):
+    if is_incomplete(inventory, migration):
         yield "see the plan above for what could not be copied"

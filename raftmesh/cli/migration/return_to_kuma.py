@@ -77,9 +77,9 @@ def copy_back(flags: MigrateFlags, source: Client, target: Client) -> Result:
     return Result(1 if failed else 0, plan)
 
 
-def _for_kubectl(found: GlobalInventory, changes: Sequence[Change], directory: Path | None) -> int:
+def _for_kubectl(inventory: GlobalInventory, changes: Sequence[Change], directory: Path | None) -> int:
     """Write the changes as manifests, and print the commands that apply them. Returns the exit status."""
-    there = {key_of(document): document for document in found.own.documents}
+    there = {key_of(document): document for document in inventory.own.documents}
     kubectl_files.check_names(sorted({*there, *(change.key for change in changes)}))
     if directory is None:
         raise CommandError(
@@ -90,13 +90,13 @@ def _for_kubectl(found: GlobalInventory, changes: Sequence[Change], directory: P
     def stored(action: str) -> Iterator[kubectl_files.Manifest]:
         for key in (change.key for change in changes if change.action == action):
             document = _document(decode(there[key]), _COMPUTED_ON_KUBERNETES)
-            yield kubectl_files.manifest_of(document, found.namespace)
+            yield kubectl_files.manifest_of(document, inventory.namespace)
 
     # Secrets come first: Kuma generates the CA and the keys of a Mesh that has none.
     new = sorted((each.new for each in changes if each.new), key=lambda each: each["type"] != "Secret")
     files = {
         kubectl_files.BEFORE: list(stored("update")),
-        kubectl_files.CHANGED: [kubectl_files.manifest_of(each, found.namespace) for each in new],
+        kubectl_files.CHANGED: [kubectl_files.manifest_of(each, inventory.namespace) for each in new],
         kubectl_files.DELETED: [kubectl_files.reference_to(each) for each in stored("delete")],
     }
     commands = kubectl_files.write_files(directory, files)
@@ -133,11 +133,11 @@ def _name(change: Change) -> str:
     return f"{key.kind} {key.mesh}/{key.name}" if key.mesh else f"{key.kind} {key.name}"
 
 
-def _own(target: Client, found: GlobalInventory, progress: Progress) -> list[Resource]:
+def _own(target: Client, inventory: GlobalInventory, progress: Progress) -> list[Resource]:
     """What this Global has of the kinds that the source has, without copies from zones."""
     resources = []
     for kind in KINDS.values():
-        if kind.name not in found.own.kinds or kind.name in found.own.denied or kind.read_only:
+        if kind.name not in inventory.own.kinds or kind.name in inventory.own.denied or kind.read_only:
             continue
         progress.show(f"reading {kind.path} here")
         resources += [decode(document) for document in target.items(f"/{kind.path}")]
@@ -146,10 +146,10 @@ def _own(target: Client, found: GlobalInventory, progress: Progress) -> list[Res
     ]
 
 
-def changes_of(found: GlobalInventory, here: Sequence[Resource]) -> Iterator[Change]:
+def changes_of(inventory: GlobalInventory, here: Sequence[Resource]) -> Iterator[Change]:
     """Yield the changes that make the source equal to this Global, in an order in which they can be written."""
-    there = {key_of(document): _decoded(document) for document in found.own.documents}
-    computed = _COMPUTED_ON_KUBERNETES if found.namespace else _COMPUTED
+    there = {key_of(document): _decoded(document) for document in inventory.own.documents}
+    computed = _COMPUTED_ON_KUBERNETES if inventory.namespace else _COMPUTED
     documents = {resource.key: _document(resource, computed) for resource in here}
     for document in in_order(documents.values()):
         key = key_of(document)
@@ -161,7 +161,7 @@ def changes_of(found: GlobalInventory, here: Sequence[Resource]) -> Iterator[Cha
             yield Change("update", key, _with_computed_labels(document, old))
     own = [
         document
-        for document in found.own.documents
+        for document in inventory.own.documents
         if there[key_of(document)] is not None and not document["name"].startswith(_SECRETS_OF_LINKS)
     ]
     for document in reversed(in_order(own)):

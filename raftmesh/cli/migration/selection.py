@@ -57,29 +57,29 @@ class Migration:
         return [item for item in self.items if item.action in actions]
 
 
-def plan(target: Client, found: Inventory, report: Callable[[str], None]) -> Migration:
+def plan(target: Client, inventory: Inventory, report: Callable[[str], None]) -> Migration:
     """Plan an action for each resource, by dry runs. Raises CommandError if the target cannot do them."""
     migration = Migration()
     present = {mesh["name"]: mesh for mesh in target.items("/meshes")}
     wanted: list[Document] = []
-    for document in found.documents:
-        if reason := _skip_reason(document, found):
+    for document in inventory.documents:
+        if reason := _skip_reason(document, inventory):
             migration.items.append(Item(key_of(document), "skip", reason))
         else:
             wanted.append(document)
-    if found.is_taken_over:
+    if inventory.is_taken_over:
         operations = [takeover_operation(each) for each in in_order(wanted)]
     else:
         documents = (
-            _for_proxy(each) if key_of(each) in found.self_registered else each
+            _for_proxy(each) if key_of(each) in inventory.self_registered else each
             for each in arrange_documents(wanted)
         )
         operations = [{"op": "put", "resource": copy_document(each, present)} for each in documents]
     meshes = [each for each in operations if each["resource"]["type"] == "Mesh"]
     for batch in batches(operations, count_max=DRY_RUN_BATCH):
-        report(f"planning {len(migration.items)} of {len(found.documents)}")
+        report(f"planning {len(migration.items)} of {len(inventory.documents)}")
         migration.items += _planned(target, batch, [mesh for mesh in meshes if mesh not in batch])
-    migration.only_here = list(_only_here(target, found))
+    migration.only_here = list(_only_here(target, inventory))
     return migration
 
 
@@ -87,19 +87,21 @@ def _for_proxy(document: Document) -> Document:
     return document | {"labels": {**(document.get("labels") or {}), FOR_PROXY: "true"}}
 
 
-def _only_here(target: Client, found: Inventory) -> Iterator[ResourceKey]:
-    there = {key_of(document) for document in found.documents}
+def _only_here(target: Client, inventory: Inventory) -> Iterator[ResourceKey]:
+    there = {key_of(document) for document in inventory.documents}
     meshes = {key.name for key in there if key.kind == "Mesh"}
     for kind in KINDS.values():
-        is_proxy = kind.name in INSIGHT_OF_KIND and not found.is_taken_over
-        is_listed = kind.is_policy or is_proxy or (found.is_taken_over and _is_for_zones(kind))
-        for document in target.items(f"/{kind.path}") if is_listed and kind.name not in found.denied else ():
+        is_proxy = kind.name in INSIGHT_OF_KIND and not inventory.is_taken_over
+        is_listed = kind.is_policy or is_proxy or (inventory.is_taken_over and _is_for_zones(kind))
+        for document in (
+            target.items(f"/{kind.path}") if is_listed and kind.name not in inventory.denied else ()
+        ):
             key = key_of(document)
             if is_proxy and FOR_PROXY not in (document.get("labels") or {}):
                 continue
-            if found.is_taken_over and (document.get("labels") or {}).get(ORIGIN) == "zone":
+            if inventory.is_taken_over and (document.get("labels") or {}).get(ORIGIN) == "zone":
                 continue  # of a zone, which the source may know, too
-            if key not in there and (found.is_taken_over or is_proxy or key.mesh in meshes):
+            if key not in there and (inventory.is_taken_over or is_proxy or key.mesh in meshes):
                 yield key
 
 
@@ -115,16 +117,16 @@ def key_of(document: Mapping[str, Any]) -> ResourceKey:
     return ResourceKey(kind.name, document.get("mesh", "") if kind.scope == "mesh" else "", document["name"])
 
 
-def _skip_reason(document: Document, found: Inventory) -> str:
+def _skip_reason(document: Document, inventory: Inventory) -> str:
     """Why a resource is not to be copied; "" if it is."""
     origin = (document.get("labels") or {}).get(ORIGIN)
     if document["type"] == "GlobalSecret" and document["name"] in OWN_CAS:
         return "each control plane has its own"
-    if document["type"] == "Zone" and found.mode == "zone" and document["name"] == found.zone:
+    if document["type"] == "Zone" and inventory.mode == "zone" and document["name"] == inventory.zone:
         return "each zone has its own"
-    if found.mode == "global" and origin == "zone" and document["type"] != "Zone":
+    if inventory.mode == "global" and origin == "zone" and document["type"] != "Zone":
         return "belongs to a zone, which synchronises it"
-    if found.federated and origin == "global":
+    if inventory.federated and origin == "global":
         return "belongs to Global, which synchronises it"
     return ""
 
@@ -201,13 +203,13 @@ class Outcome(NamedTuple):
 
 
 def write(
-    target: Client, made: Migration, headers: Mapping[str, str], report: Callable[[str], None]
+    target: Client, migration: Migration, headers: Mapping[str, str], report: Callable[[str], None]
 ) -> Outcome:
     """Write the planned resources in transactions, then verify them by a dry run.
 
     The signing keys of user tokens come last, after the check: they may invalidate the caller's token.
     """
-    operations = [item.operation for item in made.of("create", "update") if item.operation is not None]
+    operations = [item.operation for item in migration.of("create", "update") if item.operation is not None]
     ends = [each for each in operations if is_user_key(each)]
     written, transactions = 0, 0
     failed: list[tuple[int, str]] = []

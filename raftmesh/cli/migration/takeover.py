@@ -136,32 +136,34 @@ def _print_plan(flags: MigrateFlags, takeover: Takeover, settings: dict[str, Any
 
 
 def _planned(
-    found: GlobalInventory, made: Migration, target: Client, settings: Mapping[str, Any]
+    inventory: GlobalInventory, migration: Migration, target: Client, settings: Mapping[str, Any]
 ) -> Takeover:
     index = target.call("GET", "/").body
-    is_same = not found.cluster_id or index.get("clusterId") == found.cluster_id
-    deletions = list(superfluous(target, found.own))
-    if found.is_alone:  # it needs Global's hostname generators, and other zones may use the rest
-        is_first = not _other_zones(found, target)
+    is_same = not inventory.cluster_id or index.get("clusterId") == inventory.cluster_id
+    deletions = list(superfluous(target, inventory.own))
+    if inventory.is_alone:  # it needs Global's hostname generators, and other zones may use the rest
+        is_first = not _other_zones(inventory, target)
         deletions = [key for key in deletions if is_first and key.kind != "HostnameGenerator"]
-    made.only_here = [
-        key for key in made.only_here if key not in deletions and key.mesh not in _meshes(deletions)
+    migration.only_here = [
+        key for key in migration.only_here if key not in deletions and key.mesh not in _meshes(deletions)
     ]
     return Takeover(
-        found,
-        made,
-        moves_of(found, target),
+        inventory,
+        migration,
+        moves_of(inventory, target),
         deletions,
-        "" if is_same else found.cluster_id,
+        "" if is_same else inventory.cluster_id,
         zone_address(target, settings),
     )
 
 
-def _other_zones(found: GlobalInventory, target: Client) -> list[str]:
+def _other_zones(inventory: GlobalInventory, target: Client) -> list[str]:
     """The zones that this control plane has served, besides those of the source."""
     links = target.items("/zone-links")
     return [
-        each["zone"] for each in links if each["zone"] not in found.zones and not each.get("awaitsTakeover")
+        each["zone"]
+        for each in links
+        if each["zone"] not in inventory.zones and not each.get("awaitsTakeover")
     ]
 
 

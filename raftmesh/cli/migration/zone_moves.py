@@ -37,10 +37,10 @@ class Move(NamedTuple):
         return not self.connected_here and (self.there.connected or self.there.since >= self.since_here)
 
 
-def moves_of(found: GlobalInventory, target: Client) -> list[Move]:
+def moves_of(inventory: GlobalInventory, target: Client) -> list[Move]:
     """Return the zones of the source, sorted by name."""
     here = {str(link.get("zone")): link for link in target.items("/zone-links")}
-    return [_move(zone, here.get(zone.name, {})) for _, zone in sorted(found.zones.items())]
+    return [_move(zone, here.get(zone.name, {})) for _, zone in sorted(inventory.zones.items())]
 
 
 def _move(there: ZoneThere, link: Mapping[str, Any]) -> Move:

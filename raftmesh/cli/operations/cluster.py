@@ -11,23 +11,27 @@ import json
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
 import click
 import yaml
+from msgspec.structs import replace
 
+from cp.net.api_types import ClusterMember, ClusterStatus
 from mesh.formats.durations import format_s
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.operations import held
-from raftmesh.cli.output import render, show
+from raftmesh.cli.output import render, show, warn
 from raftmesh.cli.parameters import DURATION, FILE, PATH, TABLE, flag, output_option, pass_flags
 from raftmesh.cli.tables import table
 from raftmesh.client.client import Client
 from raftmesh.client.contexts import ControlPlane, address_of
+from raftmesh.client.models import decode_response
 from raftstore.build import FIRST_RELEASE, FIRST_VERSION
 from raftstore.errors import StoreError
 from raftstore.membership import join_protocol
@@ -59,29 +63,28 @@ cluster.add_command(held.confirm)
 @connection_options
 def members(output: str, connection: Connection) -> None:
     """List the replicas, as one of them sees them."""
-    status = connection.client().call("GET", "/cluster").body
+    body = connection.client().call("GET", "/cluster").body
+    status = decode_response(body, ClusterStatus)
     if output != "table":
-        show(output, status, *(member["id"] for member in status["members"]))
+        show(output, body, *(member.id for member in status.members))
         return
-    rows = [_row(member, status) for member in status["members"]]
+    rows = [_row(member, status) for member in status.members]
     sys.stdout.write(table(("ID", "ADDRESS", "ROLE", "CONNECTED", "LOG", "PENDING"), rows))
-    if not status["hasQuorum"]:
-        print(
-            f"Warning: {status['id']} has no quorum; this is the last state that it received", file=sys.stderr
-        )
-    if status["readOnlyReason"]:
-        print(f"Warning: {status['id']} rejects writes: {status['readOnlyReason']}", file=sys.stderr)
-    if status.get("staleReason"):  # replicas before this release do not report it
-        print(f"Warning: {status['id']} does not serve new proxies: {status['staleReason']}", file=sys.stderr)
+    if not status.has_quorum:
+        warn(f"{status.id} has no quorum; this is the last state that it received")
+    if status.read_only_reason:
+        warn(f"{status.id} rejects writes: {status.read_only_reason}")
+    if status.stale_reason:
+        warn(f"{status.id} does not serve new proxies: {status.stale_reason}")
 
 
-def _row(member: dict[str, Any], status: dict[str, Any]) -> tuple[str, ...]:
+def _row(member: ClusterMember, status: ClusterStatus) -> tuple[str, ...]:
     """LOG is the last index known to be in a replica's log: its own, and on the leader everyone's."""
-    index = status["durableIndex"] if member["id"] == status["id"] else member["matchIndex"]
-    pending = {"voter": "becomes a voter", "removed": "is being removed"}.get(member["wanted"], "-")
-    connected = "yes" if member["connected"] else "no"
-    address = member["address"] or "-"
-    return member["id"], address, member["role"], connected, "-" if index is None else str(index), pending
+    index = status.durable_index if member.id == status.id else member.match_index
+    pending = {"voter": "becomes a voter", "removed": "is being removed"}.get(member.wanted, "-")
+    connected = "yes" if member.connected else "no"
+    address = member.address or "-"
+    return member.id, address, member.role, connected, "-" if index is None else str(index), pending
 
 
 # --- upgrades --------------------------------------------------------------------------------
@@ -92,25 +95,22 @@ def _row(member: dict[str, Any], status: dict[str, Any]) -> tuple[str, ...]:
 @connection_options
 def versions(output: str, connection: Connection) -> None:
     """Show the cluster version, and the release of each replica."""
-    status = connection.client().call("GET", "/cluster").body
+    body = connection.client().call("GET", "/cluster").body
     if output != "table":
-        sys.stdout.write(render(status, output))
+        sys.stdout.write(render(body, output))
         return
-    if "version" not in status:  # release 0.1.0, which runs only at the first version
-        status["version"] = FIRST_VERSION
-        own = next(member for member in status["members"] if member["id"] == status["id"])
-        own |= {"release": FIRST_RELEASE, "version": FIRST_VERSION}
-        print(
-            f"Warning: {status['id']} does not know the releases of others; ask an upgraded replica",
-            file=sys.stderr,
-        )
+    status = decode_response(body, ClusterStatus)
+    replicas, version = status.members, status.version or FIRST_VERSION
+    if not status.version:  # release 0.1.0, which runs only at the first version
+        own = partial(replace, release=FIRST_RELEASE, version=FIRST_VERSION)
+        replicas = [own(each) if each.id == status.id else each for each in replicas]
+        warn(f"{status.id} does not know the releases of others; ask an upgraded replica")
     rows = [
-        (each["id"], each["role"], each.get("release") or "unknown", str(each.get("version") or "unknown"))
-        for each in status["members"]
+        (each.id, each.role, each.release or "unknown", str(each.version or "unknown")) for each in replicas
     ]
-    print(f"Cluster version: {status['version']}\nLeader: {status['leader'] or 'none'}")
+    print(f"Cluster version: {version}\nLeader: {status.leader or 'none'}")
     sys.stdout.write(table(("ID", "ROLE", "RELEASE", "NEWEST VERSION"), rows))
-    if any((each.get("version") or 0) > status["version"] for each in status["members"]):
+    if any((each.version or 0) > version for each in replicas):
         print("The upgrade is not finished: upgrade all replicas, then run `raftmesh cluster finish-upgrade`")
 
 
@@ -120,9 +120,9 @@ def versions(output: str, connection: Connection) -> None:
 def finish(output: str, connection: Connection) -> None:
     """Raise the cluster version; older releases are then refused."""
     client = connection.client()
-    status = client.call("GET", "/cluster").body
-    if "version" not in status:
-        raise CommandError(f"{status['id']} runs raftmesh {FIRST_RELEASE}: upgrade all replicas first")
+    status = decode_response(client.call("GET", "/cluster").body, ClusterStatus)
+    if not status.version:
+        raise CommandError(f"{status.id} runs raftmesh {FIRST_RELEASE}: upgrade all replicas first")
     response = client.call("POST", "/cluster/finish-upgrade").body
     if response["version"] == response["previousVersion"]:
         show(output, response, f"the cluster is already at version {response['version']}")
@@ -195,9 +195,9 @@ def transfer(node_id: str, output: str, connection: Connection) -> None:
     show(output, {"leader": node_id}, f"{node_id} is the leader")
 
 
-def _print_outcome(output: str, answer: dict[str, Any], done: str) -> None:
-    pending = answer.get("pending")
-    show(output, answer, f"accepted, in progress: {pending}" if pending else done)
+def _print_outcome(output: str, response: dict[str, Any], done: str) -> None:
+    pending = response.get("pending")
+    show(output, response, f"accepted, in progress: {pending}" if pending else done)
 
 
 # --- joining ---------------------------------------------------------------------------------
@@ -265,16 +265,16 @@ def join_cluster(flags: JoinFlags, output: str) -> None:
     )
     client = Client(api, timeout_s=flags.timeout_s)
     try:
-        found, key = join_protocol.parse_token(flags.token), new_ec_key()
+        parsed, key = join_protocol.parse_token(flags.token), new_ec_key()
         if (flags.tls_dir / f"{flags.node_id}.key").exists():
             raise CommandError(
                 f"--tls-dir {flags.tls_dir}: already has a key of {flags.node_id}; use another directory"
             )
-        request = join_protocol.make_request(found, flags.node_id, flags.address, key)
+        request = join_protocol.make_request(parsed, flags.node_id, flags.address, key)
         response = client.call("POST", "/cluster/join", body=request).body
         if not isinstance(response, dict):
             raise CommandError("--cp-address: not a raftmesh control plane API")
-        ca, certificate, voters = join_protocol.check_response(found, flags.node_id, key, response)
+        ca, certificate, voters = join_protocol.check_response(parsed, flags.node_id, key, response)
         shared = json.loads(response.get("settings") or "{}")
         save_node(flags.tls_dir, flags.node_id, ca, certificate, private_pem(key))
     except (StoreError, OSError) as error:

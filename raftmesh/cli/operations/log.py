@@ -52,22 +52,22 @@ def verify_command(data_dir: Path, output: str) -> None:
     show(output, document, *_verified_lines(report))
 
 
-def _verified_lines(found: offline_recovery.Found) -> Iterator[str]:
-    log = found.log
-    yield (f"node {found.node_id} of cluster {found.cluster_id}: the data is intact")
+def _verified_lines(report: offline_recovery.Found) -> Iterator[str]:
+    log = report.log
+    yield (f"node {report.node_id} of cluster {report.cluster_id}: the data is intact")
     entries = f"entries {log.first_index} to {log.last_index}" if log.last_index else "no entries"
     yield (
         f"log: {pluralize(log.segments, 'segment')}, {pluralize(log.records, 'record')}, {entries}, "
         f"committed to {log.commit_index}"
     )
-    term, index = found.last
+    term, index = report.last
     yield (f"last entry: {index} of term {term}")
     yield (f"elections: term {log.term}, vote {log.vote or 'none'}")
-    for header in found.snapshots:
+    for header in report.snapshots:
         yield (f"snapshot at {header.index}: {header.records} records, voters {', '.join(header.voters)}")
     if log.torn:
         yield (f"torn tail: the last write was interrupted and will be truncated: {log.torn}")
-    if found.recovering:
+    if report.recovering:
         yield ("the replica is being rebuilt from its peers, and does not vote until that is complete")
 
 

@@ -197,14 +197,14 @@ def _compared(flags: JoinFlags, sides: Sides) -> Comparison:
     return comparison
 
 
-def _lines(made: Comparison) -> Iterator[str]:
-    for each in made.missing:
+def _lines(comparison: Comparison) -> Iterator[str]:
+    for each in comparison.missing:
         yield f"copied to Global: {_named(each['type'], each.get('mesh', ''), each['name'])}"
-    for differing in made.differing:
+    for differing in comparison.differing:
         yield f"differs on Global: {_named(*differing[:3])}: {differing.effect}"
-    if any(each["name"].startswith(TOKEN_KEY) for each in made.missing):
+    if any(each["name"].startswith(TOKEN_KEY) for each in comparison.missing):
         yield "tokens of this zone become valid in all zones; rotate their signing keys on Global afterwards"
-    if not made.missing and not made.differing:
+    if not comparison.missing and not comparison.differing:
         yield "Global has everything that the proxies of this zone need"
 
 
@@ -215,7 +215,7 @@ def _named(kind: str, mesh: str, name: str) -> str:
 # --- the steps -------------------------------------------------------------------------------
 
 
-def _connect(flags: JoinFlags, sides: Sides, made: Comparison) -> int:
+def _connect(flags: JoinFlags, sides: Sides, comparison: Comparison) -> int:
     """Returns the number of resources that were copied to Global."""
     body: Document = {
         "addresses": list(flags.addresses or _addresses(sides)),
@@ -226,7 +226,7 @@ def _connect(flags: JoinFlags, sides: Sides, made: Comparison) -> int:
     }
     sides.zone.call("POST", "/global-link/check", body=body)
     print(f"{sides.name} reaches Global at {', '.join(body['addresses'])}, and is admitted")
-    documents = [*made.missing, *(made.replacing if flags.prefer == "zone" else ())]
+    documents = [*comparison.missing, *(comparison.replacing if flags.prefer == "zone" else ())]
     _copy(sides, documents)
     print(f"copied {pluralize(len(documents), 'resource')} to Global")
     if not sides.is_kuma:  # an earlier release has no such path, and needs no confirmation

@@ -91,15 +91,15 @@ def changes(flags: PermissionFlags) -> dict[str, Any]:
         "maxResources": flags.max_resources,
         "maxBytes": flags.max_bytes,
     }
-    found = {name: value for name, value in given.items() if value is not None}
-    if not found:
+    changed = {name: value for name, value in given.items() if value is not None}
+    if not changed:
         raise CommandError("no permission is given; see `raftmesh zone allow --help`")
-    if found.get("withoutToken") and not found.get("from"):
+    if changed.get("withoutToken") and not changed.get("from"):
         raise CommandError(
             "--without-token: requires --from CIDR, the addresses of the zone's control plane; otherwise anyone who "
             "can reach the KDS port would get the keys and CAs of all meshes"
         )
-    return found
+    return changed
 
 
 def lines(permissions: Mapping[str, Any]) -> Iterator[str]:

@@ -121,16 +121,16 @@ def _target(splits: Sequence[Split]) -> Draft:
 # --- filters -------------------------------------------------------------------------------------
 
 
-def _request_headers(draft: Draft, found: Mapping[str, Any], prefix: str) -> None:
-    modifier = found.get("requestHeaderModifier") or {}
+def _request_headers(draft: Draft, config: Mapping[str, Any], prefix: str) -> None:
+    modifier = config.get("requestHeaderModifier") or {}
     _headers(draft, modifier, "request")
     hosts = [header["value"] for header in modifier.get("set") or () if header["name"].lower() == HOST]
     if hosts and "route" in draft:
         draft["route"]["host_rewrite_literal"] = hosts[-1]
 
 
-def _response_headers(draft: Draft, found: Mapping[str, Any], prefix: str) -> None:
-    _headers(draft, found.get("responseHeaderModifier") or {}, "response")
+def _response_headers(draft: Draft, config: Mapping[str, Any], prefix: str) -> None:
+    _headers(draft, config.get("responseHeaderModifier") or {}, "response")
 
 
 def _headers(draft: Draft, modifier: Mapping[str, Any], side: str) -> None:
@@ -164,8 +164,8 @@ _REDIRECT_CODES = {
 }
 
 
-def _redirect(draft: Draft, found: Mapping[str, Any], prefix: str) -> None:
-    redirect = found["requestRedirect"]
+def _redirect(draft: Draft, config: Mapping[str, Any], prefix: str) -> None:
+    redirect = config["requestRedirect"]
     action: Draft = {"response_code": _REDIRECT_CODES[redirect.get("statusCode", 302)]}
     if scheme := redirect.get("scheme"):
         action["scheme_redirect"] = scheme
@@ -178,8 +178,8 @@ def _redirect(draft: Draft, found: Mapping[str, Any], prefix: str) -> None:
     draft["redirect"] = action
 
 
-def _rewrite(draft: Draft, found: Mapping[str, Any], prefix: str) -> None:
-    rewrite = found["urlRewrite"]
+def _rewrite(draft: Draft, config: Mapping[str, Any], prefix: str) -> None:
+    rewrite = config["urlRewrite"]
     action = draft.get("route")
     if action is None:
         return

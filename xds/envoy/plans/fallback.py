@@ -10,6 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.policy.matching.proxy import proxy_in
 from xds.engine import Context, Query, derivation
 from xds.envoy.plans.patched import patched_resource
@@ -25,7 +26,7 @@ from xds.model.zone_proxy import ZoneListener
 @derivation
 def current_permissions(ctx: Context, mesh: str, name: str, client: Client) -> dict[int, str]:
     """Return the permissions at each port of a Dataplane. A port is left out if they differ between its addresses."""
-    resource, sets = ctx.get("Dataplane", mesh, name), proxy_sets(ctx, mesh, name, client.shadow)
+    resource, sets = DATAPLANE.get(ctx, mesh, name), proxy_sets(ctx, mesh, name, client.shadow)
     if resource is None or sets is None:
         return {}
     by_port: dict[int, set[str]] = {}

@@ -91,8 +91,10 @@ def outbound_groups(
     only reaches the destinations that it declares. binds: it has the destinations of a transparent proxy without
     redirection."""
     # Envoy refuses a second listener on an address: inbounds take precedence, then the first outbound.
-    taken = {(found.address, found.port) for found in facts.inbounds}
-    if declared := tuple(found for found in facts.outbounds if (found.address, found.port) not in taken):
+    taken = {(inbound.address, inbound.port) for inbound in facts.inbounds}
+    if declared := tuple(
+        inbound for inbound in facts.outbounds if (inbound.address, inbound.port) not in taken
+    ):
         yield declared_outbounds.query(profile, _origin(facts), declared)
     proxying = facts.redirection if binds else facts.transparent
     if proxying is None:
@@ -162,17 +164,17 @@ def reach_of(
     return Reach(proxying.reachable_services or None, resources)
 
 
-def _declared(ctx: Context, profile: Profile, origin: Pairs, found: OutboundFacts) -> Query | None:
+def _declared(ctx: Context, profile: Profile, origin: Pairs, declared: OutboundFacts) -> Query | None:
     """The derivation for a declared outbound; None if its destination does not exist."""
-    if not found.kind and dict(found.tags).get(MESH_TAG, profile.mesh) != profile.mesh:
-        return cross_mesh_items.query(profile, found.tags, found.address, found.port)
-    if not found.kind:
-        return service_items.query(profile, found.tags, found.address, found.port)
-    for kind, name in _targets(ctx, profile.mesh, origin, found.kind, found.name, found.labels):
+    if not declared.kind and dict(declared.tags).get(MESH_TAG, profile.mesh) != profile.mesh:
+        return cross_mesh_items.query(profile, declared.tags, declared.address, declared.port)
+    if not declared.kind:
+        return service_items.query(profile, declared.tags, declared.address, declared.port)
+    for kind, name in _targets(ctx, profile.mesh, origin, declared.kind, declared.name, declared.labels):
         target = destination(ctx, kind, profile.mesh, name)
-        port = target.port(found.ref_port) if target is not None else None
+        port = target.port(declared.ref_port) if target is not None else None
         if port is not None:
-            return outbound_items.query(profile, kind, name, port.number, found.address, found.port)
+            return outbound_items.query(profile, kind, name, port.number, declared.address, declared.port)
     return None
 
 

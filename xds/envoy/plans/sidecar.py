@@ -84,12 +84,14 @@ def sidecar_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPla
 @derivation
 def _outline(ctx: Context, mesh: str, name: str, client: Client) -> _Outline | None:
     """A derivation of its own, so that a policy for inbounds does not repeat it."""
-    found = dataplane_facts(ctx, mesh, name)
+    dataplane = dataplane_facts(ctx, mesh, name)
     settings = mesh_facts(ctx, mesh)
     sets = proxy_sets(ctx, mesh, name, client.shadow)
-    if found is None or settings is None or sets is None:
+    if dataplane is None or settings is None or sets is None:
         return None
-    facts = found.with_bound_outbounds() if client.binds_outbounds else found.redirected(client.redirect)
+    facts = (
+        dataplane.with_bound_outbounds() if client.binds_outbounds else dataplane.redirected(client.redirect)
+    )
     spiffe = spiffe_of(ctx, mesh, name, client.zone)
     security = security_of(ctx, mesh, spiffe, client.unified)
     policies = proxy_policies(ctx, sets, client.unified)
@@ -247,9 +249,11 @@ def _plain_ports(
     if security is None or security.accepts_plain:
         return _PlainPorts(None)
     modes = zip(facts.inbounds, policies.tls, strict=False)
-    strict = [found for found, configs in modes if not meshtls.is_permissive(configs, security.permissive)]
-    declared = {found.port for found in facts.inbounds}
-    closed = {port for found in strict for port in (found.port, found.service_port)}
+    strict = [
+        inbound for inbound, configs in modes if not meshtls.is_permissive(configs, security.permissive)
+    ]
+    declared = {inbound.port for inbound in facts.inbounds}
+    closed = {port for inbound in strict for port in (inbound.port, inbound.service_port)}
     is_permissive = len(strict) < len(facts.inbounds) and meshtls.is_permissive(
         policies.proxy_tls, security.permissive
     )

@@ -58,18 +58,25 @@ def egress_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPlan
     chains: list[Chain] = []
     items: list[Item] = []
     identities: list[Identity] = []
-    for found in MESH.list(ctx, ""):
-        security = security_of(ctx, found.name, None, client.unified)
+    for mesh_resource in MESH.list(ctx, ""):
+        security = security_of(ctx, mesh_resource.name, None, client.unified)
         if security is None:
             continue
         if security.trusts_spiffe_ids:  # each mesh has a bundle of its own
-            security = replace(security, ca_secret=f"{security.ca_secret}_{found.name}")
-            items.append(Item(SECRET, security.ca_secret, trust_bundle.query(found.name, security.ca_secret)))
-        secrets = (security.identity_secret, naming.ca_secret_name(found.name, unified=client.unified))
-        identities.append(Identity(found.name, name, *secrets, (external_service.EGRESS_SERVICE,), ()))
+            security = replace(security, ca_secret=f"{security.ca_secret}_{mesh_resource.name}")
+            items.append(
+                Item(SECRET, security.ca_secret, trust_bundle.query(mesh_resource.name, security.ca_secret))
+            )
+        secrets = (
+            security.identity_secret,
+            naming.ca_secret_name(mesh_resource.name, unified=client.unified),
+        )
+        identities.append(
+            Identity(mesh_resource.name, name, *secrets, (external_service.EGRESS_SERVICE,), ())
+        )
         for of_mesh, found_items in (
-            external_exits(ctx, found.name, zone, client, security),
-            remote_exits(ctx, found.name, zone, client.unified),
+            external_exits(ctx, mesh_resource.name, zone, client, security),
+            remote_exits(ctx, mesh_resource.name, zone, client.unified),
         ):
             chains.extend(of_mesh)
             items.extend(found_items)

@@ -42,8 +42,8 @@ def ingress_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPla
     zone = zone_of_proxy(resource) or client.zone
     chains: list[Chain] = []
     items: list[Item] = []
-    for found in MESH.list(ctx, ""):
-        of_mesh, clusters = mesh_chains(ctx, found.name, zone, client.unified)
+    for mesh_resource in MESH.list(ctx, ""):
+        of_mesh, clusters = mesh_chains(ctx, mesh_resource.name, zone, client.unified)
         chains.extend(of_mesh)
         items.extend(clusters)
     return ProxyPlan((*own_items(ctx, resource, zone, client, chains), *items), ())

@@ -188,8 +188,8 @@ def has_source_address(backend: Mapping[str, Any]) -> bool:
     if backend.get("type") == "OpenTelemetry":
         is_default = (backend.get("openTelemetry") or {}).get("body") is None
     else:
-        found = (backend.get(str(backend.get("type")).lower()) or {}).get("format") or {}
-        is_default = found.get("type") != "Json" and not found.get("plain")
+        log_format = (backend.get(str(backend.get("type")).lower()) or {}).get("format") or {}
+        is_default = log_format.get("type") != "Json" and not log_format.get("plain")
     return is_default or "%KUMA_SOURCE_ADDRESS" in text_of(backend)
 
 
@@ -258,37 +258,37 @@ def file_logger(path: str, fields: Draft) -> Draft:
     return named_extension("envoy.access_loggers.file", FILE, {"path": path, "log_format": fields})
 
 
-def log_format(found: Format | None, default_format: str, values: Values) -> Draft:
+def log_format(configured: Format | None, default_format: str, values: Values) -> Draft:
     """Return a SubstitutionFormatString."""
-    if found is not None and found.type == "Json":
-        draft: Draft = {"json_format": Fields(_json(found, values))}
+    if configured is not None and configured.type == "Json":
+        draft: Draft = {"json_format": Fields(_json(configured, values))}
     else:
-        text = plain_text(found, default_format, values)
+        text = plain_text(configured, default_format, values)
         draft = {"text_format_source": {"inline_string": text}}
-    return draft | _omission(found)
+    return draft | _omission(configured)
 
 
-def wrapped_format(address: str, found: Format | None, default_format: str, values: Values) -> Draft:
+def wrapped_format(address: str, configured: Format | None, default_format: str, values: Values) -> Draft:
     """Return a SubstitutionFormatString that also contains the collector, for the runner."""
     message = (
-        _json(found, values)
-        if found is not None and found.type == "Json"
-        else plain_text(found, default_format, values)
+        _json(configured, values)
+        if configured is not None and configured.type == "Json"
+        else plain_text(configured, default_format, values)
     )
-    return {"json_format": Fields({"address": address, "message": message})} | _omission(found)
+    return {"json_format": Fields({"address": address, "message": message})} | _omission(configured)
 
 
-def _omission(found: Format | None) -> Draft:
-    return {"omit_empty_values": True} if found is not None and found.omit_empty_values else {}
+def _omission(configured: Format | None) -> Draft:
+    return {"omit_empty_values": True} if configured is not None and configured.omit_empty_values else {}
 
 
-def _json(found: Format, values: Values) -> dict[str, str]:
-    return {item.key: fill_placeholders(item.value, values) for item in found.json or ()}
+def _json(configured: Format, values: Values) -> dict[str, str]:
+    return {item.key: fill_placeholders(item.value, values) for item in configured.json or ()}
 
 
-def plain_text(found: Format | None, default_format: str, values: Values) -> str:
+def plain_text(configured: Format | None, default_format: str, values: Values) -> str:
     """Return a format as one line."""
-    text = default_format if found is None or not found.plain else found.plain
+    text = default_format if configured is None or not configured.plain else configured.plain
     return fill_placeholders(text, values) + "\n"
 
 
@@ -310,17 +310,17 @@ def source_attributes(source: TelemetrySource) -> list[Draft]:
 
 
 def _otel_logger(
-    found: OpenTelemetryBackend, default_format: str, values: Values, source: TelemetrySource
+    backend: OpenTelemetryBackend, default_format: str, values: Values, source: TelemetrySource
 ) -> Draft:
-    cluster, collector = source.log_cluster(found.endpoint), otel_collector(found.endpoint)
+    cluster, collector = source.log_cluster(backend.endpoint), otel_collector(backend.endpoint)
     attributes = [
         {"key": attribute.key, "value": {"string_value": fill_placeholders(attribute.value, values)}}
-        for attribute in found.attributes or ()
+        for attribute in backend.attributes or ()
     ]
-    if found.body is None:
+    if backend.body is None:
         body: Draft = {"string_value": fill_placeholders(default_format, values)}
     else:
-        body = any_value(found.body, lambda text: fill_placeholders(text, values))
+        body = any_value(backend.body, lambda text: fill_placeholders(text, values))
     fields: Draft = {
         "body": body,
         "attributes": {"values": attributes},

@@ -62,20 +62,20 @@ def _edit(draft: Draft, config: PolicyConfig | None) -> None:
         cluster.set_panic_threshold(draft, number(detection.healthy_panic_threshold))
 
 
-def _outlier_detection(found: OutlierDetection) -> Draft:
+def _outlier_detection(config: OutlierDetection) -> Draft:
     draft: Draft = {}
-    if found.interval is not None:
-        draft["interval"] = duration(found.interval)
-    if found.base_ejection_time is not None:
-        draft["base_ejection_time"] = duration(found.base_ejection_time)
-    cluster.set_wrapped(draft, "max_ejection_percent", found.max_ejection_percent)
-    if found.split_external_and_local_errors is not None:
-        draft["split_external_local_origin_errors"] = found.split_external_and_local_errors
-    detectors = found.detectors or Detectors()
+    if config.interval is not None:
+        draft["interval"] = duration(config.interval)
+    if config.base_ejection_time is not None:
+        draft["base_ejection_time"] = duration(config.base_ejection_time)
+    cluster.set_wrapped(draft, "max_ejection_percent", config.max_ejection_percent)
+    if config.split_external_and_local_errors is not None:
+        draft["split_external_local_origin_errors"] = config.split_external_and_local_errors
+    detectors = config.detectors or Detectors()
     _consecutive(draft, detectors.total_failures, "consecutive_5xx")
     _consecutive(draft, detectors.gateway_failures, "consecutive_gateway_failure")
     _consecutive(draft, detectors.local_origin_failures, "consecutive_local_origin_failure")
-    if found.detectors is not None:
+    if config.detectors is not None:
         _success_rate(draft, detectors.success_rate)
         _failure_percentage(draft, detectors.failure_percentage)
     return draft

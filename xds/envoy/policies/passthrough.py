@@ -110,10 +110,10 @@ def _fits(match: Match, ip_version: int) -> bool:
 
 def _unambiguous(chains: Iterable[Draft]) -> list[Draft]:
     """The chains without duplicate conditions: a network can be written in several ways."""
-    found: dict[str, Draft] = {}
+    by_key: dict[str, Draft] = {}
     for chain in chains:
-        found.setdefault(repr(sorted(chain["filter_chain_match"].items())), chain)
-    return list(found.values())
+        by_key.setdefault(repr(sorted(chain["filter_chain_match"].items())), chain)
+    return list(by_key.values())
 
 
 def _let_servers_speak_first(draft: Draft, matches: Iterable[Match]) -> None:

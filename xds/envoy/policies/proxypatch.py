@@ -72,8 +72,10 @@ def concerns(change: Modification, type_url: str, origin: str) -> bool:
     whole = change.cluster if type_url == CLUSTER else change.listener if type_url == LISTENER else None
     parts = (change.network_filter, change.http_filter) if type_url == LISTENER else ()
     hosts = change.virtual_host if type_url in (LISTENER, ROUTE) else None
-    found = (None if whole is not None and whole.operation == "Add" else whole, *parts, hosts)
-    return any(mod is not None and (mod.match is None or mod.match.origin in (None, origin)) for mod in found)
+    matches = (None if whole is not None and whole.operation == "Add" else whole, *parts, hosts)
+    return any(
+        mod is not None and (mod.match is None or mod.match.origin in (None, origin)) for mod in matches
+    )
 
 
 def additions(config: PolicyConfig) -> Iterator[tuple[int, str, str, Json]]:
@@ -194,12 +196,12 @@ def _edit_filters(filters: list[Any], mod: FilterMod, message: str) -> None:
                     filters[index] = _patch_filter(existing, mod, message)
 
 
-def _patch_filter(found: Json, mod: FilterMod, message: str) -> Json:
+def _patch_filter(existing: Json, mod: FilterMod, message: str) -> Json:
     """Modify a filter: JSON patches apply to its configuration, values to the filter itself."""
     if mod.json_patches is not None:
-        config = apply(found.get("typedConfig", {}), [_operation(patch) for patch in mod.json_patches])
-        return found | {"typedConfig": config}
-    return _changed(found, mod, message)
+        config = apply(existing.get("typedConfig", {}), [_operation(patch) for patch in mod.json_patches])
+        return existing | {"typedConfig": config}
+    return _changed(existing, mod, message)
 
 
 # --- virtual hosts -------------------------------------------------------------------------------

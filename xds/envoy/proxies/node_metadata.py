@@ -65,7 +65,7 @@ def _otel(metadata: Mapping[str, Any]) -> tuple[OtelSettings, ...]:
     }
     if not present:
         return ()
-    errors = [fault.partition(".") for fault in _texts(sent, "validationErrors")]
+    errors = [error.partition(".") for error in _texts(sent, "validationErrors")]
     return tuple(
         OtelSettings(
             signal,

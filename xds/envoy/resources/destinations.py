@@ -176,11 +176,13 @@ def service_items(
     return (*_listener_items(outbound), *backends.items())
 
 
-def _source(profile: Profile, policies: KindConfigs, found: Iterable[routes.Route]) -> TelemetrySource | None:
+def _source(
+    profile: Profile, policies: KindConfigs, http_routes: Iterable[routes.Route]
+) -> TelemetrySource | None:
     """The client's identity, if the listener of a destination with these configs and routes logs or traces."""
     if profile.source is None or profile.proxy:
         return profile.source
-    configs = (policies, *(route.configs for route in found))
+    configs = (policies, *(route.configs for route in http_routes))
     return profile.source if any(meshaccesslog.KIND.name in dict(each) for each in configs) else None
 
 
@@ -190,9 +192,11 @@ def _listener_items(outbound: Outbound) -> Iterator[Item]:
         yield Item(ROUTE, outbound.name, outbound_routes.query(outbound))
 
 
-def _uses(own: routes.Split, found: Iterable[routes.Route], splits: Iterable[routes.Split] | None) -> bool:
+def _uses(
+    own: routes.Split, http_routes: Iterable[routes.Route], splits: Iterable[routes.Split] | None
+) -> bool:
     """Whether any route leads to the destination itself."""
-    of_routes = (split for route in found for split in route.splits)
+    of_routes = (split for route in http_routes for split in route.splits)
     return any(split.cluster == own.cluster for split in (of_routes if splits is None else splits))
 
 

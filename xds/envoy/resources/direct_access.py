@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.resource import SERVICE_TAG
 from xds.encode import encode
 from xds.engine import Context, derivation
@@ -55,7 +56,7 @@ def direct_items(
 
 def _addresses(ctx: Context, mesh: str, own: str, service: str) -> Iterator[tuple[str, int]]:
     if service == ANY_SERVICE:
-        for resource in ctx.list("Dataplane", mesh):
+        for resource in DATAPLANE.list(ctx, mesh):
             facts = dataplane_facts(ctx, mesh, resource.name)
             if facts is not None and resource.name != own:
                 yield from ((i.advertised, i.port) for i in facts.inbounds if i.ready)

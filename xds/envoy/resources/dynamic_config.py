@@ -146,8 +146,13 @@ def _text(document: Any) -> str:
     return json.dumps(document, separators=(",", ":"), ensure_ascii=False)
 
 
-def _application(found: Any) -> dict[str, Any]:
-    document = {"name": found.name, "address": found.address, "port": found.port, "path": found.path}
+def _application(application: Any) -> dict[str, Any]:
+    document = {
+        "name": application.name,
+        "address": application.address,
+        "port": application.port,
+        "path": application.path,
+    }
     return {key: value for key, value in document.items() if value is not None}
 
 
@@ -173,19 +178,19 @@ def _selector(selector: meshmetric.Selector) -> dict[str, str]:
     return {"type": selector.type, "match": regexes.NOTHING if is_invalid else selector.match}
 
 
-def _sidecar(found: Any) -> dict[str, Any]:
+def _sidecar(sidecar: Any) -> dict[str, Any]:
     document: dict[str, Any] = {}
-    if found.profiles is not None:
+    if sidecar.profiles is not None:
         profiles: dict[str, Any] = {}
-        if found.profiles.append_profiles is not None:
-            profiles["appendProfiles"] = [{"name": p.name} for p in found.profiles.append_profiles]
+        if sidecar.profiles.append_profiles is not None:
+            profiles["appendProfiles"] = [{"name": p.name} for p in sidecar.profiles.append_profiles]
         for side in ("exclude", "include"):
-            selectors = getattr(found.profiles, side)
+            selectors = getattr(sidecar.profiles, side)
             if selectors is not None:
                 profiles[side] = [_selector(selector) for selector in selectors]
         document["profiles"] = profiles
-    if found.include_unused is not None:
-        document["includeUnused"] = found.include_unused
+    if sidecar.include_unused is not None:
+        document["includeUnused"] = sidecar.include_unused
     return document
 
 

@@ -60,15 +60,15 @@ EGRESS_SERVICE = "zone-egress"
 @derivation
 def egresses(ctx: Context, mesh: str, zone: str) -> tuple[tuple[str, str, int], ...]:
     """(Dataplane, address, port) of each ready egress of a mesh in a zone."""
-    found = []
+    addresses = []
     for key in ctx.lookup("by_label", "Dataplane", mesh, "kuma.io/listener-zoneegress", "enabled"):
         facts = dataplane_facts(ctx, mesh, key.name)
         if facts is None or zone not in ("", facts.zone):
             continue
         for listener in facts.listeners:
             if listener.kind == "ZoneEgress" and listener.ready:
-                found.append((key.name, listener.address, listener.port))
-    return tuple(found)
+                addresses.append((key.name, listener.address, listener.port))
+    return tuple(addresses)
 
 
 @derivation
@@ -258,21 +258,21 @@ def _socket(ctx: Context, external: External, tls: Tls, first_address: str) -> D
 
 
 def _verification(
-    ctx: Context, context: Draft, external: External, found: Verification | None, server_name: str
+    ctx: Context, context: Draft, external: External, verification: Verification | None, server_name: str
 ) -> None:
-    if _has_client_key(found):
+    if _has_client_key(verification):
         context["tls_certificate_sds_secret_configs"] = [
             sds(client_secret_name(external.mesh, external.service))
         ]
-    mode = found.mode if found is not None else "Secured"
+    mode = verification.mode if verification is not None else "Secured"
     if mode in ("SkipAll", "SkipCA"):
         return  # without a CA names prove nothing, and Envoy refuses to verify them
-    ca = found.ca_cert if found is not None else None
+    ca = verification.ca_cert if verification is not None else None
     system = {"filename": external.system_ca or SYSTEM_CAS}
     trusted = system if ca is None else certificates(ctx, external.mesh, ca)
     context["validation_context"] = {"trusted_ca": trusted}
     if mode != "SkipSAN":
-        names = (found.subject_alt_names if found is not None else None) or ()
+        names = (verification.subject_alt_names if verification is not None else None) or ()
         context["validation_context"]["match_typed_subject_alt_names"] = _names(names, server_name)
 
 

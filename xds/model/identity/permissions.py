@@ -18,6 +18,8 @@ from typing import Any, NamedTuple
 import msgspec
 
 from mesh.formats.go_templates import TemplateError
+from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.naming import domain_prefix, service_id
 from mesh.policy.matching.destination import resolve
 from mesh.policy.merging.inbound import from_entries, inbound_rules
@@ -230,7 +232,7 @@ def _candidates(ctx: Context, mesh: str, zone: str, matcher: Mapping[str, str]) 
     if matcher["value"].startswith(own) and matcher["type"] != "Prefix":
         return _of_service(ctx, mesh, zone, matcher["value"].removeprefix(own))
     may_be_old = matcher["value"].startswith(own) or matches_id(matcher, own)
-    issuers = has_mesh_ca(ctx, mesh) + len(ctx.list("MeshIdentity", mesh))
+    issuers = has_mesh_ca(ctx, mesh) + len(MESH_IDENTITY.list(ctx, mesh))
     return _of_mesh(ctx, mesh, zone) if may_be_old or issuers > 1 else ()
 
 
@@ -267,7 +269,7 @@ def _aliases(ctx: Context, mesh: str, zone: str, proxies: Iterable[str], service
 def _domains_of(ctx: Context, mesh: str, zone: str) -> tuple[str, ...]:
     """The prefixes of the IDs of another zone. It could otherwise list the ID of any proxy, and get that denied."""
     domains = {f"{mesh}.{zone}.mesh.local"}
-    for identity in ctx.list("MeshIdentity", mesh):
+    for identity in MESH_IDENTITY.list(ctx, mesh):
         with contextlib.suppress(TemplateError):
             domains |= set() if identity.zone else {trust_domain(replace(identity, status=None), zone)}
     return tuple(domain_prefix(domain) for domain in sorted(domains))
@@ -276,6 +278,6 @@ def _domains_of(ctx: Context, mesh: str, zone: str) -> tuple[str, ...]:
 @derivation
 def _of_proxy(ctx: Context, mesh: str, name: str, zone: str) -> tuple[str, ...]:
     """The IDs of a Dataplane in a certificate of `Mesh.mtls`, and those of the MeshIdentities that select it."""
-    dataplane = ctx.get("Dataplane", mesh, name)
+    dataplane = DATAPLANE.get(ctx, mesh, name)
     old = (service_id(mesh, service) for service in services_of(dataplane)) if dataplane else ()
     return (*old, *spiffe_ids_of(ctx, mesh, name, zone))

@@ -29,11 +29,11 @@ def answering(ctx: Context, kind: str, mesh: str, name: str, zone: str) -> Desti
         ready = facts.tls_ready or facts.zone not in ("", zone)  # other zones are only reached with TLS
         return replace(facts, identities=identities_of(ctx, mesh, name, zone), tls_ready=ready)
     members = multi_zone_members(ctx, mesh, name)
-    found = [
+    servers = [
         each for each in (answering(ctx, "MeshService", mesh, m, zone) for m in members) if each is not None
     ]
-    identities = tuple(dict.fromkeys(identity for each in found for identity in each.identities))
-    return replace(facts, identities=identities, tls_ready=all(each.tls_ready for each in found))
+    identities = tuple(dict.fromkeys(identity for each in servers for identity in each.identities))
+    return replace(facts, identities=identities, tls_ready=all(each.tls_ready for each in servers))
 
 
 @derivation

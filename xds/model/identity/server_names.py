@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from mesh.kinds.services.others import MESH_ZONE_ADDRESS
 from xds.engine import Context, derivation
 from xds.model.identity import tls
 from xds.model.inputs.facts import Pairs, destination
@@ -53,6 +54,6 @@ def _knows_hashed(ctx: Context, mesh: str, zone: str, spiffe: bool) -> bool:
     At a MeshZoneAddress there may be ingresses of either sort. Kuma's clients without SPIFFE identities only reach
     those that know hashed names, so if the zone has any, they are expected there.
     """
-    if all(address.zone != zone for address in ctx.list("MeshZoneAddress", mesh)):
+    if all(address.zone != zone for address in MESH_ZONE_ADDRESS.list(ctx, mesh)):
         return True
     return not spiffe and bool(ingresses(ctx, zone))

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from mesh import naming
 from mesh.formats.pem import certificates_in
 from mesh.kinds.proxies.dataplane import DATAPLANE
-from mesh.kinds.security.meshidentity import MESH_TRUST
+from mesh.kinds.security.meshidentity import MESH_IDENTITY, MESH_TRUST
 from mesh.kinds.security.transition import transition_of
 from mesh.proxies.coverage import allows_plain_text
 from mesh.proxies.identity import announced_ids, identities_selecting, identity_for, is_in_use, valid_id
@@ -58,7 +58,7 @@ def spiffe_of(ctx: Context, mesh: str, name: str, zone: str) -> Spiffe | None:
 @derivation
 def spiffe_ids_of(ctx: Context, mesh: str, name: str, zone: str) -> tuple[str, ...]:
     """Return the SPIFFE IDs by which clients accept a Dataplane as a server."""
-    dataplane = ctx.get("Dataplane", mesh, name)
+    dataplane = DATAPLANE.get(ctx, mesh, name)
     return announced_ids(ctx, dataplane, zone) if dataplane is not None else ()
 
 
@@ -106,4 +106,4 @@ def security_of(ctx: Context, mesh: str, spiffe: Spiffe | None, unified: bool) -
 
 def _is_mixed_by_hand(ctx: Context, mesh: str) -> bool:
     """Whether servers may change to a SPIFFE ID that their clients were not told of before (docs/adr/0038)."""
-    return transition_of(ctx, mesh) is None and any(map(is_in_use, ctx.list("MeshIdentity", mesh)))
+    return transition_of(ctx, mesh) is None and any(map(is_in_use, MESH_IDENTITY.list(ctx, mesh)))

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from mesh.kinds.base import required
 from mesh.kinds.mesh import EXTERNAL_TYPES, MESH, external_roots
 from mesh.kinds.proxies.dataplane import DATAPLANE
-from mesh.kinds.proxies.meshgateway import MeshGateway
+from mesh.kinds.proxies.meshgateway import MESH_GATEWAY, MeshGateway
 from mesh.kinds.security.secrets import SECRET
 from mesh.kinds.security.transition import rotating_roots
 from mesh.policy.matching.proxy import gateway_for, item_of
@@ -62,7 +62,7 @@ def cross_mesh_listeners(ctx: Context, mesh: str) -> tuple[CrossMeshListener, ..
 
 @derivation
 def _listeners_of(ctx: Context, mesh: str) -> tuple[CrossMeshListener, ...]:
-    return tuple(sorted(found for gateway in ctx.list("MeshGateway", mesh) for found in _listeners(gateway)))
+    return tuple(sorted(found for gateway in MESH_GATEWAY.list(ctx, mesh) for found in _listeners(gateway)))
 
 
 def _listeners(gateway: Resource[MeshGateway]) -> Iterator[CrossMeshListener]:

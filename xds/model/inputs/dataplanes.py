@@ -194,11 +194,11 @@ def _shared(facts: Any) -> Any:
     return facts
 
 
-def _probes(found: Any) -> Probes | None:
-    if found is None:
+def _probes(probes: Any) -> Probes | None:
+    if probes is None:
         return None
-    paths = tuple((each.path, each.inbound_port, each.inbound_path) for each in found.endpoints)
-    return Probes(found.port, paths)
+    paths = tuple((each.path, each.inbound_port, each.inbound_path) for each in probes.endpoints)
+    return Probes(probes.port, paths)
 
 
 def _inbound(inbound: Inbound, networking: Networking) -> InboundFacts:

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from mesh.indexes import inbound_addresses
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.services.meshservice import MESH_MULTI_ZONE_SERVICE, MESH_SERVICE
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.proxies.identity import services_of
@@ -91,7 +92,7 @@ def _taken_ports(ctx: Reader, mesh: str, name: str) -> set[int]:
 
     With mTLS, callers verify who answers; there, the claim of an address must not displace another service.
     """
-    silent = ctx.get("Dataplane", mesh, name)
+    silent = DATAPLANE.get(ctx, mesh, name)
     if silent is None:
         return set()
     is_verified, services = (

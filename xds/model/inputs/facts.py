@@ -170,7 +170,7 @@ def destination(ctx: Context, kind: str, mesh: str, name: str) -> Destination | 
         kri=str(identifier),
         labels=pairs(silence_labels(resource, "")),
         ports=tuple(_ports(resource)),
-        vips=_vips(resource),
+        vips=vips_of(resource),
         hostnames=_hostnames(resource),
         identities=_identities(resource),
         tls_ready=_tls_ready(resource),
@@ -188,13 +188,12 @@ def _ports(resource: Resource) -> Iterable[DestinationPort]:
         yield DestinationPort(port.port, port.section, protocol_of(port.app_protocol), target)
 
 
-def _vips(resource: Resource) -> tuple[str, ...]:
-    status = resource.status
-    if status is None:
+def vips_of(resource: Resource) -> tuple[str, ...]:
+    """Return the virtual addresses in the status of a destination."""
+    if resource.status is None:
         return ()
-    if resource.kind == "MeshExternalService":
-        return (status.vip.ip,) if status.vip.ip else ()
-    return tuple(vip.ip for vip in status.vips if vip.ip)
+    vips = (resource.status.vip,) if MESH_EXTERNAL_SERVICE.owns(resource) else resource.status.vips
+    return tuple(vip.ip for vip in vips if vip.ip)
 
 
 def _hostnames(resource: Resource) -> tuple[str, ...]:
@@ -209,7 +208,7 @@ def _identities(resource: Resource) -> Pairs:
 
 def _tls_ready(resource: Resource) -> bool:
     """Whether all its proxies have certificates."""
-    if resource.kind != "MeshService":
+    if not MESH_SERVICE.owns(resource):
         return True
     return resource.status is not None and resource.status.tls.status == "Ready"
 

@@ -63,8 +63,8 @@ def endpoint_of(ctx: Context, mesh: str, labels: Labels) -> str:
     """`host:port` of the first backend, sorted by name, that has all the labels; "" if there is none. For OTLP over
     HTTP it is a URL with the base path of the collector."""
     for resource in ctx.list(BACKEND, mesh):
-        if labels and set(labels) <= set(resource.labels.items()) and (found := address_of(resource.spec)):
-            return found
+        if labels and set(labels) <= set(resource.labels.items()) and (address := address_of(resource.spec)):
+            return address
     return ""
 
 

@@ -70,21 +70,21 @@ def zone_ingresses(ctx: Context, mesh: str, zone: str) -> tuple[tuple[str, int],
     """Return the distinct (address, port) pairs through which a mesh in another zone is reached."""
     if not zone_enabled(ctx, zone):
         return ()
-    found = [
+    listed = [
         ((address, resource.spec.port), is_serving(resource))
         for resource in MESH_ZONE_ADDRESS.list(ctx, mesh)
         if resource.zone == zone and (address := _advertised_ip(ctx, resource.spec.address))
     ]
-    if not found:
+    if not listed:
         return _open_addresses(ctx, zone)
-    return tuple(dict.fromkeys(address for address, serving in found if serving))
+    return tuple(dict.fromkeys(address for address, serving in listed if serving))
 
 
 @derivation
 def _open_addresses(ctx: Context, zone: str) -> tuple[tuple[str, int], ...]:
     """The distinct (address, port) pairs of a zone's ZoneIngresses behind which one of them takes traffic."""
     addresses = (
-        (address, port, ctx.get("ZoneIngress", "", name)) for address, port, name, _ in ingresses(ctx, zone)
+        (address, port, ZONE_INGRESS.get(ctx, "", name)) for address, port, name, _ in ingresses(ctx, zone)
     )
     return tuple(
         dict.fromkeys((address, port) for address, port, each in addresses if each and is_serving(each))
@@ -100,7 +100,7 @@ def ingresses(
     services: (mesh, tags, instances) of each service that it offers. Several ingresses may share an address. The last
     one that was updated knows what is behind it: that of a proxy that has ended no longer changes.
     """
-    found = []
+    listed = []
     updated_ms: dict[tuple[str, int], int] = {}
     for resource in ZONE_INGRESS.list(ctx, ""):
         if zone_of_proxy(resource) != zone or not resource.spec.is_advertised:
@@ -112,19 +112,19 @@ def ingresses(
         )
         if address := _advertised_ip(ctx, networking.advertised_address):
             at = address, networking.advertised_port
-            found.append((*at, resource.name, services, resource.modified_ms))
+            listed.append((*at, resource.name, services, resource.modified_ms))
             if services:  # a new one has none yet
                 updated_ms[at] = max(updated_ms.get(at, 0), resource.modified_ms)
     return tuple(
         (address, port, name, services if modified_ms == updated_ms.get((address, port)) else ())
-        for address, port, name, services, modified_ms in found
+        for address, port, name, services, modified_ms in listed
     )
 
 
 @derivation
 def _silent_ingresses(ctx: Context, zone: str) -> frozenset[tuple[str, int]]:
     """The (address, port) pairs of a zone's ZoneIngresses behind which all are silent."""
-    stored = ((each[:2], ctx.get("ZoneIngress", "", each[2])) for each in ingresses(ctx, zone))
+    stored = ((each[:2], ZONE_INGRESS.get(ctx, "", each[2])) for each in ingresses(ctx, zone))
     return _all_silent((at, SILENT in each.labels) for at, each in stored if each and is_serving(each))
 
 
@@ -153,7 +153,7 @@ def _all_silent(proxies: Iterable[tuple[T, bool]]) -> frozenset[T]:
 @derivation
 def other_zones(ctx: Context, own: str) -> tuple[str, ...]:
     """Return all zones with a ZoneIngress except `own`."""
-    zones = {zone_of_proxy(resource) for resource in ctx.list("ZoneIngress", "")}
+    zones = {zone_of_proxy(resource) for resource in ZONE_INGRESS.list(ctx, "")}
     return tuple(sorted(zones - {"", own}))
 
 
@@ -235,9 +235,9 @@ def _through_egresses(
     remote = list(remote)
     silent = _all_silent(((each.zone, each.tags), each.silent) for each in remote)
     silent_exits = silent_egresses(ctx, mesh, zone)
-    for found in remote:
-        group = (found.zone, found.tags)
-        weights[group] = max(weights.get(group, 0), found.weight)
+    for offer in remote:
+        group = (offer.zone, offer.tags)
+        weights[group] = max(weights.get(group, 0), offer.weight)
     return [
         RemoteEndpoint(remote_zone, *at, tags, weight, (remote_zone, tags) in silent or at in silent_exits)
         for (remote_zone, tags), weight in weights.items()
@@ -313,7 +313,7 @@ def _remote(ctx: Context, kind: str, mesh: str, name: str, port: int, zone: str)
 @derivation
 def _is_silent_service(ctx: Context, mesh: str, name: str) -> bool:
     """Whether only silent proxies serve a MeshService, as its own zone says."""
-    resource = ctx.get("MeshService", mesh, name)
+    resource = MESH_SERVICE.get(ctx, mesh, name)
     return resource is not None and SILENT in resource.labels
 
 
@@ -436,7 +436,7 @@ def _offers_apart(ctx: Context, mesh: str, own: str) -> dict[str, dict[str, list
     """(tags, instances) in the ZoneServices of other zones, by service and zone."""
     by_service: dict[str, dict[str, list[tuple[Pairs, int]]]] = {}
     zones = {zone for zone in other_zones(ctx, own) if zone_enabled(ctx, zone)}
-    for part in ctx.list("ZoneServices", mesh):
+    for part in ZONE_SERVICES.list(ctx, mesh):
         for service, offer in _offers_in(ctx, mesh, part.name) if part.zone in zones else ():
             by_service.setdefault(service, {}).setdefault(part.zone, []).append(offer)
     return by_service

@@ -319,10 +319,10 @@ def service_configs(
 def listener_configs(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]]) -> KindConfigs:
     """Return the configs of all kinds for what a listener of a gateway sends. Policies that select it by more tags take
     precedence, except for routes."""
-    found = tuple(matched)
-    of_mesh = dict(mesh_configs(ctx, mesh, found))
-    by_tags = dict(service_configs(ctx, mesh, found, ""))
-    configs = {kind: (of_mesh if kind in ROUTE_KINDS else by_tags).get(kind, "") for kind, _ in found}
+    selected = tuple(matched)
+    of_mesh = dict(mesh_configs(ctx, mesh, selected))
+    by_tags = dict(service_configs(ctx, mesh, selected, ""))
+    configs = {kind: (of_mesh if kind in ROUTE_KINDS else by_tags).get(kind, "") for kind, _ in selected}
     return tuple((kind, text) for kind, text in configs.items() if text)
 
 

@@ -15,7 +15,7 @@ from mesh.records.links import Held, LinkStatus, Problem
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api, ApiFactory
 
-EVENTS = {"connected": True, "language": "events", "peer": "10.0.0.1:5685", "peer_version": "0.9.0"}
+EVENTS = {"connected": True, "protocol": "events", "peer": "10.0.0.1:5685", "peer_version": "0.9.0"}
 
 
 async def write_link(api: Api, **fields: Any) -> None:
@@ -35,7 +35,7 @@ async def on_global(make_api: ApiFactory) -> Api:
 
 async def test_the_state_of_all_links(on_global: Api, cli: Cli) -> None:
     await write_link(on_global, sent_position=812, received_position=77, lag_events=2, lag_s=0.25, withheld=1)
-    await write_link(on_global, zone="west", language="kds", sent=9)
+    await write_link(on_global, zone="west", protocol="kds", sent=9)
     ran = await cli("zone", "status", api=on_global)
     assert ran.status == 0 and ran.err == ""
     _, east, west = (line.split() for line in ran.out.splitlines())

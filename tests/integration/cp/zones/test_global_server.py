@@ -219,7 +219,7 @@ async def test_a_zone_of_raftmesh_gets_events_on_the_same_port(api: Api, make_ap
     recorded = lambda: LINK_STATUS.get(api.worker.live.view, "east")  # noqa: E731
     await eventually(lambda: (link := recorded()) and link.sent and link.received)
     link = (await api.get("/zone-links/east")).json
-    assert (link["connected"], link["language"], link["peerVersion"]) == (True, "events", version())
+    assert (link["connected"], link["protocol"], link["peerVersion"]) == (True, "events", version())
     assert min(link["sentPosition"], link["acknowledgedPosition"], link["receivedPosition"]) > 0
     insight = lambda: api.worker.live.view.get("ZoneInsight", "", "east").spec  # noqa: E731
     await eventually(lambda: insight().kds_streams and insight().kds_streams.clusters)

@@ -68,7 +68,7 @@ async def test_a_zone_has_the_resources_of_global_and_global_those_of_the_zone(m
         await central.delete(("MeshTimeout", "default", "of-global"))
         await has(zone, "own")
         status = await link(zone, connected=True)
-        assert (status.language, status.peer, status.peer_version) == ("kds", central.url, "2.14.3")
+        assert (status.protocol, status.peer, status.peer_version) == ("kds", central.url, "2.14.3")
         insight = zone.worker.live.view.get("ZoneInsight", "", ZONE)
         assert insight is not None and insight.spec.is_online
 

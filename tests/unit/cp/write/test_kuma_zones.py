@@ -63,7 +63,7 @@ BY_TAGS = policy("MeshTrafficPermission", **{"from": [{"targetRef": ALL, "defaul
 
 
 @pytest.mark.parametrize(
-    ("language", "version", "document", "warning"),
+    ("protocol", "version", "document", "warning"),
     [
         ("kds", "2.14.3", permission(deny=[prefix("/a/")]), "(z) get a form that denies more"),
         ("kds", "2.14.3", permission(allow=[prefix("/a/")]), "(z) do not get it"),
@@ -73,8 +73,8 @@ BY_TAGS = policy("MeshTrafficPermission", **{"from": [{"targetRef": ALL, "defaul
         ("events", "3.0.0", permission(allow=[prefix("/a/")]), ""),
     ],
 )
-def test_a_write_warns(language: str, version: str, document: Json, warning: str) -> None:
-    link = msgspec.json.encode(LinkStatus("z", language=language, peer_version=version)).decode()
+def test_a_write_warns(protocol: str, version: str, document: Json, warning: str) -> None:
+    link = msgspec.json.encode(LinkStatus("z", protocol=protocol, peer_version=version)).decode()
     stored = [
         {"type": "Mesh", "name": "m"},
         {"type": "Zone", "name": "z"},

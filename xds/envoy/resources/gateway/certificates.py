@@ -44,19 +44,19 @@ def _decoded(text: str) -> bytes:
 
 
 @derivation
-def certificate_pem(ctx: Context, mesh: str, found: Certificate) -> bytes:
+def certificate_pem(ctx: Context, mesh: str, certificate: Certificate) -> bytes:
     """Return the PEM blocks, concatenated; b"" if there are none."""
-    return secret_value(ctx, mesh, found.secret) if found.secret else found.pem
+    return secret_value(ctx, mesh, certificate.secret) if certificate.secret else certificate.pem
 
 
 @derivation
-def certificate_name(ctx: Context, mesh: str, found: Certificate) -> str:
+def certificate_name(ctx: Context, mesh: str, certificate: Certificate) -> str:
     """Return the name by which a gateway refers to a certificate: from the type of its key and its location."""
-    _, keys = split_pem(certificate_pem(ctx, mesh, found))
+    _, keys = split_pem(certificate_pem(ctx, mesh, certificate))
     kind = "ecdsa" if keys and _is_elliptic(keys[0]) else "rsa"
-    if found.secret:
-        return f"cert.{kind}:secret:{found.secret}"
-    return f"cert.{kind}:inline:{hashlib.sha256(found.pem).hexdigest()[:_DIGITS]}"
+    if certificate.secret:
+        return f"cert.{kind}:secret:{certificate.secret}"
+    return f"cert.{kind}:inline:{hashlib.sha256(certificate.pem).hexdigest()[:_DIGITS]}"
 
 
 def _is_elliptic(key: bytes) -> bool:
@@ -66,19 +66,21 @@ def _is_elliptic(key: bytes) -> bool:
     return _EC_PUBLIC_KEY in _decoded(b"".join(lines).decode(errors="replace"))
 
 
-def secret_items(ctx: Context, mesh: str, found: Iterable[Certificate]) -> Iterator[Item]:
+def secret_items(ctx: Context, mesh: str, certificates: Iterable[Certificate]) -> Iterator[Item]:
     """Yield the secrets of some certificates."""
-    for certificate in found:
+    for certificate in certificates:
         yield Item(
             SECRET, certificate_name(ctx, mesh, certificate), user_certificate.query(mesh, certificate)
         )
 
 
 @derivation
-def user_certificate(ctx: Context, mesh: str, found: Certificate) -> Encoded | None:
+def user_certificate(ctx: Context, mesh: str, certificate: Certificate) -> Encoded | None:
     """Return a certificate with its key; None if it does not exist."""
-    pem = certificate_pem(ctx, mesh, found)
+    pem = certificate_pem(ctx, mesh, certificate)
     if not pem:
         return None
     certificates, keys = split_pem(pem)
-    return certificate_secret(certificate_name(ctx, mesh, found), b"".join(certificates), b"".join(keys))
+    return certificate_secret(
+        certificate_name(ctx, mesh, certificate), b"".join(certificates), b"".join(keys)
+    )

@@ -186,15 +186,15 @@ class _Planner:
             others = [Host(host.hostname, (), misdirected=True) for host in foreign_hosts(list(served), own)]
             yield each.entry.hostname, (*(self._host(host, each) for host in own), *others)
 
-    def _host(self, found: VirtualHost[int], served: _Served) -> Host:
+    def _host(self, virtual_host: VirtualHost[int], served: _Served) -> Host:
         """A virtual host with its routes. Only here are destinations added, so routes that serve nobody add none."""
-        for position in found.routes:
+        for position in virtual_host.routes:
             if position not in served.routes:
                 rules = self._rules(served, served.route_configs[position])
                 served.routes[position] = routes.sorted_routes(rules)
-        groups = tuple(served.routes[position] for position in found.routes)
+        groups = tuple(served.routes[position] for position in virtual_host.routes)
         configs = policy_config.only(served.policies, hooks.outbound_kinds() | hooks.GATEWAY_ROUTE.kinds)
-        return Host(found.hostname, groups, configs)
+        return Host(virtual_host.hostname, groups, configs)
 
     def _rules(self, served: _Served, config: Mapping[str, Any]) -> Iterator[routes.Rule]:
         for rule in config["rules"]:
