@@ -157,6 +157,7 @@ class _Folders:
     def __init__(self, recursive: bool) -> None:
         self._recursive = recursive
         self.skipped: list[Path] = []
+        self._broken_links: list[Path] = []
         self.visited: set[str] = set()  # real paths
 
     def files(self, folder: Path, parents: tuple[Path, ...] = ()) -> list[str]:
@@ -170,6 +171,8 @@ class _Folders:
         names = []
         for path, is_folder in paths:
             if not is_folder and not path.name.endswith(_SUFFIXES):
+                if not os.path.exists(path) and not path.name.startswith("."):
+                    self._broken_links.append(path)  # it may have led to a folder
                 continue
             if path.name.startswith(".") if self._recursive else is_folder:
                 self.skipped.append(path)
@@ -179,6 +182,7 @@ class _Folders:
 
     def gaps(self) -> Iterator[str]:
         """Describe what was skipped although it may declare resources."""
+        yield from (f"{path} is a broken symbolic link; repair or remove it" for path in self._broken_links)
         for path in self.skipped:
             is_hidden = path.name.startswith(".")
             if self._may_declare(path, is_hidden):

@@ -51,7 +51,10 @@ def edit(kind_name: str, name: str, mesh: str, reason: str, connection: Connecti
     text = original = resource_yaml(kind, _editable(stored.document))
     error: CommandError | None = None
     while True:
-        previous, text = text, _run_editor(text, f"Error: {error}" if error else "")
+        try:
+            previous, text = text, _run_editor(text, f"Error: {error}" if error else "")
+        except CommandError as failure:
+            raise (_keep_copy(failure, text) if error else failure) from None
         if text == original or not text.strip():
             print("edit cancelled; nothing was changed")
             return

@@ -296,3 +296,19 @@ async def test_a_user_who_may_not_read_secrets_can_sync_policies(
     assert ((await sync()).status, list(await stored(api))) == (0, ["three", "two"])
     write(folder / "secret.yaml", SECRET.format("eA=="))
     assert "Access Denied" in (await sync()).err
+
+
+async def test_linked_folders_are_read_and_a_broken_link_stops_pruning(
+    api: Api, sync: Sync, folder: Path, tmp_path: Path
+) -> None:
+    (shared := tmp_path / "shared").mkdir()
+    write(shared / "four.yaml", timeout("four"))
+    (folder / "linked").symlink_to(shared)
+    (shared / "loop").symlink_to(folder)
+    (tmp_path / "current").symlink_to(folder)
+    assert (await sync(of=tmp_path / "current")).status == 0 and "four" in await stored(api)
+    assert (await sync("--check")).status == 0
+    shared.rename(tmp_path / "moved")
+    ran = await sync()
+    assert ran.status == 1 and "linked is a broken symbolic link" in ran.err
+    assert "four" in await stored(api)

@@ -271,6 +271,15 @@ async def test_edit_shows_an_error_and_lets_the_user_correct_it(
     assert (ran.status, await seconds(api)) == (0, "8s"), ran.err
 
 
+async def test_edit_saves_the_text_if_the_editor_fails_after_an_error(
+    api: Api, cli: Cli, file: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    use_editor(monkeypatch, tmp_path, 'grep -q Error "$1" && exit 1; sed -i s/7s/-8s/ "$1"')
+    ran = await cli("edit", "mt", "slow", api=api)
+    assert (ran.status, await seconds(api)) == (1, "7s")
+    assert "connectionTimeout: -8s" in Path(ran.err.split()[-1]).read_text()
+
+
 async def test_edit_keeps_a_concurrent_change_and_saves_the_text(
     api: Api, cli: Cli, file: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
