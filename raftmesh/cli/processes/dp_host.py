@@ -65,6 +65,12 @@ class InstallFlags:
     ca_cert_file: str = flag("--ca-cert-file", type=FILE, default="", help="CA of the control planes (PEM)")
     mesh: str = flag("-m", "--mesh", default="default", help="the name of the mesh")
     name: str = flag("--name", default="", help="name of the proxy (default: SERVICE-HOST)")
+    labels: Sequence[str] = flag(
+        "--label",
+        multiple=True,
+        metavar="K=V",
+        help="a label by which policies select the proxy, such as app=web; the token must contain it",
+    )
     address: str = flag(
         "--address", default="", help="this host's address for other proxies (default: detected)"
     )
@@ -90,7 +96,7 @@ def install(service: str, flags: InstallFlags, output: str) -> None:
     from dp.transparent_proxy.installation import DEFAULT_USER, user_id
 
     exclusive({"--token-file": flags.token_file, "--join-token-file": flags.join_token_file}, required=True)
-    _require_root()
+    require_root()
     systemctl_path()
     installation = installation_from(service, flags)
     check_owned_by_root(installation.program)
@@ -139,6 +145,7 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
         "type": "Dataplane",
         "mesh": flags.mesh,
         "name": flags.name or f"{service}-{os.uname().nodename.partition('.')[0].lower()}",
+        "labels": _labels(flags.labels),
         "networking": {"address": address, "inbound": [{"port": flags.port, "tags": tags}]},
     }
     try:
@@ -161,6 +168,13 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
         redirection=merge_settings([{"redirect": redirect}]),
         has_cache=not flags.no_cache,
     )
+
+
+def _labels(pairs: Sequence[str]) -> dict[str, str]:
+    for pair in pairs:
+        if not all(pair.partition("=")):
+            raise BadInput(f"--label {pair!r}: must be KEY=VALUE, such as app=web")
+    return dict(pair.split("=", 1) for pair in pairs)
 
 
 def _ports(given: str, others: Iterable[int]) -> str:
@@ -203,7 +217,8 @@ def token_to_install(installation: Installation, join_token_file: str) -> str:
     return renewed if token_id and token_id == unverified_claims(renewed).get("jti") else token
 
 
-def _require_root() -> None:
+def require_root() -> None:
+    """Raise BadInput unless this process runs as root."""
     if os.geteuid():
         raise BadInput("this command requires root privileges; run it with sudo")
 
@@ -214,7 +229,7 @@ def uninstall(output: str) -> None:
     """Remove what `raftmesh dp install` has installed."""
     from dp.host.service import remove
 
-    _require_root()
+    require_root()
     is_removed = bool(remove())
     show(output, {"removed": is_removed}, "the proxy was removed" if is_removed else "there is no proxy")
 

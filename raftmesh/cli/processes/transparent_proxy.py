@@ -30,6 +30,7 @@ from raftmesh.cli.command import group
 from raftmesh.cli.observability import install as monitoring
 from raftmesh.cli.parameters import FILE, Function
 from raftmesh.cli.processes import system_files
+from raftmesh.cli.processes.dp_host import require_root
 
 FILE_BYTES_MAX = 1 << 20
 
@@ -230,7 +231,7 @@ def run_install(settings: Settings, *, require_proxy: bool = False, if_changed: 
         for family, text in rules_as_text(settings, uid, hardened=True).items():
             print(f"### {family.replace('ip', 'IP')} ###\n\n{text}")
         return
-    _require_root()
+    require_root()
     if if_changed and is_installed(settings, uid):
         print("these rules are already installed")
         return
@@ -255,7 +256,7 @@ def uninstall_redirection(paths: Sequence[str], if_unused: bool, **given: Any) -
     if settings.dry_run:
         print("dry run: the redirection would be removed; nothing was changed")
         return
-    _require_root()
+    require_root()
     if if_unused and _is_used(settings):
         print("the proxy accepts connections, so the redirection stays")
         return
@@ -269,11 +270,6 @@ def _is_used(settings: Settings) -> bool:
     except RunnerError:
         return False
     return True
-
-
-def _require_root() -> None:
-    if os.geteuid():
-        raise BadInput("this command requires root privileges; run it with sudo")
 
 
 def _store_firewalld(settings: Settings, uid: int) -> None:

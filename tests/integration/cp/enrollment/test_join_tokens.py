@@ -21,8 +21,9 @@ from dp.credentials.state import state_file
 from dp.errors import BootstrapRefused, NoControlPlane
 from dp.host.service import WORK_DIR, Installation
 from dp.options import Options
-from raftmesh.cli.processes.dp_host import token_to_install
+from raftmesh.cli.processes.dp_host import InstallFlags, installation_from, token_to_install
 from raftstore.errors import UnknownOutcome
+from tests.support.cli.arguments import parse_flags
 from tests.support.cp.auth.endpoints import store
 from tests.support.cp.runtime.controllers import run_controller
 from tests.support.cp.worker import Api, ApiFactory
@@ -247,3 +248,15 @@ async def test_records_are_deleted_after_their_join_token(
 async def test_a_wrong_request_names_its_field(plane: Plane, wrong: dict[str, Any]) -> None:
     answer = await plane.api.call("POST", "/tokens/join", {"dataplane": dataplane("web-0")} | wrong)
     assert answer.status == 400 and f'"{next(iter(wrong))}"' in answer.text, answer.text
+
+
+async def test_dp_install_labels_a_proxy_as_its_token_allows(plane: Plane) -> None:
+    arguments = (
+        f"dp install web --name web-1 --port 80 --address 10.0.0.1 --label app=web --cp-address {plane.url}"
+    )
+    document = installation_from("web", parse_flags(InstallFlags, *arguments.split())).dataplane
+    assert document["labels"] == {"app": "web"}
+    body = {"mesh": "default", "name": "web-1", "tags": {"kuma.io/service": ["web"], "app": ["web"]}}
+    token = (await plane.api.call("POST", "/tokens/dataplane", body | {"validFor": "1h"})).text
+    assert await plane.bootstrap(token, document) == 200
+    assert await plane.bootstrap(token, document | {"labels": {"app": "db"}}) != 200
