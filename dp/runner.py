@@ -12,8 +12,9 @@ import logging
 import signal
 import socket
 import time
+from collections import deque
 from collections.abc import Awaitable, Callable
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final
 
@@ -25,7 +26,6 @@ from dp.envoy.admin import Admin, admin_address, parse_bootstrap
 from dp.envoy.draining import GOODBYE_S, Goodbye, drain, drain_inbounds, no_goodbye
 from dp.envoy.launcher import Launcher, Process
 from dp.envoy.refusal import watch_refusals
-from dp.envoy.restarts import RESTARTS_MAX, WINDOW_S, RestartPolicy
 from dp.errors import BootstrapRefused, Busy, EnvoyFailed
 from dp.http.server import serve_http, tcp_socket
 from dp.logs import files as access_log_files
@@ -36,12 +36,17 @@ from dp.redirection import Redirection
 from dp.reports import Reports
 from dp.services import services
 from dp.workdir import work_dir
+from mesh.tasks.backoff import Backoff
 from mesh.tasks.concurrency import race
 
 log = logging.getLogger("raftmesh.dp")
 
 READINESS_PORT: Final = 9902
 READY_POLL_S = 0.1
+RESTARTS_MAX = 5
+WINDOW_S = 60.0
+BACKOFF_FIRST_S = 0.2
+BACKOFF_MAX_S = 5.0
 
 
 class Signals:
@@ -216,3 +221,22 @@ async def announce_ready(admin: Admin) -> None:
     while not await admin.is_live():
         await asyncio.sleep(READY_POLL_S)
     log.info("envoy is live")
+
+
+@dataclass(slots=True)
+class RestartPolicy:
+    """Allows RESTARTS_MAX restarts in WINDOW_S seconds. The pause doubles each time until the window is empty."""
+
+    _exits: deque[float] = field(default_factory=deque)
+    _backoff: Backoff = field(default_factory=lambda: Backoff(BACKOFF_FIRST_S, BACKOFF_MAX_S))
+
+    def exited(self, now: float) -> float | None:
+        """Record an exit. Returns the seconds to wait before the restart; None if there were too many."""
+        while self._exits and now - self._exits[0] > WINDOW_S:
+            self._exits.popleft()
+        if not self._exits:
+            self._backoff.succeeded()
+        self._exits.append(now)
+        if len(self._exits) > RESTARTS_MAX:
+            return None
+        return self._backoff.failed()

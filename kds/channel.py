@@ -43,7 +43,7 @@ class CannotConnect(Exception):
 class GlobalAddress:
     """The address of a global control plane.
 
-    url: `grpcs://host:port`, or with `grpc` without TLS. ca: PEM certificates of the authority that signed the server's
+    url: `grpcs://host:port`, or with `grpc` without TLS. ca: PEM certificates of the CA that signed the server's
     certificate, b"" for those of the system. skip_verify: accept every certificate. message_bytes_max: of a received
     message, uncompressed.
     """

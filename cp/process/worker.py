@@ -266,7 +266,7 @@ class Worker:
         """Halt the meshes that cannot be derived before the first proxy connects; a controller does it afterwards."""
         halt_meshes_set_aside(self.live.view, self._breakers)
         if (watchdog := self._watchdog) is not None:
-            text = "Times that the watchdog found this worker blocked."
+            text = "Stalls of this worker that the watchdog detected."
             self.metrics.gauge("watchdog_stalls", text, lambda: watchdog.stalls)
 
     def _collect_traffic(self) -> None:

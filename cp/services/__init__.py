@@ -4,9 +4,8 @@ Kuma's generators are timers that read everything every few seconds. These are d
 that xDS uses: an event runs the derivations that read it, and only different results are written.
 
     services.py    MeshServices of the services that inbounds are tagged with
-    workloads.py   Workloads of the label kuma.io/workload
     hostnames.py   which host names HostnameGenerators give to which service
-    proxies.py     counts of the proxies behind a service or workload
+    proxies.py     counts of the proxies behind a service, and the Workloads of the label kuma.io/workload
     statuses.py    the status of each destination
     addresses.py   virtual addresses
     controller.py  runs them on the replica that leads, and writes

@@ -21,10 +21,11 @@ import msgspec
 
 from cp.runtime.reconciliation.work_queue import AT_ONCE, WorkQueue
 from cp.runtime.settings.schema import Config
-from cp.services import ingresses, services, workloads
+from cp.services import ingresses, services
 from cp.services.addresses import Addresses
+from cp.services.ingresses import is_served
 from cp.services.limits import CONNECTING_S, ROUND_KEYS, SLICE
-from cp.services.serving import is_served
+from cp.services.proxies import WORKLOAD_MANAGER, wanted_workload
 from cp.services.statuses import found_of, observe_service, status_of
 from kds.link_status import epoch_of
 from kds.submission import guard_unchanged
@@ -52,7 +53,7 @@ LEAVING = "kuma.io/deletion-grace-period-started-at"
 """Since when (Unix seconds) a generated resource has had no proxies. For users: replicas' clocks may differ by days,
 so each new leader waits for the whole grace period, by a monotonic clock."""
 
-MANAGERS = {"MeshService": services.MANAGER, "Workload": workloads.MANAGER}
+MANAGERS = {"MeshService": services.MANAGER, "Workload": WORKLOAD_MANAGER}
 KINDS = (*SELECTORS, "Workload", "ZoneServices", *LABELLED_KINDS)
 
 
@@ -351,7 +352,7 @@ class Generators:
                 return None
             resource = replace(resource, spec=spec)
         elif key.kind == "Workload":
-            status = self._of(key.mesh).engine.get(workloads.wanted_workload, key.mesh, key.name)
+            status = self._of(key.mesh).engine.get(wanted_workload, key.mesh, key.name)
             if status is None:
                 return None
             resource = replace(resource, spec=EmptySpec(), status=status)
@@ -392,7 +393,7 @@ def _queries_of(key: ResourceKey) -> tuple[Query, ...]:
     if kind == "ZoneServices":
         return (ingresses.services_of_part.query(mesh, name),) if name in ingresses.PARTS else ()
     if kind == "Workload":
-        return (workloads.wanted_workload.query(mesh, name),)
+        return (wanted_workload.query(mesh, name),)
     query = found_of.query(kind, mesh, name)
     return (services.wanted_service.query(mesh, name), query) if kind == "MeshService" else (query,)
 
@@ -402,7 +403,7 @@ def _key_of(query: Query) -> ResourceKey:
     args = [str(each) for each in query.args]
     if query.derivation is services.wanted_service:
         return ResourceKey("MeshService", *args)
-    if query.derivation is workloads.wanted_workload:
+    if query.derivation is wanted_workload:
         return ResourceKey("Workload", *args)
     if query.derivation is ingresses.services_of_part:
         return ResourceKey("ZoneServices", *args)

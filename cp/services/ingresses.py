@@ -16,13 +16,14 @@ from collections import Counter
 from collections.abc import Callable
 from typing import NamedTuple
 
+from mesh.admission.labels import ZONE_INGRESS_LISTENER
 from mesh.features import Feature
 from mesh.kinds.mesh import MESH
 from mesh.kinds.observability.insights import ZONE_INGRESS_INSIGHT
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.dataplane_networking import Inbound
 from mesh.kinds.proxies.zoneproxy import OFFERS_BYTES_MAX, AvailableService, fitting_offers, offers_bytes
-from mesh.proxies.serving import said_goodbye, takes_traffic
+from mesh.proxies.serving import is_serving, said_goodbye, takes_traffic
 from mesh.proxies.silence import LAST_RESORT, STANDBY, is_silent
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG
 from xds.engine import Context, DerivationFailed, derivation
@@ -208,3 +209,29 @@ def _of_dataplane(
 def _tags_of(inbound: Inbound) -> dict[str, str]:
     """Zones learn the protocol of a service from its tag, also if the inbound has it in a field."""
     return {**(inbound.tags or {}), **({PROTOCOL_TAG: inbound.app_protocol} if inbound.protocol else {})}
+
+
+@derivation
+def is_served(ctx: Context, kind: str, mesh: str, name: str) -> bool:
+    """Return whether a proxy takes traffic at a ZoneIngress or MeshZoneAddress, as far as is known.
+
+    Nothing is known about an address that no ingress has as its own, such as that of a load balancer.
+    """
+    resource = ctx.get(kind, mesh, name)
+    if resource is None or not Feature.SERVING_LABEL.is_enabled(ctx):
+        return True
+    if kind == "ZoneIngress":
+        networking = resource.spec.networking
+        return networking is None or networking.port not in closed_ports(ctx, kind, mesh, name)
+    behind = []
+    for key in ctx.lookup("by_label", "Dataplane", mesh, ZONE_INGRESS_LISTENER, "enabled"):
+        dataplane = ctx.get(*key)
+        if dataplane is None:
+            continue
+        networking = dataplane.spec.networking
+        for listener in networking.listeners:
+            addresses = (listener.address, networking.advertised_address)
+            if listener.port == resource.spec.port and resource.spec.address in addresses:
+                behind.append(listener.port not in closed_ports(ctx, *key))
+    # The Dataplane of a stopped proxy is deleted after some time, and its address must not come back then.
+    return any(behind) if behind else is_serving(resource)

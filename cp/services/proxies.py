@@ -8,11 +8,12 @@ from mesh.kinds.base import required
 from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
 from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
 from mesh.kinds.proxies.dataplane_networking import Inbound
+from mesh.kinds.services.others import WorkloadProxies, WorkloadStatus
 from mesh.proxies.coverage import has_mesh_ca
 from mesh.proxies.identity import services_of
 from mesh.proxies.serving import takes_traffic
 from mesh.proxies.silence import is_silent
-from mesh.resource import SERVICE_TAG, Resource
+from mesh.resource import SERVICE_TAG, WORKLOAD, Resource
 from mesh.work import spend
 from xds.engine import Context, derivation
 from xds.model.identity.spiffe import spiffe_ids_of
@@ -21,6 +22,7 @@ from xds.model.inputs.endpoints import Selector, candidates
 
 Ports = tuple[int | str, ...]
 """Target ports of a service: numbers, or names of inbounds."""
+WORKLOAD_MANAGER = "workload-generator"
 
 
 class Count(NamedTuple):
@@ -108,3 +110,12 @@ def _is_selected(dataplane: Resource[Dataplane], selector: Selector) -> bool:
     if networking.gateway is not None:
         tagged = [networking.gateway.tags or {}]
     return any(all(tags.get(key) == value for key, value in selector.tags) for tags in tagged)
+
+
+@derivation
+def wanted_workload(ctx: Context, mesh: str, name: str) -> WorkloadStatus | None:
+    """Return the status of the Workload of a label's value; None if no Dataplane has this label."""
+    if not ctx.lookup("by_label", "Dataplane", mesh, WORKLOAD, name):
+        return None
+    count = proxies_behind(ctx, mesh, Selector(labels=((WORKLOAD, name),))).counts
+    return WorkloadStatus(dataplane_proxies=WorkloadProxies(**count._asdict()))

@@ -19,13 +19,14 @@ import logging
 import math
 import random
 import secrets
-from collections.abc import Hashable
+from collections.abc import Hashable, Mapping
 from typing import Any
 
 from msgspec.structs import replace
 
 from cp.limits import INDEX_WAIT_S
 from cp.problems import Problem
+from cp.proxies.server.envoy_admin import CredentialFilter, EnvoyAdmin, target_of
 from cp.runtime.provenance import ACTOR, wall_time
 from cp.runtime.reconciliation.leadership import Leadership
 from cp.runtime.settings.federation import TOKEN, is_federated
@@ -35,11 +36,12 @@ from cp.write.operations import DeleteOp, Operation, PutOp
 from cp.write.writer import Origin, ResourceWriter
 from cp.zones.link_session import LinkSession
 from cp.zones.link_target import CLUSTER_KEY, RENEWED_TOKEN, LinkTarget, expiry_of, link_target
-from cp.zones.proxy_inspection import ProxyInspection
 from cp.zones.subscriptions import close_subscriptions, open_subscription, update_subscription
 from kds.channel import CannotConnect, GlobalAddress
 from kds.events.renewal import NOT_RENEWABLE
 from kds.kuma.encoding import Encoder
+from kds.kuma.messages import MESSAGE_BYTES_MAX
+from kds.kuma.proxy_requests import CannotInspect
 from kds.link_status import newly_held, urgent
 from kds.port import CallRefused
 from mesh.documents.codec import to_document
@@ -67,6 +69,8 @@ UNCLOSED_S = 35.0
 REPORT_S = 10.0
 # Between two attempts to renew the token, after one that failed.
 RENEWAL_RETRY_S_MAX = 300.0
+CHUNK_BYTES = 1 << 16
+_PATHS = {"xds": "/config_dump", "stats": "/stats", "clusters": "/clusters"}
 
 
 class ZoneSide:
@@ -300,3 +304,34 @@ class ZoneSide:
                 )
         except (Problem, StoreError, TimeoutError) as error:
             log.debug("the state of the link is not written yet: %s", error)
+
+
+class ProxyInspection:
+    """Any replica reaches any proxy, so the one with the connection to Global can answer."""
+
+    def __init__(self, live: LiveView) -> None:
+        self._live = live
+        self._admin = EnvoyAdmin()
+
+    async def inspect(self, key: ResourceKey, aspect: str, query: Mapping[str, str]) -> bytes:
+        """See kds.kuma.zone.proxy_responses.Inspect."""
+        view = self._live.view
+        proxy = view.get(*key)
+        if proxy is None:
+            raise CannotInspect(
+                f"there is no {key.kind} {key.name!r}" + (f" in mesh {key.mesh!r}" if key.mesh else "")
+            )
+        sent = {name: "" if value == "true" else value for name, value in query.items()}
+        try:
+            target = target_of(view, proxy)
+            async with self._admin.get(view, target, _PATHS[aspect], sent) as response:
+                if response.status != 200:
+                    raise CannotInspect(f"the proxy's Envoy responds with status {response.status}")
+                body, hiding = bytearray(), CredentialFilter()
+                async for chunk in response.content.iter_chunked(CHUNK_BYTES):
+                    body += hiding.feed(chunk)
+                    if len(body) > MESSAGE_BYTES_MAX:  # refused by the caller, who knows the limit
+                        break
+                return bytes(body + hiding.end())
+        except Problem as problem:
+            raise CannotInspect(problem.detail or problem.title) from problem

@@ -25,15 +25,17 @@ def name_metrics(dns: DnsServer) -> Iterator[Family]:
     for code, number in list(counts.codes.items()):
         codes[_CODES.get(code, "other")] += number
     yield _family(
-        "queries_total", "counter", "DNS queries by type and by who answered them.", labels, queries
+        "queries_total", "counter", "DNS queries by type and source of the response.", labels, queries
     )
     by_code = [({"rcode": code}, number) for code, number in codes.items()]
-    yield _family("response_codes_total", "counter", "DNS answers by response code.", labels, by_code)
-    text = "DNS queries that no name server answered."
+    yield _family("response_codes_total", "counter", "DNS responses by response code.", labels, by_code)
+    text = "DNS queries that failed at all upstream name servers."
     yield _family("upstream_request_failure_count", "counter", text, labels, [({}, counts.failed)])
-    yield _family("entries_total", "gauge", "Names of the mesh.", labels, [({}, len(dns.table))])
-    yield _histogram("request_duration_seconds", "Time until the answer.", labels, counts.all)
-    text = "Time until the answer of a name server."
+    yield _family(
+        "entries_total", "gauge", "Entries in the table of mesh host names.", labels, [({}, len(dns.table))]
+    )
+    yield _histogram("request_duration_seconds", "Duration of DNS queries.", labels, counts.all)
+    text = "Duration of DNS queries to upstream name servers."
     yield _histogram("upstream_request_duration_seconds", text, labels, counts.upstream)
     text = "Time from the start until the control plane sent the names."
     yield _histogram("config_ready_wait_seconds", text, labels, counts.ready)

@@ -18,16 +18,17 @@ from mesh.admission.effects import selecting_by_tags, without_effect
 from mesh.admission.inbound_state import states_without_effect, with_probed_states
 from mesh.admission.labels import ControlPlane
 from mesh.admission.validation import validate, warnings
-from mesh.admission.zone_label import with_zone
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid
 from mesh.kinds.mesh import MESH, Mesh
+from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.kinds.proxies.zoneproxy import ZONE_INGRESS
 from mesh.kinds.services.others import MESH_ZONE_ADDRESS
 from mesh.limits import NAME_CHARS_MAX
 from mesh.reader import NoResources, Reader
 from mesh.registry import KINDS
-from mesh.resource import SERVING, Resource
+from mesh.resource import SERVING, ZONE_TAG, Resource
 
 Step = Literal["request", "document", "resource"]
 
@@ -161,3 +162,28 @@ def with_available_services(resource: Resource, stored: Resource | None) -> Reso
         return resource
     services = stored.spec.available_services
     return replace(resource, spec=msgspec.structs.replace(resource.spec, available_services=services))
+
+
+def with_zone(resource: Resource, zone: str) -> Resource:
+    """Return a Dataplane with the local zone in its tags. Other kinds are returned unchanged.
+
+    The `zone` of a zone proxy stays empty, as in Kuma: there, it names the zone of a copy from elsewhere.
+    """
+    if not zone:
+        return resource
+    if DATAPLANE.owns(resource) and resource.spec.networking is not None:
+        networking = _networking_with_zone(resource.spec.networking, zone)
+        return replace(resource, spec=msgspec.structs.replace(resource.spec, networking=networking))
+    return resource
+
+
+def _networking_with_zone(networking: Networking, zone: str) -> Any:
+    inbound = tuple(_tagged(inbound, zone) for inbound in networking.inbound)
+    gateway = networking.gateway
+    if gateway is not None:
+        gateway = _tagged(gateway, zone)
+    return msgspec.structs.replace(networking, inbound=inbound, gateway=gateway)
+
+
+def _tagged(tagged: Any, zone: str) -> Any:
+    return msgspec.structs.replace(tagged, tags={**(tagged.tags or {}), ZONE_TAG: zone})

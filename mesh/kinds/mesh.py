@@ -37,14 +37,14 @@ class RootChain(Model):
 
 
 class CaCert(Model):
-    """The certificate that a builtin authority gets."""
+    """The certificate that a builtin CA gets."""
 
     rsa_bits: UInt32 | None = field(default=None, name="RSAbits")
     expiration: str = ""
 
 
 class AuthorityConf(Model):
-    """The contents of an authority's `conf`: `caCert` for builtin, `cert` and `key` for provided, `authority`
+    """The contents of a CA's `conf`: `caCert` for builtin, `cert` and `key` for provided, `authority`
     and optionally `cert` for external ones."""
 
     ca_cert: CaCert | None = None

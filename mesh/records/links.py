@@ -172,7 +172,7 @@ class Takeover(Struct, frozen=True, omit_defaults=True):
 class GlobalLink(Struct, frozen=True, omit_defaults=True, rename="camel"):
     """How to reach the global control plane.
 
-    addresses: URLs with the scheme grpcs or grpc, tried in turn. ca: PEM certificates of the authority that signed the
+    addresses: URLs with the scheme grpcs or grpc, tried in turn. ca: PEM certificates of the CA that signed the
     server's certificate; "" for those of the system. cluster: the id of the global control plane that was joined.
     """
 

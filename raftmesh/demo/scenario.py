@@ -72,7 +72,7 @@ class Scenario:
         if self._traffic.tally.failed:
             raise ScenarioFailed(self._failures())
         self._say(f"no request failed: {self._traffic.tally.ok} ok, 0 failed")
-        self._say(f"resources re-sent to {len(resent)} proxies that moved: {sum(resent.values())}")
+        self._say(f"proxies that moved: {len(resent)}; resources re-sent to them: {sum(resent.values())}")
 
     async def _traffic_flows(self) -> None:
         async def both_versions() -> bool:

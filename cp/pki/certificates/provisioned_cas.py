@@ -1,4 +1,4 @@
-"""Authorities that the control plane creates: written once, by whichever replica is first.
+"""CAs that the control plane creates: written once, by whichever replica is first.
 
 Two replicas may generate a key pair at the same time; the log accepts one, since both transactions require that
 none exists, and the other is discarded. A worker issues only once the pair is in its view.
@@ -36,7 +36,7 @@ def builtin_ca(reader: Reader, mesh: str) -> Iterator[Need]:
         return
     names = cert_secret(mesh, backend.name), key_secret(mesh, backend.name)
     if all(SECRET.get(reader, mesh, name) is None for name in names):
-        yield Need(f"authority {backend.name} of mesh {mesh}", mesh, partial(_builtin, mesh, backend))
+        yield Need(f"CA {backend.name} of mesh {mesh}", mesh, partial(_builtin, mesh, backend))
 
 
 def _builtin(
@@ -58,7 +58,7 @@ def identity_cas(reader: Reader, mesh: str, zone: str) -> Iterator[Need]:
             domain = trust_domain(identity, zone)
         except TemplateError:
             continue  # its status tells
-        name = f"authority of MeshIdentity {identity.display_name} of mesh {mesh}"
+        name = f"CA of MeshIdentity {identity.display_name} of mesh {mesh}"
         yield Need(name, mesh, partial(_generated, mesh, domain, names))
 
 
@@ -78,7 +78,7 @@ def admin_ca(reader: Reader) -> Iterator[Need]:
     It is created with the first proxy: a control plane without proxies needs none.
     """
     if GLOBAL_SECRET.get(reader, "", ADMIN_CA) is None and any(reader.list(kind) for kind in TYPE_OF_KIND):
-        yield Need("authority of the proxies' admin interfaces", "", _admin)
+        yield Need("CA of the proxies' admin interfaces", "", _admin)
 
 
 def _admin(reader: Reader, now_s: float) -> list[dict[str, str]]:

@@ -48,7 +48,7 @@ BUNDLES_MAX = 8
 UNUSED_KEY_S = 86_400
 
 _PROVIDER = Condition("Provider", "True", "ProviderInitialized", "the provider can issue certificates")
-_TRUST = Condition("MeshTrustCreated", "True", "MeshTrustCreated", "a MeshTrust has the authority")
+_TRUST = Condition("MeshTrustCreated", "True", "MeshTrustCreated", "a MeshTrust has the CA")
 _READY = Condition("Ready", "True", "Ready", "the selected proxies use this identity")
 _FAILED = Condition("Ready", "False", "Failure", "see the condition that is false")
 _ONLY_IDS = (
@@ -118,10 +118,10 @@ def _roots(reader: Reader, identity: Resource[MeshIdentity], read_file: ReadFile
         return b""
     ca = Ca(backend.pair)
     if ca.not_after_s <= now_s:
-        raise InvalidCa("the certificate of the authority has expired; see `raftmesh mesh rotate-ca`")
+        raise InvalidCa("the CA certificate has expired; see `raftmesh mesh rotate-ca`")
     if ca.is_self_signed and not bundled.insecure_allow_self_signed:
         raise InvalidCa(
-            "the authority is self-signed; set spec.provider.bundled.insecureAllowSelfSigned to allow it"
+            "the CA is self-signed; set spec.provider.bundled.insecureAllowSelfSigned to allow it"
         )
     if creates_trust(identity) and not has_root(ca.roots):
         raise InvalidCa(

@@ -86,7 +86,7 @@ class ExternalCas:
         """Yield the Secrets with roots that a mesh lacks."""
         for backend in external_backends(MESH.get(reader, "", mesh)):
             if _lacks_roots(reader, mesh, backend):
-                name = f"roots of authority {backend.name} of mesh {mesh}"
+                name = f"roots of CA {backend.name} of mesh {mesh}"
                 yield Need(name, mesh, partial(self._fetch_roots, mesh, backend))
 
     def states(self, reader: Reader) -> Iterator[tuple[str, str]]:

@@ -27,7 +27,9 @@ class ReplicaDisk(Collector):
         with contextlib.suppress(OSError):
             usage = shutil.disk_usage(self._config.raft.data_dir)
             yield GaugeMetricFamily("raft_disk_free_bytes", "Free space for raft.dataDir.", usage.free)
-            yield GaugeMetricFamily("raft_disk_size_bytes", "Size of its file system.", usage.total)
+            yield GaugeMetricFamily(
+                "raft_disk_size_bytes", "Size of the file system of raft.dataDir.", usage.total
+            )
 
 
 class Expirations(Collector):
@@ -43,7 +45,7 @@ class Expirations(Collector):
     def collect(self) -> Iterator[Metric]:
         files = GaugeMetricFamily(
             "certificate_file_expiration_timestamp_seconds",
-            "End of a certificate of the replica.",
+            "Expiry time of a certificate of this replica.",
             labels=["file"],
         )
         cas = GaugeMetricFamily(
@@ -51,7 +53,7 @@ class Expirations(Collector):
         )
         tokens = GaugeMetricFamily(
             "token_expiration_timestamp_seconds",
-            "End of the first token of a zone or connected proxy that is not being renewed.",
+            "Earliest expiry time of a zone's or connected proxy's token that is not being renewed.",
             labels=["type", "mesh"],
         )
         first: dict[tuple[str, str], float] = {}
@@ -88,7 +90,7 @@ class ProxyCertificates(Collector):
                 part = (leaf.not_after_s - now_s) / max(leaf.not_after_s - leaf.not_before_s, 1)
             remaining[mesh] = min(max(part, 0.0), remaining.get(mesh, 1.0))
         text = (
-            "The least part of its lifetime that a proxy's certificate has left; 0 if a proxy waits for one."
+            "Lowest remaining fraction of the lifetime of a proxy's certificate; 0 if a proxy has none yet."
         )
         parts = GaugeMetricFamily("certificate_proxy_remaining_ratio", text, labels=["mesh"])
         for mesh, part in remaining.items():

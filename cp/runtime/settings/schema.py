@@ -212,7 +212,7 @@ class Oidc(Section, frozen=True):
     """The OpenID Connect provider of `raftmesh login` (docs/tokens.md).
 
     issuer: its URL; "": no logins. client_id: of a client that may use the device flow. client_secret: "" for a
-    public client. ca_cert_file: "" for the system's authorities. scopes: asked for besides `openid`. username_claim:
+    public client. ca_cert_file: "" for the system's CAs. scopes: asked for besides `openid`. username_claim:
     one that users cannot change. groups_claim: lists the user's groups. mappings: who may log in, and with which
     groups. token_lifetime: of the token that a login gives.
     """
@@ -562,7 +562,7 @@ class ZoneToken(Section, frozen=True):
 
 
 class ZoneKds(Section, frozen=True):
-    """root_ca_file: "" for the system's authorities. max_msg_size: of one received message, in bytes, uncompressed.
+    """root_ca_file: "" for the system's CAs. max_msg_size: of one received message, in bytes, uncompressed.
     tls_skip_verify: accept any certificate of Global."""
 
     root_ca_file: str = ""
@@ -631,7 +631,7 @@ class Multizone(Section, frozen=True):
 
 
 class VaultServer(Section, frozen=True):
-    """ca_file: "" for the system's authorities. address: the URL of Vault. namespace: of Vault Enterprise.
+    """ca_file: "" for the system's CAs. address: the URL of Vault. namespace: of Vault Enterprise.
     token_file: has a token of Vault. role_id, secret_id_file: for AppRole. app_role_mount: the path of that method."""
 
     address: str = ""
@@ -666,7 +666,7 @@ class AcmPca(Section, frozen=True):
 
 
 class AuthoritySettings(Section, frozen=True):
-    """An authority that Meshes can name (docs/external-authorities.md). meshes: those that may, or "*". name: by
+    """A CA that Meshes can name (docs/external-authorities.md). meshes: those that may, or "*". name: by
     which they do. command: a program that signs, with its arguments."""
 
     name: str = ""

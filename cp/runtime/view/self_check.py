@@ -73,7 +73,7 @@ class ViewCheck:
         )
         self._differences = Counter(
             "view_differences",
-            "Resources of this worker's view that were not what the store holds, and were repaired.",
+            "Resources of this worker's view that differed from the store and were repaired.",
             registry=metrics.registry,
         )
 

@@ -81,7 +81,7 @@ class Ca(Model):
 
 
 class Autogenerate(Model):
-    """enabled: the control plane creates the authority."""
+    """enabled: the control plane creates the CA."""
 
     enabled: bool | None = None
 
@@ -95,8 +95,8 @@ class CertificateParameters(Model):
 class Bundled(Model):
     """The control plane itself issues certificates.
 
-    meshTrustCreation: whether a MeshTrust for the authority is created. insecureAllowSelfSigned: accept a
-    self-signed authority.
+    meshTrustCreation: whether a MeshTrust for the CA is created. insecureAllowSelfSigned: accept a
+    self-signed CA.
     """
 
     mesh_trust_creation: Literal["Enabled", "Disabled"] | None = None
@@ -169,7 +169,7 @@ class Origin(Model):
 
 
 class MeshTrust(Model, kw_only=True):
-    """Certificates of the trusted authorities of one trust domain.
+    """Certificates of the trusted CAs of one trust domain.
 
     trustDomain: the part of SPIFFE IDs after `spiffe://`.
     """

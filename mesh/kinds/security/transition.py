@@ -38,7 +38,7 @@ class Side(msgspec.Struct, frozen=True):
 
 class Transition(msgspec.Struct, frozen=True, rename="camel"):
     """command: that continues it. token: differs for each written step; proxies acknowledge it. roots: PEM of both
-    authorities, if that of `Mesh.mtls` is replaced. cross_mesh: proxies of other meshes depend on this authority."""
+    CAs, if that of `Mesh.mtls` is replaced. cross_mesh: proxies of other meshes depend on this CA."""
 
     command: str
     old: Side

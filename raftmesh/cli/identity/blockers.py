@@ -91,7 +91,7 @@ def _gaps(before: MeshState, after: MeshState) -> Iterator[str]:
 
 
 def _unverifiable(transition: Transition, before: MeshState, after: MeshState) -> Iterator[str]:
-    """Authorities that cannot be in the trust bundle."""
+    """CAs that cannot be in the trust bundle."""
     for identity in map(decode, transition.new.identities):
         if not creates_trust(identity):
             yield (

@@ -272,9 +272,10 @@ def report_lines(inventory: Inventory, migration: Migration, outcome: Outcome) -
     kept, skipped = len(migration.of("keep")), len(migration.of("skip"))
     yield f"report: {outcome.written} written in {pluralize(outcome.transactions, 'transaction')}, {kept} unchanged"
     yield f"{skipped} not copied, {len(migration.of('refuse'))} could not be copied"
-    yield from (f"failed: a transaction of {count} resources: {reason}" for count, reason in outcome.failed)
+    for count, reason in outcome.failed:
+        yield f"failed: a transaction of {pluralize(count, 'resource')}: {reason}"
     if outcome.differing:
-        yield f"differing: {outcome.differing} resources were changed by another client since they were written"
+        yield f"differing: {pluralize(outcome.differing, 'resource')} changed by another client after the write"
     elif not outcome.failed:
         yield "verified: everything that was written is identical to the source"
     if is_incomplete(inventory, migration):

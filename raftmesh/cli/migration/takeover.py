@@ -189,12 +189,14 @@ def _more_lines(takeover: Takeover) -> Iterator[str]:
     if takeover.cluster_id:
         yield f"update the id of the cluster, which the zones know: {takeover.cluster_id}"
     for zone, documents in takeover.copies.items():
-        yield f"copy {len(documents)} resources of zone {zone}, which the other zones need until it connects here"
+        count = pluralize(len(documents), "resource")
+        yield f"copy {count} of zone {zone}, which the other zones need until it connects here"
     if zones := [move.zone for move in takeover.moves if not move.connected_here]:
         yield f"take over these zones, which then get the keys and CAs of all meshes: {', '.join(zones)}"
     if refused := takeover.made.of("refuse"):
         yield (
-            f"zones will delete {len(refused)} resources when they move, which cannot be copied (see above); correct "
+            f"zones will delete {pluralize(len(refused), 'resource')} when they move, which cannot be "
+            "copied (see above); correct "
             "them at the source first"
         )
     for zone in (move.zone for move in takeover.moves if _has_producers(takeover, move.zone)):

@@ -89,7 +89,7 @@ async def test_an_envoy_that_was_killed_is_started_again(tmp_path: Path) -> None
 
 @pytest.mark.envoy
 async def test_an_envoy_that_cannot_live_is_given_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("dp.envoy.restarts.BACKOFF_MAX_S", 0.01)
+    monkeypatch.setattr("dp.runner.BACKOFF_MAX_S", 0.01)
     config = tmp_path / "bad.yaml"
     config.write_text("static_resources: {clusters: [{name: 1, type: NO_SUCH_TYPE}]}")
     stopping: asyncio.Future[float] = asyncio.get_running_loop().create_future()

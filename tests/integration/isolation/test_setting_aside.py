@@ -32,6 +32,7 @@ from mesh.work import spend
 from raftstore.errors import TooLarge
 from raftstore.types import Outcome, Txn
 from tests.support.cp.runtime.controllers import run_controller
+from tests.support.waiting import eventually
 from tests.support.xds.envoy.worlds import MTLS, dataplane, mesh, node, policy, rendered, resource
 from xds.engine.incremental import _Recorder
 from xds.engine.turns import Breakers
@@ -82,9 +83,7 @@ class World:
         return self.sources.connect(node(document["name"]), lambda deltas: None)
 
     async def until(self, holds: Callable[[], object]) -> None:
-        async with asyncio.timeout(DEADLINE_S):
-            while not holds():
-                await asyncio.sleep(0.01)
+        await eventually(holds, within_s=DEADLINE_S)
 
     async def failed(self, count: int = 1) -> dict[str, Failure]:
         """By the name of the resource, once there are that many and everything else is derived."""

@@ -1,4 +1,4 @@
-from dp.envoy.restarts import BACKOFF_FIRST_S, BACKOFF_MAX_S, RESTARTS_MAX, WINDOW_S, RestartPolicy
+from dp.runner import BACKOFF_FIRST_S, BACKOFF_MAX_S, RESTARTS_MAX, WINDOW_S, RestartPolicy
 
 
 def test_the_pause_doubles_with_each_exit_in_the_window() -> None:

@@ -59,7 +59,7 @@ async def test_plan_write_and_again(target: Api, serve: Serve, cli: Cli) -> None
     )
     planned = await cli(*command, api=target)
     assert (planned.status, (await target.get("/meshes")).json["total"]) == (0, 0), planned.err
-    assert "copy 1 resources of zone east" in planned.out and "take over these zones" in planned.out
+    assert "copy 1 resource of zone east" in planned.out and "take over these zones" in planned.out
     done = await cli(*command, "--yes", api=target)
     assert done.status == 0, done.out + done.err
     assert "next: let zone east connect here" in done.out
@@ -157,7 +157,7 @@ async def test_the_plan_names_what_the_zones_would_get_or_lose(target: Api, serv
     address = await kuma(serve, MeshTimeout=[timeout(4) | {"mesh": "default", "spec": {"to": 1}}])
     ran = await cli("migrate", "kuma", "--global", "--address", address, api=target)
     assert "only in the target, kept and in force: Mesh other" in ran.out, ran.err
-    assert "zones will delete 1 resources when they move" in ran.out
+    assert "zones will delete 1 resource when they move" in ran.out
 
 
 async def test_a_zone_that_has_a_global_is_not_taken_over(target: Api, serve: Serve, cli: Cli) -> None:

@@ -16,6 +16,7 @@ from raftstore.types import FeedItem
 from tests.support.cp.api.preconditions import timeout
 from tests.support.cp.api.resources.crud import T1, TIMEOUT
 from tests.support.cp.worker import ENVIRON, Api, ApiFactory
+from tests.support.waiting import eventually
 
 
 class Behind(MemoryStore):
@@ -135,9 +136,7 @@ async def test_a_replica_that_has_nothing_yet_says_so() -> None:
     store.refuse = Unavailable("not a member yet")
     worker = Worker(load(None, ENVIRON).config, store, generate=False)
     starting = asyncio.create_task(worker.start())
-    async with asyncio.timeout(60.0):
-        while "diagnostics.serverPort" not in worker.ports:
-            await asyncio.sleep(0.01)
+    await eventually(lambda: "diagnostics.serverPort" in worker.ports, within_s=60.0)
     async with aiohttp.ClientSession() as session:
         api = Api(worker, store, session, f"http://127.0.0.1:{worker.ports['apiServer.http.port']}")
         for path in ("/ready", "/meshes", "/history", "/global-insights", "/meshes?watch=true"):

@@ -14,6 +14,7 @@ from cp.process.supervisor import Supervisor, run_directory
 from cp.runtime.metrics import ProcessRestarts
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.ports import StoreUnusable, Unusable
+from tests.support.waiting import eventually
 
 WAIT_S = 20.0
 
@@ -47,15 +48,13 @@ def lines(directory: Path) -> list[str]:
 
 
 async def until(directory: Path, line: str, count: int = 1) -> None:
-    async with asyncio.timeout(WAIT_S):
-        while lines(directory).count(line) < count:
-            await asyncio.sleep(0.02)
+    await eventually(lambda: lines(directory).count(line) >= count, within_s=WAIT_S)
 
 
 async def until_restarted(parent: Supervisor, role: str) -> None:
-    async with asyncio.timeout(WAIT_S):
-        while not (parent.restarts.exists() and f'"{role}"' in parent.restarts.read_text()):
-            await asyncio.sleep(0.02)
+    await eventually(
+        lambda: parent.restarts.exists() and f'"{role}"' in parent.restarts.read_text(), within_s=WAIT_S
+    )
 
 
 def supervisor(tmp_path: Path, workers: int = 1) -> Supervisor:

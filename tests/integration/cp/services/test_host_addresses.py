@@ -127,9 +127,7 @@ async def test_one_name_without_an_answer_does_not_delay_others(api: Api) -> Non
             networking = {"address": host, "inbound": [{"port": 80, "tags": {"kuma.io/service": name}}]}
             document = {"type": "Dataplane", "mesh": "default", "name": name, "networking": networking}
             assert (await api.put(f"/meshes/default/dataplanes/{name}", document)).status == 201
-        async with asyncio.timeout(20):
-            while ip_of(live.view, "localhost") != "127.0.0.1":
-                await asyncio.sleep(0.05)
+        await eventually(lambda: ip_of(live.view, "localhost") == "127.0.0.1", within_s=20)
         assert ip_of(live.view, "silent.test") == ""
     finally:
         silent.set()
@@ -156,9 +154,7 @@ async def test_names_without_an_answer_do_not_occupy_all_threads_for_ever(
     live = api.worker.live
     task = asyncio.create_task(look_up_hosts(api, lookup))
     try:
-        async with asyncio.timeout(10):
-            while ip_of(live.view, "z.test") != "10.0.0.9":
-                await asyncio.sleep(0.05)
+        await eventually(lambda: ip_of(live.view, "z.test") == "10.0.0.9", within_s=10)
     finally:
         ended.set()
         task.cancel()

@@ -9,6 +9,7 @@ from pathlib import Path
 from dp.envoy.admin import Admin
 from dp.http.client import Address
 from dp.logs.files import appended_files, bound
+from tests.support.waiting import eventually
 
 
 async def test_a_large_file_is_moved_and_reopened(tmp_path: Path) -> None:
@@ -37,9 +38,7 @@ async def test_a_large_file_is_moved_and_reopened(tmp_path: Path) -> None:
     try:
         assert sorted(appended_files(process.pid)) == [large, small]
         bounding = asyncio.create_task(bound(process.pid, admin, 50))
-        async with asyncio.timeout(20):
-            while not requests:
-                await asyncio.sleep(0.01)
+        await eventually(lambda: requests, within_s=20)
         bounding.cancel()
     finally:
         process.kill()

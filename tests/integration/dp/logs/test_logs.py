@@ -13,6 +13,7 @@ import pytest
 
 from dp.logs.collectors import Collectors
 from dp.logs.pipe import Entry, Lines, entry_of, read_entries
+from tests.support.waiting import eventually
 
 
 @pytest.mark.parametrize(
@@ -55,9 +56,7 @@ class Collector:
         writer.close()
 
     async def until(self, expected: bytes) -> None:
-        async with asyncio.timeout(20):
-            while expected not in self.received:
-                await asyncio.sleep(0.01)
+        await eventually(lambda: expected in self.received, within_s=20)
 
 
 async def test_entries_reach_their_collectors(tmp_path: Path) -> None:

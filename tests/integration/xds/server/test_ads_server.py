@@ -237,9 +237,7 @@ async def test_in_a_storm_everybody_is_let_in_and_who_has_nothing_first() -> Non
         fresh = [connect(FakeEnvoy(f"default.fresh-{number}")) for number in range(2)]
         for connection in fresh:
             await connection.until(lambda envoy: ROUTE in envoy.resources)
-        async with asyncio.timeout(30):
-            while len(journal.lines) < 13:
-                await asyncio.sleep(0.005)
+        await eventually(lambda: len(journal.lines) >= 13, within_s=30)
         assert journal.lines.index("opened default.fresh-1") < 12
         assert len({*journal.lines}) == 13
 

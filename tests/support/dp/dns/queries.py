@@ -10,6 +10,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+import dns.message
+
 from dp.dns.message import A, question_of, record, response, wire
 from dp.dns.name_servers import NameServers
 from dp.dns.server import DnsServer
@@ -42,15 +44,13 @@ def query(name: str, kind: bytes = A, number: int = 7, extension: bytes = b"") -
 
 
 def addresses(answer: bytes, asked: bytes) -> list[str]:
-    """The addresses in an answer whose records all refer to the question."""
-    count = int.from_bytes(answer[6:8], "big")
-    rest, found = answer[question_of(asked).end :], []
-    for _ in range(count):
-        length = int.from_bytes(rest[10:12], "big")
-        family = socket.AF_INET if length == 4 else socket.AF_INET6
-        found.append(socket.inet_ntop(family, rest[12 : 12 + length]))
-        rest = rest[12 + length :]
-    return found
+    """The addresses in the answer to a query, as an independent library reads them."""
+    parsed = dns.message.from_wire(answer, one_rr_per_rrset=True)
+    question = dns.message.from_wire(asked)
+    assert question.is_response(parsed) and all(
+        each.name == question.question[0].name for each in parsed.answer
+    )
+    return [each[0].address for each in parsed.answer]
 
 
 def saying(address: str) -> Answering:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mesh.admission.zone_label import with_zone
+from mesh.admission.admit import with_zone
 from mesh.documents.codec import decode
 
 
