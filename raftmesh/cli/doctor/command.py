@@ -19,7 +19,7 @@ import click
 
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.doctor import patterns, proxies, replicas
+from raftmesh.cli.doctor import bundle, patterns, proxies, replicas
 from raftmesh.cli.doctor.results import CheckResult, Status, count, print_fitted, report
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names, mesh_option, stored_name
@@ -61,6 +61,15 @@ def _complete_proxy(ctx: click.Context, param: click.Parameter, incomplete: str)
     default="0s",
     help="repeat until there is no error, for at most this time, e.g. 2m",
 )
+@click.option(
+    "--bundle",
+    "bundle_file",
+    is_flag=False,
+    flag_value=bundle.DEFAULT_NAME,
+    default="",
+    metavar="[FILE]",
+    help="also write an archive for a bug report, without secrets",
+)
 @click.option("-q", "--quiet", is_flag=True, help="omit checks that pass")
 @output_option((*TABLE, "wide"), "wide: on a terminal, also show the messages of checks that pass")
 @connection_options
@@ -71,12 +80,16 @@ def doctor(
     config: Path | None,
     during_s: float,
     wait_s: float,
+    bundle_file: str,
     quiet: bool,
     output: str,
     connection: Connection,
 ) -> int:
     """Find what is wrong with the cluster or a proxy, and what to do."""
     _check_arguments(part, name, mesh, config, during_s)
+    if bundle_file in ("replicas", "service", "call", *PROXIES):
+        raise CommandError(f"--bundle: would write the file {bundle_file!r}; put the flag last")
+    connection = bundle.impatient(connection) if bundle_file else connection
     deadline = time.monotonic() + wait_s
     with Progress() as progress:
         progress.show(f"checking {name or 'the cluster'}")
@@ -97,6 +110,9 @@ def doctor(
         print_fitted(shown, shutil.get_terminal_size().columns, folds_ok=output == "table" and not name)
     else:
         show(output, [each._asdict() for each in shown], report(shown))
+    if bundle_file:
+        proxy = (PROXIES[part], name) if part in PROXIES else None
+        print(bundle.write_bundle(bundle_file, connection, results, mesh, proxy), file=sys.stderr)
     return 1 if count(results, "error") else 0
 
 

@@ -33,6 +33,7 @@ doctor  # what is broken, and what to do
 doctor dataplane web-1 --during 10s  # why requests through this proxy fail now
 doctor replicas --wait 2m --quiet  # after a restart: wait until all replicas have caught up
 doctor --config /etc/raftmesh/config.yaml  # check settings and certificates before a start
+doctor --bundle  # also write an archive for a bug report, without secrets
 top  # who calls whom, live
 top backend --window 10m --once  # the averages of one service
 inspect dataplanes  # state, version and certificate of each proxy

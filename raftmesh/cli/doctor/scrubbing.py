@@ -1,0 +1,141 @@
+"""Removes everything that may be a secret from the files of a bundle. Pure.
+
+A bundle leaves the organisation, so this hides more than the API does (mesh/redaction.py): also the values of headers,
+payloads, patches, and the credentials in URLs. A proxy repeats such values in its configuration and in its errors. So
+`hide` remembers what it removed from one file, and `scrub` then removes that from all files.
+"""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import re
+from collections.abc import Callable, Iterable, Iterator
+from functools import cache
+from typing import Any
+
+import yaml
+
+from mesh.redaction import HIDDEN, redacted_document, without_keys
+
+# Fields of resources, settings and Envoy whose text is hidden, and those below which all text is.
+_TEXT = re.compile(
+    r"inline|^(?:plain|literal|default|text|binary|send)$|.secret$|passw(?:or)?d$|token$|api.?key$|authorization$",
+    re.IGNORECASE,
+)
+_SUBTREE = re.compile(r"body|receive|private_?key|password|generic_?secret", re.IGNORECASE)
+_USER_IN_URL = re.compile(r"(?<=://)([^\s/]+)(?=@)")
+_QUERY = re.compile(r"(?<=[\w/]\?)([^\s\"'=?]{1,100}=[^\s\"']+)")
+_WORD = re.compile(r"[\w+-]{8,}", re.ASCII)
+# A word of a language, or a constant of Envoy. As a part of a secret, it is too common to be hidden by itself.
+_COMMON = re.compile(r"[A-Za-z][a-z]{0,14}|[A-Z]{1,15}(?:_[A-Z]+)*|[a-z]+(?:_[a-z]+)+")
+_FIELD = re.compile(r"[a-z][A-Za-z_]*")
+_ENVOYS_NAME = re.compile(r"(?:type\.googleapis\.com/|envoy\.)[\w.]+")
+# A shorter value is hidden only where it is a whole text.
+_PART_CHARS_MIN, _PART_CHARS_MAX = 6, 200
+
+
+class Scrubber:
+    """Pass all documents through `hide` before the first through `scrub`."""
+
+    def __init__(self, secrets: Iterable[str] = ()) -> None:
+        self._secrets = set(filter(None, secrets))
+        self._names: set[str] = set()
+
+    def hide_resource(self, document: dict[str, Any]) -> Any:
+        """Return a resource without secrets."""
+        self._names.update(_texts([document.get("name"), document.get("mesh"), document.get("labels")]))
+        shown = dict(redacted_document(document))
+        if shown.get("type") == "ZoneInsight":  # the settings of a zone, as text
+            shown = _replace(shown, "config", lambda _: HIDDEN)
+        elif shown.get("type") == "MeshProxyPatch":
+            shown = _replace(document, "value", self._hide_patch)
+        else:
+            self._secrets |= set(_texts(document)) - set(_texts(shown))
+            shown = _replace(shown, "config", self._hide_all)  # of an extension, in any form
+        return self.hide(shown)
+
+    def hide(self, value: Any) -> Any:
+        """Return any JSON value without the fields that may hold secrets."""
+        if isinstance(value, list):
+            return [self.hide(each) for each in value]
+        if isinstance(value, str):
+            return _QUERY.sub(self._hide_match, _USER_IN_URL.sub(self._hide_match, value))
+        if not isinstance(value, dict):
+            return value
+        is_pair = "name" in value or "key" in value  # a header, a query parameter or an attribute
+        return {
+            name: self._hide_all(each)
+            if _SUBTREE.fullmatch(name)
+            or (isinstance(each, str) and _TEXT.search(name))
+            or (is_pair and name in ("value", "raw_value"))
+            else self.hide(each)
+            for name, each in value.items()
+        }
+
+    def scrubber(self) -> Callable[[Any], Any]:
+        """Return `scrub`: a function that removes keys, tokens and all that was hidden so far from a JSON value."""
+        whole = {each for each in self._secrets - self._names if not _ENVOYS_NAME.fullmatch(each)}
+        parts = {word for each in whole for word in _WORD.findall(each) if not _COMMON.fullmatch(word)}
+        parts -= self._names
+        parts |= {each for each in whole if _PART_CHARS_MIN <= len(each) <= _PART_CHARS_MAX}
+        whole |= {base64.b64encode(each.encode(errors="replace")).decode() for each in whole}
+        longest_first = sorted(parts - {HIDDEN, HIDDEN.strip("()")}, key=len, reverse=True)
+        pattern = re.compile("|".join(map(re.escape, longest_first)) or r"(?!)")
+
+        @cache
+        def scrub_text(text: str) -> str:
+            if _ENVOYS_NAME.fullmatch(text):
+                return text
+            return HIDDEN if text in whole else pattern.sub(HIDDEN, without_keys(text))
+
+        def scrub_name(name: str) -> str:
+            """The keys of maps are data, but a patch also has the names of fields in its values."""
+            return name if _FIELD.fullmatch(name) and name not in whole else scrub_text(name)
+
+        def scrub(value: Any) -> Any:
+            if isinstance(value, dict):
+                return {scrub_name(name): scrub(each) for name, each in value.items()}
+            if isinstance(value, list):
+                return [scrub(each) for each in value]
+            return scrub_text(value) if isinstance(value, str) else value
+
+        return scrub
+
+    def _hide_match(self, found: re.Match[str]) -> str:
+        self._secrets.add(found[0])
+        return HIDDEN
+
+    def _hide_all(self, value: Any) -> Any:
+        texts = set(_texts(value)) - {""}
+        self._secrets |= texts
+        return HIDDEN if texts else value
+
+    def _hide_patch(self, value: Any) -> str:
+        """A patch may be YAML in a text. Its values are remembered, and not the names of its fields."""
+        with contextlib.suppress(yaml.YAMLError, ValueError, RecursionError):
+            events = yaml.parse(value, yaml.CSafeLoader) if isinstance(value, str) else ()
+            if not any(isinstance(each, yaml.AliasEvent) for each in events):
+                value = yaml.load(value, yaml.CSafeLoader) if isinstance(value, str) else value
+        self._secrets.update(
+            each for each in _texts(value) if not (each.isupper() and _COMMON.fullmatch(each))
+        )
+        return HIDDEN
+
+
+def _texts(value: Any) -> Iterator[str]:
+    """All texts in a JSON value, without the names of fields."""
+    if isinstance(value, str):
+        yield value
+    elif isinstance(value, dict | list):
+        for each in value.values() if isinstance(value, dict) else value:
+            yield from _texts(each)
+
+
+def _replace(value: Any, field: str, new: Callable[[Any], Any]) -> Any:
+    """A JSON value in which each field of this name is replaced."""
+    if isinstance(value, dict):
+        return {
+            name: new(each) if name == field else _replace(each, field, new) for name, each in value.items()
+        }
+    return [_replace(each, field, new) for each in value] if isinstance(value, list) else value
