@@ -2,7 +2,7 @@
 
 A route for resources of any kind becomes one path per kind, whose schema is generated from the kind's declaration
 (mesh/documents/json_schema.py). The page is a single file that requests only `openapi.json`, so it works without
-internet access.
+internet access. It holds no data itself, and sends the token of the web UI, which a link cannot carry.
 """
 
 from __future__ import annotations
@@ -52,10 +52,11 @@ def _encode_description(context: Context) -> bytes:
     return orjson.dumps(description(served_routes(context), context.config.api_server.base_path))
 
 
-@route("GET /docs", right=Right.READ, responses={"200": describe_media("text/html", "the page")})
+@route("GET /docs", right=Right.NOTHING, responses={"200": describe_media("text/html", "the page")})
 async def get_docs() -> web.Response:
     """A page to browse it."""
     policy = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'"
+    policy += "; frame-ancestors 'none'"
     text = files("cp.ui").joinpath("docs.html").read_text()
     return web.Response(text=text, content_type="text/html", headers={"Content-Security-Policy": policy})
 

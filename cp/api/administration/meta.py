@@ -10,7 +10,7 @@ from aiohttp import web
 from cp.api.administration.zone_links import known_links
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
-from cp.api.routing import Json, route
+from cp.api.routing import Json, gui_path, route
 from cp.api.schemas import (
     FLAG,
     NUMBER,
@@ -70,9 +70,12 @@ async def current_metrics(context: Context) -> bytes:
         }
     ),
 )
-async def get_index(context: Context) -> Json:
-    """Product, version and replica."""
+async def get_index(request: web.Request, context: Context) -> Json | web.Response:
+    """Product, version and replica. A browser is redirected to the GUI."""
     gui = context.config.api_server.gui
+    if gui.enabled and request.headers.get("Accept", "").startswith("text/html"):
+        location = gui.root_url or context.config.api_server.base_path.rstrip("/") + gui_path(context)
+        return web.Response(status=302, headers={"Location": location, "Vary": "Accept"})
     status = await _status(context)
     shared = CLUSTER_ID.get(context.live.view)  # with all zones; see GET /cluster for the replicas'
     own = status.cluster_id if status else ""

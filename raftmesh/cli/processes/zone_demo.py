@@ -38,7 +38,7 @@ async def run_until_stopped(mesh: LocalZones) -> int:
     async with Api() as api:
         await _start(mesh, api)
         await first_response(mesh)
-        print(hints(mesh, await api.sign_in_link(mesh.zones[0].cluster.replicas[0].api)), flush=True)
+        print(hints(mesh, await api.sign_in_link(mesh.global_.replicas[0].api)), flush=True)
         replicas = [replica for zone in mesh.zones for replica in zone.cluster.replicas]
         await show_traffic(mesh, [*mesh.global_.replicas, *replicas])
     return 0
@@ -73,13 +73,17 @@ async def _start(mesh: LocalZones, api: Api) -> None:
 
 
 def hints(mesh: LocalZones, link: str) -> str:
-    """Commands to try, ready to paste. link: to the page of the first zone."""
+    """Commands to try, ready to paste. link: to the page of Global."""
     first, zone = mesh.global_.replicas[0], mesh.zones[-1]
+    own = zone.cluster.replicas[0].api
     pids = " ".join(str(replica.process.pid) for replica in mesh.global_.replicas)
     return (
-        f"\nSee {mesh.zones[0].name} at {link}\n\nTry, in another terminal:\n  {raftmesh()} gui --cp-address "
-        f"{first.api}      # the page of Global\n  {raftmesh()} zone status --cp-address {first.api}      # the "
-        f"links, as Global sees them\n  {raftmesh()} zone status --cp-address {zone.cluster.replicas[0].api}      # "
-        f"and as {zone.name} does\n  kill -9 {pids}      # Global is down: traffic continues; it is restarted\n  curl "
-        f"{mesh.url}      # a request from {mesh.zones[0].name} to another zone\nPress Ctrl-C to stop.\n"
+        f"\nSee all zones at {link}\n"
+        "\nTry, in another terminal:\n"
+        f"  {raftmesh()} gui --cp-address {own}      # the page of {zone.name}\n"
+        f"  {raftmesh()} zone status --cp-address {first.api}      # the links, as Global sees them\n"
+        f"  {raftmesh()} zone status --cp-address {own}      # and as {zone.name} does\n"
+        f"  kill -9 {pids}      # Global is down: traffic continues; it is restarted\n"
+        f"  curl {mesh.url}      # a request from {mesh.zones[0].name} to another zone\n"
+        "Press Ctrl-C to stop.\n"
     )

@@ -52,7 +52,8 @@ async def status(api: Api, method: str, path: str, headers: dict[str, str]) -> i
 def test_only_these_routes_need_no_user() -> None:
     """A route that is declared as open by mistake would pass the test below."""
     assert {f"{method} {path}" for method, path, right in ROWS if right in OPEN} == {
-        *(f"GET {path}" for path in ("/", "/healthy", "/ready", "/gui", "/gui/{path}", "/login/local")),
+        *(f"GET {path}" for path in ("/", "/healthy", "/ready", "/login/local")),
+        *(f"GET {path}" for path in ("/gui", "/gui/{path}", "/docs")),  # files without data
         *(f"POST {path}" for path in ("/cluster/join", "/login/session", "/login/device", "/login/token")),
     }
 

@@ -29,6 +29,15 @@ async def test_the_page_knows_its_control_plane(make_api: ApiFactory) -> None:
     }
 
 
+async def test_a_browser_is_led_to_the_page_and_to_the_description_of_the_api(make_api: ApiFactory) -> None:
+    api = await make_api(RAFTMESH_API_SERVER_BASE_PATH="/cp")
+    browser = {"Accept": "text/html,application/xhtml+xml,*/*;q=0.8", "X-Forwarded-For": "10.0.0.9"}
+    assert "kuma-config" in (await api.get("/cp/", headers=browser)).text
+    assert (await api.get("/cp/", headers={"Accept": "*/*"})).json["product"] == "Kuma"
+    assert (await api.get("/cp/docs", headers=browser)).status == 200
+    assert (await api.get("/cp/openapi.json", headers=browser)).status == 401
+
+
 async def test_a_setting_cannot_end_the_element_that_holds_it(make_api: ApiFactory) -> None:
     api = await make_api(RAFTMESH_API_SERVER_ROOT_URL="https://mesh.example/</script><b>")
     page = (await api.get("/gui")).text
