@@ -88,7 +88,7 @@ async def _visit(browser: Browser, mesh: LargeMesh, number: int) -> list[tuple[s
 
 async def _change(page: Page, mesh: LargeMesh, text: str) -> float:
     """Milliseconds from the write that a proxy rejects its configuration until the first view says so."""
-    await page.evaluate("text => { window.shown = painted('.troubles', text).then(Date.now) }", text)
+    await page.evaluate("text => { window.shown = painted('.problems', text).then(Date.now) }", text)
     written_ms = time.time() * 1000
     await mesh.write(insight(0, text))
     return float(await page.evaluate("shown")) - written_ms

@@ -3,8 +3,8 @@
  * again whenever one of them changes (docs/adr/0049-the-page-uses-only-the-browser.md).
  *
  *     core/        elements, the address, requests, the watch     frame/       what surrounds every view
- *     model/       services, proxies and calls of one mesh        map/         the map: layout and drawing
- *     parts/       tables, cards, lists of changes and troubles   inspection/  policy values and Envoy's state
+ *     model/       services, proxies and calls of one mesh        map/         the map: groups, layout, drawing
+ *     parts/       tables, cards, lists of changes and problems   inspection/  policy values and Envoy's state
  *     edit/        the YAML editor and plans                      views/       one module for each address
  */
 import { session, signInByLink } from "./core/api.js";

@@ -17,7 +17,7 @@ const REST_MS = { min: 100, max: 2000 };
 const states = new Map();
 const used = new Set();
 
-/** An object that lives as long as views ask for it in each drawing. */
+/** An object that lives as long as views ask for it in each drawing. At its end, its `dispose` is called, if any. */
 export function local(key, initial = {}) {
   used.add(key);
   if (!states.has(key)) states.set(key, initial);
@@ -26,7 +26,11 @@ export function local(key, initial = {}) {
 
 /** Call after each drawing. */
 export function dropUnused() {
-  for (const key of states.keys()) if (!used.has(key)) states.delete(key);
+  for (const [key, state] of states) {
+    if (used.has(key)) continue;
+    states.delete(key);
+    state.dispose?.();
+  }
   used.clear();
 }
 

@@ -14,6 +14,17 @@ export const perSecond = (rate) => `${short(rate)}/s`;
 
 export const percent = (part, whole) => `${short(whole ? (100 * part) / whole : 0)}%`;
 
+/** A latency; "–" if it is unknown. isBound: the true value may be lower. */
+export function milliseconds(value, isBound = false) {
+  if (typeof value !== "number") return "–";
+  return `${isBound ? "≤" : ""}${
+    value < 1000 ? `${Number(value.toPrecision(value < 100 ? 2 : 3))} ms` : `${short(value / 1000)} s`
+  }`;
+}
+
+/** A clause of the API as a sentence. */
+export const sentence = (clause) => `${clause[0].toUpperCase()}${clause.slice(1).replace(/\.$/, "")}.`;
+
 /** "1 proxy", "2,000 proxies". */
 export function count(number, one, many = `${one}s`) {
   return `${number.toLocaleString("en")} ${number === 1 ? one : many}`;

@@ -41,7 +41,7 @@ async function follow(opened) {
   Object.assign(live, { isConnected: true, index, changeIndex: index, epoch: live.epoch + 1 });
   opened();
   redraw();
-  for await (const { index, events } of messages(response)) {
+  for await (const { data: { index, events } } of serverSentEvents(response)) {
     clearTimeout(timer);
     timer = abortIfSilent();
     if (!events) continue;
@@ -51,13 +51,16 @@ async function follow(opened) {
   }
 }
 
-/** The data of each server-sent event. */
-async function* messages(response) {
+/** `{event, data}` of each server-sent event whose data is one line of JSON. */
+export async function* serverSentEvents(response) {
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-  let rest = "";
+  let [rest, event] = ["", ""];
   for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
     const lines = (rest + chunk.value).split("\n");
     rest = lines.pop();
-    for (const line of lines) if (line.startsWith("data: ")) yield JSON.parse(line.slice("data: ".length));
+    for (const line of lines) {
+      if (line.startsWith("event: ")) event = line.slice("event: ".length);
+      if (line.startsWith("data: ")) yield { event, data: JSON.parse(line.slice("data: ".length)) };
+    }
   }
 }

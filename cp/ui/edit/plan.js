@@ -63,7 +63,7 @@ function proxyChange(proxy) {
   return h("p", resourceLink(proxy), " ", chips(resources), hidden > 0 && muted(` and ${hidden} more`));
 }
 
-/** The reason and the button. plan: null while there is no current one. done(index): called after the write. */
+/** The reason and the button. plan: null while there is no current one. done(response): called after the write. */
 export function applyForm(plan, done, suggestedReason = "") {
   const state = local(`apply ${suggestedReason}`, { reason: suggestedReason });
   const onsubmit = async (event) => {
@@ -71,11 +71,11 @@ export function applyForm(plan, done, suggestedReason = "") {
     Object.assign(state, { isBusy: true, error: null, plan });
     const reason = String.fromCharCode(...new TextEncoder().encode(state.reason)); // a header is a string of bytes
     try {
-      const { index } = await send(plan.transaction, {}, {
+      const written = await send(plan.transaction, {}, {
         "X-Raftmesh-Reason": reason,
         "X-Raftmesh-Request-Id": plan.requestId,
       });
-      done(index);
+      done(written);
     } catch (error) {
       state.error = error;
     }
@@ -97,13 +97,25 @@ export function applyForm(plan, done, suggestedReason = "") {
   ];
 }
 
-/** The confirmation of a write. It takes the focus from the form that it replaces. */
-export function applied(index) {
+/** The confirmation of a write, with its warnings. It takes the focus from the form that it replaces. */
+export function applied({ index, results, endedCalls = [] }) {
   const actions = h(
     "div.actions",
     linkButton(href("change", { undo: index, at: null }), "Undo"),
     linkButton(href("overview", { at: null }), "See the effect"),
   );
   const attributes = { key: `applied ${index}`, role: "status", tabindex: -1, created: (element) => element.focus() };
-  return h("div.view", attributes, notice("ok", `Applied at index ${index}.`), actions);
+  const warnings = [
+    ...endedCalls.map(({ message }) => notice("error", message)),
+    ...results.flatMap(({ type, name, warnings = [] }) =>
+      warnings.map((each) => notice("warning", `${type} ${name}: ${each}`))
+    ),
+  ];
+  return h(
+    "div.view",
+    attributes,
+    notice(warnings.length ? "info" : "ok", `Applied at index ${index}.`),
+    warnings,
+    actions,
+  );
 }

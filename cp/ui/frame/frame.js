@@ -77,10 +77,19 @@ function topBar(mesh) {
     "header.top",
     h("label", muted("Mesh "), mesh && menu("Mesh", names, mesh.name, choose)),
     h("form", { role: "search", onsubmit: search }, field, h("kbd", "/")),
-    h("span.user.muted", poll("/_rights", {}, 60).data?.user),
-    session.token ? button(signOut, "Sign out") : button(() => (session.refusal = "requested"), "Sign in"),
+    account(poll("/_rights", {}, 60).data?.user),
     h("button.button", { onclick: switchTheme, "aria-label": "Switch between light and dark" }, icon("theme")),
   );
+}
+
+/** Without a token, a user on the control plane's machine, or with a client certificate, has a name all the same. */
+function account(user = "") {
+  const isNamed = user && !user.endsWith(":anonymous");
+  const signIn = () => (session.refusal = "requested");
+  return [
+    isNamed && h("span.user.muted", { title: user }, user.replace(/^mesh-system:/, "")),
+    session.token ? button(signOut, "Sign out") : button(signIn, isNamed ? "Switch user" : "Sign in"),
+  ];
 }
 
 /** Forget the token. One of a login is revoked, too; the API leaves others valid. */

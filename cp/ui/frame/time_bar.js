@@ -5,7 +5,7 @@ import { h } from "../core/dom.js";
 import { clock } from "../core/format.js";
 import { live } from "../core/live.js";
 import { href, route, setParams } from "../core/route.js";
-import { ago, badge, button, icon, linkButton } from "../parts/basics.js";
+import { badge, button, icon, linkButton } from "../parts/basics.js";
 
 const POLL_S = 5;
 
@@ -26,7 +26,7 @@ export function timeBar(mesh) {
   return h(
     "footer.time-bar",
     { class: at && "past" },
-    h("span.start.muted", icon("time"), ago(summary?.firstTime)),
+    h("span.start.muted", { title: summary && `since ${clock(summary.firstTime)}` }, icon("time"), "History"),
     h("div.track", summary && [bars(summary.changes), slider(summary, at ? `index ${at}, ${moment}` : "now")]),
     h("div.actions", { role: "status" }, !at && h("span.hint.muted", "Drag to see the mesh as it was"), state),
   );

@@ -1,22 +1,60 @@
 /** Traffic as figures, and as a chart of the last hour with the changes that users made in it. */
 import { read } from "../core/data.js";
 import { h } from "../core/dom.js";
-import { clock, percent, perSecond, relative } from "../core/format.js";
-import { total } from "../model/traffic.js";
+import { clock, milliseconds, percent, perSecond, relative } from "../core/format.js";
+import { breakdown, PERCENTILES, total } from "../model/traffic.js";
 import { card, figures, muted, notice } from "../parts/basics.js";
-import { latencyText, rateText } from "./lists.js";
+import { rateText } from "./lists.js";
 
+const CLASS_TONES = { "1xx": "info", "2xx": "ok", "3xx": "info", "4xx": "warning" };
 const STEPS_MIN = 15; // a young series is not squeezed into the right corner
 
 /** The card for some edges or inbounds of `traffic`, which was read with `series`. */
 export function trafficCard(mesh, traffic, edges) {
-  const sums = total(edges);
-  const errors = h("span", { class: sums.errorRate > 0 && "error toned" }, percent(sums.errorRate, sums.rate));
   return card("Traffic", [
-    figures({ Rate: rateText(sums), Errors: errors, "Mean latency": latencyText(sums) }),
+    trafficFigures(total(edges)),
+    statusClasses(edges),
     edges.length > 0 && chart(mesh, traffic.data.series, edges),
     traffic.notes.map((note) => notice("info", note)),
   ]);
+}
+
+/** Rate, errors and percentiles, of the sums of model/traffic.js. */
+export function trafficFigures(sums) {
+  const errors = h(
+    "span",
+    { class: sums.errorRate > 0 && "error toned" },
+    sums.rate ? percent(sums.errorRate, sums.rate) : "–",
+  );
+  const latencies = sums.isTcp ? [] : PERCENTILES.map((name) => [name, milliseconds(sums[`${name}Ms`], sums.isBound)]);
+  const retried = sums.retriedRate > 0 && { Retried: h("span.warning.toned", perSecond(sums.retriedRate)) };
+  return figures({ Rate: rateText(sums), Errors: errors, ...retried, ...Object.fromEntries(latencies) });
+}
+
+/** The shares of the status classes as a bar, and those of the gRPC statuses; nothing without requests. */
+export function statusClasses(edges) {
+  const ratesOf = (field) =>
+    breakdown(edges, field).map(([name, rates]) => ({ name, rate: rates.reduce((a, b) => a + b) })).filter(({ rate }) =>
+      rate
+    );
+  const sum = (all) => all.reduce((result, { rate }) => result + rate, 0);
+  const [classes, grpc] = [ratesOf("statuses"), ratesOf("grpcStatuses")];
+  const entry = (tone, name, share) => h("span", { class: tone }, `${name} `, h("strong", share));
+  const tone = (name) => CLASS_TONES[name] ?? "error";
+  return classes.length > 0 && h(
+    "div.classes",
+    h(
+      "div",
+      classes.map(({ name, rate }) => h("span", { class: tone(name), style: { "flex-grow": rate / sum(classes) } })),
+    ),
+    h(
+      "p",
+      classes.map(({ name, rate }) =>
+        entry(tone(name), name === "none" ? "no response" : name, percent(rate, sum(classes)))
+      ),
+      grpc.map(({ name, rate }) => entry(name === "OK" ? "ok" : "warning", `gRPC ${name}`, percent(rate, sum(grpc)))),
+    ),
+  );
 }
 
 function chart(mesh, { start, stepSeconds, length }, edges) {

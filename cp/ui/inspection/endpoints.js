@@ -8,7 +8,7 @@ import { table } from "../parts/table.js";
 import { leadsTo, unavailable } from "./statistics.js";
 
 const POLL_S = 3;
-const LINE = /^(.+?)::(\S+:\d+)::(rq_total|rq_error|health_flags)::(.*)$/gm;
+const LINE = /^(.+?)::(\S+:\d+)::(rq_total|health_flags)::(.*)$/gm;
 
 /** receivers: the proxies of the service, to name the endpoints. */
 export function endpointTable(sender, service, receivers) {
@@ -20,16 +20,15 @@ export function endpointTable(sender, service, receivers) {
     const all = rows.reduce((sum, row) => sum + row.recent, 0);
     const columns = {
       Endpoint: { value: (row) => row.id, cell: (row) => (proxyAt(row) ? resourceLink(proxyAt(row)) : row.id) },
-      Health: {
+      "Load balancing": {
         value: (row) => row.health,
-        cell: (row) => badge(row.health === "healthy" ? "ok" : "error", row.health),
+        cell: (row) => (row.health === "healthy" ? "in use" : badge("error", row.health)),
       },
       "Current share": {
         value: (row) => row.recent,
         cell: (row) => (all ? percent(row.recent, all) : muted("–")),
         isNumber: true,
       },
-      "Total errors": { value: (row) => row.rq_error, isNumber: true },
     };
     return table("endpoints", rows, columns, { none: `${sender.name} has no endpoints for this service.` });
   };
@@ -41,7 +40,7 @@ function endpointsOf(text, service, former) {
   const found = new Map();
   for (const [, cluster, id, name, value] of text.matchAll(LINE)) {
     if (!leadsTo(cluster, service)) continue;
-    const row = found.get(id) ?? { id, rq_total: 0, rq_error: 0, health: "healthy" };
+    const row = found.get(id) ?? { id, rq_total: 0, health: "healthy" };
     if (name !== "health_flags") row[name] += Number(value);
     else if (value !== "healthy") row.health = value.replace(/[/_]/g, " ").trim();
     found.set(id, { ...row, recent: former ? Math.max(row.rq_total - (former.get(id)?.rq_total ?? 0), 0) : 0 });

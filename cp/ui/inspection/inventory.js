@@ -6,6 +6,7 @@ import { here, href, route } from "../core/route.js";
 import { linkButton, loaded, muted, notice, resourceLink } from "../parts/basics.js";
 import { table } from "../parts/table.js";
 import { timeColumn } from "./lists.js";
+import { statusColumns } from "./status.js";
 
 /** The kinds with their counts, and the resources that `keep` accepts. columns: besides those of all kinds. */
 export function inventory(id, mesh, keep, columns) {
@@ -19,6 +20,7 @@ export function inventory(id, mesh, keep, columns) {
     const all = {
       Name: { value: (row) => row.name, cell: resourceLink },
       Kind: (row) => row.type,
+      ...statusColumns(mesh),
       ...columns,
       Changed: timeColumn((row) => row.modificationTime),
       Actions: may("WRITE") && !mesh.isPast && { cell: edit },

@@ -1,7 +1,6 @@
 /** The tables of proxies and of calls, which several views show. */
-import { h } from "../core/dom.js";
-import { compareText, percent, perSecond, short } from "../core/format.js";
-import { healthOf } from "../model/traffic.js";
+import { compareText, milliseconds, percent, perSecond } from "../core/format.js";
+import { healthOf, PERCENTILES } from "../model/traffic.js";
 import { ago, badge, callLink, muted, resourceLink, statusBadge, STATUSES } from "../parts/basics.js";
 import { table } from "../parts/table.js";
 
@@ -18,21 +17,21 @@ export const STATUS_COLUMN = {
 export const TRAFFIC_COLUMNS = {
   Rate: { value: (row) => row.rate, cell: rateText, isNumber: true },
   Errors: { value: (row) => row.errorRate / row.rate || 0, cell: errorShare, isNumber: true },
-  Latency: { value: (row) => row.latencyMs, cell: latencyText, isNumber: true },
+  ...Object.fromEntries(PERCENTILES.map((name) => [name, latencyColumn(`${name}Ms`)])),
 };
 
 export function rateText({ rate, active, isTcp }) {
   return isTcp ? `${perSecond(rate)} TCP, ${active} open` : perSecond(rate);
 }
 
-export function latencyText({ latencyMs }) {
-  const title = "Available for HTTP traffic when traffic.latency is enabled";
-  return latencyMs === null ? h("span.muted", { title }, "–") : `${short(latencyMs)} ms`;
+function latencyColumn(field) {
+  return { value: (row) => row[field], cell: (row) => milliseconds(row[field], row.isBound), isNumber: true };
 }
 
 function errorShare(row) {
   if (row.errorRate) return badge(healthOf(row), percent(row.errorRate, row.rate));
-  return muted(row.rate && !row.isTcp ? "0%" : "–");
+  if (row.retriedRate) return badge("warning", `${perSecond(row.retriedRate)} retried`);
+  return muted(row.rate ? "0%" : "–");
 }
 
 /** Proxies or services, the worst first. */
@@ -68,11 +67,12 @@ export function proxyTable(proxies, options) {
 
 /** Calls, the failing ones first. Otherwise the order is by name, so that rows do not jump with their rates. */
 export function callTable(id, calls, none) {
-  const rows = calls.toSorted((a, b) => Math.sign(b.errorRate) - Math.sign(a.errorRate) || compareText(a.id, b.id));
+  const isFailing = (call) => call.errorRate > 0 || call.problems.length > 0;
+  const rows = calls.toSorted((a, b) => Number(isFailing(b)) - Number(isFailing(a)) || compareText(a.id, b.id));
   const zones = new Set(calls.flatMap(({ from, to }) => [from.zone, to.zone]).filter(Boolean));
   const columns = {
     Call: { value: (call) => call.id, cell: callLink },
-    Zones: zones.size > 1 && (({ from, to }) => `${from.zone} → ${to.zone || "outside"}`),
+    Zones: zones.size > 1 && (({ from, to }) => `${from.zone || "outside"} → ${to.zone || "outside"}`),
     ...TRAFFIC_COLUMNS,
     "Last seen": timeColumn((call) => call.lastSeen),
   };

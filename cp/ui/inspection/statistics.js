@@ -1,11 +1,10 @@
 /** Envoy's own counters, for the one proxy that the user looks at. The API says what they mean (ADR 91). */
-import { call } from "../core/api.js";
-import { cached, every, may, poll } from "../core/data.js";
+import { may, poll } from "../core/data.js";
 import { h } from "../core/dom.js";
 import { short } from "../core/format.js";
 import { route } from "../core/route.js";
 import { proxyPath } from "../model/kinds.js";
-import { badge, empty, loaded, muted, notice, resourceLink } from "../parts/basics.js";
+import { empty, loaded, muted, notice } from "../parts/basics.js";
 import { table } from "../parts/table.js";
 
 const POLL_S = 3;
@@ -20,16 +19,6 @@ export function unavailable(proxy, right) {
   return !may(right) && empty(`This requires the ${right} right.`);
 }
 
-/** `draw({now, first})` with two lists of diagnostics: the latest, and the first since the view was opened. */
-function withDiagnostics(proxy, draw) {
-  const path = `${proxyPath(proxy)}/_diagnostics`;
-  const load = async (former) => {
-    const { items } = await call(path);
-    return { now: items, first: former?.first ?? items };
-  };
-  return unavailable(proxy, "VIEW_STATS") || loaded(cached(path, every(POLL_S), load), draw);
-}
-
 function clustersOf(counters) {
   const pattern = /^cluster\.(.+)\.(membership_total|upstream_cx_total|upstream_cx_none_healthy)$/;
   const names = new Set([...counters.keys()].map((name) => name.match(pattern)?.[1]));
@@ -41,29 +30,6 @@ export function leadsTo(cluster, service) {
   return `_${cluster.replace(/-[0-9a-f]{16}$/, "")}_`.replaceAll(".", "_").includes(
     `_${service.replaceAll(".", "_")}_`,
   );
-}
-
-/** The failures that a proxy has counted: of its calls to a service or, without one, of the calls that it got. */
-export function failureReasons(proxy, service) {
-  const isWanted = ({ counter, cluster, direction }) =>
-    counter && (service ? cluster && leadsTo(cluster, service) : direction === "inbound");
-  const list = ({ now, first }) => {
-    const found = now.filter(isWanted);
-    const item = ({ counter, count, cluster, detail }) => {
-      const isRising = count > (first.find((each) => each.counter === counter)?.count ?? 0);
-      const reason = !service && cluster ? `to the application, ${detail}` : detail;
-      return h(
-        "p",
-        { title: counter },
-        h("strong", `${short(count)} × `),
-        reason,
-        " ",
-        isRising && badge("error", "rising"),
-      );
-    };
-    return found.length ? found.map(item) : empty("No failures since Envoy started.");
-  };
-  return h("div", h("h3", service ? "Sent by " : "Received by ", resourceLink(proxy)), withDiagnostics(proxy, list));
 }
 
 /** All inbounds and outbounds of a proxy with their totals, the failing ones first. None is hidden. */
@@ -98,8 +64,8 @@ export function clusterTable(proxy) {
       }),
     ];
   };
-  return withDiagnostics(proxy, ({ now }) => {
-    const statistics = poll(`${proxyPath(proxy)}/stats`, { usedonly: true }, POLL_S);
-    return loaded(statistics, (text) => draw(now, text));
-  });
+  const withStatistics = ({ items }) =>
+    loaded(poll(`${proxyPath(proxy)}/stats`, { usedonly: true }, POLL_S), (text) => draw(items, text));
+  return unavailable(proxy, "VIEW_STATS") ||
+    loaded(poll(`${proxyPath(proxy)}/_diagnostics`, {}, POLL_S), withStatistics);
 }

@@ -1,128 +1,332 @@
-/** The map as SVG. Services, calls and zones are links, so the keyboard and screen readers reach them all. */
+/** The map as SVG. Services, calls and groups are links or buttons, so the keyboard and screen readers reach them all. */
 import { h } from "../core/dom.js";
-import { count, percent, perSecond, short } from "../core/format.js";
-import { callDiagnostics } from "../model/call_diagnostics.js";
+import { count, milliseconds, percent, perSecond } from "../core/format.js";
 import { severityOf } from "../model/mesh.js";
 import { healthOf } from "../model/traffic.js";
-import { callHref, empty, hrefOf, icon, muted, notice } from "../parts/basics.js";
-import { layout, NODE } from "./layout.js";
-import { choose } from "./selection.js";
+import { callHref, hrefOf, icon, toneOf } from "../parts/basics.js";
+import { shortName } from "./graph.js";
+import { FONTS, VERSION_ROW } from "./picture.js";
+import { fittedText, textWidth } from "./text.js";
 
-const WIDTH = 1000;
-const NAME_CHARS_MAX = 16;
-const LABELLED_CALLS_MAX = 20; // among more, only failing calls and the one under the pointer have a label
-const ICONS = { gateway: "gateway", ingress: "gateway", egress: "gateway", external: "external", multizone: "map" };
-const LEGEND = { ok: "traffic", warning: "some errors", error: "failing", idle: "no traffic" };
+export const LINE_TONES = { ok: "traffic", warning: "some errors", error: "failing", idle: "no traffic" };
+const ICONS = { gateway: "gateway", ingress: "gateway", service: "service", multizone: "map" };
 const CAPTIONS = {
-  "no-healthy-endpoint": "no healthy endpoints",
-  "configuration-rejected": "configuration rejected",
-  "clients-turned-away": "rejecting clients",
-  "certificate-expired": "certificate expired",
-  "certificate-expiring": "certificate expiring",
-  "calls-failing": "requests failing",
-  "calls-turned-away": "denying requests",
-  "no-proxies": "no proxies",
+  clients: "no proxy reports them",
+  ingress: "through the ingress",
+  Passthrough: "outside the mesh",
+  Unrouted: "no route matches",
+  external: "external service",
+  multizone: "multi-zone service",
 };
+const TILED_WIDTH_MIN = 160; // on a phone, the name needs the room
+const CALLOUTS_MAX = 12;
+const STACKING = ["idle", "ok", "warning", "error"];
 
-/** The map with its legend. traffic: of model/traffic.js. options: those of `choose`. */
-export function meshMap(mesh, traffic, options) {
-  const { nodes, calls, total, callsTotal } = choose(mesh, traffic.calls, options);
-  if (!nodes.length) {
-    return empty(
-      mesh.services.length ? "No matching services." : "No services yet. Start a proxy with raftmesh dp run.",
-    );
-  }
-  const { width, height, lanes, places, curves } = layout(nodes, calls, Math.min(innerWidth, WIDTH));
-  const failing = Map.groupBy(callDiagnostics(mesh, traffic), ({ to }) => to.id);
-  const byPlace = (a, b) => places.get(a.id).x - places.get(b.id).x || places.get(a.id).y - places.get(b.id).y;
-  const picture = h(
-    "svg.map",
-    {
-      viewBox: `0 0 ${width} ${height}`,
-      class: calls.length > LABELLED_CALLS_MAX && "dense",
-      style: { "--width": `${width}px` },
-    },
-    h("defs", Object.keys(LEGEND).map(arrowHead)),
-    lanes.map((each) => lane(each, width)),
-    calls.toSorted((a, b) => (a.id < b.id ? -1 : 1)).map((call) => arrow(call, curves.get(call.id))),
-    nodes.toSorted(byPlace).map((node) => box(node, places.get(node.id), failing.get(node.id) ?? [])),
-  );
-  const isPartial = total > nodes.length || callsTotal > calls.length;
-  const part = `${nodes.length} of ${count(total, "service")}, ${calls.length} of ${
-    count(callsTotal, "call")
-  }; broken ones first`;
+/**
+ * The content of the picture. scene: `{mesh, graph, picture, percentile, distance, active, focus, versionsOf(service),
+ * shareOf(call), toggle(group), point(id)}`; active: the id of what the user points at.
+ */
+export function drawing(scene) {
+  const { graph: { root, leaves, links }, picture, active } = scene;
+  const lit = links.filter(({ id, from, to }) => [id, from.id, to.id].includes(active));
+  const litIds = new Set([active, ...lit.flatMap(({ id, from, to }) => [id, from.id, to.id])]);
+  const stateOf = ({ id }) => (litIds.has(id) ? "lit" : "");
+  const groups = groupsOf(root);
+  const byPlace = ({ id: a }, { id: b }) =>
+    picture.boxes.get(a).x - picture.boxes.get(b).x || picture.boxes.get(a).y - picture.boxes.get(b).y;
+  const stacked = links.toSorted((a, b) => STACKING.indexOf(healthOf(a)) - STACKING.indexOf(healthOf(b)));
+  const broken = leaves.filter((leaf) => !leaf.isCollapsed && severityOf(leaf.problems) === "error");
   return [
-    h("div.scrolls", picture),
     h(
-      "div.legend",
-      Object.entries(LEGEND).map(([tone, text]) => h("span.line", { class: tone }, text)),
-      isPartial && muted(part),
+      "g",
+      groups.map((group) =>
+        h("rect.area", { key: group.id, class: group.kind, rx: 12, ...picture.boxes.get(group.id) })
+      ),
     ),
-    traffic.notes.map((note) => notice("info", note)),
+    h("g", stacked.map((link) => arrow(scene, link, stateOf(link)))),
+    h("g", groups.map((group) => title(scene, group))),
+    h("g", leaves.toSorted(byPlace).map((leaf) => (leaf.isCollapsed ? folded : node)(scene, leaf, stateOf(leaf)))),
+    h("g", { "aria-hidden": true }, stacked.map((link) => label(scene, link, stateOf(link)))),
+    h(
+      "g",
+      { "aria-hidden": true },
+      scene.distance === "far" &&
+        broken.slice(0, CALLOUTS_MAX).map((leaf) => callout(leaf, picture.boxes.get(leaf.id))),
+    ),
   ];
 }
 
-function arrowHead(tone) {
-  const size = { markerWidth: 8, markerHeight: 10, refY: 5, markerUnits: "userSpaceOnUse", orient: "auto" };
-  return h("marker", { id: `arrow-${tone}`, class: tone, ...size }, h("path", { d: "M0 0l8 5-8 5z" }));
+const groupsOf = (group) => group.items.flatMap((item) => (item.items ? [item, ...groupsOf(item)] : []));
+const at = ({ x, y }) => `translate(${x.toFixed(1)} ${y.toFixed(1)})`;
+
+function pointable({ point }, id) {
+  const onpointerenter = ({ pointerType }) => pointerType !== "touch" && point(id);
+  const onfocus = ({ target }) => target.matches(":focus-visible") && point(id);
+  return { key: id, onpointerenter, onfocus, onpointerleave: () => point(null), onblur: () => point(null) };
 }
 
-function lane({ zone, y, height }, width) {
-  const title = h("text", { x: 20, y: y + 23 }, zone ? `zone ${zone}` : "outside any zone");
-  const label = zone ? h("a", { href: hrefOf({ type: "Zone", name: zone }) }, title) : title;
-  return h("g.lane", { key: zone }, h("rect", { y, width, height, rx: 10 }), label);
+function toggler(scene, group, name) {
+  const onclick = () => scene.toggle(group);
+  const onkeydown = (event) => {
+    if (event.key !== "Enter" && event.key !== " ") return;
+    event.preventDefault();
+    event.target.ownerSVGElement.focus({ preventScroll: true }); // this element is replaced
+    onclick();
+  };
+  return {
+    role: "button",
+    tabindex: 0,
+    "aria-label": name,
+    "aria-expanded": String(!group.isCollapsed),
+    onclick,
+    onkeydown,
+  };
 }
 
-function arrow(call, { path, label }) {
-  const tone = healthOf(call);
-  const lines = [call.isTcp && call.active ? `${call.active} open` : perSecond(call.rate)];
-  if (call.errorRate) lines.push(`${percent(call.errorRate, call.rate)} errors`);
-  else if (tone === "error") lines.push("no endpoints");
-  else if (call.latencyMs !== null) lines.push(`${short(call.latencyMs)} ms`);
-  const [width, height] = [14 + 6 * Math.max(...lines.map((line) => line.length)), 6 + 13 * lines.length];
-  const text = h(
-    "g.label",
-    { transform: `translate(${label.x} ${label.y - height / 2})` },
-    h("rect", { x: -width / 2, width, height, rx: 7 }),
-    lines.map((line, n) => h("text", { y: 13.5 + 13 * n }, line)),
-  );
-  const name = `${call.from.name} calls ${call.to.name}: ${tone === "idle" ? LEGEND.idle : lines.join(", ")}`;
+export function arrowHeads() {
+  const size = { markerWidth: 7, markerHeight: 8, refX: 1, refY: 4, markerUnits: "userSpaceOnUse", orient: "auto" };
+  const head = (tone) => h("marker", { id: `arrow-${tone}`, class: tone, ...size }, h("path", { d: "M0 0l7 4-7 4z" }));
+  return h("defs", Object.keys(LINE_TONES).map(head));
+}
+
+function linesOf({ percentile, shareOf }, link) {
+  const share = shareOf(link);
+  const rate = link.isTcp && link.active ? `${link.active} open` : perSecond(link.rate);
+  const latency = link[`${percentile}Ms`];
+  const second = link.errorRate
+    ? `${percent(link.errorRate, link.rate)} errors`
+    : link.retriedRate
+    ? `${perSecond(link.retriedRate)} retried`
+    : latency !== null && `${percentile} ${milliseconds(latency, link.isBound)}`;
+  return [share ? `${share} · ${rate}` : rate, second].filter(Boolean);
+}
+
+/** A call that ends at a collapsed group, or outside the mesh, has no view of its own. */
+function hrefOfLink({ calls, from, to }) {
+  if (calls) return calls.length === 1 ? hrefOfLink(calls[0]) : null;
+  return from.isOutside || to.isOutside
+    ? hrefOf({ ...(from.isOutside ? to : from), type: "Service" })
+    : callHref({ from, to });
+}
+
+function arrow(scene, link, state) {
+  const [tone, curve] = [healthOf(link), scene.picture.curves.get(link.id)];
+  const point = ({ x, y }) => `${x.toFixed(1)} ${y.toFixed(1)}`;
+  const d = `M${point(curve[0][0])}${curve.map((segment) => `C${segment.slice(1).map(point).join(" ")}`).join("")}`;
+  const name = `${link.from.name} calls ${link.to.name}: ${
+    tone === "idle" ? LINE_TONES.idle : linesOf(scene, link).join(", ")
+  }`;
+  const weight = scene.picture.isDetailed ? 1.5 + Math.log10(1 + link.rate) : 0.7 + 0.4 * Math.log10(1 + link.rate);
+  const href = hrefOfLink(link);
   return h(
-    "a.call",
+    href ? "a.call" : "g.call",
     {
-      key: call.id,
-      href: callHref(call),
-      class: tone,
-      style: { "--weight": 2 + Math.round(Math.log10(1 + call.rate)) },
+      ...pointable(scene, link.id),
+      href,
+      role: !href && "img",
+      "aria-label": name,
+      tabindex: href && !scene.picture.isDetailed && tone !== "error" && -1, // the table of calls has them all
+      class: `${tone} ${state} ${link.calls ? "summed" : ""}`,
+      style: { "--weight": weight.toFixed(1) },
     },
-    h("title", name),
-    h("path.target", { d: path }),
-    h("path.line", { d: path, "marker-end": `url(#arrow-${tone})` }),
-    tone !== "idle" && [h("path.flow", { d: path }), text],
+    h("path.target", { d }),
+    h("path.line", { d, "marker-end": `url(#arrow-${tone})` }),
+    scene.picture.isDetailed && link.rate > 0 && h("path.flow", { d }),
   );
 }
 
-function box(node, { x, y }, failing) {
-  const troubles = [...node.troubles, ...failing];
-  const tone = troubles.length || node.status !== "unknown" ? severityOf(troubles) : "idle";
-  const caption = captionOf(node, troubles);
-  const name = node.name.length > NAME_CHARS_MAX ? `${node.name.slice(0, NAME_CHARS_MAX - 1)}…` : node.name;
-  const href = hrefOf(node.proxy ?? { ...node, type: "Service" });
+function label(scene, link, state) {
+  const tone = healthOf(link);
+  const [lines, place] = [linesOf(scene, link), scene.picture.labels.get(link.id)];
+  const isSmall = !scene.picture.isDetailed || (place.isCrowded && tone === "ok" && !state);
+  if ((!link.rate && !link.active) || (isSmall && scene.distance !== "near")) return null;
+  const [width, height] = [12 + Math.max(...lines.map((line) => textWidth(line, FONTS.label))), 6 + 13 * lines.length];
   return h(
-    "a.node",
-    { key: node.id, href, class: tone, transform: `translate(${x} ${y - NODE.height / 2})` },
-    h("title", `${node.name}: ${caption}`),
-    h("rect.body", { ...NODE, rx: 10 }),
-    h("rect.tile", { x: 10, y: 12, width: 30, height: 30, rx: 8 }),
-    icon(ICONS[node.role] ?? "service", { x: 16, y: 18 }),
-    h("text.name", { x: 49, y: 24 }, name),
-    h("text.caption", { x: 49, y: 40 }, caption),
+    "a.label",
+    {
+      ...pointable(scene, link.id),
+      href: hrefOfLink(link),
+      tabindex: -1,
+      class: `${tone} ${state} ${isSmall ? "small" : ""}`,
+      transform: at(place),
+    },
+    h(
+      "g",
+      h("rect", { x: -width / 2, y: -height / 2, width, height, rx: 7 }),
+      lines.map((line, n) => h("text", { y: 13.5 + 13 * n - height / 2 }, line)),
+    ),
   );
 }
 
-function captionOf({ members, serving, role, status }, troubles) {
-  const code = Object.keys(CAPTIONS).find((each) => troubles.some((trouble) => trouble.code === each));
-  if (code) return CAPTIONS[code];
+/** The tone of a service. It is green only if the control plane knows it to be healthy. */
+function toneOfService({ doubt }, { problems, status }) {
+  return problems.length ? toneOf(severityOf(problems)) : status === "online" && !doubt ? "ok" : "idle";
+}
+
+export function captionOf({ members, serving, role, status, problems }) {
+  const worst = problems.find((each) => each.severity === severityOf(problems));
+  if (worst) return worst.code.replaceAll("-", " ");
   if (members.length) return `${serving} of ${count(members.length, "proxy", "proxies")} ready`;
-  return status === "unknown" && role !== "service" ? `${role} service` : `${role}, ${status}`;
+  return CAPTIONS[role] ?? (status === "online" ? "in another zone" : "status unknown");
+}
+
+function node(scene, service, state) {
+  const { x, y, width, height } = scene.picture.boxes.get(service.id);
+  const [name, caption, versions] = [shortName(service), captionOf(service), scene.versionsOf(service)];
+  const symbol = ICONS[service.role] ?? "external";
+  const { isDetailed } = scene.picture;
+  const hasTile = isDetailed && width >= TILED_WIDTH_MIN;
+  const [indent, middle] = [hasTile ? 44 : symbol === "service" ? 17 : 25, isDetailed ? 19 : 13];
+  const mark = hasTile
+    ? [h("rect.tile", { x: 9, y: 12, width: 28, height: 28, rx: 8 }), icon(symbol, { x: 14, y: 17 })]
+    : symbol === "service"
+    ? h("circle", { cx: 9, cy: middle, r: 3.5 })
+    : icon(symbol, { x: 6, y: middle - 7, width: 14, height: 14 });
+  const line = (selector, y, font, text) =>
+    fittedText(selector, { x: indent, y, width: width - indent - 5, font }, text);
+  const content = [
+    mark,
+    line("text.name", middle + 4, isDetailed ? FONTS.large : FONTS.name, name),
+    isDetailed && line("text.caption", 39, FONTS.caption, caption),
+    isDetailed ? versions.map((version, n) => versionRow(version, n, width)) : splitBar(versions, width, height),
+  ];
+  const split = versions.map(({ name, share }) => `, ${name} ${percent(share, 1)}`).join("");
+  return h(
+    service.isOutside ? "g.node" : "a.node",
+    {
+      ...pointable(scene, service.id),
+      href: !service.isOutside && hrefOf({ ...service, type: "Service" }),
+      role: service.isOutside && "img",
+      "aria-label": `${service.name}: ${caption}${split}`,
+      class: `${toneOfService(scene.mesh, service)} ${state} ${scene.focus?.(service) ? "found" : ""}`,
+      transform: at({ x, y }),
+    },
+    h("rect.body", { width, height, rx: isDetailed ? 10 : 7 }),
+    content,
+  );
+}
+
+const versionTone = ({ errorRate }, n) => (errorRate ? "error" : `series-${n % 3}`);
+
+function versionRow(version, n, width) {
+  const bar = { x: 62, y: 4, width: width - 108, height: 6, rx: 3 };
+  return h(
+    "g.version",
+    { key: version.name, class: versionTone(version, n), transform: at({ x: 0, y: 50 + n * VERSION_ROW }) },
+    fittedText("text", { x: 10, y: 11, width: 49, font: FONTS.caption }, version.name),
+    h("rect.rail", bar),
+    h("rect", { ...bar, width: bar.width * version.share }),
+    h("text.share", { x: width - 9, y: 11 }, `${Math.round(100 * version.share)}%`),
+  );
+}
+
+function splitBar(versions, width, height) {
+  let before = 0;
+  const part = (version, n) => {
+    const x = 6 + (width - 12) * ((before += version.share) - version.share);
+    return h("rect", {
+      class: versionTone(version, n),
+      x,
+      y: height - 4.5,
+      width: (width - 12) * version.share,
+      height: 3,
+    });
+  };
+  return h("g.version", versions.map(part));
+}
+
+/** The problems of all in a group, with the name of each service or zone proxy that has any; the worst first. */
+export function problemsIn({ problemsOf }, { services, proxies }) {
+  const all = [
+    ...services.map((each) => ({ name: shortName(each), problems: each.problems })),
+    ...proxies.map((each) => ({ name: each.name, problems: problemsOf(each) })),
+  ];
+  const isError = ({ problems }) => Number(severityOf(problems) === "error");
+  return all.filter(({ problems }) => problems.length).sort((a, b) => isError(b) - isError(a));
+}
+
+/** A collapsed group. It names the services in it that have problems. */
+function folded(scene, group, state) {
+  const { x, y, width, height } = scene.picture.boxes.get(group.id);
+  const affected = problemsIn(scene.mesh, group);
+  const isKnown = !scene.mesh.doubt && group.services.some((each) => each.status === "online");
+  const tone = affected.length
+    ? toneOf(severityOf(affected.flatMap((each) => each.problems)))
+    : isKnown
+    ? "ok"
+    : "idle";
+  const size = count(group.services.length, "service");
+  const more = affected.length > 1 ? ` +${affected.length - 1}` : "";
+  const caption = affected.length
+    ? affected[0].name + more
+    : group.kind === "services"
+    ? size
+    : `${group.kind === "zone" ? "zone, " : ""}${size}`;
+  const name = `${group.kind} ${group.name}: ${
+    [size, ...affected.slice(0, 3).map((each) => `problem at ${each.name}`)].join(", ")
+  }`;
+  return h(
+    "g.node.folded",
+    {
+      ...pointable(scene, group.id),
+      ...toggler(scene, group, name),
+      class: `${tone} ${state}`,
+      transform: at({ x, y }),
+    },
+    h("rect.behind", { x: 3, y: -3, width: width - 6, height, rx: 9 }),
+    h("rect.body", { width, height, rx: 9 }),
+    icon("expand", { x: 7, y: height / 2 - 9 }),
+    fittedText("text.name", { x: 30, y: height / 2 - 3, width: width - 35, font: FONTS.name }, group.name),
+    fittedText("text.caption", { x: 30, y: height / 2 + 12, width: width - 35, font: FONTS.caption }, caption),
+  );
+}
+
+/** The title of an expanded group, and for a zone its ingresses and egresses. */
+function title(scene, group) {
+  const { x, y, width } = scene.picture.boxes.get(group.id);
+  const chip = ([role, proxies], n) => {
+    const connected = proxies.filter((proxy) => proxy.status !== "offline").length;
+    const problems = proxies.flatMap(scene.mesh.problemsOf);
+    const status = connected === proxies.length ? "online" : "unknown";
+    const href = hrefOf(proxies.length > 1 ? { type: "Zone", name: group.name } : proxies[0]);
+    return h(
+      "a.border",
+      {
+        key: role,
+        href,
+        "aria-label": `${role} of zone ${group.name}: ${connected} of ${proxies.length} connected`,
+        class: toneOfService(scene.mesh, { problems, status }),
+        transform: at({ x: width - 92 * (n + 1), y: 7 }),
+      },
+      h("rect", { width: 84, height: 19, rx: 9.5 }),
+      h("text", { x: 42, y: 13.5 }, `${role} ${connected}/${proxies.length}`),
+    );
+  };
+  return h(
+    "g",
+    { key: group.id, transform: at({ x, y }) },
+    h(
+      "g.title",
+      toggler(scene, group, `${group.kind} ${group.name}: ${count(group.services.length, "service")}`),
+      icon("collapse", { x: 9, y: 9, width: 15, height: 15 }),
+      h("text", { x: 29, y: 21 }, group.kind !== "services" && h("tspan", `${group.kind} `), group.name),
+    ),
+    [...Map.groupBy(group.proxies, (proxy) => proxy.role)].map(chip),
+  );
+}
+
+/** From far away, a failing service keeps a name that can be read. */
+function callout(service, { x, y, width }) {
+  const name = shortName(service);
+  const length = 16 + textWidth(name, FONTS.name);
+  return h(
+    "g.callout.error",
+    { key: service.id, transform: at({ x: x + width / 2, y }) },
+    h(
+      "g",
+      h("rect", { x: -length / 2, y: -25, width: length, height: 20, rx: 6 }),
+      h("path", { d: "M-5-6L0 0l5-6z" }),
+      h("text", { y: -11 }, name),
+    ),
+  );
 }

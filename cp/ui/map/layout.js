@@ -1,115 +1,185 @@
 /**
- * Places services so that calls go from left to right, with one horizontal lane for each zone. Pure geometry.
+ * Places boxes so that links lead from left to right, and the whole fits a frame (ADR 102). Pure geometry.
  *
- * The layered method (Sugiyama): a column for each service by its longest chain of callers, a free slot for a call in
- * each column that it passes, rows by the mean row of the callers. The result depends on names and calls, never on
- * rates or health, so nothing moves while the user watches.
+ * The layered method (Sugiyama), for each group on its own: ranks by the longest chain of callers, then columns, then
+ * rows near the neighbours. Ranks are wrapped or merged if that makes the picture larger in its frame.
+ *
+ * An *item* is `{id, width, height}`, or a group `{id, items, padding: {left, top, right, bottom}, least}`, where
+ * `least` is its smallest size. A *link* is `{from, to}`, the ids of two items that are not groups.
  */
 
-export const NODE = { width: 184, height: 54 };
-const STEP = { x: 296, y: 80 }; // between columns at least, and between rows
-const MARGIN = { x: 20, top: 36, between: 12 };
-const COLUMNS = { min: 2, max: 10 };
+const COLUMNS_MAX = 24;
+const GROUP_COLUMNS_MAX = 5;
+const SWEEPS = 6;
+const DETOUR_COST = 0.6; // a picture in which no link leads to the right is as good as one that is this much smaller
 
-/**
- * nodes: `{id, zone}`. calls: `{id, from, to}` between them. widthMin: few columns are spread over it.
- * Returns `{width, height, lanes: [{zone, y, height}], places: id -> {x, y}, curves: id -> {path, label: {x, y}}}`;
- * a place is the middle of the node's left side.
- */
-export function layout(nodes, calls, widthMin = 0) {
-  const byId = (a, b) => (a.id < b.id ? -1 : 1);
-  const ordered = calls.toSorted(byId);
-  const columnOf = assignColumns(ordered);
-  const slotOf = ({ id, zone }) => [id, { zone, column: columnOf.get(id), callers: [] }];
-  const places = new Map(nodes.toSorted(byId).map(slotOf));
-  const ways = new Map(ordered.map(({ id, from, to }) => [id, way(places.get(from.id), places.get(to.id))]));
-  const slots = [...new Set([...places.values(), ...[...ways.values()].flat()])];
-  const columns = Math.max(
-    COLUMNS.min,
-    ...[...columnOf.values()].map((each) => each + 1),
-    Math.min(nodes.length - columnOf.size, 4),
-  );
-  const stepX = Math.max(STEP.x, (widthMin - NODE.width - 2 * MARGIN.x) / (columns - 1));
-  const lanes = [];
-  let y = 0;
-  for (
-    const [zone, own] of [...Map.groupBy(slots, (slot) => slot.zone)].sort(([a], [b]) =>
-      Number(!a) - Number(!b) || (a < b ? -1 : 1)
-    )
-  ) {
-    const height = MARGIN.top + fillLane(own, y + MARGIN.top + NODE.height / 2, columns, stepX) * STEP.y;
-    lanes.push({ zone, y, height });
-    y += height + MARGIN.between;
-  }
-  const curves = new Map([...ways].map(([id, each]) => [id, curve(each)]));
-  const right = Math.max(
-    (columns - 1) * stepX + NODE.width + MARGIN.x,
-    ...[...curves.values()].map(({ label }) => label.x + 30),
-  );
-  return { width: right + MARGIN.x, height: y - MARGIN.between, lanes, places, curves };
+const sum = (items, value) => items.reduce((result, each) => result + value(each), 0);
+const largest = (items, value) => items.reduce((result, each) => Math.max(result, value(each)), 0);
+const best = (options) => options.reduce((a, b) => (b.score > a.score ? b : a));
+
+/** `{width, height, score, boxes: id -> {x, y, width, height}}`. frame: `{width, height}`. gap: `{x, y}`. */
+export function layout(root, links, frame, gap) {
+  const plan = planOf(analysed(root, links), frame, gap);
+  const boxes = new Map();
+  place(plan, 0, 0, plan.width, boxes);
+  return { width: plan.width, height: plan.height, score: plan.score, boxes };
 }
 
-/** The column of each node that has calls. A call that closes a cycle does not count. */
-function assignColumns(calls) {
-  const incoming = Map.groupBy(calls, (call) => call.to.id);
-  const depths = new Map();
-  const depthOf = (id) => {
-    if (!depths.has(id)) {
-      depths.set(id, -1);
-      depths.set(id, 1 + Math.max(-1, ...(incoming.get(id) ?? []).map((call) => depthOf(call.from.id))));
+const leavesOf = (item) => (item.items ? item.items.flatMap(leavesOf) : [item.id]);
+
+/** A group with `pairs`, the links between its own items, and with those items in the order of their `rank`. */
+function analysed(group, links) {
+  if (!group.items) return { ...group };
+  const owners = new Map(group.items.flatMap((item) => leavesOf(item).map((id) => [id, item.id])));
+  const inside = links.filter(({ from, to }) => owners.has(from) && owners.has(to));
+  const items = new Map(
+    group.items.toSorted((a, b) => (a.id < b.id ? -1 : 1))
+      .map((item) => [item.id, { ...analysed(item, inside), callers: [], callees: [] }]),
+  );
+  const pairs = inside.map(({ from, to }) => [items.get(owners.get(from)), items.get(owners.get(to))])
+    .filter(([from, to]) => from !== to)
+    .sort(([a, b], [c, d]) => (a === c ? Number(b.id > d.id) - Number(b.id < d.id) : a.id < c.id ? -1 : 1));
+  for (const [from, to] of pairs) {
+    from.callees.push(to);
+    to.callers.push(from);
+  }
+  return { ...group, items: ranked([...items.values()]), pairs };
+}
+
+/** Give each item a `rank`; those without links get none, and come last. A link that closes a cycle does not count. */
+function ranked(items) {
+  const [order, seen] = [[], new Set()];
+  const visit = (item) => {
+    if (seen.has(item)) return;
+    seen.add(item);
+    item.callees.forEach(visit);
+    order.unshift(item);
+  };
+  const share = ({ callers, callees }) => callers.length / (callers.length + callees.length);
+  const linked = items.filter((item) => item.callers.length || item.callees.length);
+  linked.toSorted((a, b) => share(a) - share(b)).forEach(visit);
+  for (const item of order) item.rank = largest(item.callers, (caller) => (caller.rank ?? -1) + 1);
+  for (const item of order.toReversed()) {
+    const later = item.callees.filter((callee) => callee.rank > item.rank);
+    if (later.length > item.callers.length) item.rank = Math.min(...later.map((callee) => callee.rank)) - 1;
+  }
+  return [...order.sort((a, b) => a.rank - b.rank), ...items.filter((item) => !seen.has(item))];
+}
+
+/** The best columns for a group. The groups inside it are tried with several shapes of their share of the frame. */
+function planOf(group, frame, gap) {
+  if (!group.items) return { item: group, width: group.width, height: group.height, detours: 0, links: 0 };
+  const groups = group.items.filter((item) => item.items).length;
+  const options = [];
+  for (let across = 1; across <= Math.max(Math.min(groups, GROUP_COLUMNS_MAX), 1); across++) {
+    const room = groups < group.items.length ? 0.7 : 1;
+    const share = { width: room * frame.width / across, height: frame.height / Math.ceil(groups / across) };
+    const plans = group.items.map((item) => planOf(item, share, gap));
+    for (let count = 1; count <= Math.min(plans.length, 2 + 2 * Math.sqrt(plans.length), COLUMNS_MAX); count++) {
+      const height = Math.max(heightOf(plans, gap) / count, largest(plans, (plan) => plan.height));
+      options.push(judged(group, byRank(plans, height, gap), frame, gap));
+      options.push(judged(group, evenly(plans, count, gap), frame, gap));
     }
-    return depths.get(id);
-  };
-  for (const id of incoming.keys()) depthOf(id);
-  const scale = Math.min(1, COLUMNS.max / (1 + Math.max(...depths.values())));
-  return new Map([...depths].map(([id, depth]) => [id, Math.floor(depth * scale)]));
-}
-
-/** The slots of a call from end to end. All calls of one caller share the slots in between. */
-function way(from, to) {
-  const slots = [from];
-  for (let column = from.column + 1; column < to.column; column++) {
-    const last = slots.at(-1);
-    last.next ??= { zone: from.zone, column, callers: [last] };
-    slots.push(last.next);
   }
-  to.callers.push(slots.at(-1));
-  return [...slots, to];
+  return best(options);
 }
 
-/** Give the slots of a lane their x and y; nodes without calls form a grid below. Returns the number of rows. */
-function fillLane(slots, top, columns, stepX) {
-  const stacks = Array.from({ length: columns }, (_, column) => slots.filter((slot) => slot.column === column));
-  const rows = Math.max(...stacks.map((stack) => stack.length));
-  const put = (slot, column, row) => Object.assign(slot, { x: MARGIN.x + column * stepX, y: top + row * STEP.y });
-  const pull = ({ callers }) => callers.reduce((sum, caller) => sum + (caller.y ?? top), 0) / (callers.length || 1);
-  stacks.forEach((stack, column) => {
-    stack.sort((a, b) => pull(a) - pull(b)).forEach((slot, row) => put(slot, column, row + (rows - stack.length) / 2));
-  });
-  const lone = slots.filter((slot) => slot.column === undefined);
-  lone.forEach((slot, n) => put(slot, n % columns, rows + Math.floor(n / columns)));
-  return rows + Math.ceil(lone.length / columns);
+const heightOf = (column, gap) => sum(column, (plan) => plan.height + gap.y) - gap.y;
+const widthOf = (column) => largest(column, (plan) => plan.width);
+
+/** A column for each rank, or several if it is higher than `height`. Items without links fill the shortest. */
+function byRank(plans, height, gap) {
+  const ranks = Map.groupBy(plans, (plan) => plan.item.rank);
+  const lone = ranks.get(undefined) ?? [];
+  ranks.delete(undefined);
+  const columns = [...ranks.values()].flatMap((rank) => evenly(rank, Math.ceil(heightOf(rank, gap) / height), gap));
+  for (const plan of lone) {
+    const heights = columns.map((column) => heightOf(column, gap));
+    const shortest = heights.indexOf(Math.min(...heights));
+    if (heights[shortest] + plan.height <= height) columns[shortest].push(plan);
+    else columns.push([plan]);
+  }
+  return columns;
 }
 
-function curve(slots) {
-  const [from, last, to] = [slots[0], slots.at(-2), slots.at(-1)];
-  if (to.column <= from.column) return backwardCurve(from, to);
-  const half = (to.x - last.x - NODE.width) / 2;
-  const bends = slots.slice(1).map(({ x, y }, n) =>
-    `H${x - 2 * half}C${x - half} ${slots[n].y} ${x - half} ${y} ${x - 8} ${y}`
-  );
-  return {
-    path: `M${from.x + NODE.width} ${from.y}${bends.join("")}`,
-    label: { x: to.x - half - 2, y: (last.y + to.y) / 2 },
+/** At most `count` columns of about the same height, in the order of the items. */
+function evenly(plans, count, gap) {
+  const height = (heightOf(plans, gap) + gap.y) / count;
+  let y = 0;
+  const columnOf = (plan) => Math.floor(((y += plan.height + gap.y) - (plan.height + gap.y) / 2) / height);
+  return [...Map.groupBy(plans, columnOf).values()];
+}
+
+/** A plan with its `score`: the scale at which it fits the frame, less for links that do not lead to the next column. */
+function judged(group, columns, frame, gap) {
+  const { padding, least, pairs } = group;
+  const inner = {
+    width: sum(columns, (column) => widthOf(column) + gap.x) - gap.x,
+    height: largest(columns, (column) => heightOf(column, gap)),
   };
+  const width = Math.max(inner.width + padding.left + padding.right, least.width);
+  const height = Math.max(inner.height + padding.top + padding.bottom, least.height);
+  const columnOf = new Map(columns.flatMap((column, n) => column.map((plan) => [plan.item, n])));
+  const detour = ([from, to]) => {
+    const steps = columnOf.get(to) - columnOf.get(from);
+    return steps < 1 ? 1 : Math.min(0.25 * (steps - 1), 0.75);
+  };
+  const plans = columns.flat();
+  const detours = sum(pairs, detour) + sum(plans, (plan) => plan.detours);
+  const links = pairs.length + sum(plans, (plan) => plan.links);
+  const scale = Math.min(frame.width / width, frame.height / height);
+  const score = Math.min(scale, 1 + scale / 1000) * (1 - DETOUR_COST * detours / (links || 1));
+  return { item: group, columns, gap, inner, width, height, detours, links, score };
 }
 
-/** A call that does not lead to the right. It ends low on the right side, clear of the calls that start there. */
-function backwardCurve(from, to) {
-  const end = { x: to.x + NODE.width + 8, y: to.y + 20 };
-  const isLoop = from.column === to.column;
-  const start = isLoop ? { x: end.x - 8, y: from.y - 14 } : { x: from.x, y: from.y + 20 };
-  const bend = isLoop ? end.x + 48 : (start.x + end.x) / 2;
-  const label = { x: isLoop ? bend - 12 : bend, y: (start.y + end.y) / 2 };
-  return { path: `M${start.x} ${start.y}C${bend} ${start.y} ${bend} ${end.y} ${end.x} ${end.y}`, label };
+/** A group takes the whole `room` of its column, and spreads its own columns over it. */
+function place(plan, x, y, room, boxes) {
+  const { item, columns, gap, inner, width, height } = plan;
+  boxes.set(item.id, columns ? { x, y, width: room, height } : { x: x + (room - width) / 2, y, width, height });
+  if (!columns) return;
+  const { left, right, top, bottom } = item.padding;
+  const middles = rowsOf(columns, inner.height, gap);
+  const spare = room - inner.width - left - right;
+  x += left + (columns.length > 1 ? 0 : spare / 2);
+  y += (height - inner.height + top - bottom) / 2;
+  for (const column of columns) {
+    for (const each of column) place(each, x, y + middles.get(each.item) - each.height / 2, widthOf(column), boxes);
+    x += widthOf(column) + gap.x + spare / (columns.length - 1 || 1);
+  }
+}
+
+/** item -> the y of its middle, as near to the mean of its neighbours as its column allows. */
+function rowsOf(columns, height, gap) {
+  const middles = new Map();
+  for (let sweep = 0; sweep <= SWEEPS; sweep++) {
+    for (const column of sweep % 2 ? columns.toReversed() : columns) {
+      const wish = ({ item }) => {
+        if (item.rank === undefined) return height;
+        const placed = [...item.callers, ...item.callees].filter((other) => middles.has(other));
+        return placed.length ? sum(placed, (other) => middles.get(other)) / placed.length : height / 2;
+      };
+      const rows = column.map((plan) => ({ plan, wish: wish(plan) })).sort((a, b) => a.wish - b.wish);
+      stack(rows, height, gap).forEach((middle, n) => middles.set(rows[n].plan.item, middle));
+    }
+  }
+  return middles;
+}
+
+/** The middles nearest to the wishes, in order and without overlap: rows that collide move together. */
+function stack(rows, height, gap) {
+  const [runs, offsets] = [[], []];
+  let used = 0;
+  for (const { plan, wish } of rows) {
+    offsets.push(used + plan.height / 2);
+    used += plan.height + gap.y;
+    let run = { shift: wish - offsets.at(-1), count: 1 };
+    while (runs.at(-1)?.shift > run.shift) {
+      const above = runs.pop();
+      const count = above.count + run.count;
+      run = { shift: (above.shift * above.count + run.shift * run.count) / count, count };
+    }
+    runs.push(run);
+  }
+  const shifts = runs.flatMap(({ shift, count }) => Array(count).fill(shift));
+  return offsets.map((offset, n) => offset + Math.max(Math.min(shifts[n], height - used + gap.y), 0));
 }

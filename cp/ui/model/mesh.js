@@ -1,44 +1,43 @@
-/** The selected mesh at the page's moment: its services, proxies and troubles, from `GET /topology`. */
+/** The selected mesh at the page's moment: its services and proxies from `GET /topology`, and `GET /problems`. */
 import { call } from "../core/api.js";
-import { cached, every, local, poll } from "../core/data.js";
+import { cached, every, local } from "../core/data.js";
 import { live } from "../core/live.js";
 import { route } from "../core/route.js";
 
-const AGEING_S = 30; // certificates near their end without any commit
-const HANDSHAKES_S = 5;
-const IMPAIRED = ["expired", "refusing"]; // statuses of proxies that the page adds to those of the API
+const PROBLEMS_S = 3; // most problems begin and end without a commit
+const NOT_LOADED = { status: "unknown", total: 0, items: [] };
+const STATUS_BY_SEVERITY = { error: "failing", warning: "degraded", unknown: "silent" };
 
 const keyOf = ({ type, mesh, name }) => `${type} ${mesh} ${name}`;
 
 /**
  * The result whose data every view gets: the topology, with `services` and `proxies` of the mesh `name` only.
- * Each service also has an `id`, its proxies as `members`, and the `troubles` of itself and of them.
- * `isChecked`: whether the troubles include those that only Envoy's counters show.
+ * Each service also has an `id`, its proxies as `members`, and the `problems` of itself and of them.
+ * `diagnosis` is the response of `GET /problems`; the page has no verdict of its own. `doubt` says why the diagnosis
+ * may not be current, or is empty.
  */
 export function currentMesh() {
   const { at, mesh } = route.params;
-  const version = at ?? `${live.epoch} ${live.index} ${every(AGEING_S)}`;
+  const version = at ?? `${live.epoch} ${live.index}`;
   const result = cached("topology", version, (former) => loadTopology(former, at));
-  const sample = at ? { data: { items: [] } } : poll("/troubles/handshakes", {}, HANDSHAKES_S);
-  const refusals = sample.data?.items ?? (sample.error && []);
-  const [memo, selection] = [local("mesh"), JSON.stringify([mesh, refusals])];
-  if (memo.topology !== result.data || memo.selection !== selection) {
-    const data = result.data && select(withRefusals(result.data, refusals), mesh);
-    Object.assign(memo, { topology: result.data, selection, data });
+  const problems = cached(
+    "problems",
+    at ?? `${version} ${every(PROBLEMS_S)}`,
+    () => call("/problems", at ? { at } : { index: live.index }),
+  );
+  const doubt = doubtOf(problems, at);
+  const [memo, inputs] = [local("mesh"), [result.data, problems.data, doubt, mesh]];
+  if (inputs.some((each, n) => each !== memo.inputs?.[n])) {
+    const data = result.data && { ...select(result.data, problems.data ?? NOT_LOADED, mesh), doubt };
+    Object.assign(memo, { inputs, data });
   }
   return { ...result, data: memo.data };
 }
 
-/** The topology with more troubles. refusals: of the proxies that turn away clients, if that is known yet. */
-function withRefusals(topology, refusals) {
-  const { total, items } = topology.troubles;
-  const more = (refusals ?? []).filter((each) => topology.allProxies.has(keyOf(each)));
-  const troubles = { total: total + more.length, items: [...more, ...items] };
-  const allProxies = more.length ? new Map(topology.allProxies) : topology.allProxies;
-  for (const key of more.map(keyOf)) {
-    if (allProxies.get(key).status === "online") allProxies.set(key, { ...allProxies.get(key), status: "refusing" });
-  }
-  return { ...topology, troubles, allProxies, isChecked: Boolean(refusals) };
+function doubtOf({ data, error }, at) {
+  if (error) return error.message;
+  if (!data) return "Checking…";
+  return at || live.isConnected ? "" : "The page is not connected to the control plane";
 }
 
 /** Load the topology; of the proxies only those that changed since the former one. */
@@ -49,32 +48,77 @@ async function loadTopology(former, at) {
   const allProxies = new Map(topology.since === null ? [] : former.allProxies);
   for (const [type, mesh, name] of topology.removed) allProxies.delete(keyOf({ type, mesh, name }));
   for (const proxy of topology.proxies) allProxies.set(keyOf(proxy), proxy);
-  for (const trouble of topology.troubles.items.filter(({ code }) => code === "certificate-expired")) {
-    const proxy = allProxies.get(keyOf(trouble)); // its row does not depend on the time
-    if (proxy.status === "online") allProxies.set(keyOf(proxy), { ...proxy, status: "expired" });
-  }
   return { ...topology, epoch, allProxies, isPast: Boolean(at) };
 }
 
-function select(topology, wanted) {
+function select(topology, diagnosis, wanted) {
   const names = topology.meshes.map((each) => each.name);
   const name = wanted ?? (names.includes("default") ? "default" : (names[0] ?? "default"));
-  /** @type {Map<string, any[]>} */
-  const troubles = Map.groupBy(topology.troubles.items, keyOf);
-  const troublesOf = (subject) => troubles.get(keyOf(subject)) ?? [];
+  const bySubject = indexBy(diagnosis.items, subjectsOf);
+  const problemsOf = (subject) => bySubject.get(keyOf(subject)) ?? [];
+  const allProxies = new Map(topology.allProxies);
+  for (const [key, problems] of bySubject) {
+    const proxy = allProxies.get(key);
+    if (proxy) allProxies.set(key, withStatus(proxy, problems));
+  }
   const proxyNamed = (proxy, type = "Dataplane") =>
-    topology.allProxies.get(keyOf({ type, mesh: type === "Dataplane" ? name : "", name: proxy }));
+    allProxies.get(keyOf({ type, mesh: type === "Dataplane" ? name : "", name: proxy }));
   const complete = (service) => {
     const members = service.proxies.map((each) => proxyNamed(each));
-    const own = troublesOf({ ...service, type: "Service" }).filter((each) => each.zone === service.zone);
-    const id = `${service.name}@${service.zone}`;
-    const isImpaired = service.status === "online" && members.some((each) => IMPAIRED.includes(each.status));
-    const status = isImpaired ? "degraded" : service.status;
-    return { ...service, id, members, status, troubles: [...own, ...members.flatMap(troublesOf)] };
+    const own = problemsOf({ ...service, type: "Service" }).filter((each) => inZone(each, service));
+    const problems = [...new Set([...own, ...members.flatMap(problemsOf)])];
+    return withStatus({ ...service, id: `${service.name}@${service.zone}`, members, problems }, problems);
   };
-  const services = topology.services.filter((each) => each.mesh === name).map(complete);
-  const proxies = [...topology.allProxies.values()].filter((each) => each.mesh === name || !each.mesh);
-  return { ...topology, name, services, proxies, proxyNamed, troublesOf };
+  const declared = topology.services.filter((each) => each.mesh === name);
+  const services = [...declared, ...vanished(diagnosis.items, name, declared, topology.zone)].map(complete);
+  const proxies = [...allProxies.values()].filter((each) => each.mesh === name || !each.mesh);
+  const problemsOfCall = callIndex(diagnosis.items, name);
+  return { ...topology, name, diagnosis, services, proxies, allProxies, proxyNamed, problemsOf, problemsOfCall };
+}
+
+/** key -> the items that have it among their `keysOf(item)`. */
+function indexBy(items, keysOf) {
+  const index = new Map();
+  for (const item of items) {
+    for (const key of new Set(keysOf(item))) index.get(key)?.push(item) ?? index.set(key, [item]);
+  }
+  return index;
+}
+
+function subjectsOf(problem) {
+  const { mesh, service, instances = [] } = problem;
+  const others = [["Service", service], ...instances.map((name) => ["Dataplane", name])];
+  return [keyOf(problem), ...others.map(([type, name]) => keyOf({ type, mesh, name }))];
+}
+
+const inZone = (problem, service) => !problem.zone || !service.zone || problem.zone === service.zone;
+
+/** A function from a call, `{from, to}`, to the problems that make it fail. */
+function callIndex(problems, own) {
+  const key = (...parts) => parts.join(" ");
+  const keysOf = ({ calls = [] }) =>
+    calls.map((each) => (each.caller ? key(each.callerMesh, each.caller) : "") + key("", each.mesh, each.service));
+  const index = indexBy(problems, keysOf);
+  return ({ from, to }) => {
+    const callers = from.isOutside ? [""] : [from.name, ...from.callers].map((name) => key(from.mesh ?? own, name));
+    const found = callers.flatMap((caller) => index.get(caller + key("", to.mesh ?? own, to.name)) ?? []);
+    return [...new Set(found)].filter((each) => each.service !== to.name || inZone(each, to));
+  };
+}
+
+/** A proxy or service is not "online" while it has a problem; one that serves is only "failing" with an error. */
+function withStatus(row, problems) {
+  const severity = severityOf(problems);
+  const isKept = row.status !== "online" && (severity !== "error" || !["degraded", "unknown"].includes(row.status));
+  return isKept || severity === "ok" ? row : { ...row, status: STATUS_BY_SEVERITY[severity] };
+}
+
+/** The services that only a problem names: they are still called, but have no Dataplane any more. */
+function vanished(problems, mesh, declared, ownZone) {
+  const known = new Set(declared.map((each) => each.name));
+  const gone = problems.filter((each) => each.code === "no-instances" && each.mesh === mesh && !known.has(each.name));
+  const empty = { mesh, role: "service", namespace: "", status: "offline", proxies: [], callers: [], calls: [] };
+  return [...new Map(gone.map(({ name, zone }) => [name, { ...empty, name, zone: zone || ownZone }])).values()];
 }
 
 /** The proxies of a service in all zones, the connected ones first. */
@@ -83,7 +127,16 @@ export function proxiesOf(mesh, name) {
   return members.sort((a, b) => Number(a.status === "offline") - Number(b.status === "offline"));
 }
 
-/** The worst severity among troubles: "error", "warning", or "ok" if there are none. */
-export function severityOf(troubles) {
-  return ["error", "warning"].find((worst) => troubles.some((each) => each.severity === worst)) ?? "ok";
+/** The worst severity among problems: "error", "warning" or "unknown"; "ok" if there are none. */
+export function severityOf(problems) {
+  return Object.keys(STATUS_BY_SEVERITY).find((worst) => problems.some((each) => each.severity === worst)) ?? "ok";
+}
+
+/** The problems of one service and of the calls from and to it, or of one call: `{service, caller}`. */
+export function problemsAround(mesh, params) {
+  const { at } = route.params;
+  const version = at ?? `${live.epoch} ${live.changeIndex} ${every(PROBLEMS_S)}`;
+  const asked = { mesh: mesh.name, ...params };
+  return cached(`problems ${JSON.stringify(asked)}`, version, () => call("/problems", { ...asked, at })).data?.items ??
+    [];
 }

@@ -1,47 +1,35 @@
 /**
  * Who calls whom, from `GET /traffic`. A *call* joins two services of model/mesh.js, over all ports:
- * `{id, from, to, edges, rate, errorRate, active, latencyMs, errorsSince, errorsBy, lastSeen, isTcp}`.
- * Rates are per second.
+ * `{id, from, to, problems}` and the *sums* of its `edges`, which have the API's names. Rates are per second.
  */
 import { call } from "../core/api.js";
 import { cached, every } from "../core/data.js";
 import { queryString } from "../core/route.js";
+import { severityOf } from "./mesh.js";
 
 const POLL_S = 3;
-const NEWEST_REPORTS = "10s"; // any window below a minute
+const WINDOW = "15s";
 const NAMES_MAX = 4; // each takes a request
-const ERROR_SHARE = 0.05; // fewer errors are a warning
+const NAMELESS = { Passthrough: "passthrough", Unrouted: "no route" };
+export const PERCENTILES = ["p50", "p95", "p99"];
 
 /**
- * `{calls, elsewhere, inbounds, diagnostics, covers, data, notes, isKnown}` at the page's moment. params: of the API.
- * data: its response, if any. elsewhere: the calls of other meshes, with the parameter `mesh: null`.
- * inbounds: what applications received. covers(service): whether all its traffic is included.
- * notes: why calls may be missing. isKnown: whether the API has answered.
+ * `{calls, inbounds, data, notes, isKnown}` at the page's moment. params: of the API. data: its response, if any.
+ * inbounds: what applications received. notes: why calls may be missing. isKnown: whether the API has responded.
  */
 export function trafficOf(mesh, params = {}) {
   const asked = { mesh: mesh.name, ...params };
-  const [version, moment] = mesh.isPast
-    ? [mesh.time, { at: mesh.time }]
-    : [every(POLL_S), { live: true, window: NEWEST_REPORTS }];
+  const [version, moment] = mesh.isPast ? [mesh.time, { at: mesh.time }] : [every(POLL_S), { window: WINDOW }];
   const { data, error } = cached(
     `traffic${queryString(asked)}`,
     version,
-    () => call("/traffic", { ...asked, ...moment, diagnostics: true }),
+    () => call("/traffic", { ...asked, ...moment }),
   );
   const notes = error ? [`Traffic is not available. ${error.message}`] : (data?.warnings ?? []);
-  const place = (edge) => ([edge.mesh, edge.destination.mesh].includes(mesh.name) ? "own" : "others");
-  const { own = [], others = [] } = Object.groupBy(data?.edges ?? [], place);
   const inbounds = data?.inbounds.filter((each) => each.mesh === mesh.name) ?? [];
-  return {
-    calls: callsOf(mesh, own),
-    elsewhere: callsOf(mesh, others),
-    inbounds,
-    diagnostics: data?.diagnostics?.items ?? [],
-    covers: () => true,
-    data,
-    notes,
-    isKnown: Boolean(data ?? error),
-  };
+  const calls = callsOf(mesh, data?.edges ?? []);
+  const outside = callsFromOutside(mesh, calls, inbounds, data?.zoneProxies ?? []);
+  return { calls: [...calls, ...outside], inbounds, data, notes, isKnown: Boolean(data ?? error) };
 }
 
 /**
@@ -53,29 +41,43 @@ export function trafficAround(mesh, name) {
   const service = parts[0]?.namespace ? name.slice(0, -parts[0].namespace.length - 1) : name;
   const names = [...new Set([service, ...parts.flatMap((each) => each.callers)])].slice(0, NAMES_MAX);
   const all = names.map((each) => trafficOf(mesh, { service: each, series: true }));
-  const calls = new Map(all.flatMap((each) => each.calls).map((each) => [each.id, each]));
-  const inbounds = all.flatMap(({ data }, n) => data?.inbounds.filter((each) => each.service === names[n]) ?? []);
-  const diagnostics = all.flatMap((each) => each.diagnostics);
-  return {
-    ...all[0],
-    calls: [...calls.values()],
-    inbounds,
-    diagnostics,
-    covers: (each) => each.name === name,
-    service,
-  };
+  const calls = [...new Map(all.flatMap((each) => each.calls).map((each) => [each.id, each])).values()];
+  const inbounds = all.flatMap((each, n) => each.inbounds.filter((inbound) => inbound.service === names[n]));
+  const called = new Set(calls.filter(({ from }) => !from.isOutside).map(({ to }) => to.id));
+  const isExplained = ({ from, to }) => from.role === "clients" && called.has(to.id);
+  return { ...all[0], calls: calls.filter((each) => !isExplained(each)), inbounds, service };
 }
 
 /** Join edges of the API into calls. A service that the topology does not have (any more) is made up. */
 export function callsOf(mesh, edges) {
   const find = finder(mesh);
-  const ends = edges.map((edge) => ({
-    ...edge,
-    from: find({ mesh: edge.mesh, ...edge.source }),
-    to: find(edge.destination),
-  }));
-  const groups = Map.groupBy(ends, ({ from, to }) => `${from.id} ${to.id}`);
-  return [...groups].map(([id, group]) => ({ id, from: group[0].from, to: group[0].to, ...total(group) }));
+  const ends = (edge) => ({ from: find({ mesh: edge.mesh, ...edge.source }), to: find(edge.destination) });
+  return joined(mesh, edges.map((edge) => ({ ...edge, ...ends(edge) })));
+}
+
+function joined(mesh, edges) {
+  return [...Map.groupBy(edges, ({ from, to }) => `${from.id} ${to.id}`)].map(([id, group]) => {
+    const { from, to } = group[0];
+    return { id, from, to, problems: mesh.problemsOfCall({ from, to }), ...total(group) };
+  });
+}
+
+/** What services received although no caller here reported it: through a zone ingress, or from other clients. */
+function callsFromOutside(mesh, calls, inbounds, hops) {
+  const find = finder(mesh);
+  const [zones, clients] = [["other zones", "ingress"], ["other clients", "clients"]]
+    .map(([name, role]) => madeUp({ id: `(${name})`, name, role, isOutside: true }));
+  const crossed = new Set(calls.filter(({ from, to }) => from.zone !== to.zone).map(({ to }) => to.id));
+  const entering = hops.filter(({ source, destination }) =>
+    source.kind === "ZoneIngress" && destination.mesh === mesh.name
+  )
+    .map((hop) => ({ ...hop, from: zones, to: find(hop.destination) }))
+    .filter(({ to }) => mesh.zone || !crossed.has(to.id));
+  const called = [...calls, ...entering].map(({ to }) => to);
+  const receivers = new Set(called.flatMap((to) => [to.name, ...to.callers]));
+  const others = inbounds.filter(({ service }) => !receivers.has(service))
+    .map((each) => ({ ...each, from: clients, to: find({ name: each.service, zone: each.zone }) }));
+  return joined(mesh, [...entering, ...others]);
 }
 
 /** Calls without traffic: those that the outbounds and reachable backends of proxies declare. */
@@ -84,13 +86,10 @@ export function declaredCalls(mesh) {
   const local = new Set(mesh.services.map((each) => each.id));
   const edges = mesh.services.flatMap(edgesOf);
   for (const { destination, near } of edges) if (local.has(`${destination.name}@${near}`)) destination.zone = near;
-  return callsOf(mesh, edges);
+  return callsOf(mesh, edges.map((edge) => ({ ...edge, source: { name: edge.source.name, zone: edge.near } })));
 }
 
-/** The name in the topology of one end of an edge. */
-export function serviceName({ name, namespace }) {
-  return namespace ? `${name}.${namespace}` : name;
-}
+const madeUp = (fields) => ({ zone: "", status: "unknown", members: [], callers: [], problems: [], ...fields });
 
 function finder(mesh) {
   const known = new Map();
@@ -98,37 +97,66 @@ function finder(mesh) {
   for (const service of mesh.services) for (const caller of service.callers) add(caller, service);
   for (const service of mesh.services) add(service.name, service);
   return (end) => {
-    const name = serviceName(end);
+    if (NAMELESS[end.kind]) {
+      return madeUp({ id: `(${end.kind})`, name: NAMELESS[end.kind], role: end.kind, isOutside: true });
+    }
+    const name = end.namespace ? `${end.name}.${end.namespace}` : end.name;
     const isForeign = end.mesh && end.mesh !== mesh.name;
     const id = `${isForeign ? `${end.mesh}/` : ""}${name}@${end.zone ?? ""}`;
     const named = isForeign ? null : known.get(name);
-    const unknown = { id, name, mesh: end.mesh, zone: end.zone ?? "", role: "service", status: "unknown" };
-    return known.get(id) ?? (named && !(named.zone && end.zone) ? named : { ...unknown, members: [], troubles: [] });
+    if (known.has(id) || (named && !(named.zone && end.zone))) return known.get(id) ?? named;
+    const problems = mesh.problemsOf({ type: "Service", mesh: end.mesh ?? mesh.name, name });
+    return madeUp({
+      id,
+      name,
+      mesh: end.mesh,
+      zone: end.zone ?? "",
+      namespace: end.namespace,
+      role: "service",
+      problems,
+    });
   };
 }
 
-/** The sums of edges, or of calls. The latency is the mean of all requests for which it is known, or null. */
+/**
+ * The sums of edges, calls or inbounds. Percentiles cannot be added: each is the highest among the parts, which the
+ * true one does not exceed; `isBound` says whether the parts differ.
+ */
 export function total(edges) {
-  const sum = (items, value) => items.reduce((result, each) => result + (value(each) ?? 0), 0);
+  const sum = (name) => edges.reduce((result, each) => result + (each[name] ?? 0), 0);
   const times = (name) => edges.flatMap((each) => each[name] ?? []).sort();
-  const timed = edges.filter((each) => typeof each.latencyMs === "number" && each.rate);
-  const timedRate = sum(timed, (each) => each.rate);
+  const timed = edges.filter((each) => typeof each.p50Ms === "number");
+  const highest = (name) => (timed.length ? Math.max(...timed.map((each) => each[name])) : null);
   return {
     edges,
-    rate: sum(edges, (each) => each.rate),
-    errorRate: sum(edges, (each) => each.errorRate),
-    active: sum(edges, (each) => each.active),
-    latencyMs: timedRate ? sum(timed, (each) => each.latencyMs * each.rate) / timedRate : null,
+    rate: sum("rate"),
+    errorRate: sum("errorRate"),
+    retriedRate: sum("retriedRate"),
+    active: sum("active"),
+    ...Object.fromEntries(PERCENTILES.map((name) => [`${name}Ms`, highest(`${name}Ms`)])),
+    isBound: timed.some((each) => each.isBound || each.p95Ms !== timed[0].p95Ms),
     errorsSince: times("errorsSince")[0],
-    errorsBy: times("errorsBy")[0],
     lastSeen: times("lastSeen").at(-1),
     isTcp: edges.length > 0 && edges.every((each) => each.isTcp ?? each.protocol === "tcp"),
   };
 }
 
-/** "error" or "warning" if a call fails, "ok" if it has traffic, else "idle". */
-export function healthOf({ rate, errorRate, active, to, lastSeen }) {
-  if (!rate && !active && lastSeen && to?.status === "offline") return "error"; // Envoy reports none of these failures
-  if (errorRate) return errorRate >= rate * ERROR_SHARE ? "error" : "warning";
-  return rate || active ? "ok" : "idle";
+/** `[name, values]` for each name in an object that the edges have, such as `statuses` or `versions`; by name. */
+export function breakdown(edges, field) {
+  const groups = Map.groupBy(edges.flatMap((edge) => Object.entries(edge[field] ?? {})), ([name]) => name);
+  return [...groups].map(([name, all]) => [name, all.map(([, value]) => value)]).sort(([a], [b]) => (a < b ? -1 : 1));
+}
+
+/** The sums of each version, or of each instance, with its `name` and its `share` of the calls from 0 to 1. */
+export function shares(edges, field) {
+  const parts = breakdown(edges, field).map(([name, values]) => ({ name: name || "no version", ...total(values) }));
+  const rate = parts.reduce((result, each) => result + each.rate, 0);
+  return parts.map((each) => ({ ...each, share: rate && each.rate / rate }));
+}
+
+/** The tone of a call: that of its problems; else "warning" with errors, "ok" with traffic, or "idle". */
+export function healthOf({ rate, errorRate, active, problems = [] }) {
+  const severity = severityOf(problems);
+  if (severity === "error" || severity === "warning") return severity;
+  return errorRate ? "warning" : rate || active ? "ok" : "idle";
 }

@@ -9,6 +9,12 @@ const ICONS = {
   warning: "M10 3l8 14H2zM10 8.5v3.5M10 14.4v.1",
   error: "M7 2.5h6l4.5 4.5v6L13 17.5H7L2.5 13V7zM7.5 7.5l5 5M12.5 7.5l-5 5",
   info: "M10 2.5a7.5 7.5 0 100 15 7.5 7.5 0 000-15M10 9.5v4M10 6.5v.1",
+  unknown: "M10 2.5a7.5 7.5 0 100 15 7.5 7.5 0 000-15M7.8 8a2.2 2.2 0 113.2 2c-.7.4-1 .8-1 1.5M10 14v.1",
+  plus: "M4 10h12M10 4v12",
+  minus: "M4 10h12",
+  fit: "M3 7V3h4M13 3h4v4M17 13v4h-4M7 17H3v-4",
+  expand: "M3 3h14v14H3zM7 10h6M10 7v6",
+  collapse: "M3 3h14v14H3zM7 10h6",
   overview: "M2 10h4l2-6 4 12 2-6h4",
   map: "M2 8h4v4H2zM14 3h4v4h-4zM14 13h4v4h-4zM6 10h4M14 5h-4v10h4",
   service: "M10 2l7 4v8l-7 4-7-4V6zM3 6l7 4 7-4M10 10v8",
@@ -26,14 +32,13 @@ const ICONS = {
 
 /** Tone and words for the status of a proxy or service, the worst first. */
 export const STATUSES = {
-  refusing: ["error", "Rejecting clients"],
   rejecting: ["error", "Config rejected"],
   offline: ["error", "Offline"],
   unready: ["error", "Not ready"],
-  expired: ["error", "Certificate expired"],
-  failing: ["error", "Requests failing"],
+  failing: ["error", "Failing"],
   degraded: ["warning", "Degraded"],
   empty: ["warning", "No proxies"],
+  silent: ["idle", "Unknown"],
   online: ["ok", "Online"],
   unknown: ["idle", "Not monitored"],
 };
@@ -42,6 +47,9 @@ export function icon(name, attributes) {
   const box = { viewBox: "0 0 20 20", width: 18, height: 18, "aria-hidden": true };
   return h("svg.icon", { ...box, ...attributes }, h("path", { d: ICONS[name] }));
 }
+
+/** The tone for the severity of a problem. What is unknown is grey, never green. */
+export const toneOf = (severity) => (severity === "unknown" ? "idle" : severity);
 
 export const badge = (tone, text) => h("span.badge", { class: tone }, text);
 export const statusBadge = ({ status }) => badge(...STATUSES[status]);
@@ -123,4 +131,8 @@ export function hrefOf({ type, mesh = undefined, name }) {
 export const resourceLink = (resource) => link(hrefOf(resource), resource.name);
 export const serviceLink = ({ mesh = undefined, name }) => resourceLink({ type: "Service", mesh, name });
 export const callHref = ({ from, to }) => href("call", { mesh: from.mesh, from: from.name, to: to.name });
-export const callLink = (call) => link(callHref(call), `${call.from.name} → ${call.to.name}`);
+
+export function callLink(call) {
+  const text = `${call.from.name} → ${call.to.name}`;
+  return call.from.isOutside || call.to.isOutside ? text : link(callHref(call), text);
+}

@@ -1,9 +1,10 @@
 /** Changes of resources, alike for the history, for comparisons and for plans. */
 import { may, read } from "../core/data.js";
 import { h } from "../core/dom.js";
-import { count, isNested, toYaml } from "../core/format.js";
+import { count, isNested, sentence, toYaml } from "../core/format.js";
 import { href } from "../core/route.js";
 import { ago, badge, empty, hrefOf, link, linkButton, loaded, muted, notice } from "./basics.js";
+import { guardBadge } from "./guards.js";
 
 const TONES = { created: "ok", updated: "info", deleted: "error", unchanged: "idle" };
 const OPEN_FIELDS_MAX = 6;
@@ -45,10 +46,21 @@ export function byline({ actor, time, reason }) {
 /** Items of `GET /history/commits`. actions(commit): buttons besides Undo. */
 export function commitList(commits, actions = (_commit) => null) {
   const item = (commit) => {
+    const { guard } = commit;
     const undo = may("WRITE") && commit.undoable &&
       linkButton(href("change", { undo: commit.index, at: null }), "Undo");
-    const head = h("header", h("p", byline(commit)), h("div.actions", actions(commit), undo));
-    return h("li", { key: commit.index }, head, resultList(commit));
+    const head = h(
+      "header",
+      h("p", byline(commit), guard && [" ", guardBadge(guard)]),
+      h("div.actions", actions(commit), undo),
+    );
+    return h(
+      "li",
+      { key: commit.index },
+      head,
+      guard?.message && h("p.muted", sentence(guard.message)),
+      resultList(commit),
+    );
   };
   return commits.length ? h("ol.commits", commits.map(item)) : empty("No changes to show.");
 }

@@ -1,23 +1,20 @@
 /**
- * The calls from one service to another: how they fare, why they fail, what changed before, and which policies apply.
+ * The calls from one service to another: how they fare, why they fail, and which policies apply.
  * Parameters: the services `from` and `to`; `sender` and `receiver`, the proxies to look at.
  */
-import { read } from "../core/data.js";
 import { h } from "../core/dom.js";
-import { clock } from "../core/format.js";
 import { route, setParams } from "../core/route.js";
+import { failureCard, instanceCard, versionCard } from "../inspection/breakdown.js";
 import { trafficCard } from "../inspection/chart.js";
 import { endpointTable } from "../inspection/endpoints.js";
-import { failureReasons } from "../inspection/statistics.js";
+import { tapCard } from "../inspection/tap.js";
 import { permissions, policyValues } from "../inspection/values.js";
-import { callDiagnostics } from "../model/call_diagnostics.js";
-import { proxiesOf } from "../model/mesh.js";
+import { problemsAround, proxiesOf } from "../model/mesh.js";
 import { healthOf, total, trafficAround } from "../model/traffic.js";
-import { badge, card, columns, empty, heading, menu, muted, serviceLink } from "../parts/basics.js";
-import { commitList, latestChanges } from "../parts/changes.js";
-import { troubleList } from "../parts/troubles.js";
+import { badge, card, columns, heading, menu, muted, serviceLink } from "../parts/basics.js";
+import { problemList } from "../parts/problems.js";
 
-const STATES = { error: "Failing", warning: "Some errors", ok: "No server errors", idle: "No traffic" };
+const STATES = { error: "Failing", warning: "Degraded", ok: "No errors", idle: "No traffic" };
 
 export function view(mesh) {
   const { from, to } = route.params;
@@ -25,7 +22,8 @@ export function view(mesh) {
   const edges = traffic.calls.filter((call) => call.from.name === from && call.to.name === to).flatMap((call) =>
     call.edges
   );
-  const sums = { ...total(edges), to: edges[0]?.to };
+  const problems = problemsAround(mesh, { service: to, caller: from });
+  const sums = { ...total(edges), problems };
   const [sender, senderMenu] = chosenProxy(mesh, from, "sender");
   const [receiver, receiverMenu] = chosenProxy(mesh, to, "receiver");
   const title = [
@@ -35,17 +33,25 @@ export function view(mesh) {
     " ",
     traffic.data && badge(healthOf(sums), STATES[healthOf(sums)]),
   ];
-  const troubles = mesh.services.filter(({ name }) => name === from || name === to).flatMap((each) => each.troubles);
-  const reasons = [sender && failureReasons(sender, traffic.service), receiver && failureReasons(receiver)];
   const values = sender && traffic.isKnown && policyValues(sender, { params: destinationOf(mesh, to, edges[0]) });
   return [
-    heading(title, "Failed attempts are counted even if a retry succeeded.", senderMenu, receiverMenu),
-    troubleList([...callDiagnostics(mesh, traffic).filter((each) => !each.call), ...troubles], mesh.name),
-    columns(trafficCard(mesh, traffic, edges), changes(mesh, sums)),
-    columns(
-      card("Failure reasons", sender || receiver ? reasons : empty("No proxies to query.")),
-      sender && card("Endpoints", endpointTable(sender, traffic.service, proxiesOf(mesh, to))),
+    heading(
+      title,
+      "Requests as the application made them. Failed attempts that were retried are counted separately.",
+      senderMenu,
+      receiverMenu,
     ),
+    problemList(problems, mesh.name),
+    columns(
+      h("div.view", trafficCard(mesh, traffic, edges), versionCard(edges), instanceCard(traffic.inbounds)),
+      h(
+        "div.view",
+        failureCard(edges),
+        sender &&
+          card("Endpoints", endpointTable(sender, traffic.service, proxiesOf(mesh, to)), muted(`at ${sender.name}`)),
+      ),
+    ),
+    sender && tapCard(mesh, { service: from, to }),
     values && card("Effective policies", values, muted("Expand a value to see its source")),
     receiver && card(`Clients allowed to call ${to}`, permissions(mesh, receiver)),
   ];
@@ -64,16 +70,4 @@ function destinationOf(mesh, name, edge) {
   const service = edge?.to ?? mesh.services.find((each) => each.name === name);
   if (!service?.type || edge?.destination.kind === "Service") return { to: edge?.destination.name ?? name };
   return { to: service.resource, toType: service.type, port: edge?.destination.port };
-}
-
-/** The errors began within one load report, from errorsSince to errorsBy. Later changes are listed apart. */
-function changes(mesh, { errorsSince, errorsBy }) {
-  const params = { mesh: mesh.name, automatic: false, size: 3 };
-  if (!errorsBy || mesh.isPast) return card("Recent changes", latestChanges(params));
-  const later = read("/history/commits", params).data?.items.filter(({ time }) => new Date(time) > new Date(errorsBy));
-  return card(
-    "Changes before the errors began",
-    [latestChanges({ ...params, at: errorsBy }), later?.length > 0 && [h("h3", "Later changes"), commitList(later)]],
-    muted(`errors began between ${clock(errorsSince)} and ${clock(errorsBy)}`),
-  );
 }

@@ -12,7 +12,7 @@ export function view(mesh) {
   const { title, scope, load } = intent(mesh.name, route.params);
   const state = local(`change ${mesh.name} ${title}`, { round: 0 });
   const top = heading(title, `${scope} Nothing is written until you apply the plan.`);
-  if (state.appliedAt) return [top, card("Plan", applied(state.appliedAt))];
+  if (state.written) return [top, card("Plan", applied(state.written))];
   const result = cached(`plan ${mesh.name} ${title} ${state.round}`, 0, async () => {
     const { operations, warnings = [] } = await load();
     const transaction = { body: JSON.stringify({ operations }), type: "json" };
@@ -20,7 +20,9 @@ export function view(mesh) {
   });
   const content = ({ warnings, plan }) => [
     warnings.map((warning) => notice("warning", warning)),
-    plan ? [planDetails(plan), applyForm(plan, (index) => (state.appliedAt = index), title)] : empty("No differences."),
+    plan
+      ? [planDetails(plan), applyForm(plan, (written) => (state.written = written), title)]
+      : empty("No differences."),
   ];
   return [top, card("Plan", loaded(result, content), button(() => state.round++, "Plan again"))];
 }

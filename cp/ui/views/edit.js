@@ -43,7 +43,7 @@ async function newDraft(key, mesh, all) {
 function workspace(mesh, all, draft) {
   const lines = outline(draft.text);
   const transaction = { body: draft.settled, type: "yaml", since: draft.since };
-  const isPlanned = draft.settled.trim() && !draft.appliedAt;
+  const isPlanned = draft.settled.trim() && !draft.written;
   const plan = isPlanned
     ? cached(`plan ${draft.key}`, `${draft.round} ${draft.settled}`, () => makePlan(transaction))
     : null;
@@ -66,9 +66,7 @@ function workspace(mesh, all, draft) {
   ];
   return columns(
     card("Resources", text, unsaved.has(draft.key) && button(discard, "Discard"), copyButton(draft.text)),
-    plan
-      ? planCard(draft, plan, faults, isCurrent)
-      : card("Plan", draft.appliedAt ? applied(draft.appliedAt) : examples()),
+    plan ? planCard(draft, plan, faults, isCurrent) : card("Plan", draft.written ? applied(draft.written) : examples()),
   );
 }
 
@@ -78,7 +76,7 @@ function change(draft, text) {
     redraw();
   };
   clearTimeout(draft.timer);
-  Object.assign(draft, { text, appliedAt: null, timer: setTimeout(settle, PAUSE_MS) });
+  Object.assign(draft, { text, written: null, timer: setTimeout(settle, PAUSE_MS) });
   unsaved.set(draft.key, draft);
 }
 
@@ -107,8 +105,8 @@ function planCard(draft, plan, faults, isCurrent) {
       line >= 0 && button(() => goToLine(line), `Line ${line + 1}`),
     );
   const again = () => Object.assign(draft, { since: null, round: draft.round + 1 });
-  const done = (index) => {
-    Object.assign(draft, { appliedAt: index, since: index });
+  const done = (written) => {
+    Object.assign(draft, { written, since: written.index });
     unsaved.delete(draft.key);
   };
   const conflict = plan.error?.status === 412 &&

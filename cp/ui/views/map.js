@@ -1,23 +1,24 @@
-/** The map, and all calls as a table. Parameter: `focus`, a part of the name of a service or zone. */
-import { route } from "../core/route.js";
+/** The map, and all calls as a table. Parameters: `focus`, a part of a name; `only`, to focus on problems. */
+import { h } from "../core/dom.js";
+import { here, route } from "../core/route.js";
 import { callTable } from "../inspection/lists.js";
-import { meshMap } from "../map/drawing.js";
+import { meshMap } from "../map/map.js";
 import { trafficOf } from "../model/traffic.js";
-import { card, filterField, heading } from "../parts/basics.js";
-
-const SERVICES_MAX = 40;
+import { card, filterField } from "../parts/basics.js";
 
 export function view(mesh) {
   const traffic = trafficOf(mesh);
-  const part = (route.params.focus ?? "").trim().toLowerCase();
-  const focus = ({ name, zone }) => `${name} ${zone}`.toLowerCase().includes(part);
-  const calls = traffic.calls.filter(({ from, to }) => focus(from) || focus(to));
+  const [part, only] = [(route.params.focus ?? "").trim().toLowerCase(), route.params.only];
+  const matches = ({ name, zone, problems }) =>
+    `${name} ${zone}`.toLowerCase().includes(part) && (!only || problems.length > 0);
+  const calls = traffic.calls.filter(({ from, to }) => matches(from) || matches(to));
   return [
-    heading("Map", "Service traffic as reported by the proxies. Select a service or a call for details."),
+    h("h1.unseen", "Map"),
     card(
-      "Services",
-      meshMap(mesh, traffic, { focus, limit: SERVICES_MAX }),
-      filterField("focus", "Focus on a service or zone"),
+      "Service map",
+      meshMap(mesh, traffic, { focus: part || only ? matches : null, isMain: true }),
+      filterField("focus", "Find a service or zone"),
+      h("a.button", { href: here({ only: only ? null : "problems" }), "aria-current": Boolean(only) }, "Problems only"),
     ),
     card("Calls", callTable("calls", calls, "No calls in the last hour.")),
   ];

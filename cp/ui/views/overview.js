@@ -2,10 +2,8 @@
 import { may, poll } from "../core/data.js";
 import { h } from "../core/dom.js";
 import { count, percent, perSecond } from "../core/format.js";
-import { live } from "../core/live.js";
 import { href } from "../core/route.js";
-import { meshMap } from "../map/drawing.js";
-import { callDiagnostics, withCallStatus } from "../model/call_diagnostics.js";
+import { meshMap } from "../map/map.js";
 import { severityOf } from "../model/mesh.js";
 import { total, trafficOf } from "../model/traffic.js";
 import {
@@ -23,12 +21,13 @@ import {
   linkButton,
   muted,
   resourceLink,
+  toneOf,
 } from "../parts/basics.js";
 import { latestChanges } from "../parts/changes.js";
+import { guardCard } from "../parts/guards.js";
 import { table } from "../parts/table.js";
-import { troubleList } from "../parts/troubles.js";
+import { problemList } from "../parts/problems.js";
 
-const MAP_SERVICES_MAX = 16;
 const CERTIFICATES_SHOWN = 5;
 const FEATURES = {
   Permissions: "MeshTrafficPermission",
@@ -40,14 +39,14 @@ const FEATURES = {
 const isConnected = (proxy) => proxy.status !== "offline";
 
 export function view(mesh) {
-  const traffic = trafficOf(mesh, { mesh: null });
-  const others = [...(mesh.isPast ? [] : clusterTroubles()), ...callDiagnostics(mesh, traffic)];
-  const troubles = [...others, ...mesh.troubles.items];
+  const traffic = trafficOf(mesh);
+  const ofReplicas = mesh.isPast ? [] : clusterProblems();
   const settings = mesh.meshes.find((each) => each.name === mesh.name);
   return [
-    verdict(mesh, traffic, severityOf(troubles), others.length + mesh.troubles.total),
-    troubleList(troubles, mesh.name),
-    card("Map", meshMap(mesh, traffic, { limit: MAP_SERVICES_MAX }), linkButton(href("map"), "All traffic")),
+    verdict(mesh, traffic, ofReplicas),
+    problemList([...ofReplicas, ...mesh.diagnosis.items], mesh.name),
+    guardCard(mesh),
+    card("Map", meshMap(mesh, traffic), linkButton(href("map"), "All traffic")),
     columns(
       card(
         "Recent changes",
@@ -64,43 +63,41 @@ export function view(mesh) {
   ];
 }
 
-/** The headline. It is green only if the page knows that all is well. */
-function verdict(mesh, traffic, severity, number) {
-  const isOutdated = !live.isConnected && !mesh.isPast;
-  const isKnown = traffic.isKnown && mesh.isChecked && !isOutdated;
-  const allClear = isKnown ? ["ok", "No problems detected"] : ["info", "Checking…"];
-  const [tone, title] = number ? [severity, count(number, "problem")] : allClear;
+/** The headline: the status of `GET /problems`. It is green only if that is current, and says that all is well. */
+function verdict(mesh, traffic, ofReplicas) {
+  const { diagnosis, doubt } = mesh;
+  const severity = severityOf([{ severity: diagnosis.status }, ...ofReplicas, { severity: doubt && "unknown" }]);
+  const titles = { ok: "No problems detected", unknown: "Health is unknown" };
+  const title = titles[severity] ?? count(diagnosis.total + ofReplicas.length, "problem");
+  const scope = `in ${count(mesh.meshes.length, "mesh", "meshes")} and the control plane`;
   const { rate, errorRate } = total(traffic.calls.filter((call) => !call.isTcp));
   const monitored = mesh.services.filter((each) => each.status !== "unknown");
   const share = (rows, counts) => [rows.filter(counts).length, muted(` / ${rows.length}`)];
   const rejecting = mesh.proxies.filter((each) => each.status === "rejecting").length;
   return h(
     "header.verdict",
-    { class: tone },
-    h("span.sign", icon(tone)),
+    { class: toneOf(severity) },
+    h("span.sign", icon(severity)),
     h(
       "div",
       h("h1", { "aria-live": "polite" }, title),
-      muted(`in ${count(mesh.meshes.length, "mesh", "meshes")} and the control plane`),
+      muted(doubt || scope),
     ),
     figures({
-      "Services online": share(
-        withCallStatus(monitored, callDiagnostics(mesh, traffic)),
-        (each) => each.status === "online",
-      ),
+      "Services online": share(monitored, (each) => each.status === "online"),
       "Proxies connected": share(mesh.proxies, isConnected),
       ...(rejecting && { "Rejecting config": h("span.error.toned", rejecting) }),
-      ...(traffic.data?.proxies && { Requests: perSecond(rate), Errors: percent(errorRate, rate) }),
+      ...(traffic.calls.length > 0 && { Requests: perSecond(rate), Errors: rate ? percent(errorRate, rate) : "–" }),
     }),
   );
 }
 
 /** What is wrong with the replicas. It is not in the log, so it has no past. */
-function clusterTroubles() {
+function clusterProblems() {
   const cluster = poll("/cluster", {}, 3).data;
   if (!cluster) return [];
   const checks = (may("METADATA") && poll("/cluster/checks", {}, 60).data?.checks) || [];
-  const trouble = (severity, code, name, message, remedy) => ({
+  const problem = (severity, code, name, message, remedy) => ({
     severity,
     code,
     type: "Replica",
@@ -112,11 +109,11 @@ function clusterTroubles() {
   const failed = checks.filter(({ name, status }) => status !== "ok" && (name === "certificates" || name === "disk"));
   return [
     !cluster.hasQuorum &&
-    trouble("error", "no-quorum", cluster.id, "has no quorum: writes are unavailable", "start more voters"),
+    problem("error", "no-quorum", cluster.id, "has no quorum: writes are unavailable", "start more voters"),
     ...lost.map(({ id }) =>
-      trouble("warning", "replica-lost", id, "is not reachable", "check its process and the network")
+      problem("warning", "replica-lost", id, "is not reachable", "check its process and the network")
     ),
-    ...failed.map(({ name, status, message }) => trouble(status, name, cluster.id, `reports: ${message}`)),
+    ...failed.map(({ name, status, message }) => problem(status, name, cluster.id, `reports: ${message}`)),
   ].filter(Boolean);
 }
 

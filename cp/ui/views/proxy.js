@@ -33,7 +33,7 @@ import {
 } from "../parts/basics.js";
 import { latestChanges } from "../parts/changes.js";
 import { table } from "../parts/table.js";
-import { troubleList } from "../parts/troubles.js";
+import { problemList } from "../parts/problems.js";
 
 const DIRECTIONS = { inbound: "Inbound traffic", outbound: "Outbound traffic", proxy: "Proxy-wide" };
 
@@ -58,7 +58,7 @@ export function view(mesh) {
       button(() => saveBundle(proxy), "Download bundle"),
       writes,
     ),
-    troubleList(mesh.troublesOf(proxy), mesh.name),
+    problemList(mesh.problemsOf(proxy), mesh.name),
     tabs({
       Status: () => withOverview(proxy, (spec, insight) => status(mesh, proxy, spec, insight)),
       Policies: isDataplane && (() => policies(proxy, isExplained)),

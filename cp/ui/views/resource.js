@@ -4,11 +4,13 @@ import { cached, local, may, poll, read } from "../core/data.js";
 import { live } from "../core/live.js";
 import { href, route } from "../core/route.js";
 import { proxyTable } from "../inspection/lists.js";
+import { statusCard } from "../inspection/status.js";
 import { yamlCard } from "../inspection/text.js";
 import { policyValues } from "../inspection/values.js";
 import { kinds, resourcePath } from "../model/kinds.js";
 import { button, card, columns, empty, heading, linkButton, loaded, notice } from "../parts/basics.js";
 import { latestChanges } from "../parts/changes.js";
+import { problemList } from "../parts/problems.js";
 import { table } from "../parts/table.js";
 
 export function view(mesh) {
@@ -31,6 +33,9 @@ function page(mesh, kind, name) {
   const hasLabel = (proxy) => proxy.tags.includes(`kuma.io/workload=${name}`);
   return [
     heading(name, [type, description && ` · ${description}`], isWritable && writes),
+    kind.policy || type === "MeshGateway"
+      ? statusCard(mesh, type, name)
+      : problemList(mesh.problemsOf({ type, mesh: kind.scope === "Mesh" ? mesh.name : "", name }), mesh.name),
     (kind.policy || type === "MeshService") && card("Selected proxies", selected(mesh, path)),
     type === "Workload" && card("Proxies", proxyTable(mesh.proxies.filter(hasLabel))),
     type === "MeshGateway" && gateway(mesh, path),

@@ -3,13 +3,14 @@ import { poll, read } from "../core/data.js";
 import { h } from "../core/dom.js";
 import { duration } from "../core/format.js";
 import { route } from "../core/route.js";
+import { failureCard, instanceCard, versionCard } from "../inspection/breakdown.js";
 import { trafficCard } from "../inspection/chart.js";
 import { callTable, proxyTable, worstFirst } from "../inspection/lists.js";
+import { tapCard } from "../inspection/tap.js";
 import { permissions, policyValues } from "../inspection/values.js";
-import { meshMap } from "../map/drawing.js";
-import { callDiagnostics, withCallStatus } from "../model/call_diagnostics.js";
+import { meshMap } from "../map/map.js";
 import { kinds, resourcePath } from "../model/kinds.js";
-import { proxiesOf } from "../model/mesh.js";
+import { problemsAround, proxiesOf } from "../model/mesh.js";
 import { callsOf, trafficAround } from "../model/traffic.js";
 import {
   ago,
@@ -26,17 +27,15 @@ import {
   serviceLink,
   statusBadge,
 } from "../parts/basics.js";
-import { troubleList } from "../parts/troubles.js";
+import { problemList } from "../parts/problems.js";
 
-const NEIGHBOURS_MAX = 12;
 const LOOK_BACK = "168h";
 
 export function view(mesh) {
   const { name } = route.params;
   const proxies = proxiesOf(mesh, name);
   const traffic = trafficAround(mesh, name);
-  const ofCalls = callDiagnostics(mesh, traffic);
-  const parts = worstFirst(withCallStatus(mesh.services.filter((each) => each.name === name), ofCalls));
+  const parts = worstFirst(mesh.services.filter((each) => each.name === name));
   const [incoming, outgoing] = ["to", "from"].map((end) => traffic.calls.filter((call) => call[end].name === name));
   const edges = incoming.length ? incoming.flatMap((call) => call.edges) : traffic.inbounds;
   const zones = parts.flatMap((each) => each.zone || []).join(", ");
@@ -44,24 +43,28 @@ export function view(mesh) {
   return [
     heading([name, " ", parts[0] && statusBadge(parts[0])], [parts[0]?.role, zones && ` in zone ${zones}`]),
     !parts.length && notice("warning", `Mesh ${mesh.name} has no service with this name at the selected time.`),
-    troubleList([...ofCalls, ...parts.flatMap((each) => each.troubles)], mesh.name),
+    problemList(problemsAround(mesh, { service: name }), mesh.name),
     card(
       "Service map",
-      meshMap(mesh, { ...traffic, notes: [] }, { focus: (node) => node.name === name, limit: NEIGHBOURS_MAX }),
+      meshMap(mesh, { ...traffic, notes: [] }, { focus: (node) => node.name === name }),
     ),
     columns(
       h(
         "div.view",
         card("Inbound calls", callTable("callers", incoming, "No calls from the mesh in the last hour.")),
         card("Outbound calls", callTable("callees", outgoing, "No calls in the last hour.")),
+        instanceCard(traffic.inbounds),
         proxies[0] && card("Allowed clients", permissions(mesh, proxies[0])),
       ),
       h(
         "div.view",
         trafficCard(mesh, traffic, edges),
+        failureCard(edges),
+        versionCard(edges),
         !mesh.isPast && card("Is it safe to remove?", removal(mesh, name, traffic, outgoing)),
       ),
     ),
+    proxies[0] && tapCard(mesh, { service: name }),
     parts.filter((each) => each.type).map(declaration),
     proxies[0] && card("Proxies", proxyTable(proxies)),
     proxies[0] &&
@@ -82,16 +85,16 @@ function removal(mesh, name, traffic, outgoing) {
     const callers = callsOf(mesh, calls).filter((call) => call.to.name === name);
     const caller = (call) => [serviceLink(call.from), " (", ago(call.lastSeen), ")"];
     const observed = duration(coverage.observedSeconds);
-    if (callers.length) return notice("error", "No. It is called by ", joined(callers.map(caller)), ".");
+    if (callers.length) return notice("info", "No. It is called by ", joined(callers.map(caller)), ".");
     if (traffic.inbounds.length) {
-      return notice("error", "No. It received calls from outside this mesh or zone in the last hour.");
+      return notice("info", "No. It received calls from outside this mesh or zone in the last hour.");
     }
     if (outgoing.length) {
-      return notice("warning", "It receives no calls but calls other services. It may be a gateway or a job.");
+      return notice("info", "It receives no calls but calls other services. It may be a gateway or a job.");
     }
     if (warnings.length || coverage.observedSeconds < 0.9 * coverage.requestedSeconds) {
       return notice(
-        "warning",
+        "info",
         `Uncertain. No calls were seen, but traffic was observed for only ${observed}. `,
         warnings.join(" "),
       );

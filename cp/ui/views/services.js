@@ -1,15 +1,13 @@
 /** Services of all kinds, and gateways, with the traffic that they get. */
 import { STATUS_COLUMN, TRAFFIC_COLUMNS, worstFirst } from "../inspection/lists.js";
-import { callDiagnostics, withCallStatus } from "../model/call_diagnostics.js";
 import { total, trafficOf } from "../model/traffic.js";
 import { card, heading, serviceLink } from "../parts/basics.js";
 import { table } from "../parts/table.js";
 
 export function view(mesh) {
   const traffic = trafficOf(mesh);
-  const services = withCallStatus(mesh.services, callDiagnostics(mesh, traffic));
   const incoming = Map.groupBy(traffic.calls, (call) => call.to.id);
-  const rows = worstFirst(services).map((service) => ({ ...service, ...total(incoming.get(service.id) ?? []) }));
+  const rows = worstFirst(mesh.services).map((service) => ({ ...service, ...total(incoming.get(service.id) ?? []) }));
   const columns = {
     Name: { value: (row) => row.name, cell: serviceLink },
     Status: STATUS_COLUMN,

@@ -7,6 +7,7 @@ import { h } from "../core/dom.js";
 import { here, href, route, setParams } from "../core/route.js";
 import { card, empty, filterField, heading, linkButton, loaded, menu, muted } from "../parts/basics.js";
 import { commitList, resultList } from "../parts/changes.js";
+import { guardCard } from "../parts/guards.js";
 
 const PAGE_COMMITS = 25;
 const SCOPES = [
@@ -34,6 +35,7 @@ export function view(mesh) {
       "Timeline",
       "Who changed what, when and why. Select a point in time, and every view shows the mesh as it was.",
     ),
+    guardCard(mesh),
     from && comparison(from, filters),
     card("Changes", loaded(commits, list), filterField("search", "Name, kind, user or reason"), scopes),
   ];

@@ -9,7 +9,7 @@ import { streamTables } from "../inspection/streams.js";
 import { searchable } from "../inspection/text.js";
 import { ago, badge, card, columns, facts, heading, linkButton, loaded, notice } from "../parts/basics.js";
 import { table } from "../parts/table.js";
-import { troubleList } from "../parts/troubles.js";
+import { problemList } from "../parts/problems.js";
 
 export function view(mesh) {
   const { name } = route.params;
@@ -21,7 +21,7 @@ export function view(mesh) {
     : "No proxies.";
   return [
     heading([name, " ", state], "zone", linkButton(href("map", { focus: name }), "On the map")),
-    troubleList(mesh.troubles.items.filter((each) => each.zone === name), mesh.name),
+    problemList(mesh.diagnosis.items.filter((each) => each.zone === name), mesh.name),
     link && columns(card("Link to Global", linkFacts(link)), card("Resources not synced", notCopied(link))),
     card("Proxies, ingresses and egresses", proxyTable(proxies, { none })),
     config.mode === "global" && loaded(read(pathOf("zones", name, "_overview"), {}, live.index), reported),

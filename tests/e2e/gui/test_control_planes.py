@@ -84,6 +84,8 @@ async def test_a_remote_user_needs_a_token_and_is_offered_what_it_allows(
         await user.sees("Recent changes", "<b>stays text</b>")
         for name in ("Editor", "Undo", "Settings"):
             await expect(user.control(name)).to_have_count(0)
+        await user.click("API")
+        await user.sees(user.main, "GET /meshes")
         await user.open("change?type=Mesh&name=default")
         await user.sees("Plan", "Access Denied")
         await api.call("POST", "/tokens/revocations", {"type": "user", "name": "jane"})
@@ -99,10 +101,10 @@ async def test_a_sign_in_link_works_once(make_api: ApiFactory, browser: Browser,
     redirecting.write_text(f'<meta http-equiv="refresh" content="0;url={link}">')
     async with visit(browser, api.base) as user:
         await user.page.goto(redirecting.as_uri())
-        await user.sees(user.page.get_by_role("banner"), "mesh-system:admin")
+        await user.sees(user.page.get_by_role("banner"), "adminSign out")
         assert "sign-in" not in user.page.url
         await user.page.reload()
-        await user.sees(user.page.get_by_role("banner"), "mesh-system:admin")
+        await user.sees(user.page.get_by_role("banner"), "adminSign out")
     async with visit(browser, api.base) as other:
         await other.open()
         await other.sees(other.main, "Sign in")
@@ -182,12 +184,15 @@ async def test_global_shows_zones_gateways_and_external_services(
     async with visit(browser, central.base) as user:
         await user.open()
         await user.sees(user.problems, "Zone north is not connected")
-        await user.sees(user.on_map("db"), "certificate expired")
-        await user.sees(user.on_map("web calls payments"), "no traffic")
-        await user.screenshot("zones", 1150)
-        await user.click("zone west")
+        await user.sees_on_map("db", "certificate expired", "error")
+        await user.sees_on_map("web calls payments", "no traffic")
+        await user.sees_on_map("ingress of zone west", "0 of 1 connected")
+        await user.click(user.on_map("zone west"))
+        await user.sees_on_map("zone west", "problem at db", "error")
+        await user.click("Cluster")
+        await user.click("west")
         await user.sees("Link to Global", r"events \(raftmesh\)")
-        await user.sees("Proxies", "Certificate expired")
+        await user.sees("Proxies", r"db-1\S*Failing")
         await user.screenshot("zone", 1150)
         await user.click(user.card("Proxies").get_by_role("link", name="ingress"))
         await user.sees(user.main, "10.0.0.2:10001", "has never connected, so")

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable
-from itertools import combinations
+from itertools import combinations, product
+from math import isfinite
 from typing import Any
 
 import pytest
@@ -20,6 +21,7 @@ from tests.support.paths import ROOT
 pytestmark = [*MARKS, pytest.mark.asyncio(loop_scope="module")]
 UI = ROOT / "cp" / "ui"
 ORIGIN = "http://127.0.0.1/"
+PAGE = """<script id="kuma-config" type="application/json">{"apiUrl": ""}</script>"""
 Evaluate = Callable[[str, str, Any], Awaitable[Any]]
 TWO_DOCUMENTS = """---
 type: Mesh
@@ -45,7 +47,7 @@ async def evaluate() -> AsyncIterator[Evaluate]:
     """Evaluates an expression in which `m` is a module and `x` an argument."""
     async with chromium() as browser:
         page = await browser.new_page()
-        await page.route(ORIGIN, lambda route: route.fulfill(body="", content_type="text/html"))
+        await page.route(ORIGIN, lambda route: route.fulfill(body=PAGE, content_type="text/html"))
         await page.route(
             "**/*.js", lambda route: route.fulfill(path=UI / route.request.url.removeprefix(ORIGIN))
         )
@@ -131,20 +133,37 @@ async def test_completion_follows_the_schema(evaluate: Evaluate, typed: str, lab
     ] == labels
 
 
-@pytest.mark.parametrize("count", [0, 10, 80])
-async def test_services_neither_overlap_nor_move_with_the_order_of_calls(
-    evaluate: Evaluate, count: int
+PICTURE = """{
+  const [services, pairs, width] = x;
+  const zones = [...Map.groupBy(services, each => each.zone)].map(([name, items]) =>
+    name ? [{id: name, name, kind: "zone", items, proxies: []}] : items);
+  const links = pairs.map(([from, to]) => ({id: `${from.id} ${to.id}`, from, to}));
+  const graph = {root: {id: "", items: zones.flat()}, leaves: services, links};
+  const {boxes, curves, labels} = m.pictureOf(graph, {width, height: 600}, () => 0);
+  return [Object.fromEntries(boxes), [...curves.values()].flat(2).concat([...labels.values()]).map(p => [p.x, p.y])];
+}"""
+
+
+def overlap(a: dict[str, float], b: dict[str, float]) -> bool:
+    return all(
+        a[at] < b[at] + b[size] and b[at] < a[at] + a[size] for at, size in (("x", "width"), ("y", "height"))
+    )
+
+
+@pytest.mark.parametrize("width", [360, 1100])
+@pytest.mark.parametrize(("services", "calls"), [(1, 1), (8, 10), (30, 0), (30, 80)])
+async def test_services_stay_in_their_zones_and_neither_overlap_nor_move_with_the_order_of_calls(
+    evaluate: Evaluate, services: int, calls: int, width: int
 ) -> None:
-    chance = random.Random(count)
-    nodes = [{"id": f"s{n}", "zone": chance.choice(["east", "west", ""])} for n in range(30)]
-    calls = [{"id": f"c{n}", "from": chance.choice(nodes), "to": chance.choice(nodes)} for n in range(count)]
-    call = (
-        "[m.layout(...x)].map(l => [[...l.places.values()].map(p => [p.x, p.y]), [...l.curves], m.NODE])[0]"
-    )
-    places, curves, size = found = await evaluate("map/layout", call, [nodes, calls])
-    assert found == await evaluate("map/layout", call, [nodes[::-1], calls[::-1]])
-    assert len(curves) == count and "NaN" not in str(curves)
-    assert all(
-        abs(a[0] - b[0]) > size["width"] or abs(a[1] - b[1]) > size["height"]
-        for a, b in combinations(places, 2)
-    )
+    """The calls are random, so there are cycles, and services that call themselves."""
+    chance = random.Random(calls)
+    nodes = [
+        {"id": f"s{n}", "name": f"s{n}", "zone": chance.choice(["east", "west", ""])} for n in range(services)
+    ]
+    pairs = chance.sample(list(product(nodes, nodes)), calls)
+    boxes, points = await evaluate("map/picture", PICTURE, [nodes, pairs, width])
+    assert boxes == (await evaluate("map/picture", PICTURE, [nodes[::-1], pairs[::-1], width]))[0]
+    assert len(points) >= 5 * calls and all(isfinite(x) and isfinite(y) for x, y in points)
+    assert not any(overlap(boxes[a["id"]], boxes[b["id"]]) for a, b in combinations(nodes, 2))
+    for node, zone in product(nodes, {"east", "west"} & set(boxes)):
+        assert overlap(boxes[node["id"]], boxes[zone]) == (node["zone"] == zone)

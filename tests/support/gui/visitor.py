@@ -24,6 +24,10 @@ TABS_MAX = 80
 DESKTOP = {"viewport": {"width": 1360, "height": 900}}
 PHONE = {"viewport": {"width": 390, "height": 844}, "is_mobile": True, "has_touch": True}
 MARKS = [pytest.mark.process, pytest.mark.skipif(not chromium.PATH, reason=chromium.MISSING)]
+_MIDDLE_OF_PATH = """path => {
+  const {x, y} = path.getPointAtLength(path.getTotalLength() / 2).matrixTransform(path.getScreenCTM());
+  return [x, y];
+}"""
 
 expect.set_options(timeout=DEADLINE_MS)
 
@@ -33,6 +37,7 @@ class Visitor:
         self.page = page
         self.main = page.get_by_role("main")
         self.problems = page.get_by_role("list", name="Problems")
+        self.map = page.get_by_role("group", name="Service map")
         self._base = base
         self._clicks = 0
 
@@ -58,8 +63,21 @@ class Visitor:
         return link.or_(button).first
 
     def on_map(self, name: str) -> Locator:
-        """A service, or a call: "web calls backend"."""
-        return self.page.locator("svg.map").get_by_role("link", name=re.compile(f"^{name}:"))
+        """A service, a call ("web calls backend"), or a group ("zone east")."""
+        return self.map.get_by_label(re.compile(f"^{re.escape(name)}:"))
+
+    async def sees_on_map(self, name: str, pattern: str, tone: str = "") -> None:
+        """Wait until the description of something on the map matches, and it has a colour: ok, error, ..."""
+        await expect(self.on_map(name)).to_have_accessible_name(re.compile(pattern))
+        if tone:
+            await expect(self.on_map(name)).to_contain_class(tone)
+
+    async def click_on_call(self, name: str) -> None:
+        """Click on the line of a call, which is not in the middle of its box."""
+        self._clicks += 1
+        line = self.on_map(name).locator(".target")
+        await line.scroll_into_view_if_needed()
+        await self.page.mouse.click(*await line.evaluate(_MIDDLE_OF_PATH))
 
     async def click(self, target: str | Locator, within: Locator | None = None) -> None:
         self._clicks += 1

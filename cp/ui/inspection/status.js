@@ -1,0 +1,48 @@
+/** The computed status of policies, routes and gateways, from `GET /statuses`. */
+import { read } from "../core/data.js";
+import { h } from "../core/dom.js";
+import { count, sentence } from "../core/format.js";
+import { badge, card, joined, loaded, muted, notice, resourceLink } from "../parts/basics.js";
+
+const STATES = { NoProxies: "No proxies" };
+
+/** Only a warning is coloured: a default policy in an empty mesh is expected to have no effect. */
+function stateBadge({ state, findings }) {
+  const tone = findings.some((each) => each.severity === "warning") ? "warning" : state === "Active" ? "ok" : "idle";
+  const title = findings.map((each) => sentence(`It ${each.message}`)).join("\n") || null;
+  return h("span", { title }, badge(tone, STATES[state] ?? state));
+}
+
+/** Columns for a table of resources. */
+export function statusColumns(mesh) {
+  const items = read("/statuses", { mesh: mesh.name }).data?.items ?? [];
+  const statuses = new Map(items.map((each) => [`${each.type} ${each.name}`, each]));
+  const of = (row) => statuses.get(`${row.type} ${row.name}`);
+  return {
+    Status: { value: (row) => of(row)?.state, cell: (row) => of(row) && stateBadge(of(row)) },
+    Proxies: { value: (row) => of(row)?.affected, isNumber: true },
+  };
+}
+
+/** The card for one resource. */
+export function statusCard(mesh, type, name) {
+  const finding = ({ severity, message, remedy, overriddenBy = [] }) =>
+    notice(
+      severity,
+      h("p", sentence(`It ${message}`)),
+      overriddenBy.length > 0 &&
+        h("p", "See ", joined(overriddenBy.map((other) => resourceLink({ type, name: other }))), "."),
+      remedy && h("p.muted", sentence(remedy)),
+    );
+  const content = (status) => [
+    h(
+      "p",
+      stateBadge(status),
+      status.state !== "Unknown" &&
+        ` It selects ${count(status.selected, "proxy", "proxies")} and has an effect on ${status.affected}.`,
+    ),
+    status.findings.map(finding),
+  ];
+  const result = read("/statuses", { mesh: mesh.name, type, name });
+  return card("Status", loaded(result, ({ items }) => (items.length ? content(items[0]) : muted("None."))));
+}

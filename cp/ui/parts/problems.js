@@ -1,0 +1,93 @@
+/** A list of problems (mesh/health/diagnostic.py). Many of one kind are folded, so that they hide no others. */
+import { local, may } from "../core/data.js";
+import { h } from "../core/dom.js";
+import { percent, perSecond, sentence } from "../core/format.js";
+import { href } from "../core/route.js";
+import { ago, button, callLink, icon, linkButton, muted, resourceLink, toneOf } from "./basics.js";
+
+const SHOWN_PER_CODE = 3;
+const CALLS_SHOWN = 4;
+const NOUNS = { Dataplane: "Proxy" };
+const ORDER = ["error", "warning", "unknown"];
+
+/** The list, errors first; nothing if there are no problems. mesh: the name that goes without saying. */
+export function problemList(problems, mesh) {
+  const ordered = problems.toSorted((a, b) => ORDER.indexOf(a.severity) - ORDER.indexOf(b.severity));
+  const groups = [...Map.groupBy(ordered, (each) => each.code)].map(([code, items]) => group(code, items, mesh));
+  return groups.length > 0 && h("ul.problems", { "aria-label": "Problems" }, groups);
+}
+
+function group(code, problems, mesh) {
+  const state = local(`problems of ${code}`, { shown: SHOWN_PER_CODE });
+  const shown = problems.slice(0, state.shown);
+  const hidden = problems.length - shown.length;
+  return shown.map((problem, n) => {
+    const [previous, next] = [shown[n - 1], shown[n + 1]];
+    const { severity, type, name, service, detail, remedy, calls = [], change } = problem;
+    const content = h(
+      "div",
+      statement(problem, mesh),
+      detail && detail !== previous?.detail && h("pre.quote", detail),
+      calls.length > 0 && failingCalls(calls),
+      change && origin(change),
+      remedy && remedy !== next?.remedy && h("p.muted", sentence(remedy)),
+    );
+    return h(
+      "li",
+      {
+        key: `${code} ${type} ${problem.mesh} ${name}`,
+        class: toneOf(severity),
+        "data-code": code,
+        "data-service": service,
+      },
+      icon(severity),
+      h("span.unseen", severity),
+      content,
+      !next && hidden > 0 && button(() => (state.shown += 50), `${hidden} more`),
+    );
+  });
+}
+
+function statement(problem, mesh) {
+  const { type, message, since } = problem;
+  const where = problem.mesh && problem.mesh !== mesh && muted(` · mesh ${problem.mesh}`);
+  return h(
+    "p",
+    NOUNS[type] ?? type,
+    " ",
+    resourceLink(problem),
+    " ",
+    message,
+    where,
+    since && muted(" · began ", ago(since)),
+  );
+}
+
+function failingCalls(calls) {
+  const item = ({ caller, callerMesh, service, mesh, rate, errorRate, retriedRate }) =>
+    h(
+      "span",
+      caller
+        ? callLink({ from: { mesh: callerMesh, name: caller }, to: { mesh, name: service } })
+        : `other clients → ${service}`,
+      errorRate > 0 && muted(` ${percent(errorRate, rate)} of ${perSecond(rate)} fail`),
+      !errorRate && retriedRate > 0 && muted(` ${perSecond(retriedRate)} retried`),
+    );
+  const more = calls.length - CALLS_SHOWN;
+  return h("p.evidence", calls.slice(0, CALLS_SHOWN).map(item), more > 0 && muted(`and ${more} more`));
+}
+
+/** The change with which a problem began. */
+function origin(change) {
+  const { index, time, action, type, name, actor, undoable } = change;
+  const subject = [
+    NOUNS[type]?.toLowerCase() ?? type,
+    " ",
+    ["deleted", "left"].includes(action) ? name : resourceLink(change),
+  ];
+  const event = ["joined", "left"].includes(action)
+    ? [subject, ` ${action}`]
+    : [h("strong", actor.replace(/^mesh-system:/, "") || "somebody"), ` ${action} `, subject];
+  const undo = undoable && may("WRITE") && linkButton(href("change", { undo: index, at: null }), "Undo");
+  return h("p.evidence", h("span", "Began after ", event, " ", muted(ago(time))), undo);
+}
