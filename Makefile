@@ -196,6 +196,10 @@ test-chaos: setup
 test-outages: setup
 	@$(call where_possible,$@,$(BIN)/python -m chaos.outages --quick --jobs 3)
 
+.PHONY: test-diagnosis
+test-diagnosis: setup ## as root, stage the catalogue of outages with the default intervals; each must be named within 45 s
+	OUTAGES_IN_REAL_TIME=yes $(BIN)/python -m pytest tests/e2e/policies/test_outages.py -s $(ARGS)
+
 .PHONY: test-crossings
 test-crossings: setup ## as root, test all pairs of features with real Envoys: [ARGS="--only policy=MeshRetry"]
 	@$(call where_possible,$@,$(BIN)/python -m tests.crossings $(ARGS))

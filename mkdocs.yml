@@ -73,6 +73,7 @@ nav:
     - zones.md
     - observability.md
     - traffic.md
+    - troubleshooting.md
     - bug-reports.md
     - compose.md
     - migration.md

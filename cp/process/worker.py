@@ -45,6 +45,7 @@ from cp.process.diagnostics import diagnostics_of, diagnostics_of_workers
 from cp.process.garbage_collection import explain_growth, pause_collection
 from cp.process.telemetry.collectors import Expirations, ProxyCertificates, ReplicaDisk
 from cp.process.telemetry.export import Telemetry
+from cp.process.telemetry.problems import ProblemMetrics
 from cp.proxies.lifecycle.applied_steps import Progress
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.server.server import Proxies
@@ -275,6 +276,11 @@ class Worker:
         self.traffic.start(self.background)
         self._stops.append(self.traffic.save)
 
+    def _publish_problems(self) -> None:
+        metrics = ProblemMetrics(self.context, self.leadership)
+        self.metrics.registry.register(metrics)
+        self.background.keep("problems", metrics.run)
+
     async def _serve_api(self) -> None:
         api = self.config.api_server
         self.context.local_admin.publish()
@@ -433,6 +439,7 @@ COMPONENTS = (
     Component(Worker._check_view, enabled=lambda worker: worker.config.diagnostics.view_check_interval),
     Component(Worker._join_cluster),
     Component(Worker._compare_clocks),
+    Component(Worker._publish_problems, runs_on=Placement.FIRST_WORKER),
     Component(Worker._log_warnings, runs_on=Placement.FIRST_WORKER),
     Component(Worker._isolate_failures, "zone"),
     Component(Worker._serve_proxies, "zone"),

@@ -10,8 +10,6 @@ from collections.abc import Iterator, Mapping
 from itertools import islice
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
 from mesh.health.diagnostic import Diagnostic, Direction, Severity, Subject
 from mesh.naming import NO_DESTINATION_INBOUND
 
@@ -136,11 +134,6 @@ SYMPTOMS = (
 
 _ALL_NAMES = tuple({name for symptom in SYMPTOMS for name in symptom.names})
 
-FAILED_HANDSHAKES = r"^listener\.(\S+)\.(?:{})".format(
-    "|".join(re.escape(name) for symptom in SYMPTOMS if symptom.scope == _LISTENER for name in symptom.names)
-)
-"""The pattern of the counters of clients whose TLS handshake failed. Its group is the listener."""
-
 
 def parse_statistics(text: str) -> Statistics:
     """Return the counters and gauges in a response of Envoy's `/stats`."""
@@ -210,13 +203,3 @@ def _direction(symptom: Symptom, cluster: str) -> Direction:
     if cluster:
         return "inbound" if cluster.startswith(_INBOUND_CLUSTERS) else "outbound"
     return "" if symptom.code in _WITHOUT_DIRECTION else "inbound"
-
-
-def increases(before: list[Diagnostic], now: list[Diagnostic]) -> Iterator[Diagnostic]:
-    """Yield the failures between two readings of one proxy's counters. A warning that goes on is an error."""
-    earlier = {each.counter: each.count for each in before}
-    for counter in now:
-        # A counter that has fallen began again at 0.
-        known = earlier.get(counter.counter, 0)
-        if count := counter.count - known if counter.count >= known else counter.count:
-            yield replace(counter, count=count, severity="info" if counter.severity == "info" else "error")

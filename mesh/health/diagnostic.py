@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Literal
+from typing import Literal, get_args
 
 from msgspec import Struct
 
@@ -61,7 +61,6 @@ class Diagnostic(Struct, frozen=True, omit_defaults=True, rename="camel"):
         count: Its value, which is the number of failures since Envoy started.
         cluster: The cluster of Envoy that is affected, if one is.
         direction: Whether the counter is of calls that the proxy receives, or sends.
-        caller: The service in `caller_mesh` whose calls to `name` fail, `error_rate` times per second.
     """
 
     severity: Severity
@@ -82,9 +81,6 @@ class Diagnostic(Struct, frozen=True, omit_defaults=True, rename="camel"):
     count: int = 0
     cluster: str = ""
     direction: Direction = ""
-    caller: str = ""
-    caller_mesh: str = ""
-    error_rate: float = 0.0
 
 
 class Diagnostics(Struct, frozen=True):
@@ -101,15 +97,9 @@ class Diagnosis(Diagnostics, frozen=True):
     time: str
 
 
-class SampledDiagnostics(Diagnostics, frozen=True):
-    """The diagnostics of the proxies that were `read`, which are a sample of all `proxies`."""
-
-    read: int
-    proxies: int
-
-
 _RENEW = "check that the proxy is connected, and that the mesh's CA is valid"
 _ROTATE = "replace it with raftmesh mesh rotate-ca"
+_APPLICATION_LOG = "see the log of the application; the mesh delivered these calls"
 _REPLACE = (
     "replace its token file with a new token from raftmesh generate, or it will be unable to reconnect once the "
     "token expires; restart it if it was started under an earlier release; the new token is shown after it reconnects"
@@ -117,12 +107,19 @@ _REPLACE = (
 CODES: dict[str, tuple[Severity, str]] = {
     "set-aside": ("error", "simplify or split it and apply it again, or delete it"),
     "derivation-failed": ("error", "correct or delete it; if it is valid, report the error as a bug"),
+    "no-instances": (
+        "error",
+        "start an instance; if the service is retired, remove the outbounds and routes that lead to it",
+    ),
     "no-healthy-endpoint": ("error", "start its proxies and applications, or delete their Dataplanes"),
     "configuration-rejected": ("error", "correct or undo the change that caused it"),
     "authority-expired": ("error", _ROTATE),
     "token-expired": ("error", _REPLACE),
     "certificate-expired": ("error", _RENEW),
-    "traffic-denied": ("error", "apply a MeshTrafficPermission that allows the calls that you need"),
+    "traffic-denied": (
+        "error",
+        "apply MeshTrafficPermissions for the calls that you need; raftmesh suggest permissions writes them",
+    ),
     "permission-by-tags": ("error", "replace `from` with `rules` that name the SPIFFE IDs of the clients"),
     "no-egress": (
         "error",
@@ -133,6 +130,71 @@ CODES: dict[str, tuple[Severity, str]] = {
         "error",
         "give these clients a proxy, or allow them with a MeshTLS in Permissive mode",
     ),
+    "ingress-down": ("error", "start an ingress in that zone; the log of its runner shows why it stopped"),
+    "egress-down": ("error", "start an egress, and check that the proxies of its zone can reach its address"),
+    "zone-unreachable": (
+        "error",
+        "run raftmesh doctor in that zone, and check that its ingress can be reached at its advertised address",
+    ),
+    "unknown-destination": ("error", "correct or remove the outbound, or start the service that it names"),
+    "route-without-backend": (
+        "error",
+        "correct the route's backendRefs, create what they name, or delete the route",
+    ),
+    "empty-subset": ("error", "start instances with these tags, or send the calls to a subset that has some"),
+    "no-route": ("error", "add a rule for these requests to a MeshHTTPRoute"),
+    "permission-denied": (
+        "error",
+        "allow the caller in a MeshTrafficPermission (raftmesh docs howto/allow-only)",
+    ),
+    "certificate-rejected": (
+        "error",
+        "check the CAs with raftmesh mesh status, and the clocks of both hosts; of an external service, its `tls`",
+    ),
+    "tls-mismatch": ("error", "give both ends the same mode, a common version and a common cipher (MeshTLS)"),
+    "instance-unreachable": (
+        "error",
+        "correct the address in the Dataplane, start its proxy, or open the firewall between the hosts",
+    ),
+    "application-unreachable": (
+        "error",
+        "start the application and let it listen at that address, or set the inbound's serviceAddress and servicePort",
+    ),
+    "wrong-protocol": (
+        "error",
+        "declare the protocol that the application speaks (appProtocol or kuma.io/protocol)",
+    ),
+    "external-unreachable": (
+        "error",
+        "check that the server is running, its address, and the firewalls on the way",
+    ),
+    "name-not-resolved": ("error", "correct the host name, or the DNS of the host that connects to it"),
+    "passthrough-blocked": (
+        "error",
+        "allow the address in a MeshPassthrough, or declare a MeshExternalService",
+    ),
+    "health-checks-failing": ("error", "correct the check, or make the application pass it"),
+    "instances-ejected": (
+        "error",
+        "find out why they failed in the application's log, or lower maxEjectionPercent; they return after "
+        "baseEjectionTime",
+    ),
+    "circuit-breaker-open": ("error", "raise its connectionLimits, or make the service respond faster"),
+    "rate-limited": ("error", "raise the limit, or make fewer calls"),
+    "fault-injected": ("error", "delete the MeshFaultInjection when the experiment is over"),
+    "timeout-too-short": ("error", "raise the timeout"),
+    "slow-application": (
+        "error",
+        "check the load of the application and of what it waits for; add instances, or raise the timeout",
+    ),
+    "application-errors": ("error", _APPLICATION_LOG),
+    "grpc-errors": ("error", _APPLICATION_LOG),
+    "application-resets": (
+        "error",
+        "see the application's log, and check that it speaks the protocol that its inbound declares",
+    ),
+    "calls-failing": ("error", "watch the calls with raftmesh tap, and see the logs of both proxies"),
+    "proxy-not-starting": ("error", "search the replicas' logs for this proxy and its mesh"),
     "zone-disconnected": ("error", "check the control planes at both ends, and the zone's token"),
     "authority-expiring": ("warning", _ROTATE),
     "admin-ca-expiring": ("warning", "delete this secret; the control plane creates a new one"),
@@ -224,17 +286,29 @@ CODES: dict[str, tuple[Severity, str]] = {
         "warning",
         "restart it with a token from raftmesh generate dataplane-token -f FILE, and only then revoke the old one",
     ),
+    "traffic-unknown": (
+        "unknown",
+        "if this persists, check that traffic.enabled is true and that all replicas are running, and restart the "
+        "proxies with Envoy 1.38 or newer",
+    ),
 }
-"""The severity and remedy of each problem in the state of a mesh, the most urgent first."""
+"""The severity and remedy of each problem, the most urgent first. Failing calls can change the severity."""
 
 
-def diagnostic(code: str, subject: Subject, message: str, detail: str = "") -> Diagnostic:
+def diagnostic(
+    code: str,
+    subject: Subject,
+    message: str,
+    detail: str = "",
+    service: str = "",
+    instances: tuple[str, ...] = (),
+) -> Diagnostic:
     """Return a diagnostic with the severity and remedy that CODES has for its code."""
     severity, remedy = CODES[code]
-    return Diagnostic(severity, code, *subject, message, detail, remedy)
+    return Diagnostic(severity, code, *subject, message, detail, remedy, service, instances)
 
 
 def by_urgency(diagnostics: Iterable[Diagnostic]) -> list[Diagnostic]:
-    """Return the diagnostics in the order of CODES."""
+    """Return the diagnostics by severity, and then in the order of CODES."""
     ranks = {code: rank for rank, code in enumerate(CODES)}
-    return sorted(diagnostics, key=lambda each: ranks[each.code])
+    return sorted(diagnostics, key=lambda each: (get_args(Severity).index(each.severity), ranks[each.code]))

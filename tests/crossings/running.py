@@ -26,7 +26,7 @@ from tests.crossings.dimensions import Path as Via
 from tests.crossings.kubernetes import ACCOUNT
 from tests.crossings.rules import Rule
 from tests.crossings.scene import Declined, Scene, Target, Violated
-from tests.crossings.services import EAST, NAMESPACE, Json
+from tests.crossings.services import EAST, NAMESPACE, WEST, Json
 from tests.crossings.site import Site, with_origin
 from tests.crossings.world import SIDECARS, World
 
@@ -86,10 +86,14 @@ class Run:
                 await scene.remove()
 
         async with self._places, contextlib.aclosing(world):
+            scenes = []
             for case in world.cases:
                 rule = self.plan.declined.get(case)
                 scene = Scene(world, case, self.plan.within_s, rule.says if rule else "")
                 await self._attempt(f"{world.mesh} {scene.target.name}: {case}", partial(play, scene))
+                scenes += [scene] * (rule is None)
+            if scenes and not self.plan.build and not self.failures and behave is not _stop_zone_proxies:
+                await self._attempt(f"{world.mesh}: no warning", partial(_has_no_warning, scenes))
             if scene.case.other_zone is OtherZone.KUBERNETES:
                 await self._attempt(f"{world.mesh}: calls from a pod", partial(_call_from_pod, scene))
 
@@ -149,6 +153,33 @@ async def _until_reached(scene: Scene) -> None:
             await scene.until(f"without a policy, {target.name} is reached on this path", is_reached)
         except Violated as error:
             raise Violated(f"{error}; the last call got {seen[-1]}") from None
+
+
+async def _has_no_warning(scenes: Sequence[Scene]) -> None:
+    """All proxies of a world run, and its policies are gone: while calls succeed, no control plane lists a problem."""
+    world, calling, problems = (
+        scenes[0].world,
+        {(each.caller, each.target): each for each in scenes},
+        list[Json](),
+    )
+    zones = [each for each in ("", EAST, WEST) if each in ("", *world.zones)]
+
+    async def is_silent() -> bool:
+        for key, scene in list(calling.items()):
+            if (await clients.ask(scene, scene.target)).status != 200:
+                del calling[key]  # a later case has changed its path
+        lists = [
+            await (await world.site.zone(each)).call("GET", f"/problems?mesh={world.mesh}") for each in zones
+        ]
+        problems[:] = [each for found in lists for each in found["items"] if each["severity"] != "unknown"]
+        if problems:
+            await asyncio.sleep(2)
+        return not problems
+
+    try:
+        await scenes[0].until("a healthy mesh has no warning", is_silent)
+    except Violated as error:
+        raise Violated(f"{error}: {problems}") from None
 
 
 async def _inspect(scene: Scene) -> None:

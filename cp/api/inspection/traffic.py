@@ -6,37 +6,31 @@ Users see the calls of the meshes whose Dataplanes they may read.
 from __future__ import annotations
 
 import asyncio
-from dataclasses import replace
 from datetime import datetime
 from functools import partial
 
 from aiohttp import web
-from msgspec import structs, to_builtins
 
 from cp.api.context import Context
 from cp.api.requests.kinds import allowed_for, may_see_proxies
 from cp.api.requests.parameters import flag, seconds
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, DURATION, FLAG, NUMBER, TEXT, TIME, array, obj, one_of, query
-from cp.api.summaries.topology import limit_diagnostics, topology_for
 from cp.auth.rights import Right
 from cp.observability.traffic.coverage import coverage_document, gaps
-from cp.observability.traffic.diagnosis import denied_calls, failing_calls
 from cp.observability.traffic.documents import by_importance, call_documents, traffic_document
-from cp.observability.traffic.edges import INBOUND, Query, timestamp
+from cp.observability.traffic.edges import Query, timestamp
 from cp.observability.traffic.limits import CALLS_DEFAULT_S, CALLS_KEPT_S, SERIES_MAX, STEP_S, STEPS
 from cp.observability.traffic.reachability import Reachability
 from cp.observability.traffic.suggestions import SUGGESTIONS, Suggestion
 from cp.observability.traffic.summary import Summary
 from cp.problems import bad_parameter, not_found
 from cp.write.impact import Derivation
-from mesh.health.diagnostic import Diagnostic
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 from mesh.view import View
 
 HOUR_S = STEPS * STEP_S
-OTHER_NAMES_MAX = 3  # of the proxies of one service; each takes a query of all workers
 _EDGE = obj({"mesh": TEXT, "source": ANYTHING, "destination": ANYTHING, "protocol": TEXT, "lastSeen": TIME})
 _COVERAGE = obj({"requestedSeconds": NUMBER, "observedSeconds": NUMBER})
 _WARNED = {"warnings": array(TEXT)}
@@ -61,7 +55,6 @@ class _DerivationLock(asyncio.Lock):
         query("at", TIME, "the end of the window, within the last hour"),
         query("series", FLAG, "add the rates of each minute of the last hour"),
         query("live", FLAG, "make proxies report more often for a minute"),
-        query("diagnostics", FLAG, "include failing and denied calls, in the format of `/troubles`"),
     ),
 )
 async def get_rates(request: web.Request, context: Context) -> Json:
@@ -70,9 +63,7 @@ async def get_rates(request: web.Request, context: Context) -> Json:
     at, window_s = _at(request, now), seconds(request, "window", otherwise=STEP_S, at_most=HOUR_S)
     if window_s < STEP_S:
         window_s = 0 if at is None else STEP_S
-    live, with_series, with_diagnostics = (
-        flag(request, name, otherwise=False) for name in ("live", "series", "diagnostics")
-    )
+    live, with_series = (flag(request, name, otherwise=False) for name in ("live", "series"))
     wanted = Query(
         now - HOUR_S, _mesh(request, context), request.query.get("service", ""), window_s, at, live
     )
@@ -93,37 +84,7 @@ async def get_rates(request: web.Request, context: Context) -> Json:
             more = await context.traffic.summary(Query(now, series=edges, first_step=first))
             summary.series = more.series
             summary.warnings = list(dict.fromkeys(summary.warnings + more.warnings))
-    if with_diagnostics:
-        body["diagnostics"] = to_builtins(
-            limit_diagnostics(await _diagnose(request, context, wanted, summary))
-        )
     return body | await asyncio.to_thread(traffic_document, summary, context.config.multizone.zone.name, at)
-
-
-async def _diagnose(
-    request: web.Request, context: Context, wanted: Query, summary: Summary
-) -> list[Diagnostic]:
-    """The diagnostics of a summary. Denials are only found in the present, for which it is known who must report."""
-    failing = await asyncio.to_thread(failing_calls, summary)
-    if wanted.at is not None or not summary.edges:
-        return failing
-    topology = await topology_for(context, context.live.view)
-    services = [each for each in topology.services if wanted.mesh in ("", each.mesh)]
-    if wanted.service:
-        services = [
-            each for each in services if each.name.removesuffix(f".{each.namespace}") == wanted.service
-        ]
-        # The proxies of a service may report its inbounds under other names.
-        names = {name for each in services for name in each.callers} - {wanted.service}
-        if len(names) > OTHER_NAMES_MAX:
-            return failing
-        for name in names:
-            more = await _summary(request, context, structs.replace(wanted, service=name))
-            inbounds = {edge: values for edge, values in more.edges.items() if edge[1].kind == INBOUND}
-            summary = replace(
-                summary, edges=summary.edges | inbounds, warnings=summary.warnings + more.warnings
-            )
-    return failing + await asyncio.to_thread(lambda: list(denied_calls(summary, topology, services)))
 
 
 @route(

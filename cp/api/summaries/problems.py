@@ -1,39 +1,192 @@
-"""`GET /problems`: the one list of problems, which the web UI, `doctor`, `top` and the metrics show (ADR 96)."""
+"""`GET /problems`: the one list of problems, which the web UI, `doctor`, `top` and the metrics show (ADR 96).
+
+The list depends only on the log and on the reports of all proxies, so any worker can compute it. Users see what follows
+from traffic only in the meshes whose Dataplanes they may read.
+"""
 
 from __future__ import annotations
 
+import asyncio
+import time
+from collections import deque
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
+
 from aiohttp import web
+from msgspec.structs import replace
 
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
+from cp.api.requests.kinds import may_see, may_see_proxies
+from cp.api.resources.restoration import in_transition
 from cp.api.routing import route
 from cp.api.schemas import READ, TEXT, query
-from cp.api.summaries.topology import diagnose_state, judged_at_ms, topology_for
+from cp.api.summaries.expirations import Expiration, of_resources
+from cp.api.summaries.topology import diagnose_state, judged_at_ms, own_zone, topology_for
 from cp.auth.rights import Right
 from cp.limits import DIAGNOSTICS_MAX
+from cp.observability.diagnosis.changes import Noted, changes_in
+from cp.observability.diagnosis.destinations import routed_to
+from cp.observability.diagnosis.evidence import Evidence
+from cp.observability.diagnosis.problems import diagnose, needs_usual_latency
+from cp.observability.diagnosis.selection import Selection
+from cp.observability.traffic.edges import Edge, Query, Values
+from cp.observability.traffic.summary import Summary
+from cp.problems import bad_parameter
+from cp.runtime.view.history import Entry
 from mesh.documents.codec import rfc3339
-from mesh.health.diagnostic import Diagnosis, Status
+from mesh.health.diagnostic import Diagnosis, Diagnostic, Status, by_urgency
+from mesh.health.topology import Topology
+from mesh.registry import KINDS
+from mesh.resource import ResourceKey
+from mesh.view import View
+
+HOUR_S = 3600.0
+# The rates are those of two reports, or of WINDOW_S if their interval is automatic.
+WINDOW_S, WINDOW_MIN_S = 30.0, 6.0
+# How long the counts of all workers, and the latencies of the last hour, serve all who ask.
+FRESH_S, USUAL_FRESH_S = 1.0, 10.0
+CHANGES_MAX = 10_000
+
+
+class Problems(NamedTuple):
+    """listed: all problems. of_state: those that the log alone shows, before any was merged with another."""
+
+    listed: Sequence[Diagnostic] = ()
+    of_state: Sequence[Diagnostic] = ()
+
+
+class Diagnostician:
+    """Gathers the evidence for one worker, and computes one list at a time. Get it with `Context.state`."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        interval_s = context.config.traffic.report_interval
+        self._window_s = max(2 * interval_s, WINDOW_MIN_S) if interval_s else WINDOW_S
+        self._computing = asyncio.Lock()
+        self._changes: deque[Noted] = deque(maxlen=CHANGES_MAX)
+        self._changes_index = 0
+        self._traffic, self._usual = Summary(0.0, 0.0), dict[Edge, Values]()
+        self._traffic_until = self._usual_until = 0.0
+        self._view: View | None = None
+        self._problems = Problems()
+
+    async def now(self) -> Problems:
+        """Return the problems of the newest view."""
+        async with self._computing:
+            is_due = time.monotonic() >= self._traffic_until
+            if is_due:
+                await self._ask_workers()
+            view = self._context.live.view
+            if is_due or view is not self._view:
+                history = self._context.live.history
+                commits = list(history.oldest_first(max(self._changes_index, history.base_index)))
+                self._changes_index = view.index
+                topology = await topology_for(self._context, view)
+                expiring = list(of_resources(self._context, view))
+                self._changes += await asyncio.to_thread(_changes_in, commits)
+                arguments = view, topology, expiring, self._traffic, self._usual, tuple(self._changes)
+                self._problems, self._view = await asyncio.to_thread(self._diagnose, *arguments), view
+            return self._problems
+
+    async def _ask_workers(self) -> None:
+        traffic, began = self._context.traffic, time.monotonic()
+        self._traffic = await traffic.summary(Query(traffic.clock() - HOUR_S, window_s=self._window_s))
+        if began >= self._usual_until:
+            self._usual = {}
+            if await asyncio.to_thread(needs_usual_latency, self._traffic):
+                self._usual = (
+                    await traffic.summary(Query(traffic.clock() - self._window_s, window_s=HOUR_S))
+                ).edges
+                self._usual_until = time.monotonic() + USUAL_FRESH_S
+        # However many ask, a worker spends at most a third of its time on this.
+        self._traffic_until = time.monotonic() + max(FRESH_S, 2 * (time.monotonic() - began))
+
+    def _diagnose(
+        self,
+        view: View,
+        topology: Topology,
+        expiring: Iterable[Expiration],
+        traffic: Summary,
+        usual: Mapping[Edge, Values],
+        changes: Sequence[Noted],
+    ) -> Problems:
+        of_state = diagnose_state(self._context, view, topology, time.time_ns() // 1_000_000, expiring)
+        evidence = Evidence(view, topology, own_zone(self._context), traffic, self._window_s, usual, changes)
+        return Problems(diagnose(evidence, of_state), of_state)
+
+
+def _changes_in(commits: Iterable[tuple[View, Entry]]) -> list[Noted]:
+    return [
+        noted
+        for before, entry in commits
+        for noted in changes_in(before, entry, is_undoable=not in_transition(entry.commit))
+    ]
 
 
 @route(
     "GET /problems",
+    "GET /troubles",
     right=Right.READ,
     tag="summaries",
     parameters=[
         query("mesh", TEXT, "only this mesh"),
         query("service", TEXT, "only those of this service, and of the calls from and to it"),
         query("caller", TEXT, "with `service`: only those of the calls from this service to it"),
+        query("instance", TEXT, "only those of this proxy, and of the calls from and to its services"),
         *READ,
     ],
 )
 async def list_problems(request: web.Request, context: Context) -> Diagnosis:
-    """What is broken, why and since when; the most urgent first."""
+    """What is broken, why and since when; the most urgent first.
+
+    With `at`, the list only has what the log of that moment shows. `/troubles` is the former name.
+    """
+    mesh, service, caller, instance = (
+        request.query.get(each, "") for each in ("mesh", "service", "caller", "instance")
+    )
+    if caller and not service:
+        raise bad_parameter("caller", "requires the parameter service")
     view = await view_for(request, context)
     time_ms = judged_at_ms(request, context, view)
-    problems = diagnose_state(context, view, await topology_for(context, view), time_ms)
-    if mesh := request.query.get("mesh"):
-        problems = [each for each in problems if each.mesh in (mesh, "")]
-    status: Status = "error" if any(each.severity == "error" for each in problems) else "warning"
-    return Diagnosis(
-        len(problems), problems[:DIAGNOSTICS_MAX], status if problems else "ok", rfc3339(time_ms)
-    )
+    if "at" in request.query:
+        topology, expiring = await topology_for(context, view), list(of_resources(context, view))
+        problems = await asyncio.to_thread(diagnose_state, context, view, topology, time_ms, expiring)
+    else:
+        problems = _visible(request, context, await context.state(Diagnostician, context).now())
+    problems = [each for each in problems if not mesh or _concerns_mesh(each, mesh)]
+    if instance:
+        problems = Selection.of_proxy(await topology_for(context, view), mesh, instance).of(problems)
+    elif service:
+        services = {service, *await asyncio.to_thread(routed_to, view, mesh, service)}
+        problems = Selection.of_services(await topology_for(context, view), mesh, services, caller).of(
+            problems
+        )
+    return Diagnosis(len(problems), problems[:DIAGNOSTICS_MAX], _status(problems), rfc3339(time_ms))
+
+
+def _concerns_mesh(problem: Diagnostic, mesh: str) -> bool:
+    return problem.mesh in (mesh, "") or any(mesh in (each.mesh, each.caller_mesh) for each in problem.calls)
+
+
+def _status(problems: Sequence[Diagnostic]) -> Status:
+    worst = problems[0].severity if problems else "info"
+    return "ok" if worst == "info" else worst
+
+
+def _visible(request: web.Request, context: Context, problems: Problems) -> list[Diagnostic]:
+    """The list without the traffic and the changes that this request's user may not read."""
+    meshes = {each.name for each in context.live.view.list("Mesh")}
+    hidden = {mesh for mesh in meshes if not may_see_proxies(request, context, mesh)}
+    visible = [each for each in problems.of_state if each.mesh in hidden]
+    for problem in (each for each in problems.listed if each.mesh not in hidden):
+        change = problem.change
+        key = change and ResourceKey(change.type, change.mesh, change.name)
+        if key and not may_see(request, context, KINDS[key.kind], key):
+            problem = replace(problem, change=None)
+        if hidden:
+            problem = replace(
+                problem, calls=tuple(each for each in problem.calls if each.caller_mesh not in hidden)
+            )
+        visible.append(problem)
+    return by_urgency(visible) if hidden else visible

@@ -1,6 +1,4 @@
-"""`GET /troubles`: what is broken. `GET /topology`: the same, with all meshes, services and proxies.
-
-`GET /troubles/handshakes`: the proxies that turn away clients now; this is not in the log, and takes longer.
+"""`GET /topology`: all meshes, services and proxies; and the problems that their state shows, for `GET /problems`.
 
 A client that has the topology of an earlier index sends it as `since`. Then `proxies` has only those that changed, and
 `removed` the keys of those that are gone; `since` in the response is null if it is complete all the same.
@@ -10,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from aiohttp import web
 from msgspec import to_builtins
@@ -19,11 +17,9 @@ from cp.api.administration.zone_links import known_links
 from cp.api.context import Context
 from cp.api.requests.consistency import read_number, view_for
 from cp.api.routing import Json, route
-from cp.api.schemas import ANYTHING, NUMBER, READ, TEXT, TIME, array, obj, one_of, query
-from cp.api.summaries.expirations import diagnose_expirations, of_resources
-from cp.api.summaries.handshakes import HandshakeCheck, Sample
+from cp.api.schemas import ANYTHING, NUMBER, READ, TEXT, TIME, array, obj, query
+from cp.api.summaries.expirations import Expiration, diagnose_expirations
 from cp.auth.rights import Right
-from cp.limits import DIAGNOSTICS_MAX
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.history import History
 from cp.write.denied_traffic import denies_everything
@@ -40,7 +36,7 @@ from mesh.health.diagnosis import (
     unserved_inbounds,
     untrusted_zones,
 )
-from mesh.health.diagnostic import CODES, Diagnostic, Diagnostics, SampledDiagnostics, by_urgency, diagnostic
+from mesh.health.diagnostic import Diagnostic, by_urgency, diagnostic
 from mesh.health.log_files import unwritten_logs
 from mesh.health.topology import Topology, topology_of
 from mesh.kinds.mesh import Mesh
@@ -51,13 +47,7 @@ from mesh.view import View
 
 _PROXY_KINDS = {each: kind for kind, insight in INSIGHT_OF_KIND.items() for each in (kind, insight)}
 _NAMED = {"type": TEXT, "mesh": TEXT, "name": TEXT}
-_DIAGNOSTIC = obj(
-    {"severity": one_of("error", "warning"), "code": one_of(*CODES), **_NAMED}
-    | {"zone": TEXT, "message": TEXT, "detail": TEXT, "remedy": TEXT}
-)
-_DIAGNOSTICS = obj({"total": NUMBER, "items": array(_DIAGNOSTIC)})
 _ROWS = array(obj({**_NAMED, "zone": TEXT, "role": TEXT, "status": TEXT}))
-_MESH = query("mesh", TEXT, "only this mesh")
 
 
 class _LatestTopology:
@@ -76,36 +66,6 @@ class _LatestTopology:
             return self._topology
 
 
-@route("GET /troubles", right=Right.READ, tag="summaries", response=_DIAGNOSTICS, parameters=[_MESH, *READ])
-async def list_diagnostics(request: web.Request, context: Context) -> Diagnostics:
-    """What is broken, the most urgent first."""
-    view = await view_for(request, context)
-    diagnostics = diagnose_state(
-        context, view, await topology_for(context, view), judged_at_ms(request, context, view)
-    )
-    if mesh := request.query.get("mesh"):
-        diagnostics = [each for each in diagnostics if each.mesh in (mesh, "")]
-    return limit_diagnostics(diagnostics)
-
-
-@route(
-    "GET /troubles/handshakes",
-    right=Right.READ,
-    tag="summaries",
-    response=obj({"total": NUMBER, "items": array(_DIAGNOSTIC), "read": NUMBER, "proxies": NUMBER}),
-    parameters=[_MESH],
-)
-async def list_handshake_failures(request: web.Request, context: Context) -> SampledDiagnostics:
-    """The proxies of a sample that keep turning away clients without a certificate."""
-    view, sample = context.live.view, Sample()
-    if _own_zone(context):
-        sample = await context.state(HandshakeCheck).sample(view, await topology_for(context, view))
-    if mesh := request.query.get("mesh"):
-        sample = sample.of_mesh(mesh)
-    listed = limit_diagnostics(list(sample.diagnostics.values()))
-    return SampledDiagnostics(listed.total, listed.items, len(sample.read), len(sample.proxies))
-
-
 @route(
     "GET /topology",
     right=Right.READ,
@@ -116,7 +76,6 @@ async def list_handshake_failures(request: web.Request, context: Context) -> Sam
             "time": TIME,
             "zone": TEXT,
             "since": {"type": ["integer", "null"]},
-            "troubles": _DIAGNOSTICS,
         }
         | {"meshes": array(ANYTHING), "links": array(ANYTHING), "services": _ROWS, "proxies": _ROWS}
         | {"removed": array(array(TEXT))}
@@ -136,25 +95,24 @@ async def get_topology(request: web.Request, context: Context) -> Json:
     body = {
         "index": view.index,
         "time": rfc3339(time_ms),
-        "zone": _own_zone(context),
+        "zone": own_zone(context),
         "since": since,
         "meshes": [_mesh(view, mesh) for mesh in view.list("Mesh")],
         "links": list(known_links(context.config, view)),
         "services": topology.services,
         "proxies": [proxies[key] for key in keys if key in proxies],
         "removed": [list(key) for key in keys if key not in proxies],
-        "troubles": limit_diagnostics(diagnose_state(context, view, topology, time_ms)),
     }
     return dict(to_builtins(body))
 
 
 async def topology_for(context: Context, view: View) -> Topology:
     """Return the topology of a view, which the requests to one worker share."""
-    return await context.state(_LatestTopology).get(view, _own_zone(context))
+    return await context.state(_LatestTopology).get(view, own_zone(context))
 
 
-def _own_zone(context: Context) -> str:
-    """The name of this zone; "" on Global."""
+def own_zone(context: Context) -> str:
+    """Return the name of this zone; "" on Global."""
     return "" if context.config.mode == "global" else context.config.multizone.zone.name
 
 
@@ -165,9 +123,11 @@ def judged_at_ms(request: web.Request, context: Context, view: View) -> int:
     return past or time.time_ns() // 1_000_000
 
 
-def diagnose_state(context: Context, view: View, topology: Topology, time_ms: int) -> list[Diagnostic]:
-    """Return the problems that follow from the state in the log, the most urgent first."""
-    now_s, config, zone = time_ms / 1000, context.config, _own_zone(context)
+def diagnose_state(
+    context: Context, view: View, topology: Topology, time_ms: int, expiring: Iterable[Expiration]
+) -> list[Diagnostic]:
+    """Return the problems that follow from the state in the log, the most urgent first. It may run in a thread."""
+    now_s, config, zone = time_ms / 1000, context.config, own_zone(context)
     holds = bool(zone) and config.xds_server.silent_proxies.hold_removals
     # Certificates are renewed without a quorum too, but that cannot be recorded.
     unrecorded = ("certificate-expired", "certificate-expiring") if context.live.stale_reason else ()
@@ -180,18 +140,13 @@ def diagnose_state(context: Context, view: View, topology: Topology, time_ms: in
             *unenforced_policies(view),
             *untrusted_zones(view, zone),
             *(unwritten_logs(view, topology, zone, config.defaults.access_log_dirs) if zone else ()),
-            *diagnose_expirations(of_resources(context, view), now_s),
+            *diagnose_expirations(expiring, now_s),
             *unreachable_external_services(view),
             *unserved_inbounds(view),
             *mismatched_references(view),
             *_of_cluster(config, view),
         ]
     )
-
-
-def limit_diagnostics(diagnostics: list[Diagnostic]) -> Diagnostics:
-    """Return as many diagnostics as a response has room for, and their total."""
-    return Diagnostics(len(diagnostics), diagnostics[:DIAGNOSTICS_MAX])
 
 
 def _of_cluster(config: Config, view: View) -> Iterator[Diagnostic]:

@@ -1,6 +1,6 @@
 """Documents that allow the calls that were seen, and no others. Pure (ADR 48).
 
-A suggestion never allows more than is allowed now: a load report counts a denied request (403) like any other.
+A suggestion never allows more than is allowed now, unless all calls are denied, as they are right after enabling mTLS.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from xds.envoy.explain.paths import Caller, Server
 
 Json = dict[str, Any]
 PERMISSION = "MeshTrafficPermission"
+LOCKED_OUT = "all calls are denied now, so these permissions allow the calls that were attempted"
 
 
 class Suggestion(NamedTuple):
@@ -100,7 +101,7 @@ def _ref(target: Target, view: View) -> Json:
 # --- permissions -----------------------------------------------------------------------------------
 
 
-def permissions(summary: Summary, reach: Reachability, mesh: str) -> Suggestion:
+def permissions(summary: Summary, reach: Reachability, mesh: str, *, with_denied: bool = False) -> Suggestion:
     """Return one MeshTrafficPermission for each service that was called, which allows the identities of its callers."""
     selectors: dict[str, Json] = {}
     allowed: dict[str, set[str]] = {}
@@ -120,13 +121,18 @@ def permissions(summary: Summary, reach: Reachability, mesh: str) -> Suggestion:
                 for upstream in {way[1] for way in ways}
             ):
                 denied.append(f"{source.name} to {target}")
-                continue
+                if not with_denied:
+                    continue
             if not servers:
                 unknown.append(f"{source.name} to {target}")
             for server in servers:
                 name, selector = _selector(server, reach.view)
                 selectors[name] = selector
                 allowed.setdefault(name, set()).update(_identity(source, each) for each, _ in ways)
+    if denied and not allowed and not with_denied:
+        items, notes = permissions(summary, reach, mesh, with_denied=True)
+        return Suggestion(items, [f"{LOCKED_OUT}: calls from {format_names(denied)}", *notes])
+    denied = [] if with_denied else denied
     items = [_permission(mesh, name, selectors[name], allowed[name]) for name in sorted(allowed)]
     return Suggestion(items, list(_permission_notes(reach, mesh, allowed, denied, unknown)))
 

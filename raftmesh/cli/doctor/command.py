@@ -3,7 +3,10 @@
 Every address of the context is asked, so name all replicas in `--cp-address` or in the context. `--config` checks a
 settings file and the files that it names, on the machine of a replica, also before its first start.
 
-Exit status: 1 if there is an error, otherwise 0.
+`doctor service NAME` and `doctor call FROM TO` lead from failing calls to the instance, the cause, the change that
+began it and the remedy.
+
+Exit status: 1 if there is an error, such as calls that fail; otherwise 0.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ import click
 
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.doctor import bundle, patterns, proxies, replicas
+from raftmesh.cli.doctor import bundle, patterns, problems, proxies, replicas
 from raftmesh.cli.doctor.results import CheckResult, Status, count, print_fitted, report
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names, mesh_option, stored_name
@@ -30,29 +33,39 @@ from raftmesh.client.contexts import ControlPlane
 from raftmesh.client.errors import Unreachable
 
 PROXIES = {"dataplane": "Dataplane", "zoneingress": "ZoneIngress", "zoneegress": "ZoneEgress"}
+OF_SERVICES = ("service", "call")
 RETRY_S = 0.5
 
 
 def _complete_proxy(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    return complete_names(ctx.params.get("part") or "")(ctx, param, incomplete)
+    part = ctx.params.get("part") or ""
+    return complete_names("meshservice" if part in OF_SERVICES else part)(ctx, param, incomplete)
 
 
 @command()
 @click.argument(
     "part",
-    type=click.Choice(("replicas", *PROXIES)),
+    type=click.Choice(("replicas", *OF_SERVICES, *PROXIES)),
     required=False,
     help="check only this (default: replicas and meshes)",
 )
-@click.argument("name", default="", shell_complete=_complete_proxy, help="the name of the proxy")
-@mesh_option("", "only this mesh (default: all; for a dataplane: default)")
+@click.argument(
+    "name",
+    default="",
+    shell_complete=_complete_proxy,
+    help="the name of the service or proxy; for a call, of the caller",
+)
+@click.argument(
+    "to", default="", shell_complete=_complete_proxy, help="for a call: the service that is called"
+)
+@mesh_option("", "only this mesh (default: all; for a service, call or dataplane: default)")
 @click.option("-c", "--config", type=PATH, help="also check this settings file of a replica")
 @click.option(
     "--during",
     "during_s",
     type=DURATION,
     default="0s",
-    help="for a proxy: count only the failures during this period, e.g. 10s",
+    help="first wait this long, so that the calls that you make meanwhile are reported, e.g. 10s",
 )
 @click.option(
     "--wait",
@@ -76,6 +89,7 @@ def _complete_proxy(ctx: click.Context, param: click.Parameter, incomplete: str)
 def doctor(
     part: str | None,
     name: str,
+    to: str,
     mesh: str,
     config: Path | None,
     during_s: float,
@@ -85,18 +99,19 @@ def doctor(
     output: str,
     connection: Connection,
 ) -> int:
-    """Find what is wrong with the cluster or a proxy, and what to do."""
-    _check_arguments(part, name, mesh, config, during_s)
-    if bundle_file in ("replicas", "service", "call", *PROXIES):
+    """Find what is wrong with the cluster, a service, a call or a proxy, and what to do."""
+    _check_arguments(part, name, to, mesh, config)
+    if bundle_file in ("replicas", *OF_SERVICES, *PROXIES):
         raise CommandError(f"--bundle: would write the file {bundle_file!r}; put the flag last")
     connection = bundle.impatient(connection) if bundle_file else connection
-    deadline = time.monotonic() + wait_s
+    deadline = time.monotonic() + during_s + wait_s
     with Progress() as progress:
         progress.show(f"checking {name or 'the cluster'}")
+        time.sleep(during_s)
         while True:
             results = (
-                _of_proxy(connection, part, name, mesh, during_s)
-                if part and part in PROXIES
+                _of_named(connection, part, name, to, mesh)
+                if part and name
                 else _of_cluster(connection, part, mesh, config)
             )
             if not count(results, "error") or time.monotonic() >= deadline:
@@ -116,22 +131,32 @@ def doctor(
     return 1 if count(results, "error") else 0
 
 
-def _check_arguments(part: str | None, name: str, mesh: str, config: Path | None, during_s: float) -> None:
-    if part in PROXIES and not name:
-        raise CommandError(f"NAME: is required; `raftmesh get {part}` lists the names")
-    if part in PROXIES and config:
-        raise CommandError("--config: is the settings file of a replica; use it without a proxy")
-    if part not in PROXIES and (name or during_s):
-        raise CommandError("NAME and --during: are for one proxy, as in `raftmesh doctor dataplane NAME`")
-    if mesh and part not in (None, "dataplane"):
+def _check_arguments(part: str | None, name: str, to: str, mesh: str, config: Path | None) -> None:
+    is_named = part not in (None, "replicas")
+    if part == "call" and not to:
+        raise CommandError("NAME and TO: are required, as in `raftmesh doctor call web backend`")
+    if is_named and not name:
+        raise CommandError(
+            f"NAME: is required; `raftmesh get {'services' if part == 'service' else part}` lists the names"
+        )
+    if is_named and config:
+        raise CommandError(f"--config: is the settings file of a replica; use it without a {part}")
+    if not is_named and name:
+        raise CommandError("NAME: is for one service or proxy, as in `raftmesh doctor service NAME`")
+    if to and part != "call":
+        raise CommandError("TO: is for a call, as in `raftmesh doctor call web backend`")
+    if mesh and part not in (None, "dataplane", *OF_SERVICES):
         raise CommandError(f"--mesh: does not apply to {part}; omit it")
 
 
-def _of_proxy(connection: Connection, part: str, name: str, mesh: str, during_s: float) -> list[CheckResult]:
-    client, mesh = connection.client(), (mesh or "default") if part == "dataplane" else ""
+def _of_named(connection: Connection, part: str, name: str, to: str, mesh: str) -> list[CheckResult]:
+    client, mesh = connection.client(), (mesh or "default") if part in ("dataplane", *OF_SERVICES) else ""
     try:
-        stored = stored_name(client, kind_of(PROXIES[part]), mesh, name)
-        return proxies.of_proxy(client, PROXIES[part], mesh, stored, during_s)
+        if part in OF_SERVICES:
+            return problems.of_service(client, mesh, to or name, caller=name if to else "")
+        return proxies.of_proxy(
+            client, PROXIES[part], mesh, stored_name(client, kind_of(PROXIES[part]), mesh, name)
+        )
     except CommandError as error:
         return [_unanswered(name, "replicas", error)]
 
@@ -158,11 +183,19 @@ def _of_cluster(
     if answered and part is None:
         newest = max(answered, key=lambda each: answered[each].status.applied_index)
         try:
-            results += proxies.of_meshes(newest, mesh)
+            listed = problems.of_meshes(newest, mesh)
+            results = [each for each in results if not _is_listed(each, listed)] + listed
             results += patterns.of_policies(newest, mesh)
         except CommandError as error:
             results.append(_unanswered(mesh or "meshes", "proxies", error))
     return results
+
+
+def _is_listed(check: CheckResult, listed: list[CheckResult]) -> bool:
+    """Whether a replica's check says what the list of problems does. `doctor replicas` has only the former."""
+    is_of_link = check.name == "zones" and "is not connected" in check.message
+    code = "traffic-denied" if check.name == "traffic" else "zone-disconnected" if is_of_link else None
+    return any(each.name == code for each in listed)
 
 
 def _unanswered(where: str, name: str, error: CommandError, status: Status = "error") -> CheckResult:

@@ -13,9 +13,9 @@ from raftmesh.cli.output import pluralize, printable, style_text, write_raw
 from raftmesh.cli.tables import table
 
 T = TypeVar("T")
-Status = Literal["ok", "warning", "error"]
-_ORDER: tuple[Status, ...] = ("ok", "warning", "error")
-_COLOURS = {"ok": "green", "warning": "yellow", "error": "red"}
+Status = Literal["ok", "unknown", "warning", "error"]
+_ORDER: tuple[Status, ...] = ("ok", "unknown", "warning", "error")
+_COLOURS = {"ok": "green", "unknown": "cyan", "warning": "yellow", "error": "red"}
 _INDENT = " " * 9
 
 
@@ -60,7 +60,10 @@ def print_fitted(results: Sequence[CheckResult], columns: int, *, folds_ok: bool
         max(columns, 40), _INDENT, _INDENT, break_long_words=False, break_on_hyphens=False
     )
     for result in sorted([*folded, *others], key=lambda each: _ORDER.index(each.status)):
-        texts = (f"{result.where}: {result.name}", " ".join(result.message.split()))
+        texts = (
+            f"{result.where}: {result.name}",
+            *(" ".join(each.split()) for each in result.message.splitlines()),
+        )
         lines = [line for text in texts for line in wrapper.wrap(printable(text))]
         write_raw(
             style_text(result.status, _COLOURS[result.status]) + "\n".join(lines)[len(result.status) :] + "\n"
@@ -69,9 +72,10 @@ def print_fitted(results: Sequence[CheckResult], columns: int, *, folds_ok: bool
 
 
 def _totals(results: Sequence[CheckResult]) -> str:
-    return (
-        f"{pluralize(count(results, 'error'), 'error')}, {pluralize(count(results, 'warning'), 'warning')}\n"
-    )
+    totals = [pluralize(count(results, status), status) for status in ("error", "warning")]
+    if unknown := count(results, "unknown"):
+        totals.append(f"{unknown} unknown")
+    return ", ".join(totals) + "\n"
 
 
 def decode_response(body: object, struct: type[T]) -> T:

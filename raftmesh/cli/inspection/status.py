@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+import msgspec
+
 from mesh.registry import KINDS
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.doctor.problems import fetch_problems
 from raftmesh.cli.output import print_coloured, printable, show
 from raftmesh.cli.parameters import output_option
 from raftmesh.cli.tables import table
@@ -25,7 +28,7 @@ def status(output: str, connection: Connection) -> int:
     """
     client = connection.client()
     cluster, topology = (client.call("GET", path).body for path in ("/cluster", "/topology"))
-    links = topology["links"]
+    links, problems = topology["links"], fetch_problems(client)
     members = [each for each in cluster["members"] if each["role"] != "removed"]
     summary = {
         "address": client.last_url,
@@ -34,13 +37,13 @@ def status(output: str, connection: Connection) -> int:
         "replicas": {"connected": sum(each["connected"] for each in members), "total": len(members)},
         "zoneLinks": {"connected": sum(each["connected"] for each in links), "total": len(links)},
         "meshes": [_mesh(each, topology) for each in topology["meshes"]],
-        "problems": topology["troubles"],
+        "problems": msgspec.to_builtins(problems),
     }
     if output != "text":
         show(output, summary)
     for line in _lines(summary) if output == "text" else ():
         print_coloured(line)
-    has_errors = any(each["severity"] == "error" for each in topology["troubles"]["items"])
+    has_errors = any(each.severity == "error" for each in problems.items)
     return int(has_errors or not cluster["hasQuorum"])
 
 
@@ -83,7 +86,7 @@ def _lines(summary: Document) -> Iterator[str]:
         name = "/".join(part for part in (problem.get("mesh"), problem.get("name")) if part)
         yield printable(f"{problem['severity']}: {problem.get('type', '')} {name}: {problem['message']}")
     count = problems["total"]
-    yield f"{count or 'No'} known problem{'s' * (count != 1)}; `raftmesh doctor` also checks replicas and traffic"
+    yield f"{count or 'No'} known problem{'s' * (count != 1)}; `raftmesh doctor` also checks the replicas"
 
 
 def _connected(counts: Document) -> str:

@@ -6,15 +6,17 @@ import json
 import shutil
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any
 
 import click
 
 from mesh.formats.durations import format_s
+from mesh.health.diagnostic import Diagnostic
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.doctor.problems import fetch_problems, headline
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names, mesh_option
 from raftmesh.cli.output import is_terminal, printable, show, write_raw
@@ -25,6 +27,7 @@ Json = Mapping[str, Any]
 REFRESH_S = 2.0
 # Long tables are refreshed less often: a thousand edges cost the control plane a tenth of a second.
 ROWS_PER_S = 1_000
+PROBLEMS_SHOWN_MAX = 5
 COLUMNS = ("MESH", "SOURCE", "DESTINATION", "ZONE", "RATE", "ERRORS", "LATENCY", "OPEN", "SEEN")
 _OWN_SCREEN, _FORMER_SCREEN, _CLEAR = "\033[?1049h", "\033[?1049l", "\033[H\033[J"
 
@@ -52,18 +55,22 @@ def top(service: str, mesh: str, window_s: float, once: bool, output: str, conne
     client = connection.client()
     is_live = is_terminal(sys.stdout) and not once and output == "table"
     params = {"mesh": mesh, "service": service, "window": format_s(window_s), "live": json.dumps(is_live)}
-    response = client.call("GET", "/traffic", params=params).body
+
+    def read() -> tuple[Json, list[str]]:
+        response = client.call("GET", "/traffic", params=params).body
+        return response, lines_of(response, fetch_problems(client, mesh=mesh, service=service).items)
+
+    response, lines = read()
     if not is_live:
-        show(output, response, *lines_of(response))
+        show(output, response, *lines)
         return
-    lines = lines_of(response)
     write_raw(_OWN_SCREEN)
     try:
         while True:
             write_raw(_CLEAR + printable(screen(lines, *shutil.get_terminal_size()), multiline=True))
             time.sleep(max(REFRESH_S, len(lines) / ROWS_PER_S))
             try:
-                lines = lines_of(client.call("GET", "/traffic", params=params).body)
+                _, lines = read()
             except CommandError as error:
                 lines = f"Error: {error}\nRetrying.".splitlines()
     except KeyboardInterrupt:
@@ -83,12 +90,16 @@ def screen(lines: list[str], width: int, height: int) -> str:
     return "\n".join(line[:width] for line in [*shown, f"{more}Ctrl-C quits."])
 
 
-def lines_of(answer: Json) -> list[str]:
-    """A heading, the warnings and the table, for an answer of `GET /traffic`. Columns that say nothing are left out."""
+def lines_of(answer: Json, problems: Sequence[Diagnostic] = ()) -> list[str]:
+    """A heading, warnings, problems and the table, for a response of `GET /traffic`. Empty columns are left out."""
     edges, window_s = answer["edges"], answer["windowSeconds"]
     window = f"averages over {window_s:g}s" if window_s else "newest reports"
     lines = [f"{answer['time']}, {window}, reporting proxies: {answer['proxies']}"]
     lines += [f"Warning: {each}" for each in answer["warnings"]]
+    problems = [each for each in problems if each.calls or each.severity != "warning"]
+    lines += [f"{each.severity.capitalize()}: {headline(each)}" for each in problems[:PROBLEMS_SHOWN_MAX]]
+    if len(problems) > PROBLEMS_SHOWN_MAX:
+        lines.append(f"`raftmesh doctor` lists {len(problems) - PROBLEMS_SHOWN_MAX} more.")
     if not edges:
         return [*lines, "No calls were reported in the last hour."]
     needed = {

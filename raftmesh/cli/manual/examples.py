@@ -30,7 +30,9 @@ undo 42 --yes  # revert the transaction with that log index
 rollback --mesh default --to 2026-05-04T10:00:00Z  # print the plan; --yes applies it
 status  # replicas, meshes and problems on one screen
 doctor  # what is broken, and what to do
-doctor dataplane web-1 --during 10s  # why requests through this proxy fail now
+doctor service backend  # why calls from and to a service fail
+doctor call web backend  # the same for one caller
+doctor dataplane web-1  # one proxy
 doctor replicas --wait 2m --quiet  # after a restart: wait until all replicas have caught up
 doctor --config /etc/raftmesh/config.yaml  # check settings and certificates before a start
 doctor --bundle  # also write an archive for a bug report, without secrets

@@ -1,5 +1,44 @@
 # Alerts for raftmesh. They need the jobs and the label control_plane of the prometheus.yaml beside this file.
 groups:
+- name: raftmesh-problems
+  # The list of `raftmesh doctor` and the web UI. Problems that have an alert of their own below are left out.
+  interval: 5s
+  rules:
+  - alert: RaftmeshError
+    expr: |
+      max by (control_plane, zone, mesh, type, name, service, code) (
+        mesh_problems{job="raftmesh", severity="error", code!="zone-disconnected"}
+      )
+    labels: {severity: critical}
+    annotations:
+      summary: "{{ $labels.type }} {{ $labels.name }}: {{ $labels.code }}"
+      description: Run `raftmesh doctor` for the instance, the change that began it, and the remedy.
+  - alert: RaftmeshWarning
+    expr: |
+      max by (control_plane, zone, mesh, type, name, service, code) (
+        mesh_problems{job="raftmesh", severity="warning", code!~"(authority|token|certificate)-expiring"}
+      )
+    for: 15s
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.type }} {{ $labels.name }}: {{ $labels.code }}"
+      description: Run `raftmesh doctor` for the details and the remedy.
+  - alert: RaftmeshHealthUnknown
+    expr: max by (control_plane) (mesh_problems_listed{job="raftmesh", severity="unknown"}) > 0
+    for: 2m
+    labels: {severity: warning}
+    annotations:
+      summary: Control plane {{ $labels.control_plane }} cannot tell whether all calls succeed
+      description: Run `raftmesh doctor` for the proxies that do not report.
+  - alert: RaftmeshDiagnosisMissing
+    expr: |
+      max by (control_plane) (up{job="raftmesh"}) == 1
+      unless max by (control_plane) (mesh_problems_listed{job="raftmesh"})
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: No replica of {{ $labels.control_plane }} publishes its problems, so outages raise no alert
+      description: Check that Prometheus scrapes every replica, and search the leader's log for "problems".
 - name: raftmesh-quorum
   rules:
   - alert: RaftmeshNoQuorum
@@ -76,13 +115,6 @@ groups:
     annotations:
       summary: After a restore, {{ $value }} proxies are not receiving changes, and may not be receiving new certificates
       description: Run `raftmesh cluster held` for the differences, and `raftmesh cluster confirm` to send them.
-  - alert: RaftmeshConfigurationRejected
-    expr: sum by (control_plane, mesh, dataplane) (xds_resources_rejected{job="raftmesh"}) > 0
-    for: 1m
-    labels: {severity: warning}
-    annotations:
-      summary: Proxy {{ $labels.mesh }}/{{ $labels.dataplane }} is rejecting its configuration
-      description: Envoy's reason is in `raftmesh inspect dataplane {{ $labels.dataplane }} -m {{ $labels.mesh }} --type status`.
 - name: raftmesh-certificates
   rules:
   - alert: RaftmeshProxyCertificateNotRenewed

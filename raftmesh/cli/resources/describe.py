@@ -53,7 +53,7 @@ def describe(kind_name: str, name: str, mesh: str, output: str, connection: Conn
     (kind, name), client = kind_and_name(kind_name, name), connection.client()
     mesh = mesh if kind.scope == "mesh" else ""
     names = [name] if name else [each["name"] for each in client.list(kind.name, mesh=mesh)]
-    problems = _optional(client, "/troubles", {"mesh": mesh} if mesh else {})["items"]
+    problems = _optional(client, "/problems", {"mesh": mesh} if mesh else {})["items"]
     described = [_description(client, kind, mesh, each, problems) for each in names]
     texts = ["\n".join(_lines(each)) + "\n" for each in described]
     show(output, described[0] if name else described, "\n".join(texts) or f"no {kind.name} found")

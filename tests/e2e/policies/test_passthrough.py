@@ -7,10 +7,7 @@ namespace; what the proxy itself sends there is not redirected.
 
 from __future__ import annotations
 
-import ctypes
-import os
-import subprocess
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -22,34 +19,13 @@ from dp.ports import free_ports
 from raftmesh.demo.scenario import until
 from tests.support.policies.fixtures import show_logs
 from tests.support.policies.harness import DEADLINE_S, HOST, App, World, serving
+from tests.support.policies.namespace import run
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
 
 CLIENT = "198.51.100.1"
 ALLOWED = "198.51.100.7"
 OTHER = "198.51.100.8"
-CLONE_NEWNET = 0x40000000
-
-
-def run(command: str) -> None:
-    subprocess.run(command.split(), check=True, capture_output=True)
-
-
-@pytest.fixture(scope="module")
-def namespace() -> Iterator[None]:
-    """Put this thread, and the processes that it starts, into an empty network."""
-    libc = ctypes.CDLL(None, use_errno=True)
-    home = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
-    if libc.unshare(CLONE_NEWNET) != 0:
-        raise OSError(ctypes.get_errno(), "no network namespace; this test needs root")
-    try:
-        run("ip link set lo up")
-        for address in (CLIENT, ALLOWED, OTHER):
-            run(f"ip address add {address}/32 dev lo")
-        yield
-    finally:
-        assert libc.setns(home, CLONE_NEWNET) == 0
-        os.close(home)
 
 
 class Outside(World):
@@ -57,6 +33,8 @@ class Outside(World):
 
     async def start(self, mesh: Mapping[str, Any]) -> None:
         await super().start(mesh)
+        for address in (CLIENT, ALLOWED, OTHER):
+            run(f"ip address add {address}/32 dev lo")
         redirected, inbound, redirected_inbound, self.port = free_ports(4)
         for address in (ALLOWED, OTHER):
             outside = App(address, self.port, address=address)

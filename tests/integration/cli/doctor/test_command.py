@@ -42,7 +42,9 @@ async def test_what_is_open_and_what_is_denied(make_api: ApiFactory, cli: Cli) -
     await api.put("/meshes/shop", SHOP)
     found = await checks(cli, api)
     assert "apiServer.authn.openToNetwork" in found["open access", "warning"]
-    assert "MeshTrafficPermission" in found["traffic", "warning"]
+    assert (
+        "MeshTrafficPermission" in found["traffic-denied", "warning"] and ("traffic", "warning") not in found
+    )
 
 
 async def test_a_replica_that_does_not_answer_is_an_error(api: Api, cli: Cli) -> None:
@@ -156,10 +158,15 @@ async def test_an_outbound_that_leads_nowhere(api: Api, cli: Cli) -> None:
             spec = {"selector": {"dataplaneTags": {"a": "b"}}, "ports": [{"port": port, "targetPort": 1}]}
             service = {"type": "MeshService", "mesh": "default", "name": "backend", "spec": spec}
             await api.put("/meshes/default/meshservices/backend", service)
-        return (await checks(cli, api, "dataplane", "web-1", status=1)).get(("outbound", "error"), "")
+        return (await checks(cli, api, "dataplane", "web-1", status=int(port != 80))).get(
+            ("unknown-destination", "error"), ""
+        )
 
     await api.put("/meshes/default", {"type": "Mesh", "name": "default"})
     await api.put("/meshes/default/dataplanes/web-1", WEB)
+    stream = {"connectTime": "2026-01-01T00:00:00Z"}
+    insight = {"type": "DataplaneInsight", "mesh": "default", "name": "web-1", "subscriptions": [stream]}
+    await api.store.submit(transaction_of(insight))
     assert "there is no MeshService backend" in await fault(None)
     assert "has no port 80, only 81" in await fault(81)
     assert await fault(80) == ""
@@ -168,6 +175,17 @@ async def test_an_outbound_that_leads_nowhere(api: Api, cli: Cli) -> None:
         "/meshes/default/dataplanes/web-1", WEB | {"networking": WEB["networking"] | {"outbound": outbound}}
     )
     assert "there is no MeshService with the labels" in await fault(None)
+
+
+async def test_a_service_or_call_is_asked_for_by_name(api: Api, cli: Cli) -> None:
+    await api.put("/meshes/default", {"type": "Mesh", "name": "default"})
+    await api.put("/meshes/default/dataplanes/web-1", WEB)
+    for question in (("service", "wep"), ("call", "wep", "web"), ("call", "web", "wep")):
+        assert "did you mean web?" in (await checks(cli, api, *question, status=1))["service", "error"]
+    found = await checks(cli, api, "service", "web", status=1)
+    assert found.keys() >= {("no-healthy-endpoint", "error"), ("calls", "unknown")}
+    assert "disconnected: web-1" in found["no-healthy-endpoint", "error"]
+    assert "Error: Service web has no healthy endpoint" in (await cli("top", api=api)).out
 
 
 async def test_settings_are_compared(make_api: ApiFactory, cli: Cli) -> None:
@@ -181,7 +199,9 @@ async def test_settings_are_compared(make_api: ApiFactory, cli: Cli) -> None:
     [
         "dataplane",
         "replicas cp-1",
-        "--during 1s",
+        "service",
+        "call web",
+        "service web backend",
         "--wait soon",
         "--wait=-1s",
         "replicas -m a",

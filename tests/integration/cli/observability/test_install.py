@@ -13,8 +13,10 @@ import yaml
 from tests.support.cli.running import Cli
 
 YEAR_S = 365 * 86400
+UNKNOWN = 'mesh_problems_listed{severity="unknown"'
 # Each series of each of two replicas, as `start+step`, with one sample a minute.
 HEALTHY = {
+    UNKNOWN: "0+0",
     "up": "1+0",
     "raft_has_quorum": "1+0",
     "raft_term": "2+0",
@@ -45,7 +47,10 @@ FAULTS = {
     "ZoneDisconnected": ("ab", "zone_link_connected", "0+0"),
     "ZoneChangesHeld": ("a", "zone_link_changes_held", "3+0"),
     "ProxiesHeld": ("a", "xds_proxies_held", "2+0"),
-    "ConfigurationRejected": ("a", "xds_resources_rejected", "1+0"),
+    "Error": ("a", 'mesh_problems{severity="error", code="no-instances"', "1+0"),
+    "Warning": ("a", 'mesh_problems{severity="warning", code="proxy-offline"', "1+0"),
+    "HealthUnknown": ("a", UNKNOWN, "1+0"),
+    "DiagnosisMissing": ("ab", UNKNOWN, "_"),
     "ProxyCertificateNotRenewed": ("a", "certificate_proxy_remaining_ratio", "0.2+0"),
     "AuthorityExpiresSoon": ("ab", "certificate_authority_expiration_timestamp_seconds", "86400+0"),
     "ReplicaCertificateExpiresSoon": ("a", "certificate_file_expiration_timestamp_seconds", "86400+0"),
@@ -58,7 +63,9 @@ FAULTS = {
 def case(alert: str, replicas: str, name: str, values: str) -> dict[str, Any]:
     series = [
         {
-            "series": f'{metric}{{job="raftmesh", control_plane="c", instance="{replica}"}}',
+            "series": metric
+            + (", " if "{" in metric else "{")
+            + f'job="raftmesh", control_plane="c", instance="{replica}"}}',
             "values": f"{each}x10",
         }
         for replica in "ab"

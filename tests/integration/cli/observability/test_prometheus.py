@@ -181,7 +181,11 @@ def queries(directory: Path) -> Iterator[str]:
     for group in yaml.safe_load((directory / "prometheus" / "alerts.yaml").read_text())["groups"]:
         for rule in group["rules"]:
             labels = re.findall(r"\$labels\.(\w+)", str(rule["annotations"]))
-            yield from (with_labels(each, labels) for each in re.findall(r"\w+{.*?}", rule["expr"]))
+            yield from (
+                with_labels(each, labels)
+                for each in re.findall(r"\w+{.*?}", rule["expr"])
+                if 'severity="warning"' not in each
+            )
     yield from re.findall(r"\w+{.*?}", " ".join(found))
 
 
@@ -207,7 +211,8 @@ async def test_every_query_has_data_and_faults_fire_alerts(world: World, tmp_pat
     await world.put(
         policy("MeshProxyPatch", {"targetRef": {"kind": "Dataplane", "name": "web"}, "default": patch})
     )
-    await world.until_data(firing("ConfigurationRejected", 'dataplane="web"'))
+    await world.until_data(firing("Error", 'code="configuration-rejected", service="web"'))
+    await world.until_data('count(mesh_problems_listed{control_plane="default", severity="error"}) == 1')
     # Rates need a rejection and an acknowledgement between two scrapes. Those of the start may be before the first.
     await world.put(policy("MeshProxyPatch", {"default": patch}))
     rules = [{"default": {"http": {"requestTimeout": "7s"}}}]

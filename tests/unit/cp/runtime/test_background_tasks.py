@@ -158,7 +158,6 @@ def test_a_task_that_does_not_stop_is_named(caplog: pytest.LogCaptureFixture) ->
 # Tasks that somebody awaits, or whose end ends something that somebody sees.
 WATCHED = {
     "cp/runtime/background_tasks.py": "where they are started",
-    "cp/api/summaries/handshakes.py": "the requests that ask for a sample await it",
     "cp/net/listener.py": "a proxy's connection is closed unless its task has joined it to gRPC's",
     "cp/pki/certificates/issuer.py": "",
     "raftmesh/demo/traffic.py": "the clients' ends are awaited",

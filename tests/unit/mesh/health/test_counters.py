@@ -59,11 +59,3 @@ def test_a_counter_says_whose_calls_fail() -> None:
         ("inbound", "localhost_80"),
         ("outbound", "db"),
     ]
-
-
-@pytest.mark.parametrize(("before", "now", "counts"), [(5, 5, []), (5, 7, [2]), (0, 7, [7]), (5, 3, [3])])
-def test_only_a_counter_that_rises_is_an_error(before: int, now: int, counts: list[int]) -> None:
-    readings = (list(counters.diagnose_counters(PROXY, {"http.web.no_route": n}, {})) for n in (before, now))
-    assert [(each.severity, each.count) for each in counters.increases(*readings)] == [
-        ("error", n) for n in counts
-    ]

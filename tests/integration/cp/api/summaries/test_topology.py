@@ -1,4 +1,4 @@
-"""`/topology` and `/troubles`."""
+"""`/topology` and `/problems`."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ async def test_troubles_include_meshes_and_zones(make_api: ApiFactory) -> None:
     mtls = {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}
     await api.call("POST", "/transactions", [MESH | {"mtls": mtls}, {"type": "Zone", "name": "east"}])
     for query, codes in {
-        "": ["traffic-denied", "zone-disconnected"],
+        "": ["zone-disconnected", "traffic-denied"],
         "?mesh=x": ["zone-disconnected"],
     }.items():
-        assert [each["code"] for each in (await api.get("/troubles" + query)).json["items"]] == codes
+        assert [each["code"] for each in (await api.get("/problems" + query)).json["items"]] == codes
 
 
 async def test_an_authority_that_ends_within_a_month_is_a_trouble(api: Api) -> None:
@@ -43,5 +43,5 @@ async def test_an_authority_that_ends_within_a_month_is_a_trouble(api: Api) -> N
         return (await api.get("/secrets?name=ca-builtin")).json["total"] == 4
 
     await until("both authorities exist", created)
-    troubles = (await api.get("/troubles")).json["items"]
+    troubles = (await api.get("/problems")).json["items"]
     assert [each["name"] for each in troubles if each["code"] == "authority-expiring"] == ["short"]

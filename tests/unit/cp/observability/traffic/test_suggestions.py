@@ -37,6 +37,14 @@ def test_denied_attempts_earn_no_permission() -> None:
     assert "calls from job to api:80" in notes[0]
 
 
+def test_if_all_calls_are_denied_the_attempted_ones_are_suggested() -> None:
+    zone = Zone(allowing("wbe"))
+    zone.report(web=[load(API)])
+    (item,), notes = permissions(zone.summary(), zone.reachability(), "default")
+    assert item["spec"]["rules"] == [{"default": {"allow": identities("web")}}]
+    assert notes[0].startswith("all calls are denied now")
+
+
 def test_a_service_that_never_reported_is_not_limited() -> None:
     zone = Zone()
     zone.report(web=[load(API)])

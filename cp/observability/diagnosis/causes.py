@@ -1,0 +1,499 @@
+"""From one reason of failure on one edge to its cause: whom to blame, and which changes can have begun it. Pure.
+
+A reason says what a proxy saw. Several causes can lead to the same reason, such as "no healthy endpoint", and the state
+in the log tells them apart.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+
+from cp.observability.diagnosis import destinations
+from cp.observability.diagnosis.evidence import (
+    Evidence,
+    Finding,
+    Setting,
+    Suspects,
+    any_of,
+    did_you_mean,
+    named,
+    of_resources,
+    of_service,
+    service_name,
+)
+from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Source, Target, Values
+from cp.observability.traffic.failures import CALLER, Failure, Reason, describe
+from cp.write.denied_traffic import denies_everything
+from mesh.formats.durations import parse_s
+from mesh.health.diagnostic import Diagnostic, diagnostic
+from mesh.health.services import ServiceSummary
+from mesh.policy.matching.proxy import item_of
+from mesh.registry import ROUTE_KINDS
+from mesh.resource import SERVICE_TAG, Resource, ResourceKey
+
+PERMISSION = "MeshTrafficPermission"
+_IDENTITY_KINDS = ("MeshIdentity", "MeshTrust")
+_DEFAULT_TIMEOUT = "15s"  # Envoy's
+# A timeout that was set at most this long before calls began to exceed it is at fault, unless they were faster since.
+RECENT_POLICY_S = 300.0
+
+
+@dataclass
+class Symptom:
+    """One kind of failure on one edge. values: of the whole edge."""
+
+    evidence: Evidence
+    source: Source
+    target: Target
+    values: Values
+    failure: Failure
+
+    @cached_property
+    def service(self) -> ServiceSummary | None:
+        return self.evidence.service(self.target)
+
+    @cached_property
+    def name(self) -> str:
+        """Of the service that is called; the caller's, if the call has no destination in the mesh."""
+        return self.source.name if self.target.kind in (PASSTHROUGH, UNROUTED) else service_name(self.target)
+
+    @cached_property
+    def servers(self) -> Sequence[Resource]:
+        """The Dataplanes of the destination; the one that failed, if it is known."""
+        dataplanes = self.evidence.dataplanes(self.service)
+        return [each for each in dataplanes if each.display_name == self.failure.instance] or dataplanes
+
+    @property
+    def callers(self) -> Sequence[Resource]:
+        return () if self.target.kind == INBOUND else self.evidence.callers(self.source)
+
+    @property
+    def zone(self) -> str:
+        """Of the destination."""
+        return (self.service.zone if self.service else "") or self.target.zone or self.evidence.zone
+
+    @property
+    def is_remote(self) -> bool:
+        return self.failure.via == "ZoneIngress" or (
+            bool(self.evidence.zone) and self.zone != self.evidence.zone
+        )
+
+    @property
+    def is_external(self) -> bool:
+        return self.target.kind in ("MeshExternalService", PASSTHROUGH)
+
+    @property
+    def of_servers(self) -> Suspects:
+        """Suspects the instance that failed; if that is not known, all of the service."""
+        if self.failure.instance and not self.failure.via and len(self.servers) == 1:
+            return of_resources(self.servers[0].key)
+        return of_service(self.target.mesh, self.target.name)
+
+    def setting(self, kind: str, path: str) -> Setting | None:
+        """Return a value in force at the end that saw the failure, or else at the other."""
+        at_caller = self.evidence.setting(kind, path, self.source, self.target) if self.callers else None
+        if at_caller is not None and self.failure.seen_by == CALLER:
+            return at_caller
+        return self.evidence.inbound_setting(kind, path, self.servers) or at_caller
+
+    def problem(
+        self, code: str, message: str, detail: str | None = None, *, of_instance: bool = False
+    ) -> Diagnostic:
+        """Return a problem of the destination. detail: by default, the reason."""
+        instance = self.failure.instance if of_instance and not self.failure.via else ""
+        if detail is None:
+            detail = f"{instance}: {describe(self.failure)}" if instance else describe(self.failure)
+        subject = "Service", self.target.mesh or self.source.mesh, self.name, self.zone
+        return diagnostic(code, subject, message, detail, self.name, (instance,) if instance else ())
+
+    def by_policy(self, code: str, message: str, setting: Setting | None, kind: str) -> Finding:
+        """Return a finding that a policy causes. `{}` in the message stands for that policy."""
+        problem = self.problem(code, message.format(named(setting.policy) if setting else f"a {kind}"))
+        if setting is None:
+            return Finding(problem, self.evidence.of_policies([kind], self.servers or self.callers), True)
+        return Finding(problem, of_resources(setting.policy.key), is_configured=True)
+
+
+def cause_of(symptom: Symptom) -> Finding:
+    """Return the cause of a symptom, without its calls and times."""
+    finding = _RULES.get(symptom.failure.reason, _unreachable_outside)(symptom)
+    if finding is not None:
+        return finding
+    routes = symptom.evidence.of_policies(ROUTE_KINDS, symptom.callers)
+    problem = symptom.problem(
+        "calls-failing", "is failing calls for a reason that is not known", of_instance=True
+    )
+    return Finding(problem, any_of(symptom.of_servers, routes), is_inferred=True)
+
+
+# --- the call found no instance --------------------------------------------------------------------
+
+
+def _no_endpoints(symptom: Symptom) -> Finding | None:
+    service = symptom.service
+    if symptom.is_external:
+        return _egress_down(symptom) or _taken_out(symptom) or _unresolved_name(symptom)
+    if service is None or (service.status == "empty" and not symptom.is_remote):
+        finding = destinations.broken_route(
+            symptom.evidence, symptom.source, symptom.target, of_all_requests=False
+        )
+        if finding is None:
+            finding = destinations.without_instances(symptom.evidence, symptom.target)
+            finding.suspects = any_of(finding.suspects, _of_routes_to(symptom))
+        return finding
+    elsewhere = [
+        each for each in symptom.evidence.services(service.mesh, service.name) if each.role == "service"
+    ]
+    if service.status in ("offline", "empty") or (
+        service.role == "multizone" and all(each.status in ("offline", "empty") for each in elsewhere)
+    ):
+        where = f" in zone {service.zone}" if symptom.is_remote else ""
+        return Finding(symptom.problem("no-healthy-endpoint", f"has no healthy endpoint{where}", ""))
+    if symptom.is_remote or service.role == "multizone":
+        return _taken_out(symptom) if service.role == "multizone" else _zone_unreachable(symptom)
+    return _empty_subset(symptom) or _taken_out(symptom)
+
+
+def _of_routes_to(symptom: Symptom) -> Suspects:
+    """Suspect the caller's routes that have the destination as a backend."""
+    of_caller = symptom.evidence.of_policies(ROUTE_KINDS, symptom.callers)
+    return lambda noted: (
+        of_caller(noted) and symptom.target.name in _strings(item_of(noted.versions[-1]).spec)
+    )
+
+
+def _empty_subset(symptom: Symptom) -> Finding | None:
+    """The subsets that the caller's routes and outbounds ask for, and that no serving instance is in."""
+    evidence, name = symptom.evidence, symptom.target.name
+    subsets: list[tuple[Resource, Mapping[str, str]]] = [
+        (route, ref["tags"])
+        for route, rule in destinations.route_rules(evidence, symptom.source, symptom.target)
+        for ref in destinations.backends_of(rule)
+        if ref.get("name") == name and ref.get("tags")
+    ]
+    for caller in symptom.callers[:1]:
+        subsets += [(caller, each.tags) for each in caller.spec.networking.outbound if each.service == name]
+    serving = [set(each.tags) for each in evidence.instances(symptom.service) if each.serves(name)]
+    if version := symptom.failure.version:
+        subsets += [
+            (each, {"version": version}) for each in evidence.policies("MeshHTTPRoute", symptom.callers)[:1]
+        ]
+    for author, tags in subsets:
+        wanted = sorted(f"{tag}={value}" for tag, value in tags.items() if tag != SERVICE_TAG)
+        if wanted and not any(each.issuperset(wanted) for each in serving):
+            present = sorted(
+                {tag for each in serving for tag in each if tag.partition("=")[0] in tags}
+                - {f"{SERVICE_TAG}={name}"}
+            )
+            message = f"has no instance with {', '.join(wanted)}, to which {named(author)} sends calls"
+            detail = f"its instances have {', '.join(present) or 'no such tag'}"
+            suspects = any_of(
+                of_resources(author.key), of_service(symptom.target.mesh, name, "left", "updated")
+            )
+            return Finding(
+                symptom.problem("empty-subset", message, detail), suspects, True, covers={author.key}
+            )
+    return None
+
+
+def _taken_out(symptom: Symptom) -> Finding | None:
+    """The instances are ready, but the caller's proxy has judged them itself."""
+    for kind, path, code, message in (
+        (
+            "MeshHealthCheck",
+            "",
+            "health-checks-failing",
+            "has no instance that passes the health check of {}",
+        ),
+        (
+            "MeshCircuitBreaker",
+            "outlierDetection",
+            "instances-ejected",
+            "had all its instances ejected by {}",
+        ),
+    ):
+        if setting := symptom.evidence.setting(kind, path, symptom.source, symptom.target):
+            finding = symptom.by_policy(code, message, setting, kind)
+            finding.suspects = any_of(finding.suspects, symptom.of_servers)
+            finding.is_configured, finding.is_inferred = False, True
+            return finding
+    return None
+
+
+# --- the call did not reach the instance -----------------------------------------------------------
+
+
+def _connection_failed(symptom: Symptom) -> Finding | None:
+    if symptom.failure.via == "ZoneEgress" or symptom.is_external:
+        return _egress_down(symptom) or _unreachable_outside(symptom)
+    if symptom.is_remote:
+        return _zone_unreachable(symptom)
+    if not symptom.servers:
+        return None
+    message = "has instances that their callers cannot connect to"
+    return Finding(
+        symptom.problem("instance-unreachable", message, of_instance=True), symptom.of_servers, False, True
+    )
+
+
+def _zone_unreachable(symptom: Symptom) -> Finding:
+    if finding := _egress_down(symptom):
+        return finding
+    message = f"cannot be reached through the ingress of zone {symptom.zone}"
+    problem = symptom.problem("zone-unreachable", message)
+    return Finding(
+        problem, lambda noted: noted.change.type == "ZoneIngress" and noted.versions[-1].zone == symptom.zone
+    )
+
+
+def _egress_down(symptom: Symptom) -> Finding | None:
+    """The call needs an egress of the caller's zone, and reaches none."""
+    evidence, failure = symptom.evidence, symptom.failure
+    egresses = evidence.zone_proxies("egress", symptom.source.mesh, evidence.zone)
+    is_dialled = failure.via == "ZoneEgress" and failure.seen_by == CALLER
+    resource = symptom.service and evidence.view.get(
+        symptom.service.type, symptom.target.mesh, symptom.service.resource
+    )
+    mesh = evidence.view.get("Mesh", "", symptom.source.mesh)
+    is_needed = bool(mesh and mesh.spec.routing and mesh.spec.routing.zone_egress)
+    if symptom.is_external:
+        is_needed = bool(
+            resource
+            and not any("direct" in label and value == "true" for label, value in resource.labels.items())
+        )
+    is_gone = (
+        failure.reason == Reason.NO_ENDPOINTS
+        and is_needed
+        and all(each.status == "offline" for each in egresses)
+    )
+    if not egresses or not (is_dialled or is_gone):
+        return None
+    subject = "Zone", "", evidence.zone, evidence.zone
+    names = tuple(each.name for each in egresses if each.status == "offline") or (failure.instance,)
+    problem = diagnostic(
+        "egress-down", subject, "has an egress that cannot be reached", describe(failure), "", names
+    )
+    return Finding(
+        problem, of_resources(*(evidence.resource(each).key for each in egresses)), is_configured=True
+    )
+
+
+def _endpoints(symptom: Symptom) -> list[tuple[str, int]]:
+    service = symptom.service
+    resource = symptom.evidence.view.get(service.type, service.mesh, service.resource) if service else None
+    return [
+        (each.address, each.port) for each in getattr(resource and resource.spec, "endpoints", None) or ()
+    ]
+
+
+def _unreachable_outside(symptom: Symptom) -> Finding | None:
+    if not symptom.is_external:
+        return None
+    if symptom.target.kind == PASSTHROUGH:
+        return Finding(symptom.problem("external-unreachable", "cannot reach an address outside the mesh"))
+    where = ", ".join(f"{address}:{port}" for address, port in _endpoints(symptom)[:3])
+    return Finding(
+        symptom.problem("external-unreachable", f"cannot be reached at {where}"), symptom.of_servers
+    )
+
+
+def _unresolved_name(symptom: Symptom) -> Finding | None:
+    names = [address for address, _ in _endpoints(symptom) if not _is_address(address)]
+    if symptom.failure.reason != Reason.NAME_NOT_RESOLVED and not names:
+        return None
+    name = ", ".join(names[:3]) or symptom.failure.address
+    verb = "calls" if symptom.target.kind == PASSTHROUGH else "has"
+    problem = symptom.problem("name-not-resolved", f"{verb} a host name that does not resolve", name)
+    return Finding(problem, symptom.of_servers)
+
+
+def _is_address(text: str) -> bool:
+    try:
+        return bool(ipaddress.ip_address(text))
+    except ValueError:
+        return text.startswith("unix:")
+
+
+def _no_route(symptom: Symptom) -> Finding:
+    evidence = symptom.evidence
+    if finding := destinations.broken_route(evidence, symptom.source, symptom.target, of_all_requests=False):
+        return finding
+    suspects = evidence.of_policies(ROUTE_KINDS, symptom.callers)
+    if symptom.target.kind != UNROUTED:
+        suspects = _of_routes_to(symptom)
+    if symptom.failure.reason == Reason.UNKNOWN_DESTINATION:
+        message = "has a route to a backend that does not exist"
+        return Finding(symptom.problem("route-without-backend", message), suspects, is_configured=True)
+    return Finding(symptom.problem("no-route", "receives requests that match no route", ""), suspects)
+
+
+# --- TLS and permissions ---------------------------------------------------------------------------
+
+
+def _denied(symptom: Symptom) -> Finding:
+    evidence, mesh = symptom.evidence, symptom.target.mesh
+    if denies_everything(mesh, evidence.view):
+        return Finding(diagnostic("traffic-denied", ("Mesh", mesh, mesh, ""), "denies all requests"))
+    policies = evidence.policies(PERMISSION, symptom.servers)
+    caller = (
+        symptom.source.name if symptom.target.kind != INBOUND else symptom.failure.peer.rpartition("/")[2]
+    )
+    detail, covers = describe(symptom.failure), set[ResourceKey]()
+    for policy in () if symptom.failure.policy else policies:
+        words = {
+            each.rpartition("/")[2]
+            for each in _strings(item_of(policy).spec.get("from") or item_of(policy).spec.get("rules"))
+        }
+        typos = (
+            word
+            for word in sorted(words)
+            if not evidence.services(mesh, word) and did_you_mean(word, [caller])
+        )
+        if typo := next(typos, ""):
+            detail += f"; {named(policy)} names {typo}{did_you_mean(typo, [caller])}"
+            covers.add(policy.key)
+    suspects = evidence.of_policies([PERMISSION], symptom.servers or symptom.callers)
+    return Finding(
+        symptom.problem("permission-denied", "is denying calls", detail), suspects, True, covers=covers
+    )
+
+
+def _strings(value: object) -> Iterator[str]:
+    if isinstance(value, str):
+        yield value
+    elif isinstance(value, Mapping | list):
+        for each in value.values() if isinstance(value, Mapping) else value:
+            yield from _strings(each)
+
+
+def _of_tls(symptom: Symptom) -> Suspects:
+    mesh = symptom.target.mesh
+    return any_of(
+        of_resources(ResourceKey("Mesh", "", mesh)),
+        lambda noted: noted.change.mesh == mesh and noted.change.type in _IDENTITY_KINDS,
+        symptom.evidence.of_policies(["MeshTLS"], [*symptom.callers[:1], *symptom.servers[:1]]),
+    )
+
+
+def _tls(code: str, message: str) -> Callable[[Symptom], Finding]:
+    def rule(symptom: Symptom) -> Finding:
+        suspects = symptom.of_servers if symptom.is_external else _of_tls(symptom)
+        return Finding(
+            symptom.problem(code, message, of_instance=True), suspects, code != "clients-turned-away"
+        )
+
+    return rule
+
+
+# --- the instance, or a policy, failed the call ----------------------------------------------------
+
+
+def _of_instance(code: str, message: str) -> Callable[[Symptom], Finding | None]:
+    def rule(symptom: Symptom) -> Finding | None:
+        if code == "application-unreachable" and symptom.is_external:
+            return _unreachable_outside(symptom)
+        # Only the destination's proxy knows whether a response was the application's. Its report is yet to come.
+        is_unconfirmed = symptom.failure.seen_by == CALLER and code != "wrong-protocol"
+        if is_unconfirmed and any(_reports_reasons(symptom.evidence, each) for each in symptom.servers):
+            return None
+        return Finding(symptom.problem(code, message, of_instance=True), symptom.of_servers)
+
+    return rule
+
+
+def _reports_reasons(evidence: Evidence, dataplane: Resource) -> bool:
+    return (
+        not evidence.traffic.is_silent(dataplane.key) and evidence.traffic.reporting[dataplane.key].detailed
+    )
+
+
+def _timeout(symptom: Symptom) -> Finding:
+    limits = (
+        symptom.setting("MeshTimeout", "http.requestTimeout"),
+        symptom.setting("MeshRetry", "http.perTryTimeout"),
+    )
+    setting = min(
+        (each for each in limits if each and parse_s(each.value)),
+        key=lambda each: parse_s(each.value),
+        default=None,
+    )
+    if setting is None:
+        message = f"does not respond within the timeout of {_DEFAULT_TIMEOUT}"
+        return Finding(symptom.problem("slow-application", message, ""), symptom.of_servers)
+    limit_s, age_s = parse_s(setting.value), symptom.values.errors_since - setting.policy.modified_ms / 1000
+    usual = symptom.evidence.usual.get((symptom.source, symptom.target))
+    was_faster = usual is not None and (usual.percentile_ms(0.1) or limit_s * 1000) < limit_s * 500
+    is_new = age_s < symptom.evidence.lag_s or (age_s < RECENT_POLICY_S and not was_faster)
+    if is_new or (limit_s < 1 and not was_faster):
+        message = f"needs longer than the timeout of {setting.value} that {named(setting.policy)} allows"
+        return Finding(
+            symptom.problem("timeout-too-short", message, ""), of_resources(setting.policy.key), True
+        )
+    message = f"does not respond within the timeout of {setting.value} of {named(setting.policy)}"
+    return Finding(symptom.problem("slow-application", message, ""), symptom.of_servers)
+
+
+def _cancelled(symptom: Symptom) -> Finding:
+    message = "does not respond before its callers give up"
+    return Finding(symptom.problem("slow-application", message, ""), symptom.of_servers)
+
+
+def _policy(code: str, message: str, kind: str, path: str = "") -> Callable[[Symptom], Finding]:
+    return lambda symptom: symptom.by_policy(code, message, symptom.setting(kind, path), kind)
+
+
+def _passthrough_blocked(symptom: Symptom) -> Finding:
+    policies = symptom.evidence.policies("MeshPassthrough", symptom.callers)
+    message = f"calls addresses outside the mesh that {named(policies[0]) if policies else 'the Mesh'} does not allow"
+    suspects = symptom.evidence.of_policies(["MeshPassthrough"], symptom.callers)
+    suspects = any_of(
+        suspects, of_resources(ResourceKey("Mesh", "", "" if policies else symptom.source.mesh))
+    )
+    return Finding(symptom.problem("passthrough-blocked", message), suspects, is_configured=True)
+
+
+_UNREACHABLE = _of_instance(
+    "application-unreachable", "has instances whose application does not accept connections"
+)
+_UNTRUSTED = _tls("certificate-rejected", "cannot be called, because a certificate is rejected")
+_MISMATCH = _tls("tls-mismatch", "cannot be called, because the two ends do not agree on TLS")
+_RULES: Mapping[str, Callable[[Symptom], Finding | None]] = {
+    Reason.NO_ENDPOINTS: _no_endpoints,
+    Reason.NO_ROUTE: _no_route,
+    Reason.UNKNOWN_DESTINATION: _no_route,
+    Reason.NAME_NOT_RESOLVED: _unresolved_name,
+    Reason.PASSTHROUGH_BLOCKED: _passthrough_blocked,
+    Reason.CIRCUIT_OPEN: _policy(
+        "circuit-breaker-open",
+        "gets more calls at once than {} allows",
+        "MeshCircuitBreaker",
+        "connectionLimits",
+    ),
+    Reason.TIMEOUT: _timeout,
+    Reason.CANCELLED: _cancelled,
+    Reason.CONNECTION_REFUSED: _connection_failed,
+    Reason.CONNECTION_FAILED: _connection_failed,
+    Reason.PROTOCOL_ERROR: _of_instance(
+        "wrong-protocol", "does not speak the protocol that is declared for it"
+    ),
+    Reason.CALLER_NOT_TRUSTED: _UNTRUSTED,
+    Reason.SERVER_NOT_TRUSTED: _UNTRUSTED,
+    Reason.WRONG_IDENTITY: _UNTRUSTED,
+    Reason.CERTIFICATE_EXPIRED: _UNTRUSTED,
+    Reason.CALLER_WITHOUT_MTLS: _tls(
+        "clients-turned-away", "is rejecting clients without a mesh certificate"
+    ),
+    Reason.SERVER_WITHOUT_TLS: _MISMATCH,
+    Reason.TLS_FAILED: _MISMATCH,
+    Reason.DENIED: _denied,
+    Reason.RATE_LIMITED: _policy("rate-limited", "rejects calls over the limit of {}", "MeshRateLimit"),
+    Reason.FAULT_INJECTED: _policy("fault-injected", "has calls aborted by {}", "MeshFaultInjection"),
+    Reason.APPLICATION_REFUSED: _UNREACHABLE,
+    Reason.APPLICATION_UNREACHABLE: _UNREACHABLE,
+    Reason.APPLICATION_CLOSED: _of_instance("application-resets", "closes connections without a response"),
+    Reason.APPLICATION_ERROR: _of_instance("application-errors", "responds with server errors"),
+    Reason.GRPC_ERROR: _of_instance("grpc-errors", "responds with gRPC errors"),
+}

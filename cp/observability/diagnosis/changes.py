@@ -1,0 +1,76 @@
+"""The changes with which a problem may have begun: writes of resources, and proxies that joined or left. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Literal, NamedTuple
+
+from cp.runtime.provenance import ACTOR
+from cp.runtime.view.history import Entry
+from mesh.documents.codec import rfc3339
+from mesh.health.diagnostic import Change
+from mesh.proxies.types import INSIGHT_OF_KIND
+from mesh.registry import KINDS
+from mesh.resource import Resource, ResourceKey
+from mesh.view import View
+
+Action = Literal["created", "updated", "deleted", "joined", "left"]
+_PROXY_OF_INSIGHT = {insight: kind for kind, insight in INSIGHT_OF_KIND.items()}
+_KINDS = frozenset(
+    {kind.name for kind in KINDS.values() if kind.is_policy}
+    | {"Mesh", "MeshService", "MeshExternalService", "MeshMultiZoneService", "MeshGateway", "MeshIdentity"}
+    | {"MeshTrust", *INSIGHT_OF_KIND}
+)
+
+
+class Noted(NamedTuple):
+    """A change at `time_s` (Unix seconds). versions: of the resource before and after it, as far as they exist."""
+
+    change: Change
+    time_s: float
+    versions: tuple[Resource, ...]
+
+    @property
+    def key(self) -> ResourceKey:
+        return ResourceKey(self.change.type, self.change.mesh, self.change.name)
+
+
+def changes_in(before: View, entry: Entry, *, is_undoable: bool = True) -> Iterator[Noted]:
+    """Yield the changes of one commit that can affect calls. before: the view before it."""
+    for event in entry.commit.events:
+        key = ResourceKey(*event.key)
+        if key.kind not in _KINDS and key.kind not in _PROXY_OF_INSIGHT:
+            continue
+        old, new = before.get(*key), entry.view.get(*key)
+        is_by_user = event.actor != ACTOR and not event.actor.startswith("proxy ")
+        if key.kind in _PROXY_OF_INSIGHT:
+            key, is_by_user = key._replace(kind=_PROXY_OF_INSIGHT[key.kind]), False
+            action = _transition(old, new)
+            old, new = None, entry.view.get(*key)
+        elif key.kind == "MeshService" and not is_by_user:
+            continue  # it follows from a change of its Dataplanes
+        else:
+            action = _action(key.kind, old, new)
+        if action is not None and (versions := tuple(each for each in (old, new) if each is not None)):
+            time = rfc3339(entry.time_ms)
+            change = Change(entry.commit.index, time, action, *key, event.actor, is_by_user and is_undoable)
+            yield Noted(change, entry.time_ms / 1000, versions)
+
+
+def _action(kind: str, old: Resource | None, new: Resource | None) -> Action | None:
+    if old is not None and new is not None:
+        return "updated" if (old.spec, old.labels) != (new.spec, new.labels) else None
+    if kind in INSIGHT_OF_KIND:
+        return "left" if new is None else "joined"
+    return "deleted" if new is None else "created"
+
+
+def _transition(old: Resource | None, new: Resource | None) -> Action | None:
+    """A proxy has joined once it takes traffic, which may be long after its Dataplane was written."""
+    was_serving, is_serving = _is_serving(old), _is_serving(new)
+    return None if was_serving == is_serving else "joined" if is_serving else "left"
+
+
+def _is_serving(insight: Resource | None) -> bool:
+    streams = insight.spec.subscriptions if insight is not None else ()
+    return any(each.connect_time and not each.disconnect_time and not each.state for each in streams)

@@ -1,0 +1,242 @@
+"""Outbounds and routes that lead nowhere. They have no listener, so no Envoy counts a failure. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from cp.observability.diagnosis.evidence import (
+    Call,
+    Evidence,
+    Finding,
+    Rates,
+    any_of,
+    named,
+    of_resources,
+    of_service,
+    service_name,
+)
+from cp.observability.traffic.edges import TAGGED, Edge, Source, Target
+from mesh.health.diagnostic import diagnostic
+from mesh.health.services import service_name as name_of_resource
+from mesh.kinds.proxies.dataplane_networking import Outbound
+from mesh.policy.matching.destination import resolve_backend
+from mesh.policy.matching.proxy import item_of
+from mesh.proxies.external_access import stand_in
+from mesh.proxies.layout import destinations_of, ports_of
+from mesh.reader import Reader
+from mesh.registry import ROUTE_KINDS
+from mesh.resource import DISPLAY_NAME, MESH, Resource
+from xds.envoy.resources.backends import may_be_tag
+from xds.model.routes import CATCH_ALL
+
+Json = Mapping[str, Any]
+# Without a declared outbound, nothing shows that a service that is gone is still wanted. It counts as wanted for
+# WANTED_S if it was called in the last CALLED_S of its life.
+CALLED_S, WANTED_S = 60.0, 900.0
+
+
+def dead_ends(evidence: Evidence) -> Iterator[Finding]:
+    """Yield a finding for each caller whose destination, or whose route's backend, does not exist."""
+    seen = {edge: values.last_seen for edge, values in evidence.traffic.calls()}
+    called = {(target.mesh, service_name(target)) for _, target in seen}
+    edges: dict[Edge, None] = dict.fromkeys(seen)
+    for (source, _), (dataplane, outbound) in _declared(evidence).items():
+        target, fault = _resolve(evidence, dataplane, outbound)
+        if not fault:
+            edges[source, target] = None
+        elif (target.mesh, target.name) in called and evidence.service(target) is None:
+            yield _uncounted(without_instances(evidence, target), source, target)
+        elif evidence.zone:  # Global does not know all that a name can mean in a zone of Kuma
+            subject = "Service", source.mesh, source.name, target.zone
+            message = f"has an outbound at port {outbound.port} that leads nowhere"
+            problem = diagnostic(
+                "unknown-destination", subject, message, fault, source.name, (dataplane.display_name,)
+            )
+            suspects = any_of(
+                of_resources(dataplane.key), of_service(target.mesh, target.name, "left", "deleted")
+            )
+            yield _uncounted(
+                Finding(problem, suspects, is_configured=True, covers={dataplane.key}), source, target
+            )
+    for (source, target), last_seen in seen.items():
+        if evidence.service(target) is None and _is_still_wanted(evidence, source, target, last_seen):
+            yield _uncounted(without_instances(evidence, target), source, target)
+    suspected = _routes_with_missing_backends(evidence)
+    for source, target in edges if suspected else ():
+        is_suspected = not suspected[source.mesh].isdisjoint((target.name, ""))
+        if is_suspected and (finding := broken_route(evidence, source, target, of_all_requests=True)):
+            yield _uncounted(finding, source, target)
+
+
+def _uncounted(finding: Finding, source: Source, target: Target) -> Finding:
+    finding.is_counted = False
+    finding.calls[Call(source.name, source.mesh, service_name(target), target.mesh)] = Rates()
+    return finding
+
+
+def without_instances(evidence: Evidence, target: Target) -> Finding:
+    """Return the finding for a destination that has no Dataplane, or does not exist any more."""
+    name, service = service_name(target), evidence.service(target)
+    resource = evidence.view.get(service.type, service.mesh, service.resource) if service else None
+    detail = ""
+    if resource is not None and resource.kind == "MeshService":
+        selector = resource.spec.selector
+        labels = (
+            selector.dataplane_labels.match_labels if selector.dataplane_labels else selector.dataplane_tags
+        )
+        detail = f"no Dataplane has {_pairs(labels)}" if labels else ""
+    subject = "Service", target.mesh, name, target.zone or evidence.zone
+    problem = diagnostic("no-instances", subject, "is called, but has no instances", detail, name)
+    return Finding(problem, of_service(target.mesh, target.name), is_configured=True)
+
+
+def _is_still_wanted(evidence: Evidence, source: Source, target: Target, last_seen: float) -> bool:
+    """Whether a caller with redirected traffic was using a service until it vanished, a short time ago."""
+    callers = evidence.callers(source)
+    if all(
+        each.spec.networking.outbound and not each.spec.networking.transparent_proxying for each in callers
+    ):
+        return False
+    has_left = of_service(target.mesh, target.name, "left", "deleted")
+    left_s = next((each.time_s for each in reversed(evidence.changes) if has_left(each)), last_seen)
+    return last_seen >= left_s - CALLED_S and evidence.traffic.now < last_seen + WANTED_S
+
+
+def _declared(evidence: Evidence) -> dict[tuple[Source, str], tuple[Resource, Outbound]]:
+    """The outbounds of connected proxies; equal ones of one service once."""
+    outbounds = {}
+    for key, proxy in evidence.topology.proxies.items():
+        if key.kind == "Dataplane" and proxy.status != "offline":
+            dataplane = evidence.resource(proxy)
+            for each in dataplane.spec.networking.outbound if dataplane.spec.networking else ():
+                if (each.tags or {}).get(MESH, key.mesh) == key.mesh:
+                    outbounds[
+                        Source(key.mesh, proxy.caller), repr((proxy.zone, each.backend_ref or each.tags))
+                    ] = dataplane, each
+    return outbounds
+
+
+def _resolve(evidence: Evidence, dataplane: Resource, outbound: Outbound) -> tuple[Target, str]:
+    """The destination of an outbound, and why it cannot be called; "" if it can."""
+    mesh, ref, zone = dataplane.mesh, outbound.backend_ref, evidence.zone or dataplane.zone
+    if ref is None:
+        name = outbound.service
+        exists = evidence.services(mesh, name) or stand_in(evidence.view, mesh, zone, name)
+        exists = exists or evidence.view.lookup("dataplane_by_service", mesh, name)
+        fault = "" if exists else f"there is no service {name}{evidence.did_you_mean(mesh, name)}"
+        return Target(TAGGED, mesh, name, zone=zone), fault
+    name, services = (
+        ref.name or (ref.labels or {}).get(DISPLAY_NAME, ""),
+        destinations_of(evidence.view, dataplane, ref),
+    )
+    fault = _fault(
+        evidence, mesh, {"kind": ref.kind, "name": ref.name, "labels": ref.labels, "port": ref.port}, services
+    )
+    if not services:
+        return Target(ref.kind, mesh, name, zone=zone), fault
+    first = services[0]
+    return Target(ref.kind, mesh, first.display_name, first.namespace, ref.port or 0, first.zone), fault
+
+
+def _fault(evidence: Evidence, mesh: str, ref: Json, services: Sequence[Resource]) -> str:
+    """Why a reference does not lead to one of the services that it names; "" if it does."""
+    kind, labels, name = ref["kind"], ref.get("labels") or {}, _name_in(ref)
+    if not services:
+        if kind == "MeshService" and any(not each.type for each in evidence.services(mesh, name)):
+            return f"there is no MeshService {name}, only a service with that tag, which is referred to without a port"
+        what = f"with the labels {_pairs(labels)}" if labels else name
+        return f"there is no {kind} {what}{evidence.did_you_mean(mesh, name)}"
+    ports = sorted({port.port for service in services for port in ports_of(service)})
+    if ports and (not ref.get("port") or ref["port"] in ports):
+        return ""
+    others = ", ".join(map(str, ports)) or "none"
+    return f"{kind} {name_of_resource(services[0])} has no port {ref.get('port')}, only {others}"
+
+
+# --- routes ----------------------------------------------------------------------------------------
+
+
+def route_rules(evidence: Evidence, source: Source, target: Target) -> Iterator[tuple[Resource, Json]]:
+    """Yield the rules of routes that are in force for a call, each with a route that has its backends."""
+    for kind in sorted(ROUTE_KINDS):
+        setting = evidence.setting(kind, "", source, target)
+        if setting is None or not isinstance(setting.value, list):
+            continue
+        # The rules of TCP routes are merged into one list of backends.
+        rules = setting.value if kind == "MeshHTTPRoute" else [{"default": {"backendRefs": setting.value}}]
+        routes = evidence.policies(kind, evidence.callers(source))
+        for rule in (each for each in rules if isinstance(each, Mapping)):
+            authors = (each for each in routes if backends_of(rule) in map(backends_of, _rules(each)))
+            yield next(authors, setting.policy), rule
+
+
+def broken_route(
+    evidence: Evidence, source: Source, target: Target, *, of_all_requests: bool
+) -> Finding | None:
+    """Return the finding for a rule of a call's routes that has no existing backend.
+
+    of_all_requests: only if the rule matches all requests. Those that another rule matches may be served without it.
+    """
+    for route, rule in route_rules(evidence, source, target):
+        is_relevant = not of_all_requests or (rule.get("matches") or list(CATCH_ALL)) == list(CATCH_ALL)
+        if is_relevant and (fault := _missing_backends(evidence, route, rule)):
+            name = service_name(target)
+            subject = "Service", target.mesh, name, target.zone or evidence.zone
+            message = f"cannot be called: {named(route)} sends its calls to a backend that does not exist"
+            problem = diagnostic("route-without-backend", subject, message, fault, name)
+            return Finding(problem, of_resources(route.key), is_configured=True, covers={route.key})
+    return None
+
+
+def routed_to(reader: Reader, mesh: str, service: str) -> set[str]:
+    """Return the names of the backends to which routes send the calls of a service. mesh: "" for all."""
+    routes = (each for kind in ROUTE_KINDS for each in reader.list(kind) if mesh in ("", each.mesh))
+    entries = (entry for route in routes for entry in item_of(route).spec.get("to") or ())
+    rules = (
+        rule for each in entries if _name_in(each["targetRef"]) == service for rule in each.get("rules") or ()
+    )
+    return {_name_in(ref) for rule in rules for ref in backends_of(rule)}
+
+
+def _name_in(ref: Json) -> str:
+    return str(ref.get("name") or (ref.get("labels") or {}).get(DISPLAY_NAME, ""))
+
+
+def backends_of(rule: Json) -> list[Json]:
+    """Return the backends of a route's rule that get a share of its calls."""
+    return [each for each in (rule.get("default") or {}).get("backendRefs") or () if each.get("weight", 1)]
+
+
+def _rules(route: Resource) -> Iterator[Json]:
+    return (rule for entry in item_of(route).spec.get("to") or () for rule in entry.get("rules") or ())
+
+
+def _routes_with_missing_backends(evidence: Evidence) -> Mapping[str, set[str]]:
+    """By mesh: the names of the destinations of such routes; "" stands for any."""
+    suspected: dict[str, set[str]] = defaultdict(set)
+    for route in (each for kind in ROUTE_KINDS for each in evidence.view.list(kind)):
+        for entry in item_of(route).spec.get("to") or ():
+            if any(_missing_backends(evidence, route, rule) for rule in entry.get("rules") or ()):
+                suspected[route.mesh].add(_name_in(entry["targetRef"]))
+    return suspected
+
+
+def _missing_backends(evidence: Evidence, route: Resource, rule: Json) -> str:
+    """Why no backend of a rule exists; "" if one does, because that gets the share of the others."""
+    faults = []
+    for ref in backends_of(rule):
+        name = ref.get("name") or ""
+        if ref["kind"] == "MeshServiceSubset" or (may_be_tag(ref) and evidence.services(route.mesh, name)):
+            return ""
+        candidates = resolve_backend(
+            evidence.view, item_of(route).meta, {**ref, "sectionName": ""}, evidence.zone
+        )
+        services = [service for each in candidates if (service := evidence.view.get(*each.meta.key))]
+        faults.append(_fault(evidence, route.mesh, ref, services))
+    return faults[0] if faults and all(faults) else ""
+
+
+def _pairs(labels: Mapping[str, str]) -> str:
+    return ", ".join(f"{name}={value}" for name, value in sorted(labels.items()))

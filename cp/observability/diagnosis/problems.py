@@ -1,0 +1,308 @@
+"""The list of problems: one for each root cause, with the calls that it makes fail and the change that began it. Pure.
+
+failures and slow calls --causes.py--.
+dead ends (destinations.py) ----------+--> equal causes are merged --> effects are folded into their causes
+problems of the state (mesh/health) --'                                --> severity, time and change
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import takewhile
+
+from msgspec.structs import replace
+
+from cp.observability.diagnosis import state
+from cp.observability.diagnosis.causes import Symptom, cause_of
+from cp.observability.diagnosis.changes import Noted
+from cp.observability.diagnosis.destinations import dead_ends
+from cp.observability.diagnosis.evidence import Call, Evidence, Finding, Rates, any_of, service_name
+from cp.observability.traffic.coverage import format_names
+from cp.observability.traffic.edges import INBOUND, Edge, Values, timestamp
+from cp.observability.traffic.failures import Failure, Reason
+from cp.observability.traffic.summary import Summary
+from mesh.health.diagnostic import Diagnostic, FailingCall, Severity, by_urgency
+from mesh.registry import KINDS
+
+# Shares of the calls between two services. A single failure says little about its share.
+ERROR_SHARE, SINGLE_ERROR_SHARE, WARNING_SHARE = 0.01, 0.2, 0.001
+# Of attempts that were retried: users notice only the delay, but the next failure has nothing to hide behind.
+RETRIED_ERROR_SHARE, RETRIED_WARNING_SHARE = 0.2, 0.05
+# Clients cancel some requests in any mesh.
+CANCELLED_SHARE = 0.25
+# A quantile of the latency is a problem above SLOW_MS and SLOW_FACTOR times that of the last hour. By quantile:
+# how many requests it takes to tell.
+SLOW_MS, SLOW_FACTOR, SLOW_QUANTILES = 500.0, 5.0, {0.1: 5, 0.75: 40}
+# A service's failures are put down to those of its own calls, if these are at least this share of them.
+EXPLAINED_SHARE = 0.5
+CALLS_MAX, INSTANCES_MAX, DETAILS_MAX, FAILURES_PER_EDGE_MAX = 20, 10, 3, 20
+# What an application does when a call of its own fails or takes long.
+_PASSED_ON = ("application-errors", "grpc-errors", "application-resets", "slow-application", "calls-failing")
+
+
+def diagnose(evidence: Evidence, of_state: Iterable[Diagnostic]) -> list[Diagnostic]:
+    """Return all problems, the most urgent first. of_state: those that follow from the log alone."""
+    counted = _merged([*_failures(evidence), *_slow_calls(evidence)])
+    findings = _merged([*state.findings(evidence, of_state), *dead_ends(evidence), *counted])
+    findings = _fold_chains(evidence, state.fold(evidence, findings))
+    problems = [problem for each in findings if (problem := _problem(evidence, each))]
+    return by_urgency([*_by_change(problems), *state.silence(evidence)])
+
+
+def needs_usual_latency(traffic: Summary) -> bool:
+    """Return whether a diagnosis of this traffic compares its latencies with those of the last hour."""
+    return any(
+        (values.percentile_ms(max(SLOW_QUANTILES)) or 0) > SLOW_MS
+        or any(failure.reason == Reason.TIMEOUT for failure, _ in values.failures)
+        for values in traffic.edges.values()
+    )
+
+
+# --- what the counts show --------------------------------------------------------------------------
+
+
+def _failures(evidence: Evidence) -> Iterator[Finding]:
+    """The causes of what callers count. Those of what destinations count, if no caller in this zone accounts for it."""
+    totals: dict[Call, float] = defaultdict(float)
+    for edge, values in evidence.traffic.outbounds():
+        totals[_call(edge)] += values.rate
+    failing = set()
+    for edge, values in evidence.traffic.outbounds():
+        if values.failures or values.retried:
+            failing.add(edge[1].addressed())
+            yield from _of_edge(evidence, edge, values, totals[_call(edge)])
+    for edge, values in evidence.traffic.inbounds():
+        if values.failures:
+            only = "" if failing.isdisjoint(values.serves) else Reason.CALLER_WITHOUT_MTLS
+            yield from _of_edge(evidence, edge, values, max(values.rate, values.error_rate), only)
+
+
+def _of_edge(
+    evidence: Evidence, edge: Edge, values: Values, total: float, only: str = ""
+) -> Iterator[Finding]:
+    """total: the rate of all calls between the two services. only: the one reason that is of interest, if any."""
+    if values.last_seen - values.last_error >= evidence.lag_s and values.last_error:
+        return  # all callers have since reported calls, and no failure
+    shares = [(each, Rates(total, rate, 0.0)) for each, rate in values.failures[:FAILURES_PER_EDGE_MAX]]
+    shares += [(each, Rates(total, 0.0, rate)) for each, rate in values.retried[:FAILURES_PER_EDGE_MAX]]
+    for failure, rates in shares:
+        is_usual = failure.reason == Reason.CANCELLED and rates.failed < total * CANCELLED_SHARE
+        if only in ("", failure.reason) and not is_usual:
+            finding = cause_of(Symptom(evidence, *edge, values, failure))
+            finding.calls[_call(edge)] = rates
+            finding.since, finding.by = values.errors_since, values.errors_by or values.last_error
+            # Calls that never succeeded say nothing about when their cause began.
+            finding.is_configured |= values.first_seen >= values.errors_since
+            if failure.reason == Reason.CALLER_WITHOUT_MTLS and values.last_error <= values.errors_by:
+                finding.problem = replace(
+                    finding.problem, severity="warning"
+                )  # so far, it may be a port scan
+            yield finding
+
+
+def _slow_calls(evidence: Evidence) -> Iterator[Finding]:
+    for edge, values in evidence.traffic.calls() if evidence.usual else ():
+        usual = evidence.usual.get(edge)
+        for quantile, count_min in SLOW_QUANTILES.items() if usual and edge[1].protocol == "http" else ():
+            now_ms, usual_ms = (
+                values.percentile_ms(quantile) or 0.0,
+                (usual and usual.percentile_ms(quantile)) or 0.0,
+            )
+            if (
+                now_ms > max(SLOW_MS, SLOW_FACTOR * usual_ms)
+                and sum(values.buckets) * evidence.window_s >= count_min
+            ):
+                symptom = Symptom(evidence, *edge, values, Failure(Reason.UNKNOWN))
+                detail = f"p{quantile * 100:.0f} of the latency is {now_ms:,.0f} ms; usually it is {usual_ms:,.0f} ms"
+                problem = symptom.problem("slow-application", "responds much more slowly than usual", detail)
+                finding = Finding(replace(problem, severity="warning"), symptom.of_servers, is_counted=False)
+                finding.since, finding.by = evidence.traffic.now - evidence.window_s, evidence.traffic.now
+                if delay := symptom.evidence.inbound_setting("MeshFaultInjection", "", symptom.servers):
+                    delayed = symptom.by_policy(
+                        "fault-injected", "has calls delayed by {}", delay, delay.policy.kind
+                    )
+                    finding.problem = replace(delayed.problem, severity="warning", detail=detail)
+                    finding.suspects, finding.is_configured = delayed.suspects, True
+                finding.calls[_call(edge)] = Rates(values.rate)
+                yield finding
+                break
+
+
+def _call(edge: Edge) -> Call:
+    source, target = edge
+    if target.kind == INBOUND:
+        return Call("", "", service_name(target), target.mesh)
+    return Call(source.name, source.mesh, service_name(target), target.mesh or source.mesh)
+
+
+# --- one problem for each cause --------------------------------------------------------------------
+
+
+def _merged(findings: Iterable[Finding]) -> list[Finding]:
+    """Merge the findings with the same code and subject; the first one provides the message."""
+    by_cause: dict[object, Finding] = {}
+    details: dict[object, dict[str, None]] = defaultdict(dict)
+    for finding in findings:
+        problem = finding.problem
+        is_of_calls = finding.calls or problem.code in ("no-healthy-endpoint", "traffic-denied")
+        key = (
+            (problem.code, problem.type, problem.mesh, problem.name, problem.zone) if is_of_calls else problem
+        )
+        details[key] |= dict.fromkeys(filter(None, [problem.detail]))
+        if (first := by_cause.setdefault(key, finding)) is not finding:
+            first.absorb(finding)
+            first.suspects, first.covers = (
+                any_of(first.suspects, finding.suspects),
+                first.covers | finding.covers,
+            )
+            instances = tuple(sorted({*first.problem.instances, *problem.instances}))
+            detail = "; ".join(list(details[key])[:DETAILS_MAX])
+            first.problem = replace(first.problem, instances=instances, detail=detail)
+    return list(by_cause.values())
+
+
+def _fold_chains(evidence: Evidence, findings: list[Finding]) -> list[Finding]:
+    """Fold the failures that a service only passes on into those of the calls that it makes."""
+    by_caller: dict[tuple[str, str], list[tuple[Finding, Rates]]] = defaultdict(list)
+    for finding in findings:
+        for call, rates in finding.calls.items():
+            by_caller[call.caller_mesh, call.caller].append((finding, rates))
+
+    def cause_of_effect(effect: Finding) -> Finding | None:
+        problem = effect.problem
+        if problem.code not in _PASSED_ON:
+            return None
+        names = {name for each in evidence.services(problem.mesh, problem.name) for name in each.callers}
+        failed = sum(rates.failed for rates in effect.calls.values())
+        candidates = [
+            (rates.failed, cause)
+            for name in sorted(names)
+            for cause, rates in by_caller.get((problem.mesh, name), ())
+            if cause is not effect and _explains(cause, rates, problem.code, failed)
+        ]
+        return max(candidates, key=lambda each: each[0], default=(0, None))[1]
+
+    causes = {id(each): cause_of_effect(each) for each in findings}
+    roots = []
+    for finding in findings:
+        root, passed = finding, set()
+        while (cause := causes[id(root)]) is not None and id(root) not in passed:
+            passed.add(id(root))
+            root = cause
+        if root is finding or causes[id(root)] is not None:  # in a circle, nobody is known to be innocent
+            roots.append(finding)
+        else:
+            root.add_calls(finding)
+    return roots
+
+
+def _explains(cause: Finding, rates: Rates, code: str, failed: float) -> bool:
+    """Whether what happens to a service's own calls accounts for its `failed` calls per second."""
+    if not rates.total:
+        return not cause.is_counted  # its calls have no listener
+    if code == "slow-application" and cause.problem.code in ("slow-application", "fault-injected"):
+        return True
+    return bool(rates.failed) and rates.failed >= failed * EXPLAINED_SHARE
+
+
+def _by_change(problems: Sequence[Diagnostic]) -> Iterator[Diagnostic]:
+    """Merge the problems of several services that one change of a policy began into one problem of that policy."""
+    groups: dict[object, list[Diagnostic]] = defaultdict(list)
+    for number, problem in enumerate(problems):
+        change = problem.change
+        is_shared = change and problem.service and (KINDS[change.type].is_policy or change.type == "Mesh")
+        groups[(problem.code, change) if is_shared else number].append(problem)
+    for first, *others in map(by_urgency, groups.values()):
+        if not others or first.change is None:
+            yield first
+            continue
+        group, services = [first, *others], {each.service for each in (first, *others)}
+        merged = replace(
+            first,
+            instances=tuple(sorted({name for each in group for name in each.instances}))[:INSTANCES_MAX],
+            calls=_worst([call for each in group for call in each.calls]),
+        )
+        yield (
+            merged
+            if len(services) == 1
+            else replace(
+                merged,
+                type=first.change.type,
+                name=first.change.name,
+                message=f"breaks {format_names(services)}; for example, {first.name} {first.message}",
+                service="",
+            )
+        )
+
+
+# --- severity, time and change ---------------------------------------------------------------------
+
+
+def _problem(evidence: Evidence, finding: Finding) -> Diagnostic | None:
+    """The problem of a finding; None if too few calls fail to speak of one."""
+    problem, measured = finding.problem, _severity(finding, evidence.window_s)
+    severity = problem.severity
+    if finding.is_counted:
+        if measured is None:
+            return None
+        severity = "warning" if severity == "warning" else measured
+        if finding.is_inferred and _is_settling(evidence, finding):
+            severity = "unknown"
+    elif measured == "error":
+        severity = "error"
+    noted = _began_with(evidence, finding)
+    calls = [
+        FailingCall(*call, *(round(each, 4) for each in (rates.total, rates.failed, rates.retried)))
+        for call, rates in finding.calls.items()
+    ]
+    return replace(
+        problem,
+        severity=severity,
+        instances=problem.instances[:INSTANCES_MAX],
+        since=timestamp(max(finding.since, noted.time_s if noted else 0.0)) or problem.since,
+        calls=_worst(calls),
+        change=noted.change if noted else None,
+    )
+
+
+def _severity(finding: Finding, window_s: float) -> Severity | None:
+    calls = [each for each in finding.calls.values() if each.total]
+    failed = max((each.failed / each.total for each in calls), default=0.0)
+    retried = max((each.retried / (each.total + each.retried) for each in calls), default=0.0)
+    is_repeated = sum(each.failed + each.retried for each in calls) * window_s > 1.5
+    if failed >= (ERROR_SHARE if is_repeated else SINGLE_ERROR_SHARE) or (
+        is_repeated and retried >= RETRIED_ERROR_SHARE
+    ):
+        return "error"
+    return (
+        "warning" if failed >= WARNING_SHARE or (is_repeated and retried >= RETRIED_WARNING_SHARE) else None
+    )
+
+
+def _is_settling(evidence: Evidence, finding: Finding) -> bool:
+    """Whether the counts may still lack the other end's report, or be of a state that a change has since ended."""
+    now = evidence.traffic.now
+    if finding.problem.code == "calls-failing" and now - finding.by < evidence.lag_s:
+        return True
+    after = max(finding.by, now - evidence.window_s)
+    return any(
+        finding.suspects(each)
+        for each in takewhile(lambda each: each.time_s > after, reversed(evidence.changes))
+    )
+
+
+def _began_with(evidence: Evidence, finding: Finding) -> Noted | None:
+    """The last suspected change before the failures. If they have no time, or a setting causes them, of any age."""
+    earliest = 0.0 if finding.is_configured or not finding.since else finding.since - evidence.lag_s
+    latest = finding.by + evidence.lag_s if finding.by and not finding.is_counted else finding.by or math.inf
+    recent = takewhile(lambda each: each.time_s >= earliest, reversed(evidence.changes))
+    suspected = (each for each in recent if each.time_s <= latest and finding.suspects(each))
+    return next(suspected, None)
+
+
+def _worst(calls: list[FailingCall]) -> tuple[FailingCall, ...]:
+    return tuple(
+        sorted(calls, key=lambda each: (-each.error_rate, -each.retried_rate, each.caller))[:CALLS_MAX]
+    )

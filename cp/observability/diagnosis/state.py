@@ -1,0 +1,267 @@
+"""The problems that the log shows, as findings; which findings are effects of others; and silent proxies. Pure."""
+
+from __future__ import annotations
+
+import contextlib
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from cp.observability.diagnosis.evidence import (
+    Evidence,
+    Finding,
+    Suspects,
+    any_of,
+    of_resources,
+    of_service,
+)
+from cp.observability.traffic.coverage import format_names
+from mesh.health.diagnostic import Diagnostic, diagnostic
+from mesh.health.proxies import ProxySummary
+from mesh.registry import POLICY_KINDS
+from mesh.resource import ResourceKey
+
+# A new proxy has no users yet, and gets this long for its first report.
+FIRST_REPORT_S = 30.0
+START_S = 60.0  # for an Envoy to accept its listeners
+_DOWN = ("proxy-offline", "inbound-not-ready")
+_UNREACHED = ("instance-unreachable", "calls-failing", "application-unreachable")
+_TLS = ("certificate-rejected", "tls-mismatch", "clients-turned-away", "calls-failing")
+_ERRORS = (
+    "application-errors",
+    "grpc-errors",
+    "application-resets",
+    "application-unreachable",
+    "slow-application",
+)
+_ABOUT_REFERENCES = ("unresolved-reference", "selects-no-proxy", "mesh-services-disabled")
+# By code: the codes of the same service that are its effects.
+_EFFECTS: Mapping[str, Sequence[str]] = {
+    "no-instances": ("no-proxies", "no-healthy-endpoint", "route-without-backend", *_UNREACHED),
+    "configuration-rejected": ("no-healthy-endpoint", "instance-unreachable", "calls-failing"),
+    "proxy-not-starting": ("no-healthy-endpoint", "calls-failing"),
+    "certificate-expired": _TLS,
+    "no-identity": _TLS,
+    "no-healthy-endpoint": (*_DOWN, *_UNREACHED, "no-proxies", "empty-subset"),
+    "no-egress": ("external-unreachable", "name-not-resolved", "calls-failing"),
+    "instances-ejected": _ERRORS,
+    "health-checks-failing": _ERRORS,
+    "fault-injected": ("slow-application",),
+    "timeout-too-short": ("slow-application",),
+    "wrong-protocol": ("application-resets",),
+    "slow-application": ("circuit-breaker-open",),
+}
+
+
+def findings(evidence: Evidence, problems: Iterable[Diagnostic]) -> Iterator[Finding]:
+    """Yield the problems of the state, each with its service, its instances and the changes that can have begun it."""
+    services = {
+        (service.mesh, name): service.name
+        for service in reversed(evidence.topology.services)
+        for name in service.proxies
+    }
+    for problem in problems:
+        key = ResourceKey(problem.type, "" if problem.type == "Mesh" else problem.mesh, problem.name)
+        suspects: Suspects = of_resources(key) if problem.type in POLICY_KINDS else of_resources()
+        if (proxy := evidence.topology.proxies.get(key)) is not None:
+            service = services.get((key.mesh, key.name), "") if key.kind == "Dataplane" else ""
+            since = proxy.since if problem.code == "proxy-offline" else ""
+            problem = replace(
+                problem, service=service, instances=(evidence.resource(proxy).display_name,), since=since
+            )
+            suspects = _of_proxy(evidence, problem.code, proxy)
+        elif problem.type in ("Service", "MeshExternalService"):
+            resource = evidence.view.get(*key) if problem.type != "Service" else None
+            problem = replace(problem, service=resource.display_name if resource else problem.name)
+        if problem.code == "no-healthy-endpoint":
+            yield _without_endpoints(evidence, problem)
+        elif problem.code in ("traffic-denied", "zone-not-trusted"):
+            yield _of_mesh(evidence, problem)
+        else:
+            yield Finding(problem, suspects, is_configured=True, is_counted=False)
+    yield from _ingresses_down(evidence)
+    yield from _not_starting(evidence, services)
+
+
+def _not_starting(evidence: Evidence, services: Mapping[tuple[str, str], str]) -> Iterator[Finding]:
+    """The connected proxies whose Envoy is still waiting for a part of its configuration."""
+    for key, (resource, insight) in evidence.topology.sources.items():
+        proxy = evidence.topology.proxies[key]
+        is_starting = insight is not None and any(
+            each.state == "starting" for each in insight.spec.subscriptions[-1:]
+        )
+        if insight is None or not is_starting or proxy.status in ("offline", "rejecting"):
+            continue
+        with contextlib.suppress(ValueError):  # the insights of other zones are not validated
+            if evidence.traffic.now - datetime.fromisoformat(proxy.since).timestamp() > START_S:
+                message, service = (
+                    "has not accepted its listeners since it connected",
+                    services.get(key[1:], ""),
+                )
+                problem = diagnostic(
+                    "proxy-not-starting", (*key, proxy.zone), message, "", service, (resource.display_name,)
+                )
+                yield Finding(replace(problem, since=proxy.since), is_counted=False)
+
+
+def _of_proxy(evidence: Evidence, code: str, proxy: ProxySummary) -> Suspects:
+    resource = evidence.resource(proxy)
+    if code != "configuration-rejected":
+        return of_resources(resource.key) if code in _DOWN else of_resources()
+    # Envoy rejects what it was sent last. Its own reaction, that it takes no traffic, is no cause.
+    policies = evidence.of_policies(POLICY_KINDS, [resource] if resource.kind == "Dataplane" else [])
+    return any_of(policies, lambda noted: noted.key == resource.key and noted.change.action != "left")
+
+
+def _without_endpoints(evidence: Evidence, problem: Diagnostic) -> Finding:
+    service = next(
+        (each for each in evidence.services(problem.mesh, problem.name) if each.zone == problem.zone), None
+    )
+    instances = evidence.instances(service)
+    names = {each.name: evidence.resource(each).display_name for each in instances}
+    states = {
+        "disconnected": [names[each.name] for each in instances if each.status == "offline"],
+        "not ready": [names[each.name] for each in instances if each.status != "offline"],
+    }
+    detail = "; ".join(f"{state}: {format_names(each)}" for state, each in states.items() if each)
+    problem = replace(problem, detail=detail, instances=tuple(sorted(names.values())))
+    suspects = any_of(
+        of_resources(*(evidence.resource(each).key for each in instances)),
+        of_service(problem.mesh, problem.name, "left"),
+    )
+    return Finding(problem, suspects, is_configured=True, is_counted=False)
+
+
+def _of_mesh(evidence: Evidence, problem: Diagnostic) -> Finding:
+    mesh = problem.mesh
+    kinds = ("MeshTrafficPermission",) if problem.code == "traffic-denied" else ("MeshTrust", "MeshIdentity")
+    is_used = any(
+        key.mesh == mesh and each.status != "offline" for key, each in evidence.topology.proxies.items()
+    )
+    suspects = any_of(
+        of_resources(ResourceKey("Mesh", "", mesh)),
+        lambda noted: noted.change.mesh == mesh and noted.change.type in kinds,
+    )
+    return Finding(
+        problem if is_used else replace(problem, severity="warning"), suspects, True, is_counted=False
+    )
+
+
+def _ingresses_down(evidence: Evidence) -> Iterator[Finding]:
+    """The zones of which no ingress is connected, for all meshes or for one."""
+    ingresses: dict[tuple[str, str], list[ProxySummary]] = defaultdict(list)
+    for proxy in evidence.topology.proxies.values():
+        if proxy.role == "ingress":
+            ingresses[proxy.zone, proxy.mesh].append(proxy)
+    for (zone, mesh), proxies in ingresses.items():
+        if all(each.status == "offline" for each in proxies) and any(each.since for each in proxies):
+            resources = [evidence.resource(each) for each in proxies]
+            message = "has no connected ingress, so other zones cannot call its services"
+            names = tuple(each.display_name for each in resources)
+            problem = diagnostic("ingress-down", ("Zone", mesh, zone, zone), message, "", "", names)
+            yield Finding(problem, of_resources(*(each.key for each in resources)), True, is_counted=False)
+
+
+# --- effects ---------------------------------------------------------------------------------------
+
+
+def fold(evidence: Evidence, findings: Sequence[Finding]) -> list[Finding]:
+    """Return the findings that are no direct effect of another. Each cause gets the calls of its effects."""
+    by_service: dict[tuple[str, str], list[Finding]] = defaultdict(list)
+    for finding in findings:
+        by_service[finding.problem.mesh, finding.problem.service].append(finding)
+    general = [
+        each for each in findings if each.problem.code in ("ingress-down", "egress-down", "zone-not-trusted")
+    ]
+    covered = {key for each in findings for key in each.covers}
+    gone = {
+        (each.problem.mesh, each.problem.name) for each in findings if each.problem.code == "no-instances"
+    }
+    causes = {}
+    for effect in findings:
+        problem = effect.problem
+        related = list(by_service[problem.mesh, problem.service]) if problem.service else []
+        if problem.code in _TLS:  # the caller's certificate may be at fault
+            callers = (
+                each
+                for call in effect.calls
+                if call.caller
+                for each in by_service[call.caller_mesh, call.caller]
+            )
+            related += [each for each in callers if _EFFECTS.get(each.problem.code) is _TLS]
+        causes[id(effect)] = next(
+            (each for each in (*general, *related) if _is_effect(problem, each.problem)), None
+        )
+    roots = []
+    for finding in findings:
+        problem, root = finding.problem, finding
+        for _ in _EFFECTS:  # no chain is longer
+            root = causes[id(root)] or root
+        is_explained = (problem.type, problem.mesh, problem.name) in covered or (
+            problem.mesh,
+            problem.detail,
+        ) in gone
+        if root is not finding:
+            root.absorb(finding)
+        elif not (is_explained and problem.code in _ABOUT_REFERENCES):
+            roots.append(finding)
+    return roots
+
+
+def _is_effect(effect: Diagnostic, cause: Diagnostic) -> bool:
+    if cause.code in ("ingress-down", "egress-down"):
+        is_its_proxy = effect.code in (*_DOWN, "no-healthy-endpoint") and set(
+            effect.instances or [""]
+        ) <= set(cause.instances)
+        is_behind = cause.code == "ingress-down" and effect.code in (
+            "zone-unreachable",
+            "instance-unreachable",
+        )
+        return effect.zone == cause.zone and (is_its_proxy or is_behind)
+    if cause.code == "zone-not-trusted":
+        return effect.mesh == cause.mesh and effect.code in (
+            "certificate-rejected",
+            "tls-mismatch",
+            "calls-failing",
+        )
+    if cause.code == "proxy-offline":
+        return effect.code in _UNREACHED[:2] and set(effect.instances) <= set(cause.instances)
+    if cause.code == "slow-application" and cause.severity == "warning":
+        return False  # the limit is what makes calls fail
+    is_same_zone = effect.zone == cause.zone or _EFFECTS.get(cause.code) is _TLS
+    return is_same_zone and effect.code in _EFFECTS.get(cause.code, ())
+
+
+# --- silence ---------------------------------------------------------------------------------------
+
+
+def silence(evidence: Evidence) -> Iterator[Diagnostic]:
+    """Yield, for each mesh and zone, the connected proxies whose failures would not be seen."""
+    traffic = evidence.traffic
+    unknown_zones = getattr(traffic, "unknown_zones", {})
+    unseen: dict[tuple[str, str, str], list[str]] = defaultdict(list)
+    for key, proxy in evidence.topology.proxies.items():
+        resource = evidence.resource(proxy)
+        if proxy.status == "offline" or proxy.role not in ("sidecar", "gateway"):
+            continue
+        if proxy.zone in unknown_zones:
+            why = "about whose traffic their zone says nothing"
+        elif traffic.is_silent(key):
+            is_new = (
+                key not in traffic.reporting and traffic.now - resource.created_ms / 1000 < FIRST_REPORT_S
+            )
+            why = "" if is_new else "that do not report their traffic"
+        elif not traffic.reporting[key].detailed:
+            why = "that only send load reports, which lack most failures"
+        else:
+            is_capped = traffic.reporting[key].capped_at > traffic.now - evidence.window_s
+            why = "that count more kinds of calls than are kept" if is_capped else ""
+        if why:
+            unseen[key.mesh, proxy.zone, why].append(resource.display_name)
+    for (mesh, zone, why), names in sorted(unseen.items()):
+        message, detail = f"has proxies {why}: {format_names(names)}", "; ".join(traffic.warnings[:3])
+        yield diagnostic(
+            "traffic-unknown", ("Mesh", mesh, mesh, zone), message, detail, "", tuple(sorted(names)[:10])
+        )

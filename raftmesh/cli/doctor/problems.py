@@ -1,0 +1,160 @@
+"""The list of problems as rows: of all meshes, one service or one call. Nothing is judged here (ADR 96)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import datetime
+from typing import Any
+from urllib.parse import quote
+
+from mesh.health.diagnostic import Change, Diagnosis, Diagnostic, Diagnostics, FailingCall
+from raftmesh.cli.doctor.results import CheckResult, decode_response
+from raftmesh.cli.tables import age
+from raftmesh.client.client import Client
+from raftmesh.client.errors import closest
+
+Json = Mapping[str, Any]
+CALLS_SHOWN_MAX, PASSING_CALLS_SHOWN_MAX = 5, 20
+_TOO_OLD = Diagnostic(
+    "unknown", "traffic-unknown", "Replica", "", "", "", "is too old to diagnose calls", "", "upgrade it"
+)
+
+
+def fetch_problems(client: Client, **selection: str) -> Diagnosis:
+    """Return the list of problems. selection: the parameters of `GET /problems`. Raises CommandError."""
+    params = {name: value for name, value in selection.items() if value}
+    response = client.call("GET", "/problems", params=params, missing_ok=True)
+    if response.status != 404:
+        return decode_response(response.body, Diagnosis)
+    # During an upgrade, a replica of an earlier release has the problems of the state, and cannot select among them.
+    items = decode_response(client.call("GET", "/troubles", params=params).body, Diagnostics).items
+    name = params.get("instance") or params.get("service")
+    items = [*(each for each in items if name in (None, each.name)), _TOO_OLD]
+    return Diagnosis(len(items), items, "unknown", "")
+
+
+def headline(problem: Diagnostic) -> str:
+    """Return one sentence: who has which problem."""
+    subject = " ".join(filter(None, (problem.type, problem.name)))
+    return f"{subject} {problem.message}" + (f": {problem.detail}" if problem.detail else "")
+
+
+def rows_of(diagnosis: Diagnosis) -> list[CheckResult]:
+    """Return a row for each problem, whose lines lead from the symptom to the remedy."""
+    rows = [
+        CheckResult(
+            "/".join(filter(None, (each.mesh, each.name))) or "meshes",
+            each.code,
+            "ok" if each.severity == "info" else each.severity,
+            "\n".join(_lines(each, diagnosis.time)),
+        )
+        for each in diagnosis.items
+    ]
+    if more := diagnosis.total - len(diagnosis.items):
+        rows.append(
+            CheckResult("meshes", "proxies", "warning", f"{more} more are not shown; fix the others first")
+        )
+    return rows
+
+
+def _lines(problem: Diagnostic, now: str) -> Iterator[str]:
+    yield f"{headline(problem)}."
+    if unnamed := [name for name in problem.instances if name not in headline(problem)]:
+        yield f"Instances: {', '.join(unnamed)}."
+    if calls := problem.calls:
+        more = f"; and {len(calls) - CALLS_SHOWN_MAX} more" if len(calls) > CALLS_SHOWN_MAX else ""
+        yield f"Calls: {'; '.join(map(_call, calls[:CALLS_SHOWN_MAX]))}{more}."
+    if problem.since:
+        change = f", after {_change(problem.change)}" if problem.change else ""
+        yield f"Began {age(problem.since, datetime.fromisoformat(now))} ago{change}."
+    yield f"Remedy: {problem.remedy}."
+
+
+def _call(call: FailingCall) -> str:
+    ends = f"{call.caller or 'other clients'} to {call.service or 'no service'}"
+    if call.error_rate:
+        return f"{ends}, {call.error_rate / max(call.rate, call.error_rate):.0%} of {call.rate:.2g}/s fail"
+    return ends + (f", {call.retried_rate:.2g} attempts/s fail and are retried" if call.retried_rate else "")
+
+
+def _change(change: Change) -> str:
+    if change.action in ("joined", "left"):
+        return f"{change.type} {change.name} {change.action}"
+    undo = f" (index {change.index})" if change.undoable else ""
+    return f"{change.type} {change.name} was {change.action} by {change.actor}{undo}"
+
+
+def of_meshes(client: Client, mesh: str) -> list[CheckResult]:
+    """Return the rows of all problems. mesh: "" for all. Raises CommandError."""
+    if mesh:
+        client.call("GET", f"/meshes/{quote(mesh, safe='')}")
+    rows = rows_of(fetch_problems(client, mesh=mesh))
+    return rows or [
+        CheckResult(mesh or "meshes", "proxies", "ok", "no problems with proxies, services or calls")
+    ]
+
+
+def of_service(client: Client, mesh: str, service: str, caller: str = "") -> list[CheckResult]:
+    """Return the problems of a service, its instances and its calls; with `caller`, only of its calls to the service.
+
+    Raises CommandError.
+    """
+    client.call("GET", f"/meshes/{quote(mesh, safe='')}")
+    known = [each for each in client.call("GET", "/topology").body["services"] if each["mesh"] == mesh]
+    names = {name for each in known for name in (each["name"], *each["callers"])}
+    service, caller = (_full_name(each, known) for each in (service, caller))
+    diagnosis = fetch_problems(client, mesh=mesh, service=service, caller=caller)
+    calls = [call for each in diagnosis.items for call in each.calls]
+    for name in filter(None, (caller, service)):
+        if name not in names and all(name not in (each.caller, each.service) for each in calls):
+            hint = (
+                f"did you mean {similar}?"
+                if (similar := closest(name, names))
+                else "`raftmesh get services` lists them"
+            )
+            return [CheckResult(f"{mesh}/{name}", "service", "error", f"there is no such service; {hint}")]
+    rows = rows_of(diagnosis)
+    for each in known:
+        if each["name"] == service and each["serving"]:
+            message = (
+                f"{each['serving']} of {len(each['proxies'])} are connected and ready in zone {each['zone']}"
+            )
+            rows.append(CheckResult(f"{mesh}/{service}", "instances", "ok", message))
+    return rows + _other_calls(client, mesh, service, caller, calls)
+
+
+def _full_name(name: str, services: Sequence[Json]) -> str:
+    """The name of a service with its namespace, if only one has it."""
+    names = {
+        each["name"]
+        for each in services
+        if name in (each["name"], each["name"].removesuffix(f".{each['namespace']}"))
+    }
+    return names.pop() if len(names) == 1 else name
+
+
+def _other_calls(
+    client: Client, mesh: str, service: str, caller: str, failing: Sequence[FailingCall]
+) -> list[CheckResult]:
+    """The rates of the calls that no problem affects."""
+    affected, rows = {(each.caller, each.service) for each in failing}, []
+    for edge in client.call(
+        "GET", "/traffic", params={"mesh": mesh, "service": (caller or service).partition(".")[0]}
+    ).body["edges"]:
+        to = edge["destination"]
+        ends = edge["source"]["name"], ".".join(filter(None, (to["name"], to["namespace"])))
+        if (
+            edge["rate"]
+            and ends not in affected
+            and (ends == (caller, service) if caller else service in ends)
+        ):
+            unit = "requests" if edge["protocol"] == "http" else "connections"
+            latency = f", p95 {edge['p95Ms']:.3g} ms" if edge.get("p95Ms") else ""
+            message = f"{ends[0]} to {ends[1] or 'addresses outside the mesh'}: {edge['rate']:.2g} {unit}/s{latency}"
+            rows.append(CheckResult(f"{mesh}/{service}", "calls", "ok", message))
+    if not rows and not failing:
+        message = (
+            "no call was seen in the last minute, so none is known to succeed; make one, and run this again"
+        )
+        return [CheckResult(f"{mesh}/{service}", "calls", "unknown", message)]
+    return rows[:PASSING_CALLS_SHOWN_MAX]

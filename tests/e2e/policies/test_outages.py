@@ -1,0 +1,331 @@
+"""Ordinary outages, side by side, with real Envoys and traffic (tests/support/diagnosis/outages.py).
+
+The list of problems, `doctor`, Prometheus with the shipped rules, and the web UI must name each service and cause, and
+nothing else; after the repairs they must all be silent. Intervals are shortened, unless OUTAGES_IN_REAL_TIME is set:
+then each outage must also be reported within 45 s. OUTAGES selects some by their names, separated by commas.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import os
+import re
+import shutil
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import pytest
+import yaml
+
+from dp.ports import free_port
+from mesh.health.diagnostic import CODES
+from raftmesh.demo.processes import Process
+from tests.support.cli.running import Cli
+from tests.support.diagnosis.outages import HIDDEN, OUTAGES, Steps
+from tests.support.diagnosis.stage import CALLS_PER_S, EAST, START_S, WEST, Expected, Json, Scene, Stage
+from tests.support.gui import chromium
+from tests.support.policies.harness import HOST
+
+pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
+
+IN_REAL_TIME = bool(os.environ.get("OUTAGES_IN_REAL_TIME"))
+REPORTED_WITHIN_S, DEADLINE_S = 45.0, float(os.environ.get("OUTAGES_DEADLINE_S", 90))
+SHORTENED = {
+    "RAFTMESH_TRAFFIC_REPORT_INTERVAL": "2s",
+    "RAFTMESH_XDS_SERVER_DATAPLANE_STATUS_FLUSH_INTERVAL": "1s",
+}
+# For so long all calls succeed before the outages begin, so that the start of a proxy is not taken for their cause.
+HEALTHY_S = 30.0 if IN_REAL_TIME else 10.0
+# Envoy's names of clusters, listeners and statistics.
+ENVOYS_NAMES = re.compile(r"kri_|localhost[_:]\d|_msvc_|-[0-9a-f]{16}\b|upstream_|self_inbound")
+
+Named = tuple[str, str, str]
+"""The zone, code and service of a problem."""
+
+
+@dataclass
+class Outage:
+    """began: when it was caused. reported: how many seconds later each observer had it."""
+
+    name: str
+    scene: Scene
+    steps: Steps
+    expected: list[Expected] = field(default_factory=list)
+    began: float = 0.0
+    reported: dict[str, float] = field(default_factory=dict)
+
+    async def step(self) -> None:
+        self.expected = await anext(self.steps, [])
+        self.began = time.monotonic()
+        for flow in self.scene.flows:
+            flow.outcomes.clear()
+
+    def is_felt(self) -> bool:
+        return any(False in flow.outcomes for flow in self.scene.flows)
+
+    def is_healthy(self) -> bool:
+        flows = (each for each in self.scene.flows if not each.is_paused)
+        return all(list(each.outcomes)[-CALLS_PER_S:] == [True] * CALLS_PER_S for each in flows)
+
+
+def named(expected: Iterable[Expected]) -> set[Named]:
+    return {(each.zone, each.code, each.service) for each in expected}
+
+
+def fits(problem: Json, expected: Expected) -> bool:
+    change = problem.get("change")
+    began_with = f"{change['action']} {change['name']}" if change else ""
+    return (
+        (problem["code"], problem.get("service", "")) == (expected.code, expected.service)
+        and expected.severity in ("", problem["severity"])
+        and expected.says
+        in " ".join(problem[each] for each in ("name", "message", "detail", "remedy")) + problem["zone"]
+        and (began_with.startswith(expected.change) if expected.change else not began_with)
+        and expected.instances in (None, tuple(problem.get("instances", ())))
+    )
+
+
+async def until_nothing(
+    what: str, faults: Callable[[], Awaitable[list[Any]]], within_s: float = DEADLINE_S
+) -> None:
+    """Wait until there are no faults; fail with the last ones."""
+    deadline = time.monotonic() + within_s
+    while found := await faults():
+        assert time.monotonic() < deadline, "\n".join([f"{what}:", *map(str, found)])
+        await asyncio.sleep(1)
+
+
+@dataclass
+class Catalogue:
+    """prometheus: its URL; "" if it is not installed. blamed: all that was an error or a warning at any time."""
+
+    stage: Stage
+    outages: list[Outage]
+    prometheus: str = ""
+    blamed: dict[Named, Json] = field(default_factory=dict)
+
+    @property
+    def expected(self) -> list[Expected]:
+        return [each for outage in self.outages for each in outage.expected]
+
+    async def problems(self) -> list[tuple[str, Json]]:
+        """Each problem with the zone that lists it."""
+        zones = self.stage.zones.items()
+        found = [
+            (name, each) for name, zone in zones for each in (await zone.call("GET", "/problems"))["items"]
+        ]
+        self.blamed |= {
+            (zone, each["code"], each.get("service", "")): each
+            for zone, each in found
+            if each["severity"] != "unknown"
+        }
+        return found
+
+    async def alerts(self) -> set[Named]:
+        if not self.prometheus:
+            return named(self.expected)
+        with contextlib.suppress(aiohttp.ClientError):
+            async with self.stage.top.session.get(
+                f"{self.prometheus}/api/v1/alerts", headers={"Accept-Encoding": "identity"}
+            ) as response:
+                alerts = (await response.json())["data"]["alerts"]
+                firing = [
+                    each["labels"]
+                    for each in alerts
+                    if each["state"] == "firing" and "code" in each["labels"]
+                ]
+                return {(each["control_plane"], each["code"], each.get("service", "")) for each in firing}
+        return {("", "Prometheus does not respond", "")}
+
+    async def while_healthy(self) -> list[Any]:
+        failing = [f"calls fail in {each.name}" for each in self.outages if not each.is_healthy()]
+        return [*failing, *await self.problems(), *await self.alerts()]
+
+    async def while_broken(self) -> list[Any]:
+        problems, alerts, faults = await self.problems(), await self.alerts(), list[Any]()
+        for outage in self.outages:
+            missing = [
+                each
+                for each in outage.expected
+                if not any(zone == each.zone and fits(found, each) for zone, found in problems)
+            ]
+            for observer, has_it in (("list", not missing), ("alert", named(outage.expected) <= alerts)):
+                if has_it:
+                    outage.reported.setdefault(observer, time.monotonic() - outage.began)
+            for each in missing:
+                similar = [
+                    found
+                    for _, found in problems
+                    if found.get("service", "") == each.service
+                    and (each.service or found["code"] == each.code)
+                ]
+                faults.append(f"{outage.name}: expected {each}, found {similar}")
+            if outage.name not in HIDDEN and not outage.is_felt():
+                faults.append(f"{outage.name}: no call fails")
+        wanted = named(self.expected)
+        listed = [(zone, each["code"], each.get("service", "")) for zone, each in problems]
+        faults += [
+            f"not expected: {each}" for key, each in zip(listed, problems, strict=True) if key not in wanted
+        ]
+        faults += [f"listed twice: {each}" for each in wanted if listed.count(each) > 1]
+        faults += [
+            f"a name of Envoy: {each}"
+            for _, each in problems
+            if each["code"] != "configuration-rejected"
+            and ENVOYS_NAMES.search(each["message"] + each["detail"])
+        ]
+        return faults or [f"alerts differ in {each}" for each in alerts ^ wanted]
+
+
+@contextlib.asynccontextmanager
+async def running_prometheus(stage: Stage, directory: Path, cli: Cli) -> AsyncIterator[str]:
+    """Prometheus with the files of `raftmesh install observability`, for Global and both zones. Yields its URL."""
+    if not shutil.which("prometheus"):
+        yield ""
+        return
+    assert (await cli("install", "observability", "--dir", str(directory), "--no-proxies")).status == 0
+    path, alerts = directory / "prometheus" / "prometheus.yaml", directory / "prometheus" / "alerts.yaml"
+    config = yaml.safe_load(path.read_text() if IN_REAL_TIME else path.read_text().replace("15s", "2s"))
+    config["scrape_configs"][0]["static_configs"] = [
+        {
+            "targets": [f"{HOST}:{each.worker.ports['diagnostics.serverPort']}"],
+            "labels": {"control_plane": name},
+        }
+        for name, each in {"global": stage.top, **stage.zones}.items()
+    ]
+    path.write_text(yaml.safe_dump(config))
+    if not IN_REAL_TIME:
+        alerts.write_text(re.sub(r"(for|interval): \d+s", r"\1: 2s", alerts.read_text()))
+    address = f"{HOST}:{free_port()}"
+    flags = [
+        f"--config.file={path}",
+        f"--storage.tsdb.path={directory}/series",
+        f"--web.listen-address={address}",
+    ]
+    process = Process("prometheus", ["prometheus", *flags], directory / "prometheus.log")
+    await process.start()
+    try:
+        yield f"http://{address}"
+    finally:
+        await process.kill()
+
+
+async def check_doctor(catalogue: Catalogue, cli: Cli) -> list[Any]:
+    """`doctor` lists all problems of a zone, and `doctor service` those of one service and no other."""
+
+    async def rows(zone: str, *arguments: str) -> tuple[int, list[Json]]:
+        address = f"--cp-address={catalogue.stage.zones[zone].api}"
+        ran = await cli("doctor", *arguments, "-o", "json", "--no-config", address)
+        return ran.status, [
+            each for each in json.loads(ran.out) if each["status"] != "ok" and each["name"] in CODES
+        ]
+
+    faults = []
+    for zone in (WEST, EAST):
+        wanted = [each for each in catalogue.expected if each.zone == zone]
+        status, found = await rows(zone)
+        has_errors = any(each.severity == "error" for each in wanted)
+        if (
+            sorted(each["name"] for each in found) != sorted(each.code for each in wanted)
+            or (has_errors and status != 1)
+            or (not wanted and status)
+        ):
+            faults.append(f"doctor in {zone} exits with {status} and says {found}")
+    for zone, problem in await catalogue.problems():
+        if not (service := problem.get("service")):
+            continue
+        questions = [("service", service)] + [
+            ("call", each["caller"], each["service"])
+            for each in problem.get("calls", ())
+            if each["caller"] and each["service"]
+        ]
+        for question in questions:
+            status, found = await rows(zone, *question, "--mesh", problem["mesh"])
+            found = [each for each in found if each["status"] != "unknown"]
+            if [each["name"] for each in found] != [problem["code"]] or status != (
+                found[0]["status"] == "error"
+            ):
+                faults.append(f"doctor {' '.join(question)} exits with {status} and says {found}")
+    return faults
+
+
+async def check_page(catalogue: Catalogue) -> None:
+    """The overview of the mesh `default` in west shows its problems, and no others."""
+    async with chromium.chromium() as browser:
+        page = await browser.new_page()
+        await page.goto(f"{catalogue.stage.zones[WEST].api}/gui#/?mesh=default")
+
+        async def differences() -> list[Any]:
+            wanted = {
+                (each["code"], each.get("service", ""))
+                for zone, each in await catalogue.problems()
+                if zone == WEST and each["mesh"] in ("default", "")
+            }
+            rows = page.locator("ul.problems > li[data-code]")
+            shown = await rows.evaluate_all(
+                "rows => rows.map(({dataset}) => [dataset.code, dataset.service ?? ''])"
+            )
+            # Of many problems with one code, it shows the first ones.
+            missing = {code for code, _ in wanted} - {code for code, _ in shown}
+            return [*missing, *(set(map(tuple, shown)) - wanted)]
+
+        await until_nothing("the page differs from the list", differences)
+
+
+@pytest.mark.usefixtures("namespace")
+async def test_each_outage_is_named_and_nothing_else(directory: Path, cli: Cli) -> None:
+    assert len(OUTAGES) >= 25
+    names = os.environ["OUTAGES"].split(",") if "OUTAGES" in os.environ else list(OUTAGES)
+    stage = Stage(directory, {} if IN_REAL_TIME else SHORTENED)
+    outages = [Outage(name, scene := Scene(stage), OUTAGES[name](scene)) for name in names]
+    catalogue = Catalogue(stage, outages)
+
+    async def step() -> None:
+        await asyncio.gather(*(each.step() for each in outages))
+
+    async with stage.exits:
+        await stage.start()
+        await step()
+        await stage.start_callers()
+        catalogue.prometheus = await stage.exits.enter_async_context(
+            running_prometheus(stage, directory, cli)
+        )
+        for flow in (flow for each in outages for flow in each.scene.flows):
+            stage.exits.callback(asyncio.create_task(flow.run()).cancel)
+        await until_nothing("before the outages", catalogue.while_healthy, START_S)
+        catalogue.blamed.clear()
+        end = time.monotonic() + HEALTHY_S
+        while time.monotonic() < end:
+            await catalogue.problems()
+            await asyncio.sleep(1)
+        assert not catalogue.blamed
+
+        await step()
+        await until_nothing("during the outages", catalogue.while_broken)
+        await until_nothing("doctor", lambda: check_doctor(catalogue, cli))
+        if chromium.PATH:
+            await check_page(catalogue)
+        expected = catalogue.expected
+
+        await step()
+        await until_nothing("after the repairs", catalogue.while_healthy)
+        assert await check_doctor(catalogue, cli) == []
+
+    print(
+        *(
+            f"{each.name}: " + ", ".join(f"{who} {s:.0f} s" for who, s in each.reported.items())
+            for each in outages
+        ),
+        sep="\n",
+    )
+    # While an outage begins or ends, its cause may be named less exactly, but no other service is blamed.
+    suspects = {each.service for each in expected} | {"vault", "backup", "weather"}
+    assert [each for (_, _, service), each in catalogue.blamed.items() if service not in suspects] == []
+    if IN_REAL_TIME:
+        assert [each.name for each in outages if max(each.reported.values()) > REPORTED_WITHIN_S] == []

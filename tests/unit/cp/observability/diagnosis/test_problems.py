@@ -1,0 +1,182 @@
+"""The rules of the list of problems that the catalogue of outages cannot stage: shares, time, circles and silence."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from chaos.stored_resources import view_of
+from cp.observability.diagnosis.changes import Noted
+from cp.observability.diagnosis.evidence import Evidence
+from cp.observability.diagnosis.problems import diagnose
+from cp.observability.traffic.edges import INBOUND, TAGGED, Edge, Reporting, Source, Target, Values
+from cp.observability.traffic.failures import DESTINATION, Failure, Reason
+from cp.observability.traffic.summary import Summary
+from mesh.health.diagnosis import diagnose_topology
+from mesh.health.diagnostic import CODES, Change, Diagnostic
+from mesh.health.topology import topology_of
+from tests.support.mesh.health.documents import MESH, NOON, Json, insight, proxy
+from tests.support.paths import ROOT
+
+NOW, BEGAN = 2e9, 2e9 - 100
+SERVICES = ("a", "b", "c")
+ERROR = Failure(Reason.APPLICATION_ERROR, 500, seen_by=DESTINATION)
+REFUSED = Failure(Reason.APPLICATION_REFUSED, 503, instance="c-1", address="10.0.0.1:80", seen_by=DESTINATION)
+
+
+def call(
+    names: str, failure: Failure = ERROR, failed: float = 10, retried: float = 0, **more: Any
+) -> dict[Edge, Values]:
+    """Ten calls a second from the first letter of `names` to the second, which have been failing since BEGAN."""
+    times = {"errors_since": BEGAN, "errors_by": BEGAN + 5, "last_error": NOW} | more
+    values = Values(0, NOW, 10, failed, retried_rate=retried, **times)
+    values.failures, values.retried = [(failure, failed)] * bool(failed), [(failure, retried)] * bool(retried)
+    return {(Source("default", names[0]), Target(TAGGED, "default", names[1], zone="east")): values}
+
+
+def problems(
+    edges: dict[Edge, Values],
+    *documents: Json,
+    silent: str = "",
+    changes: tuple[tuple[float, str, str], ...] = (),
+) -> list[Diagnostic]:
+    """Those of a mesh with a connected instance of each service. changes: the time, kind and name of each update."""
+    running = [
+        each for name in SERVICES for each in (proxy(f"{name}-1", **{name: "Ready"}), insight(f"{name}-1"))
+    ]
+    stored = {(each["type"], each["name"]): each for each in (MESH, *running, *documents)}
+    view = view_of(list(stored.values()), "east")
+    topology = topology_of(view, "east")
+    reporting = {tuple(key): Reporting(NOW, NOW + 12) for key in topology.proxies if key.name != silent}
+    noted = [
+        Noted(
+            Change(1, NOON, "updated", kind, "default", name, "alice", True),
+            time_s,
+            (view.get(kind, "default", name),),
+        )
+        for time_s, kind, name in changes
+    ]
+    evidence = Evidence(
+        view, topology, "east", Summary(0, NOW, edges=edges, reporting=reporting), 30, {}, noted
+    )
+    return diagnose(evidence, diagnose_topology(topology, NOW))
+
+
+def brief(found: list[Diagnostic]) -> list[str]:
+    return [f"{each.severity} {each.code} {each.name}" for each in found]
+
+
+@pytest.mark.parametrize(
+    ("failed", "retried", "severity"),
+    [
+        (0, 0, ""),
+        (0.005, 0, ""),
+        (1 / 30, 0, "warning"),
+        (0.2, 0, "error"),
+        (0, 0.1, ""),
+        (0, 1, "warning"),
+        (0, 5, "error"),
+    ],
+)
+def test_the_severity_follows_the_share_of_failures(failed: float, retried: float, severity: str) -> None:
+    assert [each.severity for each in problems(call("ab", ERROR, failed, retried))] == [severity] * bool(
+        severity
+    )
+
+
+def test_a_problem_ends_when_later_calls_succeed() -> None:
+    assert problems(call("ab", last_error=NOW - 5)) and not problems(call("ab", last_error=NOW - 13))
+
+
+def test_callers_up_the_chain_are_not_blamed() -> None:
+    (problem,) = problems(call("ab") | call("bc", REFUSED))
+    assert (problem.name, problem.instances, [each.caller for each in problem.calls]) == (
+        "c",
+        ("c-1",),
+        ["a", "b"],
+    )
+
+
+def test_a_few_failures_further_on_do_not_excuse_a_service() -> None:
+    assert {each.name for each in problems(call("ab") | call("bc", REFUSED, 1))} == {"b", "c"}
+
+
+def test_failures_in_a_circle_do_not_excuse_each_other() -> None:
+    assert {each.name for each in problems(call("ab") | call("ba"))} == {"a", "b"}
+
+
+def test_an_application_is_not_blamed_before_its_proxy_confirms_it() -> None:
+    unconfirmed = Failure(Reason.APPLICATION_ERROR, 503)
+    assert brief(problems(call("ab", unconfirmed, errors_by=NOW - 1))) == ["unknown calls-failing b"]
+    assert brief(problems(call("ab", unconfirmed))) == ["error calls-failing b"]
+    assert brief(problems(call("ab", unconfirmed), silent="b-1"))[0] == "error application-errors b"
+
+
+@pytest.mark.parametrize("reason", [*Reason, "of-a-later-release"])
+@pytest.mark.parametrize(
+    "kind",
+    [
+        TAGGED,
+        INBOUND,
+        "MeshService",
+        "MeshExternalService",
+        "MeshMultiZoneService",
+        "Passthrough",
+        "Unrouted",
+    ],
+)
+def test_no_failure_is_green(reason: str, kind: str) -> None:
+    (((source, target), values),) = call("ab", Failure(reason)).items()
+    assert problems({(source, target._replace(kind=kind)): values})[0].severity == "error"
+
+
+def test_a_silent_proxy_is_unknown() -> None:
+    (problem,) = problems({}, silent="b-1")
+    assert (problem.severity, problem.instances) == ("unknown", ("b-1",))
+
+
+def test_a_burst_of_clients_without_a_certificate_is_no_error() -> None:
+    (((source, target), values),) = call("bb", Failure(Reason.CALLER_WITHOUT_MTLS), errors_by=NOW).items()
+    assert brief(problems({(source, target._replace(kind=INBOUND)): values})) == [
+        "warning clients-turned-away b"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("age_s", "name", "is_named"),
+    [(1, "c-1", True), (1, "b-1", False), (60, "c-1", False), (-20, "c-1", False)],
+)
+def test_only_a_change_that_fits_is_named(age_s: float, name: str, *, is_named: bool) -> None:
+    (problem,) = problems(call("bc", REFUSED), changes=((BEGAN - age_s, "Dataplane", name),))
+    assert (problem.change is not None) == is_named
+
+
+def test_one_policy_that_breaks_several_services_is_one_problem() -> None:
+    to = [{"targetRef": {"kind": "Mesh"}, "default": {"http": {"requestTimeout": "1ms"}}}]
+    policy = {"type": "MeshTimeout", "mesh": "default", "name": "hasty", "spec": {"to": to}}
+    edges = call("ab", Failure(Reason.TIMEOUT)) | call("ac", Failure(Reason.TIMEOUT))
+    (problem,) = problems(edges, policy, changes=((BEGAN, "MeshTimeout", "hasty"),))
+    assert (problem.code, problem.name, len(problem.calls)) == ("timeout-too-short", "hasty", 2)
+
+
+def test_an_expired_certificate_explains_the_failed_handshakes() -> None:
+    expired = insight("a-1") | {"mTLS": {"certificateExpirationTime": NOON}}
+    (problem,) = problems(call("ab", Failure(Reason.CERTIFICATE_EXPIRED)), expired)
+    assert (problem.code, problem.service, len(problem.calls)) == ("certificate-expired", "a", 1)
+
+
+def test_a_service_that_vanishes_while_it_is_called_is_an_error_for_a_while() -> None:
+    edges = call("ax", failed=0)
+    assert brief(problems(edges)) == ["error no-instances x"]
+    next(iter(edges.values())).last_seen = NOW - 1000
+    assert problems(edges) == []
+
+
+def test_each_cause_of_failing_calls_is_documented() -> None:
+    sources = "".join(path.read_text() for path in (ROOT / "cp/observability/diagnosis").glob("*.py"))
+    page = (ROOT / "docs/troubleshooting.md").read_text()
+    errors = [
+        code for code, (severity, _) in CODES.items() if severity != "warning" and f'"{code}"' in sources
+    ]
+    assert [code for code in errors if f"`{code}`" not in page] == []
