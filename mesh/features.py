@@ -36,6 +36,8 @@ class Feature(Enum):
     ZONE_IDENTITY = 2, "the secret that binds the name of a zone to its cluster"
     # It does not know this kind.
     ZONE_SERVICES = 2, "the kind ZoneServices"
+    # It refuses these reports, and its listeners lack the loggers, so each failover would drain all connections.
+    TRAFFIC_STATS = 2, "counting every request in proxies"
 
     def __init__(self, version: int, title: str) -> None:
         self.version = version

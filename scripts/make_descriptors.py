@@ -157,12 +157,37 @@ def add_newer_fields(files: dict[str, FileDescriptorProto]) -> None:
         files[name].dependency.append(needed)
 
 
+def add_stats_scope(files: dict[str, FileDescriptorProto]) -> None:
+    """The field `stats_scope` of the stats logger, and its message, as in Envoy 1.39."""
+    field = FieldDescriptorProto
+    file = FileDescriptorProto(name="envoy/type/v3/scope.proto", package="envoy.type.v3", syntax="proto3")
+    file.dependency.append("google/protobuf/wrappers.proto")
+    scope = file.message_type.add(name="Scope")
+    number_type = {"type": field.TYPE_MESSAGE, "type_name": ".google.protobuf.UInt32Value"}
+    declared: dict[str, Any] = dict.fromkeys(("max_counters", "max_gauges", "max_histograms"), number_type)
+    declared |= {"enable_eviction": {"type": field.TYPE_BOOL}}
+    declared |= {name: {"type": field.TYPE_STRING} for name in ("prefix", "sharing_name")}
+    for number, (name, kind) in enumerate(declared.items(), 1):
+        scope.field.add(name=name, number=number, label=field.LABEL_OPTIONAL, **kind)
+    logger = files.pop("envoy/extensions/access_loggers/stats/v3/stats.proto")
+    logger.dependency.append(file.name)
+    logger.message_type[0].field.add(
+        name="stats_scope",
+        number=6,
+        label=field.LABEL_OPTIONAL,
+        type=field.TYPE_MESSAGE,
+        type_name=".envoy.type.v3.Scope",
+    )
+    files |= {file.name: file, logger.name: logger}
+
+
 def main() -> None:
     target = Path(sys.argv[1]) / "xds" / "descriptors.bin"
     files = closure(v3_modules(Path(sysconfig.get_paths()["purelib"])))
     for file in files.values():
         strip_file(file)
     add_newer_fields(files)
+    add_stats_scope(files)
     broker = kafka_broker()
     files[broker.name] = broker
     pool = descriptor_pool.DescriptorPool()

@@ -165,3 +165,7 @@ LOAD_REPORT_BYTES_MAX = 2 << 20
 LOAD_REPORT_PAUSE_S = 0.25
 # For proxies whose reports are not wanted: Envoy cannot be told to stop.
 LOAD_UNWANTED_INTERVAL_S = 3600.0
+
+# A report of statistics: 700 bytes per histogram, 200 per counter. Series beyond the limit are counted as capped.
+STAT_REPORT_BYTES_MAX = 4 << 20
+STAT_SERIES_MAX = 2_000

@@ -59,5 +59,5 @@ class Delta(NamedTuple):
 Snapshot = Mapping[str, Mapping[str, Encoded]]
 
 
-LATENCY_METRIC = "named_metrics.latency_us"
-"""The name under which load reports contain latencies (xds/envoy/messages/latency.py)."""
+STAT_SCOPE = "raftmesh"
+"""The prefix of the statistics that count traffic (xds/envoy/messages/traffic_stats.py)."""

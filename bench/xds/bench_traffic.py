@@ -22,7 +22,7 @@ import uvloop
 
 from bench.harness import Report, cpu_s, scratch_directory
 from chaos.tagged_demo import Cluster
-from cp.observability.traffic.counts import Counts, Sample
+from cp.observability.traffic.counting.counts import Counts, Sample
 from cp.observability.traffic.limits import STEP_S, STEPS
 from dp.ports import free_ports
 from raftmesh.demo.client import Api

@@ -342,7 +342,7 @@ class Worker:
             self.context.instance,
             self.number,
             issuer.issued,
-            loads=None if self.traffic.unavailable else self.traffic.collector,
+            traffic=None if self.traffic.unavailable else self.traffic.collector,
         )
         server = self.config.dp_server
         opened = self.open_port(server.interface, server.port, "dpServer.port")

@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
+from dp.envoy.token_file import report_sinks
 from dp.errors import BadInput
 
 CLUSTER: Final = "system_runner"
@@ -91,7 +92,16 @@ def point_at_relay(
     loads = edited.get("clusterManager", {}).get("loadStatsConfig")
     for source in filter(None, (ads, edited.get("hdsConfig"), loads)):
         source["grpcServices"] = [service]
+    for sink in report_sinks(edited):
+        named = [{"key": key, "value": value} for key, value in report_headers(bootstrap).items()]
+        sink["grpcService"] = service | {"initialMetadata": [*service.get("initialMetadata", ()), *named]}
     return edited
+
+
+def report_headers(bootstrap: Mapping[str, Any]) -> dict[str, str]:
+    """Return the headers that name the proxy in its reports, without its token."""
+    headers = (each for sink in report_sinks(bootstrap) for each in sink["grpcService"]["initialMetadata"])
+    return {each["key"]: each["value"] for each in headers if each["key"] != "authorization"}
 
 
 def _runner(socket: str) -> dict[str, Any]:

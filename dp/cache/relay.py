@@ -16,14 +16,14 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
-from dp.cache.bootstrap import RETRY_S_MAX, ControlPlanes, control_planes_in, point_at_relay
+from dp.cache.bootstrap import RETRY_S_MAX, ControlPlanes, control_planes_in, point_at_relay, report_headers
 from dp.cache.mirror import Replay, epoch_note
 from dp.cache.store import Cache
 from dp.control_plane import Bootstrap
 from dp.envoy.admin import Admin, admin_address, parse_bootstrap
 from dp.http.client import Failed
 from dp.options import Options
-from dp.rpc import UNAVAILABLE, Channel, RpcError, Stream, serve_grpc, tcp, tls
+from dp.rpc import UNAVAILABLE, Channel, Method, RpcError, Stream, serve_grpc, tcp, tls
 from mesh.tasks.concurrency import race
 
 log = logging.getLogger("raftmesh.dp")
@@ -35,6 +35,9 @@ REPORTS: Final = (
     "/envoy.service.health.v3.HealthDiscoveryService/StreamHealthCheck",
     "/envoy.service.load_stats.v3.LoadReportingService/StreamLoadStats",
 )
+# Methods with one request and one response.
+CALLS: Final = ("/opentelemetry.proto.collector.metrics.v1.MetricsService/Export",)
+CALL_S: Final = 10.0
 # How long a new Envoy waits for a control plane. A replica without a quorum answers after 5 s, from a view that may be
 # older than the cache (ADR 24).
 PATIENCE_S: Final = 3.0
@@ -158,10 +161,12 @@ async def run_relay(cache: Cache, bootstrap: Bootstrap, options: Options) -> Asy
     upstream = Upstream(control_planes_in(config, options.cp_addresses), options)
     cache.bootstrap = bootstrap
     relay = Relay(cache, upstream.stream, Admin(admin_address(bootstrap.config)).is_initialized)
-    async with serve_grpc(
-        socket, {ADS: relay.configuration} | {each: partial(relay.reports, each) for each in REPORTS}
-    ):
-        yield point_at_relay(config, socket, outlives_runner=options.keep_envoy)
+    methods: dict[str, Method] = {ADS: relay.configuration}
+    methods |= {each: partial(relay.reports, each) for each in REPORTS}
+    methods |= {each: partial(upstream.call, each, report_headers(config)) for each in CALLS}
+    with contextlib.closing(upstream):
+        async with serve_grpc(socket, methods):
+            yield point_at_relay(config, socket, outlives_runner=options.keep_envoy)
 
 
 class Upstream:
@@ -176,6 +181,29 @@ class Upstream:
         random.shuffle(self._addresses)
         self._next: dict[str, deque[tuple[str, int]]] = {}
         self._token = options.current_token
+        self._channel: Channel | None = None
+
+    async def call(self, method: str, headers: Mapping[str, str], envoy: Stream) -> None:
+        """Pass one of CALLS on. All go to one control plane, on one connection, until one fails. Raises RpcError."""
+        request = await envoy.recv_message() or b""
+        if self._channel is None:
+            addresses = self._next.setdefault("calls", deque(self._addresses))
+            addresses.rotate(-1)
+            self._channel = Channel(tcp(*addresses[0]), self._credentials)
+        channel = self._channel
+        try:
+            response = await channel.call(method, request, {**headers, **self._headers()}, CALL_S)
+        except RpcError:
+            if channel is self._channel:
+                self.close()
+            raise
+        await envoy.send_message(response)
+
+    def close(self) -> None:
+        """Close the connection for calls."""
+        if self._channel is not None:
+            self._channel.close()
+            self._channel = None
 
     @contextlib.asynccontextmanager
     async def stream(self, method: str) -> AsyncIterator[Stream]:

@@ -33,7 +33,7 @@ def can_read_token(envoy_version: str) -> bool:
 
 
 def reading_token(bootstrap: Mapping[str, Any], path: str, *, keep_header: bool = False) -> dict[str, Any]:
-    """Return the bootstrap whose streams (ADS, HDS, LRS) have the token that is in the file when they open.
+    """Return the bootstrap whose streams and reports have the token that is in the file when they open.
 
     keep_header: whether the token in the bootstrap is sent while the file holds none.
     """
@@ -43,12 +43,16 @@ def reading_token(bootstrap: Mapping[str, Any], path: str, *, keep_header: bool 
         edited.get("hdsConfig"),
         edited.get("clusterManager", {}).get("loadStatsConfig"),
     )
+    services = [each for source in filter(None, sources) for each in source["grpcServices"]]
     names = set()
-    for service in (each for source in filter(None, sources) for each in source["grpcServices"]):
+    for service in (*services, *(sink["grpcService"] for sink in report_sinks(edited))):
         if "envoyGrpc" in service:
             names.add(service["envoyGrpc"]["clusterName"])
             if not keep_header:
-                service.pop("initialMetadata", None)
+                others = [
+                    each for each in service.pop("initialMetadata", ()) if each["key"] != "authorization"
+                ]
+                service |= {"initialMetadata": others} if others else {}
     for cluster in edited.get("staticResources", {}).get("clusters", ()):
         if cluster["name"] in names:
             http2 = {
@@ -58,6 +62,12 @@ def reading_token(bootstrap: Mapping[str, Any], path: str, *, keep_header: bool 
             options = cluster.setdefault("typedExtensionProtocolOptions", {}).setdefault(_HTTP, http2)
             options["httpFilters"] = _filters(path)
     return edited
+
+
+def report_sinks(bootstrap: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Return the configurations of the sinks that send the statistics of traffic to the control plane, to be edited."""
+    configs = (sink.get("typedConfig", {}) for sink in bootstrap.get("statsSinks", ()))
+    return [each for each in configs if "x-raftmesh-node" in str(each.get("grpcService"))]
 
 
 def _filters(path: str) -> list[dict[str, Any]]:

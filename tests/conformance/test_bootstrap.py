@@ -67,7 +67,7 @@ def settings(golden: dict[str, Any], certificate: bytes) -> Settings:
         admin_address=admin["address"]["socketAddress"]["address"] if admin else "127.0.0.1",
         admin_access_log=admin["accessLog"][0]["typedConfig"]["path"] if admin else "/dev/null",
         hds="hdsConfig" in golden,
-        load_reports=False,  # `traffic.enabled: false`: Kuma has none
+        traffic=False,  # `traffic.enabled: false`: Kuma has none
         dp_token_required="initialMetadata" in service or "googleGrpc" in service,
         reloadable_tokens="googleGrpc" in service,
         gateway_connections_max=int(connections.get("maxActiveDownstreamConnections", 50_000)),

@@ -12,8 +12,7 @@ from xds.model.inputs.policy_config import KindConfigs
 class External:
     """What the cluster of an external service depends on, except its secrets.
 
-    name: of the cluster. service: stored name. latency: whether it is measured. log_dirs: in which health checks
-    may write logs.
+    name: of the cluster. service: stored name. log_dirs: in which health checks may write logs.
     """
 
     name: str
@@ -24,5 +23,4 @@ class External:
     system_ca: str = ""
     configs: KindConfigs = ()
     client_tags: Pairs = ()
-    latency: bool = False
     log_dirs: tuple[str, ...] = ()

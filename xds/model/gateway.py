@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from xds.model import routes
 from xds.model.identity import tls
+from xds.model.inputs.client import Counting
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.telemetry import TelemetrySource
 
@@ -32,6 +33,7 @@ class GatewayListener:
     proxy: KindConfigs = ()
     source: TelemetrySource | None = None
     security: tls.Security | None = None
+    counting: Counting = Counting.NONE
 
     @property
     def leads_somewhere(self) -> bool:

@@ -6,6 +6,7 @@ import msgspec
 
 from mesh import naming
 from xds.model.identity.tls import Security
+from xds.model.inputs.client import Counting
 from xds.model.inputs.dataplanes import InboundFacts
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.telemetry import TelemetrySource
@@ -32,6 +33,7 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
     proxy: KindConfigs = ()
     source: TelemetrySource | None = None
     kafka: bool = False
+    counting: Counting = Counting.NONE
 
     @property
     def callers_mesh(self) -> str:

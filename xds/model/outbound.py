@@ -9,6 +9,7 @@ from __future__ import annotations
 import msgspec
 
 from xds.model.identity.tls import UpstreamTls
+from xds.model.inputs.client import Counting
 from xds.model.inputs.facts import Pairs, is_http
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.routes import Route, Split
@@ -20,7 +21,7 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
 
     http2: None if it does not carry requests. configs: of the kinds that configure clusters. tls_config: MeshTLS of
     the client, which determines versions and ciphers for both directions. client_tags: tags of the client that health
-    checks contain. remote: whether other zones may have endpoints. latency: whether it is measured.
+    checks contain. remote: whether other zones may have endpoints.
     log_dirs: in which health checks may write logs. checked: whether silent endpoints get traffic.
     """
 
@@ -33,7 +34,6 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
     tls_config: KindConfigs = ()
     client_tags: Pairs = ()
     remote: bool = False
-    latency: bool = False
     log_dirs: tuple[str, ...] = ()
     checked: bool = False
 
@@ -45,7 +45,6 @@ class Outbound(msgspec.Struct, frozen=True, cache_hash=True):
     client that requests contain, for servers that inject faults by tags. splits: destinations of a TCP route,
     None without one. proxy: configs for the client as a whole. kafka: whether Kafka messages are counted, which this
     Envoy supports. dynamic_routes: routes are a separate resource with the name of the listener (ADR 5).
-    latency: whether its clusters measure it.
     """
 
     name: str
@@ -66,7 +65,7 @@ class Outbound(msgspec.Struct, frozen=True, cache_hash=True):
     source: TelemetrySource | None = None
     client_tags: Pairs = ()
     kafka: bool = False
-    latency: bool = False
+    counting: Counting = Counting.NONE
 
     @property
     def http(self) -> bool:

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from mesh import naming
+from xds.model.inputs.client import Counting
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.telemetry import TelemetrySource
 
@@ -61,6 +62,7 @@ class Passthrough:
     matches: tuple[Match, ...] = ()
     configs: KindConfigs = ()
     source: TelemetrySource | None = None
+    counting: Counting = Counting.NONE
 
     @property
     def name(self) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from xds.model.identity import tls
+from xds.model.inputs.client import Counting
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.telemetry import TelemetrySource
 
@@ -41,3 +42,4 @@ class ZoneListener:
     chains: tuple[Chain, ...]
     proxy: KindConfigs = ()
     source: TelemetrySource | None = None
+    counting: Counting = Counting.NONE

@@ -8,7 +8,7 @@ gRPC serialise objects would lose the sharing.
     ...
     await server.stop()
 
-Health streams (HDS) and load reports (LRS) use this port as well: see health.py and load_reports.py.
+Health streams (HDS) and reports of traffic use this port as well: see health.py, stat_reports.py and load_reports.py.
 """
 
 from __future__ import annotations
@@ -45,6 +45,8 @@ LOAD_SERVICE = "envoy.service.load_stats.v3.LoadReportingService"
 LOAD_METHOD = "StreamLoadStats"
 STOPPING = "the control plane is stopping"
 
+Method = Callable[[Call, Callable[[str], None]], Awaitable[None]]
+
 
 class AdsServer:
     """Serves delta and state-of-the-world ADS from one source.
@@ -57,6 +59,7 @@ class AdsServer:
         drain_rate: Streams that are ended per second when the server stops; 0 for all at once.
         health: Which health checks proxies run; none by default.
         loads: Receives load reports; without one, proxies are told to report nothing.
+        methods: Further methods, by path. Each gets the call, and a function to call with the authenticated node id.
     """
 
     unbuffered = True  # its connections are mostly idle; see cp.net.listener.GrpcService
@@ -72,6 +75,7 @@ class AdsServer:
         drain_rate: float = 0.0,
         health: HealthSource | None = None,
         loads: LoadSink | None = None,
+        methods: Mapping[str, Method] | None = None,
     ) -> None:
         self._drain_rate = drain_rate
         self._health = HealthStreams(admission, first_request_timeout, health)
@@ -97,6 +101,7 @@ class AdsServer:
             f"/{LOAD_SERVICE}/{LOAD_METHOD}": lambda call: self._loads.serve(
                 call, partial(self._admit, call)
             ),
+            **{path: partial(self._call, method) for path, method in (methods or {}).items()},
         }
 
     def streams(self) -> Iterator[Stream]:
@@ -179,6 +184,9 @@ class AdsServer:
             call.end("INTERNAL", "internal error; search the control plane's log")
         finally:
             self.call_budgets.forget(call)
+
+    async def _call(self, method: Method, call: Call) -> None:
+        await method(call, partial(self._admit, call))
 
     def _admit(self, call: Call, node_id: str) -> None:
         """Count the call of an authenticated proxy. Raises StreamRefused."""

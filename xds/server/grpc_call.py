@@ -177,6 +177,14 @@ class Call:
             self._drained = asyncio.get_running_loop().create_future()
             await self._drained
 
+    def finish(self, response: bytes) -> None:
+        """Send the one short response of a call and the status OK, in one write."""
+        if not self._is_closed and self._connection.is_writable:
+            self._unsent.append(memoryview(_PREFIX.pack(0, len(response)) + response))
+            with contextlib.suppress(ProtocolError):
+                self._send_frame()
+        self.end("OK", "")
+
     def end(self, code: str, detail: str) -> None:
         """End the call; only the first status counts. Responses that are still queued are discarded: they may contain
         the certificate of a proxy whose token was revoked."""

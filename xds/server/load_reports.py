@@ -1,5 +1,6 @@
 """Load reporting (LRS) streams: Envoy is told an interval, and reports the requests of each cluster.
 
+Only proxies that cannot send statistics (stat_reports.py) use them.
 Envoy opens one stream, possibly to another replica than that of its configuration. What the numbers mean is up to a
 LoadSink. A stream ends with its token. Thousands of these streams are idle most of the time, so one
 does not keep its last message.
@@ -15,18 +16,17 @@ from xds.config_source import AdmittedHeaders, NodeInfo, StreamRefused
 from xds.limits import LOAD_REPORT_BYTES_MAX, LOAD_REPORT_PAUSE_S, LOAD_UNWANTED_INTERVAL_S
 from xds.proto import duration, msg, parse, serialize
 from xds.server.grpc_call import Call
-from xds.server.health import NO_REQUEST
 from xds.server.quota import Quota, too_many
+from xds.server.stat_reports import read_request
 from xds.server.stream_admission import Admission
-from xds.types import LATENCY_METRIC
 
 REQUEST = "envoy.service.load_stats.v3.LoadStatsRequest"
 RESPONSE = "envoy.service.load_stats.v3.LoadStatsResponse"
 _NODE_TAG = b"\x0a"  # field 1, with a length
 
-Load = tuple[str, str, int, int, int, int, float, int]
+Load = tuple[str, str, int, int, int, int]
 """Of one cluster in one locality, since the last report: cluster, zone, requests or connections that were issued, that
-succeeded, that failed, that are open now, the sum of latencies in microseconds, and their number."""
+succeeded, that failed, and that are open now."""
 
 
 class LoadHandle(Protocol):
@@ -48,8 +48,8 @@ class LoadHandle(Protocol):
 class LoadSink(Protocol):
     """Receives the reports of all proxies."""
 
-    def connect(self, node_id: str, on_change: Callable[[], None]) -> LoadHandle:
-        """Start a stream. on_change: to be called when `interval_s()` may have changed."""
+    def connect(self, node_id: str) -> LoadHandle:
+        """Start a stream."""
 
 
 class _Stream:
@@ -111,12 +111,7 @@ class LoadStreams:
 
     async def _start(self, stream: _Stream, on_admitted: Callable[[str], None]) -> NodeInfo:
         """Admit the stream by its first request, which has counts, too, if Envoy had a stream before."""
-        try:
-            async with asyncio.timeout(self._timeout_s):
-                data = await stream.call.read(LOAD_REPORT_BYTES_MAX)
-        except TimeoutError:
-            raise StreamRefused("DEADLINE_EXCEEDED", NO_REQUEST) from None
-        request = _decoded(data or b"")
+        request = _decoded(await read_request(stream.call, LOAD_REPORT_BYTES_MAX, self._timeout_s))
         node = NodeInfo(request.node.id)
         if not node.id:
             raise StreamRefused("INVALID_ARGUMENT", "node.id: must be set in the first request of a stream")
@@ -124,7 +119,7 @@ class LoadStreams:
         on_admitted(node.id)
         self._quota.admit(stream.call, node.id)
         if self._sink is not None:
-            stream.handle = self._sink.connect(node.id, stream.update)
+            stream.handle = self._sink.connect(node.id)
         _deliver(stream, request)
         return node
 
@@ -168,10 +163,6 @@ def _loads(clusters: Any) -> Iterator[Load]:
     # Slices, because iterating over a repeated field ends with an exception, which costs more than a short loop.
     for cluster in clusters:
         for stats in cluster.upstream_locality_stats[:]:
-            latency_us, timed = 0.0, 0
-            for metric in stats.load_metric_stats[:]:
-                if metric.metric_name == LATENCY_METRIC:
-                    latency_us, timed = metric.total_metric_value, metric.num_requests_finished_with_metric
             yield (
                 cluster.cluster_name,
                 stats.locality.zone,
@@ -179,6 +170,4 @@ def _loads(clusters: Any) -> Iterator[Load]:
                 stats.total_successful_requests,
                 stats.total_error_requests,
                 stats.total_requests_in_progress,
-                latency_us,
-                timed,
             )

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from datetime import datetime
-from functools import partial
+from functools import cache, partial
 
 from aiohttp import web
 
@@ -18,14 +18,15 @@ from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, DURATION, FLAG, NUMBER, TEXT, TIME, array, obj, one_of, query
 from cp.auth.rights import Right
 from cp.observability.traffic.coverage import coverage_document, gaps
-from cp.observability.traffic.documents import by_importance, call_documents, traffic_document
-from cp.observability.traffic.edges import Query, timestamp
+from cp.observability.traffic.documents import by_importance, call_documents, gaps_document, traffic_document
+from cp.observability.traffic.edges import ProxyKey, Query, timestamp
 from cp.observability.traffic.limits import CALLS_DEFAULT_S, CALLS_KEPT_S, SERIES_MAX, STEP_S, STEPS
 from cp.observability.traffic.reachability import Reachability
 from cp.observability.traffic.suggestions import SUGGESTIONS, Suggestion
 from cp.observability.traffic.summary import Summary
 from cp.problems import bad_parameter, not_found
 from cp.write.impact import Derivation
+from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 from mesh.view import View
@@ -51,24 +52,25 @@ class _DerivationLock(asyncio.Lock):
     ),
     parameters=(
         *_OF_SERVICE,
-        query("window", DURATION, "of the means, at most 1h (default: 1m); below 1m: the latest reports"),
+        query("window", DURATION, "of the means, at most 1h (default: 1m); 0s: the latest reports"),
         query("at", TIME, "the end of the window, within the last hour"),
         query("series", FLAG, "add the rates of each minute of the last hour"),
-        query("live", FLAG, "make proxies report more often for a minute"),
     ),
 )
 async def get_rates(request: web.Request, context: Context) -> Json:
     """Requests, errors and connections per second between services, from all replicas."""
     now = context.traffic.clock()
     at, window_s = _at(request, now), seconds(request, "window", otherwise=STEP_S, at_most=HOUR_S)
-    if window_s < STEP_S:
+    if window_s < 1:
         window_s = 0 if at is None else STEP_S
-    live, with_series = (flag(request, name, otherwise=False) for name in ("live", "series"))
-    wanted = Query(
-        now - HOUR_S, _mesh(request, context), request.query.get("service", ""), window_s, at, live
-    )
+    with_series = flag(request, "series", otherwise=False)
+    wanted = Query(now - HOUR_S, _mesh(request, context), request.query.get("service", ""), window_s, at)
     summary = await _summary(request, context, wanted)
-    body: dict[str, object] = {"windowSeconds": window_s, "latency": context.config.traffic.latency}
+    body: dict[str, object] = {"windowSeconds": window_s}
+    connected = (
+        _connected(request, context, wanted.mesh) if at is None and not context.traffic.unavailable else ()
+    )
+    body |= gaps_document(summary, connected, window_s)
     counted_since, start = max(summary.restarted, now - HOUR_S), (at or now) - window_s
     if start < counted_since and any(
         span[0] < counted_since for each in summary.observed.values() for span in each
@@ -85,6 +87,17 @@ async def get_rates(request: web.Request, context: Context) -> Json:
             summary.series = more.series
             summary.warnings = list(dict.fromkeys(summary.warnings + more.warnings))
     return body | await asyncio.to_thread(traffic_document, summary, context.config.multizone.zone.name, at)
+
+
+def _connected(request: web.Request, context: Context, mesh: str) -> list[ProxyKey]:
+    """The connected proxies that a user may see; those of all meshes, too."""
+    view, may_see = context.live.view, cache(partial(may_see_proxies, request, context))
+    return [
+        (kind, each.mesh, each.name)
+        for kind, insight in INSIGHT_OF_KIND.items()
+        for each in view.list(insight, mesh if mesh and kind == "Dataplane" else None)
+        if each.spec.is_online and may_see(each.mesh) and view.get(kind, each.mesh, each.name) is not None
+    ]
 
 
 @route(

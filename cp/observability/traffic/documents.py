@@ -2,11 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from cp.observability.traffic.edges import INBOUND, Edge, Values, edge_document, timestamp
-from cp.observability.traffic.limits import STEP_S, STEPS
+from cp.observability.traffic.edges import (
+    INBOUND,
+    ZONE_PROXIES,
+    Edge,
+    ProxyKey,
+    Shares,
+    Values,
+    edge_document,
+    timestamp,
+)
+from cp.observability.traffic.failures import describe, grpc_name
+from cp.observability.traffic.limits import PROXIES_LISTED_MAX, SHARES_MAX, SPAN_GAP_S, STEP_S, STEPS
 from cp.observability.traffic.summary import Summary
 from mesh.documents.json_form import rfc3339
 
@@ -23,20 +33,33 @@ def by_importance(summary: Summary) -> list[Edge]:
 
 def traffic_document(summary: Summary, zone: str, at: float | None) -> Json:
     """The rates of all edges and inbounds. at: the past time of the rates, at which open requests are unknown."""
-    edges, inbounds = [], []
+    edges, inbounds, hops = [], [], []
     for edge in by_importance(summary):
         target, values = edge[1], summary.edges[edge]
         if at is not None and values.first_seen > at:
             continue
-        numbers = _numbers(values) | {"active": round(values.active) if at is None else None}
+        numbers = (
+            _numbers(values)
+            | _times(values)
+            | _parts(values, "versions")
+            | {"active": round(values.active) if at is None else None}
+        )
         if edge in summary.series:
             rates, errors = (_series(each, values.first_seen, summary.now) for each in summary.series[edge])
             numbers["series"] = {"rate": rates, "errorRate": errors}
         if target.kind == INBOUND:
             where = {"mesh": target.mesh, "service": target.name, "zone": zone, "port": target.port}
-            inbounds.append(where | {"protocol": target.protocol} | numbers)
+            inbounds.append(
+                where | {"protocol": target.protocol} | numbers | _parts(values, "instances", "callers")
+            )
+        elif edge[0].kind in ZONE_PROXIES:
+            hops.append(edge_document(edge, zone) | numbers)
         else:
-            edges.append(edge_document(edge, zone) | numbers)
+            requested = [
+                {"destination": edge_document((edge[0], each), zone)["destination"], "rate": round(rate, 4)}
+                for each, rate in values.requested
+            ]
+            edges.append(edge_document(edge, zone) | numbers | {"requested": requested})
     return {
         "time": timestamp(at or summary.now),
         "since": timestamp(summary.started and max(summary.started, summary.now - STEPS * STEP_S)),
@@ -44,7 +67,34 @@ def traffic_document(summary: Summary, zone: str, at: float | None) -> Json:
         "warnings": summary.warnings,
         "edges": edges,
         "inbounds": inbounds,
+        "zoneProxies": hops,
     }
+
+
+def gaps_document(summary: Summary, connected: Iterable[ProxyKey], window_s: float) -> Json:
+    """The proxies whose traffic is unknown, and those of which only a part is known."""
+    silent = [_proxy(key) for key in sorted(connected) if summary.is_silent(key)]
+    incomplete = list(_incomplete(summary, window_s))
+    return {
+        "silent": silent[:PROXIES_LISTED_MAX],
+        "silentTotal": len(silent),
+        "incomplete": incomplete[:PROXIES_LISTED_MAX],
+        "incompleteTotal": len(incomplete),
+    }
+
+
+def _incomplete(summary: Summary, window_s: float) -> Iterator[Json]:
+    for key, heard in sorted(summary.reporting.items()):
+        if heard.capped_at >= min(summary.now - window_s, heard.heard_at):
+            yield _proxy(key) | {"why": "capped"}
+        elif heard.lost_s > SPAN_GAP_S:
+            yield _proxy(key) | {"why": "lost"}
+        elif not heard.detailed and not summary.is_silent(key):
+            yield _proxy(key) | {"why": "load-reports"}
+
+
+def _proxy(key: ProxyKey) -> Json:
+    return dict(zip(("type", "mesh", "name"), key, strict=True))
 
 
 def _series(means: list[float], first_seen: float, now: float) -> Sequence[float]:
@@ -59,7 +109,38 @@ def _numbers(values: Values) -> Json:
     return {
         "rate": round(values.rate, 4),
         "errorRate": round(values.error_rate, 4),
+        "retriedRate": round(values.retried_rate, 4),
+        "statuses": {name: round(rate, 4) for name, rate in sorted(values.statuses.items())},
+        "grpcStatuses": {name: round(rate, 4) for name, rate in sorted(values.grpc.items())},
         "latencyMs": round(values.latency_us / values.timed / 1000, 3) if values.timed else None,
+        **{f"p{each}Ms": round(values.percentile_ms(each / 100) or 0, 3) or None for each in (50, 95, 99)},
+        "failures": failure_documents(values.failures),
+        "retried": failure_documents(values.retried),
+    }
+
+
+def _parts(values: Values, *fields: str) -> Json:
+    return {
+        field: {name: _numbers(each) for name, each in sorted(getattr(values, field).items())}
+        for field in fields
+    }
+
+
+def failure_documents(shares: Shares) -> list[Json]:
+    """The most frequent failures, each with the facts that are known."""
+    documents = []
+    for failure, rate in shares[:SHARES_MAX]:
+        facts = failure._asdict()
+        facts["grpcStatus"] = (status := facts.pop("grpc_status")) and grpc_name(status)
+        facts["seenBy"] = facts.pop("seen_by")
+        known = {name: value for name, value in facts.items() if value}
+        documents.append(known | {"message": describe(failure), "rate": round(rate, 4)})
+    return documents
+
+
+def _times(values: Values) -> Json:
+    return {
+        "lastError": timestamp(values.last_error),
         "firstSeen": timestamp(values.first_seen),
         "lastSeen": timestamp(values.last_seen),
         "errorsSince": timestamp(values.errors_since),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import zlib
 from collections.abc import Iterable, Iterator
 from itertools import zip_longest
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
@@ -66,11 +66,13 @@ Edge = tuple[Source, Target]
 Shares = list[tuple[Failure, float]]
 """Failures, each with its rate per second."""
 
+_Shared = TypeVar("_Shared", Failure, Target)
+
 ProxyKey = tuple[str, str, str]
 """The kind, mesh and name of a Dataplane, ZoneIngress or ZoneEgress."""
 
 
-class Values(msgspec.Struct, array_like=True, gc=False, omit_defaults=True):
+class Values(msgspec.Struct, array_like=True, gc=False):
     """What is known of one edge, or of a share of it. All counts are per second. New fields go to the end.
 
     Attributes:
@@ -92,6 +94,8 @@ class Values(msgspec.Struct, array_like=True, gc=False, omit_defaults=True):
         instances: Of an inbound: the share of each Dataplane.
         callers: Of an inbound: the share of each SPIFFE ID, without latencies; "" for callers without an identity.
         serves: Of an inbound: the destinations that lead to it, as `Target.addressed` returns them.
+        identities: Input of the join: the SPIFFE IDs of the caller.
+        requested: The share of each other destination that the caller addressed, and from which a route led here.
     """
 
     first_seen: float
@@ -116,6 +120,8 @@ class Values(msgspec.Struct, array_like=True, gc=False, omit_defaults=True):
     instances: dict[str, Values] = {}
     callers: dict[str, Values] = {}
     serves: list[Target] = []
+    identities: list[str] = []
+    requested: list[tuple[Target, float]] = []
 
     def add(self, other: Values) -> None:
         """Add what another worker knows, or another edge. `other` is neither changed nor shared."""
@@ -144,6 +150,12 @@ class Values(msgspec.Struct, array_like=True, gc=False, omit_defaults=True):
             for name, part in others.items():
                 parts.setdefault(name, Values(part.first_seen, part.last_seen)).add(part)
         self.serves += [each for each in other.serves if each not in self.serves]
+        self.identities = [
+            *self.identities,
+            *(each for each in other.identities if each not in self.identities),
+        ]
+        if other.requested:
+            self.requested = added_up([*self.requested, *other.requested])
 
     def percentile_ms(self, share: float) -> float | None:
         """Return the latency below which a share (0.95) of the requests lie, interpolated; None without latencies."""
@@ -168,6 +180,7 @@ class Values(msgspec.Struct, array_like=True, gc=False, omit_defaults=True):
         self.statuses = {name: rate * factor for name, rate in self.statuses.items()}
         self.grpc = {name: rate * factor for name, rate in self.grpc.items()}
         self.buckets = [rate * factor for rate in self.buckets]
+        self.requested = [(target, rate * factor) for target, rate in self.requested]
         for shares in self._shares():
             shares[:] = [(failure, rate * factor) for failure, rate in shares]
         for parts in self._parts():
@@ -181,9 +194,9 @@ class Values(msgspec.Struct, array_like=True, gc=False, omit_defaults=True):
         return self.versions, self.instances, self.callers
 
 
-def added_up(shares: Iterable[tuple[Failure, float]]) -> Shares:
-    """Return each failure once, the most frequent first."""
-    rates: dict[Failure, float] = {}
+def added_up(shares: Iterable[tuple[_Shared, float]]) -> list[tuple[_Shared, float]]:
+    """Return each failure or destination once, the most frequent first."""
+    rates: dict[_Shared, float] = {}
     for failure, rate in shares:
         rates[failure] = rates.get(failure, 0.0) + rate
     return sorted(rates.items(), key=lambda share: (-share[1], share[0]))
@@ -196,10 +209,11 @@ class Reporting(msgspec.Struct, array_like=True, gc=False):
         heard_at: When its newest report arrived.
         due: After this time without another report, it is silent.
         detailed: False if it only sends load reports, which lack reasons, latencies and most failures.
-        observed_s: How much of the window its reports cover; less than the window if some were lost.
+        observed_s: How much of the window its reports cover, from `since` on.
         rate: Its outgoing requests and connections per second, in its newest report.
         error_rate: Those that failed, as far as the proxy itself knows.
         capped_at: When it last counted more distinct series than it, or the control plane, keeps.
+        interval_s: How often it reports.
     """
 
     heard_at: float
@@ -209,13 +223,21 @@ class Reporting(msgspec.Struct, array_like=True, gc=False):
     rate: float = 0.0
     error_rate: float = 0.0
     capped_at: float = 0.0
+    since: float = 0.0
+    interval_s: float = 0.0
+
+    @property
+    def lost_s(self) -> float:
+        """The time between its reports in the window that none of them covers."""
+        return max(self.heard_at - self.since - self.observed_s, 0.0) if self.since else 0.0
 
 
 class Query(msgspec.Struct, frozen=True):
     """Asks for the edges that were seen after `seen_after`; mesh, service: only of these.
 
-    window_s: of the rates; 0 for the newest report of each proxy, None for no rates. at: its end, None for now.
-    series: asks for the time series of these edges instead, from step `first_step`. live: a user watches.
+    window_s: of the rates; 0 for the newest report of each proxy, None for no rates. at: its end; None for now,
+    until which the newest report of each proxy then holds.
+    series: asks for the time series of these edges instead, from step `first_step`.
     """
 
     seen_after: float = 0.0
@@ -223,7 +245,6 @@ class Query(msgspec.Struct, frozen=True):
     service: str = ""
     window_s: float | None = None
     at: float | None = None
-    live: bool = False
     series: tuple[Edge, ...] = ()
     first_step: int = 0
 

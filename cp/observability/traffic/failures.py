@@ -119,6 +119,13 @@ def describe(failure: Failure) -> str:
     """Return the reason as a clause for users, such as "the application refused the connection at 10.0.0.10:8081"."""
     if failure.reason == Reason.DENIED and failure.policy:
         return f"denied by the permission {failure.policy}"
+    if failure.reason == Reason.UNKNOWN and failure.status:
+        status = (
+            f"gRPC status {grpc_name(failure.grpc_status)}"
+            if failure.status == 200
+            else f"status {failure.status}"
+        )
+        return f"the destination responded with {status}, and has not reported why"
     return _WORDING.get(failure.reason, "the proxy did not report a reason").format(
         at=failure.address and f" at {failure.address}",
         named=failure.address and f" {failure.address}",

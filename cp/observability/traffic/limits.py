@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-# Counts are kept per minute, for an hour: 4 bytes per edge, minute and measure.
+# Counts are kept per minute, for an hour; each report by itself for at least RECENT_S.
 STEP_S = 60
 STEPS = 60
+RECENT_S = 2 * STEP_S
 # Long enough to see a monthly job.
 CALLS_KEPT_S = 31 * 86_400
 # How far `plan` and, by default, `suggest` look back: weekly jobs are seen.
@@ -20,13 +21,26 @@ SPAN_GAP_S = 2.0
 # Errors after a longer pause begin a new run.
 ERROR_GAP_S = 120.0
 
-# Envoy does not report the first interval of a cluster, so the first intervals of a stream are short.
+# Series that differ by their facts, such as addresses. Beyond this their counts are kept, but not the facts.
+SERIES_PER_SOURCE_MAX = 10_000
+SERIES_KEPT_MAX = 300_000
+# The reasons with different facts that a worker lists for one edge.
+SHARES_MAX = 32
+
+# How often proxies report, unless the settings say it. The first proxies of a zone cost little, and report sooner.
+INTERVAL_S = 15.0
+SMALL_ZONE_PROXIES, SMALL_ZONE_INTERVAL_S = 100, 5.0
+# What one proxy may cause: reports, and units of work. A series of a report is one unit; a new name costs more.
+REPORTS_PER_S_MAX, REPORTS_AT_ONCE = 2.0, 10
+WORK_PER_S, WORK_AT_ONCE, WORK_OF_NEW_NAME = 400, 8_000, 4
+STAT_NAME_BYTES_MAX = 4_000
+# For how long the series of a proxy's names are cached, and a proxy is remembered after its last report.
+SERIES_CACHED_S = 600.0
+REPORTER_KEPT_S = 600.0
+
+# Load reports lack the first interval of a cluster, so the first intervals of a stream are short.
 FIRST_INTERVALS_S = (2.0, 5.0)
-# While a user watches, proxies report this often, but a worker asks for no more than so many reports per second.
-LIVE_INTERVAL_S = 2.0
-LIVE_REPORTS_PER_S = 50
-LIVE_S = 60.0
-# The newest report of a proxy stands for the time after it, until this long after the next one was due.
+# A proxy is silent this long after its next report was due.
 REPORT_LATE_S = 10.0
 # The longest interval, however many proxies there are.
 INTERVAL_S_MAX = 300.0
@@ -43,4 +57,5 @@ SAVE_NEW_S = 10.0
 
 # Edges with a time series in one answer: 120 numbers each.
 SERIES_MAX = 1_000
+PROXIES_LISTED_MAX = 100
 ENDED_CALLS_MAX = 100

@@ -19,7 +19,7 @@ from pathlib import Path
 import msgspec
 
 from cp.observability.traffic import limits
-from cp.observability.traffic.collector import Collector
+from cp.observability.traffic.counting.collector import Collector
 from cp.observability.traffic.edges import Query, decode_part, encode_part
 from cp.observability.traffic.summary import Summary, summarise
 from cp.runtime.background_tasks import BackgroundTasks
@@ -132,7 +132,7 @@ class Traffic:
         due, saved = loop.time(), table.added
         while True:
             await asyncio.sleep(limits.SAVE_NEW_S)
-            table.expire_counts(self.clock())
+            self.collector.expire()
             if loop.time() >= due:
                 due = loop.time() + limits.SAVE_S
                 if self._number == 0 and self._workers is not None:

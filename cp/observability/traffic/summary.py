@@ -26,6 +26,7 @@ from cp.observability.traffic.edges import (
     timestamp,
     union,
 )
+from cp.observability.traffic.joining import join_zone
 
 
 @dataclass
@@ -64,6 +65,7 @@ class Summary:
             if (other := self.reporting.setdefault(key, heard)) is not heard:
                 newest = self.reporting[key] = max(heard, other, key=lambda each: each.heard_at)
                 newest.observed_s = heard.observed_s + other.observed_s
+                newest.since = min(heard.since or other.since, other.since or heard.since)
                 newest.capped_at = max(heard.capped_at, other.capped_at)
         for edge, (rates, errors) in zip(query.series, part.series, strict=False):
             before = self.series.get(edge, ([], []))
@@ -132,6 +134,8 @@ def summarise(query: Query, answers: Mapping[str, Sequence[bytes]], now: float) 
         end = query.at or now
         for values in summary.edges.values():
             values.shorten_window(end - query.window_s, end)
+    if query.window_s is not None:
+        join_zone(summary.edges)
     if summary.dropped_at > query.seen_after:
         summary.warnings.append(
             f"calls until {timestamp(summary.dropped_at)} may be missing: a worker keeps at most {limits.EDGES_MAX} "

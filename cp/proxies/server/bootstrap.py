@@ -50,13 +50,15 @@ from mesh.proxies.scraping import prometheus_of
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
 from mesh.resource import Resource
 from xds.config_source import Authenticator, NodeInfo, StreamRefused
-from xds.model.inputs.client import LATENCY_FEATURE
+from xds.model.inputs.client import SCOPED_STATS_FEATURE, STATS_FEATURE
 from xds.server.addresses import plain_address
 
 PORT_MAX = 65535
 CP_ADDRESSES_MAX = 64
 # Runners of older releases expect a port.
 ADMIN_SOCKET_SINCE = (2, 14)
+# By version of Envoy. An older one does not start with the sink in its bootstrap.
+_COUNTING_SINCE = {STATS_FEATURE: (1, 38), SCOPED_STATS_FEATURE: (1, 39)}
 
 TOKEN_REQUIRED = (
     "dataplaneToken: is required; generate a token with `raftmesh generate dataplane-token -f DATAPLANE_FILE "
@@ -80,6 +82,7 @@ class Settings:
     admin_socket: Envoy's admin interface is a Unix socket, if the runner supports that.
     cert_pem: the certificate that this dp-server presents (with its chain). ca_pem: by what proxies verify it that do
     not bring a CA; with b"", by the certificate itself.
+    traffic: proxies report it. stats_interval_s: how often a new proxy sends statistics; 0 while it must not.
     """
 
     cert_pem: bytes
@@ -93,8 +96,8 @@ class Settings:
     admin_socket: bool = True
     admin_access_log: str = "/dev/null"
     hds: bool = True
-    load_reports: bool = False
-    latency: bool = False
+    traffic: bool = False
+    stats_interval_s: Callable[[], float] = lambda: 0.0
     dp_token_required: bool = True
     zone_token_required: bool = True
     reloadable_tokens: bool = False
@@ -149,7 +152,9 @@ class Bootstrap:
         resource = await self._resource(request, proxy_type, source)
         admin_port = self._admin_port(resource)
         addresses = self._addresses(request)
-        latency = (LATENCY_FEATURE,) if self._settings.latency else ()
+        interval_s = self._settings.stats_interval_s() if self._settings.traffic else 0.0
+        counting = [name for name, since in _COUNTING_SINCE.items() if interval_s and request.envoy >= since]
+        announced = [name for name in request.features or () if name not in _COUNTING_SINCE]
         parameters = Parameters(
             mesh=resource.mesh,
             name=resource.name,
@@ -158,12 +163,13 @@ class Bootstrap:
             ca_pem=self._ca(request, addresses[0][0]),
             proxy_type=proxy_type,
             workdir=request.workdir or "",
-            features=features_of(request.features or (), request.release) + latency,
+            features=(*features_of(announced, request.release), *counting),
             token="" if self._settings.reloadable_tokens else request.dataplane_token or "",
             token_path=(request.dataplane_token_path or "") if self._settings.reloadable_tokens else "",
             admin=self._admin(request, admin_port),
             hds=self._settings.hds,
-            load_reports=self._settings.load_reports and proxy_type == SIDECAR,
+            load_reports=self._settings.traffic and proxy_type == SIDECAR and not counting,
+            stats_interval_s=interval_s if counting else 0.0,
             connect_timeout=self._settings.connect_timeout,
             builtin_gateway=proxy_type == SIDECAR and resource.spec.is_builtin_gateway,
             gateway_connections_max=self._settings.gateway_connections_max,

@@ -1,7 +1,7 @@
 """The bootstrap configuration of an Envoy: a pure function from parameters to YAML.
 
 It is identical to that of Kuma 2.14, byte for byte, because proxies, scripts and people read it. There are two
-additions. With `traffic.enabled`, Envoy sends load reports (ADR 47).
+additions. With `traffic.enabled`, Envoy sends statistics of its traffic (ADR 94), or else load reports (ADR 47).
 And if the data-plane runner lists several control planes, all of them become endpoints of the ADS
 cluster, so that Envoy can fail over, and HTTP/2 keep-alives detect a dead one. Afterwards, bootstrap.py may add the
 filter that reads the token from its file (ADR 59).
@@ -18,8 +18,11 @@ from typing import Any
 
 import yaml
 
+from cp.observability.traffic.edges import LATENCY_BOUNDS_MS
 from dp.envoy.reconnection import add_retry_policy
 from dp.envoy.stats_tags import FASTER
+from xds.server.stat_reports import INTERVAL_HEADER, NODE_HEADER, TYPE_HEADER
+from xds.types import STAT_SCOPE
 
 TYPE = "type.googleapis.com/envoy."
 DELTA_FEATURE = "feature-delta-grpc"
@@ -73,6 +76,7 @@ class Parameters:
 
     metadata: entries of node.metadata in addition to those derived from the other fields.
     token_path: the file from which Envoy reads its token (reloadable); if it is "", `token` is sent.
+    stats_interval_s: how often it sends the statistics of its traffic; 0 for never.
     """
 
     mesh: str
@@ -88,6 +92,7 @@ class Parameters:
     admin: Admin | None = None
     hds: bool = True
     load_reports: bool = False
+    stats_interval_s: float = 0.0
     connect_timeout: str = "1s"
     builtin_gateway: bool = False
     gateway_connections_max: int = 50_000
@@ -101,9 +106,10 @@ class Parameters:
 
     @property
     def reports_cluster(self) -> str:
-        """For the streams of health and load. In the ADS cluster, each would go to the next control plane, on a
+        """For the reports of health and traffic. In the ADS cluster, each would go to the next control plane, on a
         connection of its own."""
-        return REPORTS_CLUSTER if self.load_reports and len(self.addresses) > 1 else self.ads_cluster
+        reports = self.load_reports or self.stats_interval_s
+        return REPORTS_CLUSTER if reports and len(self.addresses) > 1 else self.ads_cluster
 
     @property
     def access_log_cluster(self) -> str:
@@ -138,6 +144,14 @@ def build(p: Parameters) -> dict[str, Any]:
         config["hdsConfig"] = _api_config(p, "GRPC", p.reports_cluster)
     if p.load_reports:
         config["clusterManager"] = {"loadStatsConfig": _api_config(p, "GRPC", p.reports_cluster)}
+    if p.stats_interval_s:
+        config["statsSinks"] = [_stats_sink(p)]
+        config["statsFlushInterval"] = f"{p.stats_interval_s:.3f}s"
+        config["statsEvictionInterval"] = f"{2 * round(p.stats_interval_s, 3):.3f}s"
+        buckets = [int(1000 * bound) for bound in LATENCY_BOUNDS_MS]
+        config["statsConfig"]["histogramBucketSettings"] = [
+            {"match": {"prefix": f"{STAT_SCOPE}."}, "buckets": buckets}
+        ]
     if p.admin is not None:
         config["admin"] = _admin(p.admin)
     overload = _overload(p)
@@ -162,6 +176,46 @@ def _api_config(p: Parameters, api_type: str, cluster: str = "") -> dict[str, An
         "setNodeOnFirstMessageOnly": True,
         "transportApiVersion": "V3",
     }
+
+
+def _calls_service(p: Parameters) -> dict[str, Any]:
+    """The GrpcService for calls without a node: their headers name the proxy."""
+    service = _google_grpc(p) if p.token_path else _envoy_grpc(p, p.reports_cluster)
+    headers = {
+        NODE_HEADER: f"{p.mesh}.{p.name}",
+        TYPE_HEADER: p.proxy_type,
+        INTERVAL_HEADER: f"{p.stats_interval_s:g}",
+    }
+    named = [{"key": key, "value": value} for key, value in headers.items()]
+    return service | {"initialMetadata": [*service.get("initialMetadata", ()), *named], "timeout": "10s"}
+
+
+def _stats_sink(p: Parameters) -> dict[str, Any]:
+    """Sends what the loggers have counted, the open requests of each cluster, and a gauge as a sign of life."""
+    sink = TYPE + "extensions.stat_sinks.open_telemetry.v3.SinkConfig"
+    name = {"@type": TYPE + "extensions.matching.common_inputs.stats.v3.StatFullNameMatchInput"}
+    wanted = [
+        {"singlePredicate": {"input": {"name": "name", "typedConfig": dict(name)}, "valueMatch": match}}
+        for match in (
+            {"prefix": f"{STAT_SCOPE}."},
+            {"suffix": ".upstream_rq_active"},
+            {"exact": "server.live"},
+        )
+    ]
+    drop = {
+        "predicate": {"notMatcher": {"orMatcher": {"predicate": wanted}}},
+        "onMatch": {"action": {"name": "drop", "typedConfig": {"@type": f"{sink}.DropAction"}}},
+    }
+    config = {
+        "@type": sink,
+        "grpcService": _calls_service(p),
+        "reportCountersAsDeltas": True,
+        "reportHistogramsAsDeltas": True,
+        "emitTagsAsAttributes": False,
+        "useTagExtractedName": False,
+        "customMetricConversions": {"matcherList": {"matchers": [drop]}},
+    }
+    return {"name": "envoy.stat_sinks.open_telemetry", "typedConfig": config}
 
 
 def _envoy_grpc(p: Parameters, cluster: str) -> dict[str, Any]:

@@ -81,9 +81,17 @@ class BootstrapRequest(_Camel):
     @property
     def release(self) -> tuple[int, int]:
         """The release of Kuma's runner, such as (2, 14); (0, 0) if it is unknown."""
-        text = str(((self.version and self.version.kuma_dp) or {}).get("version") or "")
-        match = re.match(r"(\d{1,4})\.(\d{1,4})\.", text)
-        return (int(match[1]), int(match[2])) if match else (0, 0)
+        return _release(self.version and self.version.kuma_dp)
+
+    @property
+    def envoy(self) -> tuple[int, int]:
+        """The release of its Envoy, such as (1, 40); (0, 0) if it is unknown."""
+        return _release(self.version and self.version.envoy)
+
+
+def _release(reported: dict[str, Any] | None) -> tuple[int, int]:
+    match = re.match(r"(\d{1,4})\.(\d{1,4})\.", str((reported or {}).get("version") or ""))
+    return (int(match[1]), int(match[2])) if match else (0, 0)
 
 
 def decode_request(body: bytes) -> BootstrapRequest:

@@ -9,6 +9,7 @@ from aiohttp import web
 
 from cp.auth.token_watch import TokenWatch
 from cp.net.listener import DpServer
+from cp.observability.traffic.counting.collector import Collector, report_interval_s
 from cp.pki.certificates.server_tls import server_context, server_files, trust_anchors
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.lifecycle.health_checks import HealthChecks
@@ -29,11 +30,13 @@ from cp.runtime.provenance import wall_time
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.catch_up import CatchUp
 from cp.runtime.view.live import LiveView
+from mesh.features import Feature
 from mesh.resource import Resource
 from raftstore.port import Store
 from xds.envoy.proxies.mesh_sources import MeshSources
+from xds.limits import FIRST_REQUEST_TIMEOUT_S
+from xds.server import stat_reports
 from xds.server.ads_server import AdsServer
-from xds.server.load_reports import LoadSink
 from xds.server.stream_admission import Admission, RateLimiter
 
 
@@ -51,7 +54,7 @@ class Proxies:
         instance: str,
         number: int,
         issued: CertificateOf,
-        loads: LoadSink | None = None,
+        traffic: Collector | None = None,
     ) -> None:
         self._config, self._store, self._live, self._connections = config, store, live, connections
         self._renewal = TokenRenewal(store, live, config, live.clock.now)
@@ -94,6 +97,7 @@ class Proxies:
             streams_per_token=streams.per_token,
             watch_token=self._tokens.watching,
         )
+        reports = stat_reports.StatReports(self._admission.admit_call, traffic, FIRST_REQUEST_TIMEOUT_S)
         self._ads = AdsServer(
             source,
             admission,
@@ -101,7 +105,8 @@ class Proxies:
             control_plane=instance,
             drain_rate=streams.drain_per_second,
             health=self._health,
-            loads=loads,
+            loads=traffic,
+            methods={stat_reports.METHOD: reports.serve},
         )
         self._server: DpServer | None = None
 
@@ -142,8 +147,8 @@ class Proxies:
             admin_socket=params.envoy_admin_unix_socket,
             admin_access_log=params.admin_access_log_path,
             hds=server.hds.enabled,
-            load_reports=self._config.traffic.enabled,
-            latency=self._config.traffic.latency,
+            traffic=self._config.traffic.enabled,
+            stats_interval_s=self._stats_interval_s,
             dp_token_required=server.authn.dp_proxy.type != "none",
             zone_token_required=server.authn.zone_proxy.type != "none",
             reloadable_tokens=server.authn.enable_reloadable_tokens,
@@ -181,6 +186,10 @@ class Proxies:
             await self._health.stop()
         if self._server is not None:
             await self._server.stop(self._config.dp_server.graceful_shutdown_timeout)
+
+    def _stats_interval_s(self) -> float:
+        view = self._live.view
+        return report_interval_s(self._config, view) if Feature.TRAFFIC_STATS.is_enabled(view) else 0.0
 
     def _find(self, kind: str, mesh: str, name: str) -> Resource | None:
         return self._live.view.get(kind, mesh, name)

@@ -29,7 +29,7 @@ from cp.auth.tokens import (
     unverified_claims,
 )
 from cp.limits import TOKEN_CHARS_MAX
-from cp.proxies.lifecycle.node_identity import NodeIdentity, proxy_of
+from cp.proxies.lifecycle.node_identity import NodeIdentity, key_of, proxy_of
 from cp.proxies.lifecycle.presence import insight_key, version_kept
 from cp.proxies.lifecycle.registration import is_stored
 from cp.proxies.lifecycle.reported_admin import is_loopback
@@ -40,7 +40,7 @@ from mesh.errors import BadRequest, Invalid
 from mesh.proxies.credential import IGNORED_MAX, Binding, Credential
 from mesh.proxies.local_addresses import local_addresses
 from mesh.proxies.self_registration import FOR_PROXY, Pair, to_register
-from mesh.resource import Resource
+from mesh.resource import CREDENTIAL, Resource
 from xds.config_source import AdmittedHeaders, NodeInfo, StreamRefused
 
 log = logging.getLogger(__name__)
@@ -87,6 +87,20 @@ class TokenAdmission:
 
     async def admit(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
         self.check(node, headers)
+
+    async def admit_call(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
+        """Check a single call of a running proxy. Its token counts as that of an open stream, and so may have expired,
+        while the proxy is connected with it. Raises StreamRefused."""
+        try:
+            self._evaluate(node, headers, is_served=True)
+        except StreamRefused:
+            insight = self._live.view.get(*insight_key(key_of(node)))
+            if insight is None or not insight.spec.is_online:
+                raise
+            claims = self._evaluate(node, AdmittedHeaders(headers), is_served=True).claims or {}
+            credential = (insight.spec.metadata or {}).get(CREDENTIAL)
+            if not isinstance(credential, dict) or credential.get("id") != (claims.get("jti") or None):
+                raise
 
     def check(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
         """Raises StreamRefused. For a proxy without a stored or sent Dataplane, only mesh and name are checked."""

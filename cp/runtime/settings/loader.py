@@ -147,8 +147,10 @@ def check(config: Config) -> list[str]:
         problems.append("raft.tlsDir: is required with raft.peers; create certificates with `raftmesh cert`")
     if config.raft.embedded == "always" and config.workers > 1:
         problems.append("workers: must be 1 with an embedded store; or set raft.embedded to never or auto")
-    if config.traffic.latency and not config.traffic.enabled:
-        problems.append("traffic.latency: requires traffic.enabled")
+    if 0 < config.traffic.report_interval < 1:
+        problems.append(
+            "traffic.reportInterval: must be at least 1s, or 0s to choose it by the size of the zone"
+        )
     base = config.api_server.base_path
     if not base.startswith("/"):
         problems.append(f"apiServer.basePath: {base!r} must begin with /")

@@ -375,17 +375,16 @@ class Hds(Section, frozen=True):
 
 
 class Traffic(Section, frozen=True):
-    """Load reports of proxies, from which `GET /traffic`, `top`, `suggest` and `plan` know who calls whom.
+    """Reports of proxies, from which `GET /traffic`, `doctor`, `top`, `suggest` and `plan` know all calls.
 
-    enabled: whether they report; like `latency`, it reaches a proxy when its Envoy starts. latency: also report the
-    mean time to the response. report_interval: while no user watches. reports_per_second: the interval grows, up to
-    5m, so that a replica gets at most so many. metrics_edges: how many pairs of caller and
+    enabled: whether they report. report_interval: how often; 0s means 5s for the first 100 proxies, and 15s for further
+    ones. Both reach a proxy when its Envoy starts. reports_per_second: only for proxies that send load reports, whose
+    interval grows, up to 5m, so that a replica gets at most so many. metrics_edges: how many pairs of caller and
     destination each worker publishes to Prometheus.
     """
 
     enabled: bool = True
-    latency: bool = False
-    report_interval: Annotated[float, Meta(ge=1, le=300, extra={"duration": True})] = 30.0
+    report_interval: Annotated[float, Meta(ge=0, le=299, extra={"duration": True})] = 0.0
     reports_per_second: Count = 10
     metrics_edges: Annotated[int, Meta(ge=0, le=20_000)] = 1_000
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shutil
 import sys
 import time
@@ -54,7 +53,7 @@ def top(service: str, mesh: str, window_s: float, once: bool, output: str, conne
     """Show live traffic between services, errors first."""
     client = connection.client()
     is_live = is_terminal(sys.stdout) and not once and output == "table"
-    params = {"mesh": mesh, "service": service, "window": format_s(window_s), "live": json.dumps(is_live)}
+    params = {"mesh": mesh, "service": service, "window": format_s(window_s)}
 
     def read() -> tuple[Json, list[str]]:
         response = client.call("GET", "/traffic", params=params).body
@@ -105,7 +104,7 @@ def lines_of(answer: Json, problems: Sequence[Diagnostic] = ()) -> list[str]:
     needed = {
         "MESH": len({each["mesh"] for each in edges}) > 1,
         "ZONE": any(each["destination"]["zone"] != each["source"]["zone"] for each in edges),
-        "LATENCY": answer["latency"],
+        "LATENCY": any(each["latencyMs"] for each in edges),
     }
     columns = [name for name in COLUMNS if needed.get(name, True)]
     now = datetime.fromisoformat(answer["time"])

@@ -168,11 +168,11 @@ async def drain(world: World) -> None:
         assert await exit_status(trial.client.process, STEP_S) == 0, trial.client.process.log_tail()
 
 
-async def reports_load(world: World, trial: Trial) -> None:
+async def reports_traffic(world: World, trial: Trial) -> None:
     async def is_on_the_map() -> bool:
         await world.call(trial, "/")
-        edges = (await world.api.get(world.plane.api, "/traffic?live=true"))["edges"]
-        return any(each["source"]["name"] == trial.client.name and each["rate"] for each in edges)
+        edges = (await world.api.get(world.plane.api, "/traffic"))["edges"]
+        return any(each["source"]["name"] == trial.client.name and each["p95Ms"] for each in edges)
 
     if world.name == "raftmesh":
         await until(f"the calls of {trial.client.name} are reported", is_on_the_map, STEP_S)
@@ -204,7 +204,7 @@ async def uses_a_replaced_token(world: World, trial: Trial) -> None:
 
 
 ROWS: list[Callable[[World, Trial], Awaitable[None]]] = [
-    is_ready, has_traffic, has_names, has_metrics, has_telemetry, has_probes, refuses_tokens, reports_load,
+    is_ready, has_traffic, has_names, has_metrics, has_telemetry, has_probes, refuses_tokens, reports_traffic,
     uses_a_replaced_token,
 ]  # fmt: skip
 

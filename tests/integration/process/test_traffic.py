@@ -1,4 +1,4 @@
-"""Load reports of real Envoys, from the request to `top`, `plan` and `suggest`, on three replicas."""
+"""The traffic of real Envoys, from the request to `top`, `plan` and `suggest`, on three replicas."""
 
 from __future__ import annotations
 
@@ -52,7 +52,6 @@ class World:
     async def call(self, name: str, path: str = "/") -> int:
         try:
             async with self.http.get(f"http://{HOST}:{self.ports[name]}{path}") as response:
-                assert "endpoint-load-metrics" not in response.headers
                 return response.status
         except FAILURES:
             return 0
@@ -142,7 +141,7 @@ def policies(port: int) -> list[Json]:
 @pytest.fixture
 async def world(tmp_path: Path) -> AsyncIterator[World]:
     free = iter(free_ports(21))
-    cluster = Cluster(tmp_path, ["n1", "n2", "n3"], free, {"traffic": {"latency": True}})
+    cluster = Cluster(tmp_path, ["n1", "n2", "n3"], free, {"traffic": {"reportInterval": "1s"}})
     first = cluster.replicas[0]
     first.config_path.write_text(first.config_path.read_text() + "workers: 2\n")
     ports = {name: next(free) for name in ("backend", "db", "edge")}
@@ -168,7 +167,7 @@ async def every_replica_shows_all_calls(world: World) -> None:
         measured = {
             names
             for names, each in by_names(found["edges"]).items()
-            if (each["active"] if each["protocol"] == "tcp" else each["latencyMs"])
+            if (each["rate"] or each["active"] if each["protocol"] == "tcp" else each["latencyMs"])
         }
         return (
             measured == CALLS
@@ -178,9 +177,7 @@ async def every_replica_shows_all_calls(world: World) -> None:
         )
 
     for replica in range(3):
-        found = await world.answer(
-            "/traffic?live=true&series=true", is_complete, *world.ports, replica=replica
-        )
+        found = await world.answer("/traffic?series=true", is_complete, *world.ports, replica=replica)
         edges = by_names(found["edges"])
         assert edges["web", "backend"]["destination"]["kind"] == "MeshService"
         assert any(edges["web", "backend"]["series"]["rate"])
@@ -195,12 +192,10 @@ async def errors_are_counted_exactly(world: World) -> None:
         return round(inbound["errorRate"] * min(seen.total_seconds(), 600))
 
     assert [await world.call("backend", "/fail") for _ in range(3)] == [500] * 3
-    found = await world.answer("/traffic?live=true", lambda found: found["edges"][0]["errorsSince"])
+    found = await world.answer("/traffic", lambda found: found["edges"][0]["errorsSince"])
     assert found["edges"][0]["latencyMs"] > DELAY_S * 1000 / 10
-    await world.answer(
-        "/traffic?live=true&window=0s", lambda found: not any(e["rate"] for e in found["inbounds"])
-    )
-    await world.answer("/traffic?live=true&window=10m", lambda found: errors(found) == 3)
+    await world.answer("/traffic?window=0s", lambda found: not any(e["rate"] for e in found["inbounds"]))
+    await world.answer("/traffic?window=10m", lambda found: errors(found) == 3)
 
 
 async def top_runs_on_a_terminal(world: World) -> None:
@@ -221,7 +216,7 @@ async def top_runs_on_a_terminal(world: World) -> None:
             process.kill()
         await process.wait()
         os.close(ours)
-    assert process.returncode == 0 and b"conn/s" in shown and b"LATENCY" in shown
+    assert process.returncode == 0 and b"conn/s" in shown
 
 
 async def envoy_does_what_plan_and_suggest_say(world: World) -> None:

@@ -97,8 +97,8 @@ class LargeMesh:
         collector.reporters.clear()
         for number in range(PROXIES):
             counts = dict.fromkeys(callees(number), 30) | {"localhost:8080": 90}
-            loads = ((cluster, "", count, count, 0, 0, 0.0, 0) for cluster, count in counts.items())
-            collector.connect(f"default.dp-{number}", lambda: None).report(30.0, loads)
+            loads = ((cluster, "", count, count, 0, 0) for cluster, count in counts.items())
+            collector.connect(f"default.dp-{number}").report(30.0, loads)
 
 
 @contextlib.asynccontextmanager

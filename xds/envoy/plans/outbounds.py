@@ -70,7 +70,7 @@ def profile_of(
         system_ca=client.system_ca_path,
         log_dirs=client.log_dirs,
         kafka=client.kafka_filter,
-        latency=client.latency,
+        counting=client.counting,
         direct=services_open_to(ctx, facts.mesh, facts.services),
         tls_config=policies.tls[0] if facts.inbounds else (),
         client_tags=facts.tags if faults_exist(ctx, facts.mesh, zone) else (),
@@ -102,7 +102,13 @@ def outbound_groups(
     if proxying.direct_access:
         source = profile.source if of_mesh else None
         yield direct_items.query(
-            facts.mesh, facts.name, proxying.direct_access, profile.security, of_mesh, source
+            facts.mesh,
+            facts.name,
+            proxying.direct_access,
+            profile.security,
+            of_mesh,
+            source,
+            profile.counting,
         )
     reach = reach_of(ctx, facts, settings, proxying, restricted=restricted)
     if reach == NOTHING:

@@ -181,6 +181,7 @@ def _inbounds(
             proxy=proxy,
             source=source,
             kafka=client.kafka_filter and inbound.protocol == "kafka",
+            counting=client.counting,
         )
 
 
@@ -217,6 +218,7 @@ def _transparent(
             matches=allowed.matches,
             configs=of_mesh,
             source=source if of_mesh else None,
+            counting=client.counting,
         )
         yield from _passthrough(value, reachable=allowed.everything)
         if proxying.inbound_port:

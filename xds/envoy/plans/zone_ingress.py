@@ -67,6 +67,7 @@ def own_items(
         zone=zone,
         reuse_port=client.reuse_port,
         chains=tuple(sorted(chains, key=lambda chain: chain.sni)),
+        counting=client.counting,
     )
     yield Item(LISTENER, listener.name, zone_listener.query(listener))
     own = networking.admin.port if networking.admin is not None else 0

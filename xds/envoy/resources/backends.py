@@ -42,6 +42,7 @@ from xds.model.identity import tls
 from xds.model.identity.server_identities import answering, service_certified, service_ids
 from xds.model.identity.server_names import server_names
 from xds.model.inputs import policy_config, policy_sets
+from xds.model.inputs.client import Counting
 from xds.model.inputs.dataplanes import dataplane_facts
 from xds.model.inputs.facts import (
     Destination,
@@ -82,7 +83,7 @@ class Profile(msgspec.Struct, frozen=True, cache_hash=True):
     requests contain. tags: of the client, only set if a policy uses them for load balancing or health checks.
     gateway: for a builtin gateway, the tags of its listener, which has its own clusters. zone_first: prefer endpoints
     of the own zone even without a policy. kafka: whether Envoy supports the protocol. is_3_0: the rules of Kuma 3.0
-    apply. latency: load reports contain that of requests. log_dirs: in which policies may write logs.
+    apply. log_dirs: in which policies may write logs.
     direct: the external services that name it as a client that connects to them itself.
     """
 
@@ -104,7 +105,7 @@ class Profile(msgspec.Struct, frozen=True, cache_hash=True):
     system_ca: str = ""
     kafka: bool = False
     is_3_0: bool = False
-    latency: bool = False
+    counting: Counting = Counting.NONE
     log_dirs: tuple[str, ...] = ()
     direct: tuple[str, ...] = ()
 
@@ -229,7 +230,6 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
         tls_config=profile.tls_config,
         client_tags=_client_tags(profile, policies, port.protocol),
         remote=kind == "MeshMultiZoneService" or facts.zone not in ("", profile.zone),
-        latency=profile.latency and is_http(port.protocol),
     )
     place = replace(locality_of(profile, policies), zone_first=True)
     query = assignments.assignment.query(backend.name, kind, profile.mesh, name, port_number, place)
@@ -327,7 +327,6 @@ def _direct_items(
         protocol=port.protocol,
         ipv6=profile.ipv6,
         system_ca=profile.system_ca,
-        latency=profile.latency and is_http(port.protocol),
         configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
         log_dirs=profile.log_dirs,
         client_tags=_client_tags(profile, policies, port.protocol),
@@ -373,7 +372,6 @@ def service_backend_items(ctx: Context, profile: Profile, name: str, tags: Pairs
         tls_config=profile.tls_config,
         client_tags=_client_tags(profile, policies, protocol),
         remote=bool(other_zones(ctx, profile.zone)),
-        latency=profile.latency and is_http(protocol),
     )
     query = assignments.service_assignment.query(name, profile.mesh, tags, locality_of(profile, policies))
     return eds_items(ctx, backend, query)

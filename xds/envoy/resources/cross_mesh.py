@@ -84,7 +84,6 @@ def _items(
         configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
         log_dirs=profile.log_dirs,
         tls_config=profile.tls_config,
-        latency=profile.latency,
     )
     backends = Backends(ctx, profile, legacy=True)
     http_routes, splits = routes_to(ctx, profile, policies, "http", routes.Split(name), backends)
@@ -107,7 +106,7 @@ def _items(
         configs=policy_config.only(policies, hooks.outbound_kinds()),
         proxy=profile.proxy,
         source=profile.source,
-        latency=profile.latency,
+        counting=profile.counting,
     )
     yield Item(LISTENER, outbound.name, outbound_listener.query(outbound))
     if outbound.dynamic_routes and outbound.http:

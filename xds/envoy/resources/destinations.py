@@ -130,7 +130,7 @@ def outbound_items(
         source=_source(profile, policies, matched_routes),
         client_tags=profile.client_tags,
         kafka=profile.kafka and port.protocol == "kafka",
-        latency=profile.latency,
+        counting=profile.counting,
     )
     return (*_listener_items(outbound), *backends.items())
 
@@ -171,7 +171,7 @@ def service_items(
         source=_source(profile, policies, matched_routes),
         client_tags=profile.client_tags,
         kafka=profile.kafka and protocol == "kafka",
-        latency=profile.latency,
+        counting=profile.counting,
     )
     return (*_listener_items(outbound), *backends.items())
 

@@ -13,11 +13,12 @@ from mesh.resource import SERVICE_TAG
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, serialized, wrap_value
-from xds.envoy.messages import cluster, hcm
+from xds.envoy.messages import cluster, hcm, traffic_stats
 from xds.envoy.messages.sockets import member_socket
 from xds.envoy.policies import accesslog
 from xds.envoy.resources.backends import Item
 from xds.model.identity.tls import Security
+from xds.model.inputs.client import Counting
 from xds.model.inputs.dataplanes import dataplane_facts
 from xds.model.inputs.endpoints import Selector, selected_endpoints
 from xds.model.inputs.policy_config import KindConfigs
@@ -37,6 +38,7 @@ def direct_items(
     security: Security | None,
     logged: KindConfigs,
     source: TelemetrySource | None,
+    counting: Counting = Counting.NONE,
 ) -> tuple[Item, ...]:
     """Listeners on the addresses of all proxies of certain services, except the client's own (`own`).
 
@@ -48,7 +50,11 @@ def direct_items(
     if not addresses:
         return ()
     items = [
-        Item(LISTENER, listener_name(address, port), direct_listener.query(address, port, logged, source))
+        Item(
+            LISTENER,
+            listener_name(address, port),
+            direct_listener.query(address, port, logged, source, counting),
+        )
         for address, port in sorted(addresses)
     ]
     return (*items, Item(CLUSTER, CLUSTER_NAME, direct_cluster.query(security)))
@@ -74,13 +80,19 @@ def listener_name(address: str, port: int) -> str:
 
 @derivation
 def direct_listener(
-    ctx: Context, address: str, port: int, logged: KindConfigs, source: TelemetrySource | None
+    ctx: Context,
+    address: str,
+    port: int,
+    logged: KindConfigs,
+    source: TelemetrySource | None,
+    counting: Counting,
 ) -> Encoded:
     """Return the listener that forwards connections to one proxy."""
     name = listener_name(address, port)
     draft = hcm.listener(name, address, port, "OUTBOUND") | {"bind_to_port": wrap_value(False)}
     draft["filter_chains"] = [{"filters": [hcm.tcp_proxy(name, CLUSTER_NAME)]}]
     accesslog.edit_direct(draft, name, logged, source)
+    traffic_stats.count_traffic(draft, counting, traffic_stats.PASSTHROUGH)
     return encode(LISTENER, name, serialized(hcm.LISTENER, draft))
 
 

@@ -26,7 +26,7 @@ from mesh.resource import ORIGIN, ZONE_TAG
 from xds.encode import LB_METADATA, SOCKET_METADATA, encode, endpoint_rest, socket_endpoint_frame
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, Fields, named_extension, serialized, socket_address, wrap_value
-from xds.envoy.messages import cluster, latency
+from xds.envoy.messages import cluster
 from xds.envoy.messages.secrets import certificate_secret
 from xds.envoy.messages.sockets import SOCKET, TLS, sds
 from xds.envoy.policies import hooks
@@ -157,8 +157,6 @@ def external_cluster(ctx: Context, external: External) -> Encoded | None:
     if resource.spec.tls is not None and resource.spec.tls.enabled:
         first = endpoints[0].address if endpoints else ""
         draft["transport_socket"] = _socket(ctx, external, resource.spec.tls, first)
-    if external.latency:
-        latency.measure(draft)
     hooks.CLUSTER.apply(draft, external)
     return encode(CLUSTER, external.name, serialized(cluster.CLUSTER, draft))
 

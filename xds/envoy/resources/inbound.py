@@ -9,7 +9,7 @@ from mesh.resource import SERVICE_TAG
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, copy_draft, seconds, serialized, wrap_value
-from xds.envoy.messages import cluster, hcm
+from xds.envoy.messages import cluster, hcm, traffic_stats
 from xds.envoy.messages.sockets import downstream_socket
 from xds.envoy.policies import callers, hooks, meshtls
 from xds.model.inbound import Inbound
@@ -88,6 +88,7 @@ def _listener_body(ctx: Context, inbound: Inbound) -> bytes:
         hcm.add_tls_inspector(draft)
     hooks.INBOUND_LISTENER.apply(draft, inbound)
     callers.note_callers(hcm.managers(draft), inbound.rules)
+    traffic_stats.count_traffic(draft, inbound.counting, traffic_stats.INBOUND, str(inbound.facts.port))
     return serialized(hcm.LISTENER, draft)
 
 

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, seconds, serialized, wrap_value
-from xds.envoy.messages import cluster, hcm, latency
+from xds.envoy.messages import cluster, hcm, traffic_stats
 from xds.envoy.messages.routes import route_drafts
 from xds.envoy.policies import hooks
 from xds.model.outbound import Backend, Outbound
@@ -33,8 +33,6 @@ def backend_cluster(ctx: Context, backend: Backend) -> Encoded:
         draft["per_connection_buffer_limit_bytes"] = wrap_value(backend.buffer_limit_bytes)
         if backend.http2:
             cluster.http_options(draft)["explicit_http_config"]["http2_protocol_options"] |= HTTP2_WINDOWS
-    if backend.latency:
-        latency.measure(draft)
     hooks.CLUSTER.apply(draft, backend)
     if backend.tls is not None and backend.tls.sni_by_zone:
         cluster.set_sni_by_zone(draft, backend.tls.sni_by_zone)
@@ -69,6 +67,8 @@ def _parts(ctx: Context, outbound: Outbound) -> _Parts:
         hcm.set_tags(draft, outbound.tags)
     draft["filter_chains"] = [{"filters": _filters(outbound)}]
     hooks.OUTBOUND_LISTENER.apply(draft, outbound)
+    addressed = outbound.route_config if outbound.resource else outbound.service
+    traffic_stats.count_traffic(draft, outbound.counting, traffic_stats.OUTBOUND, addressed)
     routes = None
     if outbound.dynamic_routes and outbound.http:
         taken = hcm.take_routes(draft, outbound.name)
@@ -98,8 +98,6 @@ def _filter(outbound: Outbound) -> Draft:
         hooks.ROUTE.apply(draft, route, outbound)
         drafts.append(draft)
     routes = hcm.route_config(outbound.route_config, outbound.virtual_host, drafts)
-    if outbound.latency:
-        latency.hide(routes)
     manager = hcm.http_manager(outbound.service, routes, grpc=outbound.protocol == "grpc")
     manager["typed_config"] |= {
         "common_http_protocol_options": {"idle_timeout": seconds(0)},

@@ -11,7 +11,7 @@ from mesh import naming
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, serialized, wrap_value
-from xds.envoy.messages import cluster, hcm
+from xds.envoy.messages import cluster, hcm, traffic_stats
 from xds.envoy.policies import hooks
 from xds.model.transparent_proxy import Passthrough
 from xds.types import CLUSTER, LISTENER, Encoded
@@ -30,6 +30,7 @@ def passthrough_listener(ctx: Context, passthrough: Passthrough) -> Encoded:
         draft["enable_reuse_port"] = wrap_value(passthrough.reuse_port)
     draft["filter_chains"] = _chains(passthrough)
     hooks.PASSTHROUGH.apply(draft, passthrough)
+    traffic_stats.count_traffic(draft, passthrough.counting, traffic_stats.PASSTHROUGH)
     return encode(LISTENER, name, serialized(hcm.LISTENER, draft))
 
 

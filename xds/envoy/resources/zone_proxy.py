@@ -17,7 +17,7 @@ from mesh.work import spend
 from xds.encode import encode
 from xds.engine import Context, Query, derivation
 from xds.envoy.draft import ADS, Draft, named_extension, seconds, serialized, wrap_value
-from xds.envoy.messages import cluster, hcm
+from xds.envoy.messages import cluster, hcm, traffic_stats
 from xds.envoy.messages.sockets import downstream_socket
 from xds.envoy.policies import callers, hooks
 from xds.envoy.resources import assignments
@@ -50,6 +50,7 @@ def zone_listener(ctx: Context, value: ZoneListener) -> Encoded:
     # It also refuses two with one server name, which services of different zones may have. The first one gets it.
     chains = (next(same) for _, same in groupby(value.chains, key=lambda chain: chain.sni))
     draft["filter_chains"] = [_chain(value, chain) for chain in chains] or [_nothing(value)]
+    traffic_stats.count_traffic(draft, value.counting, traffic_stats.ZONE, str(value.port))
     return encode(LISTENER, value.name, serialized(hcm.LISTENER, draft))
 
 
@@ -130,6 +131,7 @@ def zone_proxy_items(
             chains=tuple(sorted(chains, key=lambda chain: chain.sni)),
             proxy=proxy,
             source=source,
+            counting=client.counting,
         )
         yield Item(LISTENER, value.name, zone_listener.query(value))
         yield from items

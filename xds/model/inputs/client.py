@@ -4,12 +4,21 @@ from __future__ import annotations
 
 import posixpath
 from dataclasses import dataclass
+from enum import IntEnum
 from typing import NamedTuple
 
 # Unix sockets have paths of at most 107 bytes; Kuma cuts what comes before ".sock" here.
 SOCKET_STEM_CHARS_MAX = 98
 READINESS_SOCKET = "kuma-readiness-reporter.sock"
-LATENCY_FEATURE = "feature-latency-reports"
+STATS_FEATURE, SCOPED_STATS_FEATURE = "feature-traffic-stats", "feature-traffic-stats-scopes"
+
+
+class Counting(IntEnum):
+    """How a proxy counts its traffic (ADR 94). PLAIN: as Envoy 1.38 can. SCOPED: also with limits, since 1.39."""
+
+    NONE = 0
+    PLAIN = 1
+    SCOPED = 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,9 +132,11 @@ class Client:
         return (address, port) if port and (is_free or address != self.admin_address) else None
 
     @property
-    def latency(self) -> bool:
-        """Whether its load reports contain latencies: its bootstrap was made with `traffic.latency`."""
-        return LATENCY_FEATURE in self.features
+    def counting(self) -> Counting:
+        """How its listeners count traffic. Only a bootstrap with the sink for these statistics has the features."""
+        if STATS_FEATURE not in self.features:
+            return Counting.NONE
+        return Counting.SCOPED if SCOPED_STATS_FEATURE in self.features else Counting.PLAIN
 
     @property
     def reuse_port(self) -> bool:

@@ -11,7 +11,7 @@ import msgspec
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import ADS, Draft, Fields, duration_ns, named_extension, seconds, serialized, wrap_value
-from xds.envoy.messages import hcm, latency, routes
+from xds.envoy.messages import hcm, routes, traffic_stats
 from xds.envoy.messages.sockets import ALPN_MESH, downstream_socket, server_socket
 from xds.envoy.policies import hooks
 from xds.envoy.policies.faultinjection import TAGS_HEADER, tags_header
@@ -56,7 +56,6 @@ class Routes:
     hosts: tuple[Host, ...]
     tags: Pairs
     secure: bool = False
-    latency: bool = False
     sends_tags: bool = False
 
 
@@ -80,8 +79,6 @@ def gateway_routes(ctx: Context, value: Routes) -> Encoded:
     }
     if value.sends_tags:  # Envoy applies the removal above after the headers of routes
         draft["request_headers_to_add"] = [{"header": {"key": TAGS_HEADER, "value": tags_header(value.tags)}}]
-    if value.latency:
-        latency.hide(draft)
     return encode(ROUTE, value.name, serialized(hcm.ROUTES, draft))
 
 
@@ -143,6 +140,7 @@ def gateway_listener(ctx: Context, value: GatewayListener) -> Encoded:
         hcm.add_tls_inspector(draft)
     draft["filter_chains"] = list(_chains(value))
     hooks.GATEWAY_LISTENER.apply(draft, value)
+    traffic_stats.count_traffic(draft, value.counting, traffic_stats.OUTBOUND)
     return encode(LISTENER, value.name, serialized(hcm.LISTENER, draft))
 
 

@@ -134,6 +134,7 @@ class _Planner:
             port=port,
             protocol=entries[0].protocol,
             reuse_port=self.client.reuse_port,
+            counting=self.client.counting,
             configs=policy_config.inbound_configs(self.ctx, self.facts.mesh, names),
             to_configs=policy_config.only(
                 policy_config.listener_configs(self.ctx, self.facts.mesh, names), hooks.GATEWAY_LISTENER.kinds
@@ -159,7 +160,6 @@ class _Planner:
                 hosts,
                 self.facts.tags,
                 listener.secure,
-                self.client.latency,
                 bool(self.profile.client_tags),
             )
             route_configs.append((hostname, value.name))

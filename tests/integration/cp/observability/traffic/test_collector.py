@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Any
 
 import pytest
@@ -22,9 +21,9 @@ def only(zone: Zone, window_s: float = 0, **more: Any) -> Values:
 
 def test_a_steady_rate_does_not_drop_between_reports() -> None:
     zone = Zone()
-    for _ in range(7):
-        zone.report(29, web=[load(API, 290)])
-    zone.now += 25
+    for _ in range(14):
+        zone.report(14, web=[load(API, 140)])
+    zone.now += 12
     assert [only(zone, window_s).rate for window_s in (0, 60, 120)] == pytest.approx([10] * 3)
 
 
@@ -60,57 +59,54 @@ def test_the_last_report_of_a_silent_proxy_does_not_hold_for_ever() -> None:
     zone = Zone()
     zone.report(web=[load(API, 600)])
     zone.now += 120
-    assert (only(zone).rate, only(zone, 600).rate, zone.summary().proxies.total()) == (0, 4, 0)
+    assert (only(zone).rate, round(only(zone, 600).rate, 3), zone.summary().proxies.total()) == (0, 4, 0)
 
 
 def test_the_past_shows_when_errors_began() -> None:
     zone = Zone()
+    zone.now -= 0.001  # a report belongs to the minute in which it ends
     for failed in (60, 0, 0, 0, 120, 120):
         zone.report(60, web=[load(API, 60, failed)])
-    assert (only(zone).errors_since, only(zone).errors_by) == (START + 240, START + 300)
+    assert (round(only(zone).errors_since), round(only(zone).errors_by)) == (START + 240, START + 300)
     past = only(zone, 60, at=START + 180)
-    assert (past.rate, past.error_rate, past.errors_since) == (1, 0, 0)
+    assert (round(past.rate, 3), past.error_rate, past.errors_since) == (1, 0, 0)
     found = zone.summary(series=tuple(zone.summary().edges), first_step=int(START // 60))
     ((rates, errors),) = found.series.values()
-    assert (rates[:6], errors[:6]) == ([2, 1, 1, 1, 3, 3], [1, 0, 0, 0, 2, 2])
+    assert rates[:6] + errors[:6] == pytest.approx([2, 1, 1, 1, 3, 3, 1, 0, 0, 0, 2, 2], abs=0.001)
 
 
 def test_an_open_connection_is_a_call() -> None:
     zone = Zone()
-    zone.report(web=[(DB, "", 3, 0, 0, 3, 0.0, 0)])
+    zone.report(web=[(DB, "", 3, 0, 0, 3)])
     assert only(zone).rate == pytest.approx(0.1)
-    zone.report(web=[(DB, "", 0, 0, 0, 3, 0.0, 0)])
+    zone.report(web=[(DB, "", 0, 0, 0, 3)])
     assert (only(zone).rate, only(zone).active, only(zone).last_seen) == (0, 3, zone.now)
 
 
 def test_impossible_reports_are_left_out() -> None:
     zone = Zone()
-    zone.report(web=[(API, "", 1, 1, 0, 0, float("nan"), 1), load("invented")], unknown=[load(API)])
-    assert (only(zone).latency_us, only(zone).timed) == (0, 0)
+    zone.report(web=[load(API), load("invented")], unknown=[load(API)])
+    assert only(zone).rate == pytest.approx(1)
 
 
-@pytest.mark.parametrize(("proxies", "live_s", "usual_s"), [(3, 2, 30), (500, 10, 50)])
-def test_watching_shortens_the_interval_for_a_minute(proxies: int, live_s: float, usual_s: float) -> None:
-    zone, woken = Zone(), list[int]()
-    for number in range(proxies):
-        zone.collector.connect("default.web", partial(woken.append, number))
-    zone.summary(live=True)
-    zone.summary(live=True)
-    assert (len(woken), zone.collector.interval_s()) == (proxies, live_s)
-    zone.now += 61
-    assert zone.collector.interval_s() == usual_s
+@pytest.mark.parametrize(("proxies", "interval_s"), [(3, 15), (500, 50)])
+def test_many_proxies_send_load_reports_less_often(proxies: int, interval_s: float) -> None:
+    zone = Zone()
+    for _ in range(proxies):
+        zone.collector.connect("default.web")
+    assert zone.collector.load_interval_s() == interval_s
 
 
 def test_published_edges_are_limited_and_stay_the_same() -> None:
     zone = Zone()
     metrics = TrafficMetrics(zone.collector, "default", 1)
     for count, others in ((1, []), (2, [load(DB, 1000)])):
-        zone.report(web=[(API, "", 5, 3, 2, 0, 1e6, 5), *others])
+        zone.report(web=[load(API, 3, 2), *others])
         found = {
             each.name.removeprefix("mesh_traffic_"): each for f in metrics.collect() for each in f.samples
         }
-        names = ("requests_total", "errors_total", "latency_seconds_sum", "edges_unpublished")
-        assert [found[name].value for name in names] == [5 * count, 2 * count, count, len(others)]
+        names = ("requests_total", "errors_total", "edges_unpublished")
+        assert [found[name].value for name in names] == [5 * count, 2 * count, len(others)]
         assert found["active"].labels.items() >= {"source": "web", "destination": "api", "port": "80"}.items()
 
 

@@ -31,7 +31,7 @@ def worker(directory: Path, store: SocketStore | None = None, number: int = 0, n
 
 
 def report(traffic: Traffic) -> None:
-    traffic.collector.connect("default.web", lambda: None).report(30, iter([load(API, 30)]))
+    traffic.collector.connect("default.web").report(30, iter([load(API, 30)]))
 
 
 async def restarted(directory: Path) -> Traffic:
@@ -74,7 +74,7 @@ async def test_each_worker_answers_for_all_and_names_who_is_missing(cluster: Clu
     await workers[0].copy_calls()
     for each in workers:
         found = await each.summary(NOW)
-        assert ([values.rate for values in found.edges.values()], found.warnings) == ([4], [])
+        assert ([round(values.rate, 3) for values in found.edges.values()], found.warnings) == ([4], [])
     replicas.running["n2"].queries.workers.pop()
     assert "1 of 2 workers of replica n2 did not" in (await workers[0].summary(NOW)).warnings[0]
 

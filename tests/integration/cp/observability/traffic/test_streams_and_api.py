@@ -77,7 +77,7 @@ async def test_a_stream_ends_with_its_token(api: Api, stream: Open) -> None:
     key = tokens.key_document(tokens.of_dataplanes("default"), PEM)["name"]
     assert (await api.delete(f"/meshes/default/secrets/{key}")).status == 200
     assert await call.code() == grpc.StatusCode.UNAUTHENTICATED
-    assert not api.worker.traffic.collector.reporters
+    assert not api.worker.traffic.collector.load_streams
 
 
 async def test_the_token_has_to_cover_a_dataplane_that_is_created_later(api: Api, stream: Open) -> None:
@@ -91,7 +91,7 @@ async def test_the_token_has_to_cover_a_dataplane_that_is_created_later(api: Api
 
 async def test_invalid_parameters_are_named(api: Api) -> None:
     for path in (
-        "?window=2h", "?window=x", "?at=yesterday", "?at=2020-01-01T00:00:00Z", "?live=1", "/calls?since=40d",
+        "?window=2h", "?window=x", "?at=yesterday", "?at=2020-01-01T00:00:00Z", "/calls?since=40d",
         "/suggestions?type=x",
     ):  # fmt: skip
         answer = await api.get(f"/traffic{path}")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from cp.observability.traffic.collector import Collector, Reporter
+from cp.observability.traffic.counting.collector import Collector
 from cp.observability.traffic.edges import Query, encode_part
 from cp.observability.traffic.ended_calls import ended_calls
 from cp.observability.traffic.reachability import Reachability
@@ -23,7 +23,7 @@ from tests.support.xds.envoy.worlds import (
     policy,
     view_of,
 )
-from xds.server.load_reports import Load
+from xds.server.load_reports import Load, LoadHandle
 
 START = 1_800_000_000.0  # a full minute
 API, DB = "default_api___msvc_80", "default_db___msvc_80"
@@ -65,7 +65,7 @@ DOCUMENTS = (
 
 
 def load(cluster: str, succeeded: int = 30, failed: int = 0, zone: str = "") -> Load:
-    return cluster, zone, succeeded + failed, succeeded, failed, 0, 0.0, 0
+    return cluster, zone, succeeded + failed, succeeded, failed, 0
 
 
 class Zone:
@@ -75,14 +75,14 @@ class Zone:
         self.view = view_of({(each["type"], each["name"]): each for each in (*DOCUMENTS, *more)}.values())
         self.now = START
         self.collector = Collector(Config(), lambda: self.view, lambda: self.now)
-        self.reporters: dict[str, Reporter] = {}
+        self.reporters: dict[str, LoadHandle] = {}
 
     def report(self, seconds: float = 30, **loads: list[Load]) -> None:
         """Let time pass; then each named proxy reports."""
         self.now += seconds
         for name, own in loads.items():
             if name not in self.reporters:
-                self.reporters[name] = self.collector.connect(f"default.{name}", lambda: None)
+                self.reporters[name] = self.collector.connect(f"default.{name}")
             self.reporters[name].report(seconds, iter(own))
 
     def summary(self, window_s: float = 0, **more: Any) -> Summary:

@@ -2,19 +2,32 @@
 
 from __future__ import annotations
 
-import pickle
+import gc
 
+from cp.observability.traffic.counting.counts import Sample
+from cp.observability.traffic.counting.outcomes import Outcome
+from cp.observability.traffic.counting.series import Key
+from cp.observability.traffic.counting.table import Table
 from cp.observability.traffic.edges import Query, Source, Target, encode_part
 from cp.observability.traffic.limits import CALLS_KEPT_S
 from cp.observability.traffic.summary import summarise
-from cp.observability.traffic.table import Table
 from tests.support.cp.observability.traffic.zone import START
 
 
+def objects_in(table: Table) -> int:
+    seen, todo = set[int](), [table]
+    while todo:
+        if id(each := todo.pop()) not in seen and not callable(each):
+            seen.add(id(each))
+            todo += (one for one in gc.get_referents(each) if not isinstance(one, int | float | str))
+    return len(seen)
+
+
 def call(table: Table, now: float, *names: str) -> None:
-    table.add(
-        Source("m", "web"), now - 30, now, [(Target("Service", "m", name), 60, 1, 0, 0, 0) for name in names]
-    )
+    source = Source("m", "web")
+    keys = (Key(source, Target("Service", "m", name), Outcome()) for name in names)
+    series = [each for key in keys if (each := table.series(key, now - 30))]
+    table.add(source, Sample(now - 30, now, series, [60] * len(series)), ())
 
 
 def test_a_full_table_warns_and_later_reuses_the_oldest_rows() -> None:
@@ -25,9 +38,12 @@ def test_a_full_table_warns_and_later_reuses_the_oldest_rows() -> None:
     call(table, now := START + 7200, "b")
     table.expire_calls(now)
     call(table, now, "c")
-    found = summarise(query, {"n1": [encode_part(table.respond(query, [], now))]}, now)
+    found = summarise(query, {"n1": [encode_part(table.respond(query, [], [], now))]}, now)
     assert {edge[1].name: round(values.rate * 60) for edge, values in found.calls()} == {"b": 1, "c": 120}
-    assert list(table.totals[0]) == [60, 120] and "may be missing" in found.warnings[0]
+    assert (
+        sorted(each.total() for each in table.totals().values()) == [60, 120]
+        and "may be missing" in found.warnings[0]
+    )
 
 
 def test_memory_does_not_grow_with_time() -> None:
@@ -36,7 +52,7 @@ def test_memory_does_not_grow_with_time() -> None:
         call(table, START + 60 * minute, "a", "b")
         table.expire_counts(START + 60 * minute)
         if minute in (100, 599):
-            sizes.append(len(pickle.dumps(table)))
+            sizes.append(objects_in(table))
     assert sizes[0] == sizes[1]
     table.expire_calls(START + 36_000 + CALLS_KEPT_S)
-    assert not table and not table.respond(Query(), [], START).observed
+    assert not table and not table.respond(Query(), [], [], START).observed

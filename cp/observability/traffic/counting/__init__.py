@@ -1,0 +1,1 @@
+"""From the reports of one worker's proxies to its counts."""

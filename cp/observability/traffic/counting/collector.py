@@ -1,0 +1,390 @@
+"""Folds the reports of this worker's proxies into its table: statistics, or else load reports."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from itertools import chain, islice
+
+from cp.observability.traffic import limits
+from cp.observability.traffic.counting.counts import COUNT_MAX, LANE, Sample, Series, pack_histogram
+from cp.observability.traffic.counting.outcomes import FAILURES, Outcome
+from cp.observability.traffic.counting.series import Key, Reader
+from cp.observability.traffic.counting.table import Table
+from cp.observability.traffic.edges import (
+    INBOUND,
+    TAGGED,
+    ZONE_PROXIES,
+    Part,
+    ProxyKey,
+    Query,
+    Reporting,
+    Source,
+    Span,
+    Target,
+    Values,
+)
+from cp.observability.traffic.failures import Failure, Reason
+from cp.observability.traffic.names import Names, NamesCache, inbound_of, source_of, tagged_service
+from cp.runtime.settings.schema import Config
+from mesh.proxies.types import KIND_OF_TYPE, type_in
+from mesh.resource import SERVICE_TAG, Resource
+from mesh.view import View
+from xds.config_source import NodeInfo
+from xds.limits import STAT_SERIES_MAX
+from xds.server.load_reports import Load
+from xds.server.stat_reports import Report
+from xds.server.stream_admission import Bucket
+
+_GAUGE_START, _GAUGE_END = "cluster.", ".upstream_rq_active"
+_SEEN, _SUCCEEDED = Outcome(counts=False), Outcome()
+_FAILED = Outcome(failure=Failure(Reason.UNKNOWN.value), shares=FAILURES)
+
+
+def report_interval_s(config: Config, view: View) -> float:
+    """Return how often a proxy that starts now reports."""
+    is_small = view.count("Dataplane") < limits.SMALL_ZONE_PROXIES
+    return config.traffic.report_interval or (limits.SMALL_ZONE_INTERVAL_S if is_small else limits.INTERVAL_S)
+
+
+class Reporter:
+    """What is known of one proxy. It is silent after `due`.
+
+    Attributes:
+        source: None for a zone proxy.
+        active: The open requests or connections of each series.
+        spans: The times that its reports cover.
+        series: By the name of a statistic; valid for one `version` of its resource, until `forget_at`.
+    """
+
+    def __init__(self, key: ProxyKey) -> None:
+        self.key = key
+        self.source: Source | None = None
+        self.sample: Sample | None = None
+        self.active: list[tuple[Series, int]] = []
+        self.spans: list[Span] = []
+        self.series: dict[bytes, tuple[Series, ...]] = {}
+        self.detailed = True
+        self.interval_s = 0.0
+        self.version = 0
+        self.due = self.capped_at = self.forget_at = 0.0
+        self.reports = Bucket(limits.REPORTS_PER_S_MAX, limits.REPORTS_AT_ONCE)
+        self.allowance = float(limits.WORK_AT_ONCE)
+
+    def cover(self, seconds: float, now: float) -> tuple[float, int]:
+        """Note a report. Returns the time at which it begins, and the number of reports before it that are missing."""
+        first, previous = self.spans[-1] if self.spans else (0.0, 0.0)
+        self.allowance = min(self.allowance + max(now - previous, 0) * limits.WORK_PER_S, limits.WORK_AT_ONCE)
+        self.interval_s, self.due = seconds, now + seconds + limits.REPORT_LATE_S
+        if now - previous < 1.5 * seconds + limits.SPAN_GAP_S and first < now:
+            self.spans[-1] = first, now
+            return (previous if now - previous > seconds / 2 else now - seconds), 0
+        self.spans = [
+            *(each for each in self.spans[1 - limits.SPANS_MAX :] if each[1] < now),
+            (now - seconds, now),
+        ]
+        return now - seconds, max(round((now - previous) / seconds) - 1, 0) if previous else 0
+
+    def reporting(self, start: float) -> Reporting:
+        """Return how it has reported since a time."""
+        spans = [(max(first, start), last) for first, last in self.spans if last > start]
+        heard = Reporting(
+            self.spans[-1][1], self.due, self.detailed, capped_at=self.capped_at, interval_s=self.interval_s
+        )
+        heard.observed_s, heard.since = (
+            sum(last - first for first, last in spans),
+            spans[0][0] if spans else 0.0,
+        )
+        if (sample := self.sample) is not None:
+            for series, count in zip(sample.series, sample.counts, strict=True):
+                if series.key.outcome.counts and series.key.target.kind != INBOUND:
+                    rate = (count & LANE) / (sample.end - sample.start)
+                    heard.rate += rate
+                    heard.error_rate += rate if series.key.outcome.shares == FAILURES else 0.0
+        return heard
+
+
+class _LoadStream:
+    """An xds.server.load_reports.LoadHandle."""
+
+    def __init__(self, collector: Collector, key: ProxyKey) -> None:
+        self._collector = collector
+        self._key = key
+        self._source: Source | None = None
+        self._jitter = random.uniform(0.9, 1.1)  # spreads proxies that connected together
+        self._reports = 0
+
+    def interval_s(self) -> float:
+        return (
+            min((self._collector.load_interval_s(), *limits.FIRST_INTERVALS_S[self._reports :]))
+            * self._jitter
+        )
+
+    def has_changed(self) -> bool:
+        return self._collector.source_of(self._key) != self._source
+
+    def report(self, seconds: float, loads: Iterator[Load]) -> None:
+        self._reports += 1
+        self._source = self._collector.source_of(self._key)
+        self._collector.count_loads(self._key, seconds, self.interval_s(), loads)
+
+    def close(self) -> None:
+        self._collector.load_streams -= 1
+        if (reporter := self._collector.reporters.get(self._key)) is not None and not reporter.detailed:
+            reporter.due = min(reporter.due, self._collector.clock())
+
+
+class Collector:
+    """A StatSink and a LoadSink of xds.server. view: returns the newest one. clock: Unix seconds.
+
+    reports, lost, capped: how many reports arrived, were missing between two others, and exceeded a limit.
+    """
+
+    def __init__(self, config: Config, view: Callable[[], View], clock: Callable[[], float]) -> None:
+        self.table = Table()
+        self.reporters: dict[ProxyKey, Reporter] = {}
+        self.reports = self.lost = self.capped = self.load_streams = 0
+        self.clock = clock
+        self._config = config
+        self._view = view
+        self._zone = config.multizone.zone.name
+        self._names = NamesCache(view, self._zone)
+        self._started = clock()
+
+    # --- statistics ------------------------------------------------------------------------------
+
+    def accepts(self, node: NodeInfo) -> bool:
+        """Return False if a proxy reports too often."""
+        reporter = self.reporters.get(_key_of(node))
+        return reporter is None or reporter.reports.take(max(self.clock(), reporter.spans[-1][1]))
+
+    def receive(self, node: NodeInfo, interval_s: float, report: Report) -> None:
+        """Count a report for the service that the proxy's stored resource names; without one it is dropped."""
+        seconds = min(interval_s, limits.INTERVAL_S_MAX) if interval_s >= 1 else 1.0
+        if (begun := self._begin(_key_of(node), seconds)) is None:
+            return
+        reporter, reader, start = begun
+        reporter.detailed, reporter.active = True, []
+        wanted = len(report.histograms) + len(report.counters)
+        room = int(min(STAT_SERIES_MAX, reporter.allowance))
+        reporter.allowance -= min(wanted, room)
+        timed = ((name, pack_histogram(sum_us, counts)) for name, sum_us, counts in report.histograms)
+        counted = ((name, count) for name, count in report.counters if count <= COUNT_MAX)
+        series, counts, known = [], [], reporter.series
+        for name, count in islice(chain(timed, counted), room):
+            for each in known.get(name) or self._read(reporter, reader, name, start) if count else ():
+                series.append(each)
+                counts.append(count)
+        for name, level in islice(
+            (each for each in report.gauges if 0 < each[1] <= COUNT_MAX), STAT_SERIES_MAX
+        ):
+            reporter.active += [
+                (each, level) for each in known.get(name) or self._read(reporter, reader, name, start)
+            ]
+        self._end(reporter, start, series, counts, is_capped=wanted > room)
+
+    def _read(self, reporter: Reporter, reader: Reader, name: bytes, start: float) -> tuple[Series, ...]:
+        """The series of a name that is not cached, or has none."""
+        if name in reporter.series:
+            return ()
+        reporter.allowance -= limits.WORK_OF_NEW_NAME
+        if reporter.allowance < -limits.WORK_AT_ONCE or len(name) > limits.STAT_NAME_BYTES_MAX:
+            reporter.capped_at = self.clock()
+            return ()
+        text = name.decode("ascii", "replace")
+        if text.startswith(_GAUGE_START) and text.endswith(_GAUGE_END):
+            cluster = self._names.cluster_of(reader.proxy, text[len(_GAUGE_START) : -len(_GAUGE_END)])
+            keys: list[Key] | None = self._of_cluster(reader, cluster, "", _SEEN)
+        else:
+            keys = reader.keys(name)
+        series = self._series(reporter, keys or (), start)
+        if keys is not None and len(reporter.series) < 2 * STAT_SERIES_MAX:
+            reporter.series[name] = series
+        return series
+
+    # --- load reports ----------------------------------------------------------------------------
+
+    def connect(self, node_id: str) -> _LoadStream:
+        """Start a stream of load reports."""
+        self.load_streams += 1
+        return _LoadStream(self, _key_of(NodeInfo(node_id)))
+
+    def load_interval_s(self) -> float:
+        """Return how often proxies should send load reports, which cost far more than statistics."""
+        traffic = self._config.traffic
+        spread_s = self.load_streams * self._config.workers // traffic.reports_per_second
+        return min(max(traffic.report_interval or limits.INTERVAL_S, spread_s), limits.INTERVAL_S_MAX)
+
+    def source_of(self, key: ProxyKey) -> Source | None:
+        """Return the service as which a proxy calls."""
+        proxy = self._view().get(*key)
+        return source_of(proxy) if proxy is not None and proxy.kind == "Dataplane" else None
+
+    def count_loads(self, key: ProxyKey, seconds: float, next_s: float, loads: Iterable[Load]) -> None:
+        """Count a load report. next_s: when the next one is due."""
+        seconds = min(max(seconds, 0.1), limits.REPORT_COVERS_S_MAX)
+        if self.source_of(key) is None or (begun := self._begin(key, seconds)) is None:
+            return
+        reporter, reader, start = begun
+        reporter.detailed, reporter.active = False, []
+        reporter.due += next_s - seconds
+        series, counts = [], []
+        for cluster, zone, issued, succeeded, failed, active in islice(
+            loads, 2 * limits.EDGES_PER_SOURCE_MAX
+        ):
+            for seen in (
+                self._of_cluster(reader, cluster, zone, _SEEN)
+                if issued or succeeded or failed or active
+                else ()
+            ):
+                # A request without a connection fails without being issued. One whose caller left is only issued, and
+                # so is a connection that a MeshTCPRoute sends to an HTTP service.
+                total = max(issued if seen.target.protocol == "tcp" else issued - active, succeeded + failed)
+                for outcome, count in ((_SUCCEEDED, total - failed), (_FAILED, failed)):
+                    for each in self._series(
+                        reporter, [seen._replace(outcome=outcome)] if count else (), start
+                    ):
+                        series.append(each)
+                        counts.append(min(count, COUNT_MAX))
+                reporter.active += [
+                    (each, active) for each in self._series(reporter, [seen] if active else (), start)
+                ]
+        self._end(reporter, start, series, counts, is_capped=False)
+
+    # --- both ------------------------------------------------------------------------------------
+
+    def _begin(self, key: ProxyKey, seconds: float) -> tuple[Reporter, Reader, float] | None:
+        self.reports += 1
+        proxy, now = self._view().get(*key), self.clock()
+        if proxy is None or proxy.spec.networking is None:
+            self.reporters.pop(key, None)
+            return None
+        self._names.expire(now)
+        reporter = self.reporters.get(key) or self.reporters.setdefault(key, Reporter(key))
+        if (
+            reporter.version != proxy.version
+            or not 0 < reporter.forget_at - now <= 2 * limits.SERIES_CACHED_S
+        ):
+            reporter.series, reporter.version = {}, proxy.version
+            reporter.forget_at = now + limits.SERIES_CACHED_S * random.uniform(0.5, 1.5)
+            reporter.source = self.source_of(key)
+        start, missing = reporter.cover(seconds, now)
+        self.lost += missing
+        return reporter, Reader(proxy, self._zone, partial(self._target, proxy), self._names.host_name), start
+
+    def _end(
+        self, reporter: Reporter, start: float, series: list[Series], counts: list[int], *, is_capped: bool
+    ) -> None:
+        now = reporter.spans[-1][1]
+        if is_capped or reporter.capped_at >= now:
+            reporter.capped_at = now
+            self.capped += 1
+        reporter.sample = Sample(start, now, series, counts)
+        self.table.add(reporter.source, reporter.sample, [each for each, _ in reporter.active])
+
+    def _target(self, proxy: Resource, mesh: str, cluster: str, zone: str) -> Target | None:
+        """The destination of a cluster. A service that is known by tags leaves the view with its last proxy, but its
+        callers still fail: it counts if the proxy has an outbound to it, or its service has called it before."""
+        target = self._names.target(mesh, cluster, zone)
+        if target is not None or (source := self.source_of(proxy.key)) is None:
+            return target
+        gone = Target(TAGGED, mesh, tagged_service(cluster), zone=self._zone)
+        declared = ((each.tags or {}).get(SERVICE_TAG) for each in proxy.spec.networking.outbound)
+        was_called = any(self.table.has(source, gone._replace(protocol=each)) for each in ("http", "tcp"))
+        return gone if was_called or gone.name in declared else None
+
+    def _of_cluster(self, reader: Reader, cluster: str, zone: str, outcome: Outcome) -> list[Key]:
+        proxy, source = reader.proxy, self.source_of(reader.proxy.key)
+        target = None if source is None else inbound_of(proxy, source, cluster, self._zone)
+        target = target or reader.target(proxy.mesh, cluster, zone)
+        if target is not None and source is None and target.kind != "MeshExternalService":
+            target = target._replace(protocol="tcp")  # a zone proxy only sees connections
+        return [] if target is None else [Key(reader.source(target), target, outcome)]
+
+    def _series(self, reporter: Reporter, keys: Iterable[Key], start: float) -> tuple[Series, ...]:
+        series = []
+        for key in keys:
+            each = self.table.series(key, start)
+            if each is None or each.key != key:
+                reporter.capped_at = self.clock()
+            if each is not None:
+                series.append(each)
+        return tuple(series)
+
+    def expire(self) -> None:
+        """Forget old counts, and the proxies that have not reported for long."""
+        now = self.clock()
+        self.table.expire_counts(now)
+        for key in [
+            key for key, each in self.reporters.items() if abs(now - each.due) > limits.REPORTER_KEPT_S
+        ]:
+            del self.reporters[key]
+
+    def current(self) -> list[Reporter]:
+        """Return the proxies whose next report is not overdue."""
+        now = self.clock()
+        return [each for each in self.reporters.values() if now < each.due]
+
+    def respond(self, query: Query) -> Part:
+        """Return this worker's part of the response."""
+        now, current = self.clock(), self.current()
+        # Once its next report is late, another worker may have got it.
+        punctual = (each for each in current if now < each.due - limits.REPORT_LATE_S + limits.SPAN_GAP_S)
+        newest = [each.sample for each in punctual if each.sample is not None]
+        part = self.table.respond(query, newest, chain(*(each.active for each in current)), now)
+        part.started = self._started
+        sources = (each.source for each in current if each.source is not None)
+        part.proxies = list(Counter(each for each in sources if query.mesh in ("", each.mesh)).items())
+        if query.window_s is not None and not query.series:
+            start = now - query.window_s
+            part.reporting = [
+                (key, each.reporting(start))
+                for key, each in self.reporters.items()
+                if query.mesh in ("", key[1]) or not key[1]
+            ]
+            self._add_names(part)
+        return part
+
+    def _add_names(self, part: Part) -> None:
+        """Add what the view knows, and the join needs: who has an address, who serves what, who has which identity."""
+        view = self._view()
+        names = Names(view, self._zone)
+        proxies: dict[Source | None, list[ProxyKey]] = {}
+        for key, reporter in self.reporters.items():
+            proxies.setdefault(reporter.source, []).append(key)
+        identities: dict[Source, list[str]] = {}
+        for source, target, values in part.edges():
+            if target.kind == INBOUND:
+                values.serves = self._names.served_by(_dataplanes(view, proxies.get(source, ())), target.port)
+                continue
+            if source.kind not in ZONE_PROXIES and _may_be_explained(target, values):
+                if source not in identities:
+                    dataplanes = _dataplanes(view, proxies.get(source, ()))
+                    identities[source] = sorted(
+                        {each for one in dataplanes for each in self._names.identities(one)}
+                    )
+                values.identities = identities[source]
+            for each in (values, *values.versions.values()) if values.attempts else ():
+                each.attempts = [
+                    (self._names.placed(names, target, failure), rate) for failure, rate in each.attempts
+                ]
+
+
+def _may_be_explained(target: Target, values: Values) -> bool:
+    return bool(
+        values.failures
+        or values.suspects
+        or values.retried_rate
+        or (values.rate and target.protocol == "tcp")
+    )
+
+
+def _dataplanes(view: View, keys: Iterable[ProxyKey]) -> list[Resource]:
+    return [proxy for key in keys if (proxy := view.get(*key)) is not None]
+
+
+def _key_of(node: NodeInfo) -> ProxyKey:
+    mesh, _, name = node.id.partition(".")
+    return KIND_OF_TYPE.get(type_in(node.metadata), ""), mesh, name

@@ -1,0 +1,176 @@
+"""The counts of the last hour: each report for the last minutes, and sums by minute before. Pure (times: Unix seconds).
+
+A count is one integer that consists of 64-bit lanes: the number of events, the sum of their latencies in microseconds
+(two lanes), and a lane for each bucket of latencies. So one addition merges two histograms.
+
+A report is spread evenly over the time that it covers. The time since a proxy's newest report is not reported yet;
+counted as idle, it would make every rate drop towards the present. So readers may assume that this report still holds.
+"""
+
+from __future__ import annotations
+
+import marshal
+import zlib
+from array import array
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple
+
+from cp.observability.traffic.counting.outcomes import FAILURES
+from cp.observability.traffic.counting.series import Key
+from cp.observability.traffic.edges import LATENCY_BOUNDS_MS
+from cp.observability.traffic.limits import RECENT_S, STEP_S, STEPS
+
+LANE = (1 << 64) - 1
+COUNT_MAX = (1 << 32) - 1
+_BUCKETS = len(LATENCY_BOUNDS_MS) + 1
+_BEYOND = ~sum(COUNT_MAX << 64 * lane for lane in range(_BUCKETS))
+_SUM_US_MAX = float(1 << 60)
+_WHOLE = 1 << 26  # the weight of a report that is wholly within a window
+
+
+class Series:
+    """One object for each Key, so that it is hashed by its identity. row: of its edge in the table."""
+
+    __slots__ = ("__weakref__", "key", "row")
+
+    def __init__(self, key: Key, row: int) -> None:
+        self.key = key
+        self.row = row
+
+
+Sums = dict[Series, int]
+
+
+def pack_histogram(sum_us: float, counts: bytes) -> int:
+    """Return the count of a histogram as OTLP has it; 0 if it has other buckets, or impossible numbers."""
+    buckets = int.from_bytes(counts, "little") if len(counts) == 8 * _BUCKETS else 0
+    if not buckets or buckets & _BEYOND or not 0 <= sum_us < _SUM_US_MAX:
+        return 0
+    return buckets % LANE | int(sum_us) << 64 | buckets << 192
+
+
+def unpack_latencies(count: int) -> tuple[int, Sequence[int]]:
+    """Return the sum of the latencies of a count, and its buckets without trailing zeros."""
+    buckets = count >> 192
+    return count >> 64 & (1 << 128) - 1, array(
+        "Q", buckets.to_bytes((buckets.bit_length() + 63) // 64 * 8, "little")
+    )
+
+
+class Sample(NamedTuple):
+    """One report. A series may occur more than once."""
+
+    start: float
+    end: float
+    series: Sequence[Series]
+    counts: Sequence[int]
+
+    def add_to(self, sums: Sums, weight: int) -> None:
+        get = sums.get
+        for series, count in zip(self.series, self.counts, strict=True):
+            sums[series] = get(series, 0) + (count if weight == 1 else count * weight)
+
+
+class _Minute(NamedTuple):
+    """The reports that ended in one step. counts: compressed. rates, errors: the counts by row."""
+
+    series: Sequence[Series]
+    counts: bytes
+    rates: Sequence[float]
+    errors: Sequence[float]
+
+
+class Counts:
+    """on_minute: gets the sums of each step when it is complete. open: those of the present one."""
+
+    def __init__(self, on_minute: Callable[[Sums], None]) -> None:
+        self.open: Sums = {}
+        self._on_minute = on_minute
+        self._step = 0
+        self._recent: deque[Sample] = deque()
+        self._minutes: dict[int, _Minute] = {}
+
+    def add(self, sample: Sample) -> None:
+        """Count a report."""
+        self.expire(sample.end)
+        sample.add_to(self.open, 1)
+        self._recent.append(sample)
+
+    def expire(self, now: float) -> None:
+        """Drop what is older than an hour, and what a clock that was set back left in the future."""
+        if (step := int(now // STEP_S)) == self._step:
+            return
+        sums, self.open = self.open, {}
+        if sums:
+            counts = zlib.compress(marshal.dumps(list(sums.values())), 1)
+            self._minutes[self._step] = _Minute(tuple(sums), counts, *_by_row(sums, 1.0))
+            self._on_minute(sums)
+        self._step = step
+        self._minutes = {
+            each: minute for each, minute in self._minutes.items() if step - STEPS <= each < step
+        }
+        recent_from = self._recent_from()
+        self._recent = deque(each for each in self._recent if recent_from <= each.end <= now)
+
+    def between(self, start: float, end: float, holding: Iterable[Sample] = ()) -> tuple[Sums, float]:
+        """Return the counts between two times, and the factor that makes them rates.
+
+        holding: the reports that stand for the time after them, too.
+        """
+        sums: Sums = {}
+        recent_from = self._recent_from()
+        for step, minute in self._minutes.items():
+            inside_s = min(end, (step + 1) * STEP_S, recent_from) - max(start, step * STEP_S)
+            if inside_s > 0:
+                counts = marshal.loads(zlib.decompress(minute.counts))
+                Sample(0, 0, minute.series, counts).add_to(sums, round(_WHOLE * inside_s / STEP_S))
+        held = set(map(id, holding))
+        for sample in self._recent if end > recent_from else ():
+            inside_s = (end if id(sample) in held else min(end, sample.end)) - max(start, sample.start)
+            if inside_s > 0:
+                sample.add_to(sums, round(_WHOLE * inside_s / (sample.end - sample.start)))
+        return sums, 1 / _WHOLE / (end - start)
+
+    def by_step(
+        self, step: int, now: float, holding: Sequence[Sample]
+    ) -> tuple[Sequence[float], Sequence[float]]:
+        """Return the requests and the errors per second in one step, by row; rows at the end may be missing."""
+        start = step * STEP_S
+        if start >= self._recent_from():
+            return (
+                _by_row(*self.between(start, min(start + STEP_S, now), holding)) if start < now else ((), ())
+            )
+        minute = self._minutes.get(step)
+        return (
+            ((), ())
+            if minute is None
+            else ([*map(_per_second, minute.rates)], [*map(_per_second, minute.errors)])
+        )
+
+    def _recent_from(self) -> float:
+        return self._step * STEP_S - RECENT_S
+
+
+def newest_rates(samples: Iterable[Sample]) -> tuple[Sums, float]:
+    """Return the sum of the rates of some reports, as `Counts.between` does."""
+    sums: Sums = {}
+    for sample in samples:
+        sample.add_to(sums, round(_WHOLE / (sample.end - sample.start)))
+    return sums, 1 / _WHOLE
+
+
+def _per_second(count: float) -> float:
+    return count / STEP_S
+
+
+def _by_row(sums: Sums, factor: float) -> tuple[Sequence[float], Sequence[float]]:
+    size = max((series.row for series in sums), default=-1) + 1
+    rates, errors = array("f", bytes(4 * size)), array("f", bytes(4 * size))
+    for series, count in sums.items():
+        key = series.key
+        if key.part is None and key.outcome.counts:
+            rates[series.row] += (count & LANE) * factor
+            if key.outcome.shares == FAILURES:
+                errors[series.row] += (count & LANE) * factor
+    return rates, errors

@@ -1,0 +1,168 @@
+"""From Envoy's response flags and details to the outcome of a request or connection. Pure (ADR 95)."""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+from cp.observability.traffic.failures import Failure, Reason, grpc_name
+
+FAILURES, SUSPECTS, ATTEMPTS = "failures", "suspects", "attempts"
+# The statuses that OpenTelemetry counts as errors of a server.
+_GRPC_ERRORS = frozenset({2, 4, 12, 13, 14, 15})
+# A proxy responds with these when it does not reach its application; so may the application.
+_OF_PROXIES, _GRPC_OF_PROXIES = frozenset({502, 503, 504}), frozenset({14})
+_POLICY = re.compile(r"matched_policy\[kri_[^_]*_[^_]*_[^_]*_([\w.-]{0,63}?)_([a-z0-9.-]{1,253})_")
+
+# In each table the first match counts.
+_BY_FLAG = (
+    ("FI", Reason.FAULT_INJECTED),
+    ("RL", Reason.RATE_LIMITED),
+    ("UH", Reason.NO_ENDPOINTS),
+    ("NR", Reason.NO_ROUTE),
+    ("NC", Reason.UNKNOWN_DESTINATION),
+    ("UO", Reason.CIRCUIT_OPEN),
+    ("UT", Reason.TIMEOUT),
+    ("UPE", Reason.PROTOCOL_ERROR),
+    ("UF", Reason.CONNECTION_FAILED),
+    ("UC", Reason.CONNECTION_CLOSED),
+    ("UR", Reason.CONNECTION_CLOSED),
+)
+_AS_CLIENT = (
+    ("connection_refused", Reason.CONNECTION_REFUSED),
+    ("expired", Reason.CERTIFICATE_EXPIRED),
+    ("not_yet_valid", Reason.CERTIFICATE_EXPIRED),
+    ("san_match", Reason.WRONG_IDENTITY),
+    ("verify_san", Reason.WRONG_IDENTITY),
+    ("certificate_verify_failed", Reason.SERVER_NOT_TRUSTED),
+    ("alert_unknown_ca", Reason.CALLER_NOT_TRUSTED),
+    ("alert_certificate_unknown", Reason.CALLER_NOT_TRUSTED),
+    ("wrong_version_number", Reason.SERVER_WITHOUT_TLS),
+    ("broken_pipe", Reason.CONNECTION_CLOSED),
+    ("reset_by_peer", Reason.CONNECTION_CLOSED),
+    ("remote_connection_failure}", Reason.CONNECTION_CLOSED),  # connected, and closed during the handshake
+    ("tls_error", Reason.TLS_FAILED),
+)
+_AS_SERVER = (
+    ("http_request", Reason.CALLER_WITHOUT_MTLS),
+    ("wrong_version_number", Reason.CALLER_WITHOUT_MTLS),
+    ("peer_did_not_return_a_certificate", Reason.CALLER_WITHOUT_MTLS),
+    ("expired", Reason.CERTIFICATE_EXPIRED),
+    ("not_yet_valid", Reason.CERTIFICATE_EXPIRED),
+    ("certificate_verify_failed", Reason.CALLER_NOT_TRUSTED),
+    ("alert_unknown_ca", Reason.SERVER_NOT_TRUSTED),
+    ("ssl_routines", Reason.TLS_FAILED),
+)
+_OF_APPLICATION = {
+    Reason.CONNECTION_REFUSED: Reason.APPLICATION_REFUSED,
+    Reason.CONNECTION_FAILED: Reason.APPLICATION_UNREACHABLE,
+    Reason.NO_ENDPOINTS: Reason.APPLICATION_UNREACHABLE,
+    Reason.CONNECTION_CLOSED: Reason.APPLICATION_CLOSED,
+}
+
+
+class Outcome(NamedTuple):
+    """What each count of a series adds to the Values of its edge.
+
+    Attributes:
+        counts: Whether it is a request or connection; not so an attempt, or a latency alone.
+        status: The class of the HTTP status; "" for a connection.
+        grpc: The name of the gRPC status.
+        shares: The list of Values to which `failure` belongs.
+        retried: The failed attempts before its success.
+    """
+
+    counts: bool = True
+    status: str = ""
+    grpc: str = ""
+    failure: Failure | None = None
+    shares: str = ""
+    retried: int = 0
+
+
+class Logged(NamedTuple):
+    """What Envoy logged. grpc: None if it is no gRPC call. details: in lower case, with "_" for spaces."""
+
+    status: int
+    grpc: int | None
+    flags: frozenset[str]
+    attempts: int
+    details: str
+
+    @staticmethod
+    def parse(status: str, grpc: str, flags: str, attempts: str, details: str) -> Logged:
+        """Return the fields of a series; what is not a number of at most three digits counts as absent."""
+        code, grpc_code, tries = (
+            int(each) if len(each) <= 3 and each.isdecimal() else None for each in (status, grpc, attempts)
+        )
+        text = details.replace(" ", "_").lower()
+        return Logged(code or 0, grpc_code, frozenset(flags.split(",")) - {"-"}, tries or 1, text)
+
+
+def of_request(logged: Logged, *, is_last_hop: bool, is_inbound: bool = False) -> Outcome:
+    """Return the outcome of a request. is_last_hop: the response is not that of another proxy."""
+    status, grpc = logged.status, logged.grpc
+    has_left = bool(logged.flags & {"DC", "DR"}) or logged.details.endswith("remote_reset")
+    reason = _of_proxy(logged)
+    if reason is None and has_left and status:  # Envoy then infers the gRPC status UNKNOWN
+        grpc = None if grpc is None else 1
+    elif reason is None and not status:
+        reason = Reason.CANCELLED if has_left or is_inbound else Reason.UNKNOWN
+    elif reason is None and (status >= 500 or grpc in _GRPC_ERRORS) and not 400 <= status < 500:
+        reason = Reason.APPLICATION_ERROR if status >= 500 else Reason.GRPC_ERROR
+        if not is_last_hop and (status in _OF_PROXIES or grpc in _GRPC_OF_PROXIES):
+            reason = Reason.UNKNOWN
+    named = Outcome(
+        True, f"{status // 100}xx" if 100 <= status < 600 else "none", "" if grpc is None else grpc_name(grpc)
+    )
+    if reason is not None:
+        return named._replace(failure=_failure(reason, logged, is_inbound), shares=FAILURES)
+    if status >= 400 or (grpc or 0) > 1:
+        named = named._replace(failure=Failure(Reason.APPLICATION_ERROR, status, grpc or 0), shares=SUSPECTS)
+    return named._replace(retried=logged.attempts - 1)
+
+
+def of_connection(logged: Logged, *, is_inbound: bool = False) -> Outcome:
+    """Return the outcome of a connection through a TCP proxy."""
+    flags = logged.flags & {"UH", "NC", "NR", "UO", "UF", "URX"}
+    if flags == {"UF"}:  # without URX, a later attempt succeeded
+        flags = frozenset()
+    reason = Reason.RATE_LIMITED if flags == {"URX"} else _of_proxy(logged._replace(flags=flags))
+    if reason is None:
+        return Outcome(retried=logged.attempts - 1)
+    return Outcome(failure=_failure(reason, logged, is_inbound), shares=FAILURES)
+
+
+def of_handshake(logged: Logged, details: str) -> Reason | None:
+    """Return why a listener rejected a connection; None if it did not, or the client only went away."""
+    if "NR" in logged.flags:
+        return Reason.NO_LISTENER
+    return next((reason for text, reason in _AS_SERVER if text in details), None)
+
+
+def _of_proxy(logged: Logged) -> Reason | None:
+    """The reason if this proxy responded by itself, or ended the call."""
+    details = logged.details
+    if "rbac_access_denied" in details:
+        return Reason.DENIED
+    if details == "direct_response" and logged.status >= 400:
+        return Reason.NO_ROUTE if logged.status == 404 else Reason.UNKNOWN_DESTINATION
+    if details.endswith(("idle_timeout", "duration_timeout", "duration_reached")) and logged.status in (
+        408,
+        504,
+    ):
+        return Reason.TIMEOUT
+    if details == "via_upstream":  # flags may be left from earlier attempts
+        return None
+    reason = next((reason for flag, reason in _BY_FLAG if flag in logged.flags), None)
+    if reason in (Reason.CONNECTION_FAILED, Reason.CONNECTION_CLOSED):
+        return next((precise for text, precise in _AS_CLIENT if text in details), reason)
+    return reason
+
+
+def _failure(reason: Reason, logged: Logged, is_inbound: bool) -> Failure:
+    named = _POLICY.search(logged.details) if reason == Reason.DENIED else None
+    policy = "" if named is None else ".".join(filter(None, (named[2], named[1])))
+    if is_inbound:
+        reason = _OF_APPLICATION.get(reason, reason)
+    return Failure(reason.value, logged.status, logged.grpc or 0, policy=policy)

@@ -1,0 +1,213 @@
+"""From the name of a statistic (xds/envoy/messages/traffic_stats.py) to the series that it counts for. Pure.
+
+The name comes from a proxy, and may be anything. The source is always that of the proxy's stored resource, a
+destination must exist in the view, and all other facts must have the form of what they claim to be.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import NamedTuple
+
+from cp.observability.traffic.counting import outcomes
+from cp.observability.traffic.counting.outcomes import ATTEMPTS, FAILURES, Logged, Outcome
+from cp.observability.traffic.edges import PASSTHROUGH, UNROUTED, Source, Target
+from cp.observability.traffic.failures import CALLER, DESTINATION, ZONE_PROXY, Failure, Reason
+from cp.observability.traffic.names import inbound_at, source_of, version_of
+from mesh.resource import Resource
+from xds.envoy.messages import traffic_stats as sides
+from xds.types import STAT_SCOPE
+
+_NAME = re.compile(rf"{STAT_SCOPE}\.(\w+)\.k\.(.*)", re.DOTALL)
+_FIELDS = 10
+_ADDRESS = re.compile(r"[\w.-]{1,253}(:\d{1,5})?|\[[0-9a-f:.]{2,45}\]:\d{1,5}|[0-9a-f:.]{2,45}", re.ASCII)
+_IDENTITY = re.compile(r"spiffe://[!-~]{1,300}")
+_VERSION = re.compile(r"\w[\w.:/+-]{0,62}", re.ASCII)
+# At an inbound, these depend on who calls, and all others on the instance.
+_OF_CALLERS = frozenset({
+    Reason.DENIED, Reason.RATE_LIMITED, Reason.FAULT_INJECTED, Reason.CALLER_NOT_TRUSTED, Reason.CALLER_WITHOUT_MTLS,
+    Reason.SERVER_NOT_TRUSTED,
+})  # fmt: skip
+
+
+class Key(NamedTuple):
+    """A series. Without `part` it counts for the edge and its version, else only for that entry of that mapping.
+
+    requested: the destination that the caller addressed, if a route led to another one.
+    """
+
+    source: Source
+    target: Target
+    outcome: Outcome
+    version: str = ""
+    part: tuple[str, str] | None = None
+    requested: Target | None = None
+
+    def without_facts(self) -> Key:
+        """Return the series that takes the counts if there is no room for this one."""
+        failure = self.outcome.failure
+        plain = self.outcome._replace(failure=failure and Failure(failure.reason, seen_by=failure.seen_by))
+        return Key(
+            self.source,
+            self.target,
+            plain._replace(retried=min(plain.retried, 1)),
+            "",
+            self.part and (self.part[0], ""),
+        )
+
+
+class Reader(NamedTuple):
+    """Reads the names of one proxy.
+
+    target: returns the destination of (mesh, cluster, zone of the endpoint); mesh is "" for a proxy of all meshes.
+    host_name: returns the host name by which this proxy reaches a destination; "" if it has addresses for it.
+    """
+
+    proxy: Resource
+    zone: str
+    target: Callable[[str, str, str], Target | None]
+    host_name: Callable[[Resource, Target], str]
+
+    def keys(self, name: bytes) -> list[Key] | None:
+        """Return the series for which a statistic counts; None if its destination is not in the view."""
+        match = _NAME.fullmatch(name.decode("ascii", "replace"))
+        if match is None:
+            return []
+        kind, fields = match[1], match[2].split(";", _FIELDS - 1)
+        if kind == "time":
+            return self._inbound(fields[0], Outcome(counts=False), None, "")
+        if kind == "copy":
+            return self._sent(sides.OUTBOUND, "", fields[0], "", Outcome(counts=False), "http")
+        if len(fields) < _FIELDS:
+            return []
+        side, named, cluster, endpoint, peer = fields[:5]
+        logged = Logged.parse(*fields[5:])
+        outcome = _outcome(kind, side, logged, has_cluster=cluster != "-", is_named=bool(named))
+        if outcome is None:
+            return []
+        peer = _valid(_ADDRESS if kind == "reject" else _IDENTITY, peer)
+        if side == sides.INBOUND:
+            return self._inbound(named, outcome, peer, _valid(_ADDRESS, endpoint))
+        if outcome.failure is not None:
+            address = _valid(_ADDRESS, named) if outcome.shares == ATTEMPTS else ""
+            address, peer = (peer or address, "") if side == sides.PASSTHROUGH else (address, peer)
+            outcome = outcome._replace(failure=outcome.failure._replace(address=address, peer=peer))
+        protocol = "http" if kind in ("rq", "timed", "try") else "tcp"
+        return self._sent(
+            side, "" if outcome.shares == ATTEMPTS else named, cluster, endpoint, outcome, protocol
+        )
+
+    def source(self, target: Target, *, passes_on: bool = False) -> Source:
+        """Return the source of the proxy's calls to a destination. passes_on: they arrived at a zone listener."""
+        kind = self.proxy.kind
+        if kind == "Dataplane":
+            if not passes_on and (source := source_of(self.proxy)) is not None:
+                return source
+            kinds = {each.type for each in self.proxy.spec.networking.listeners or ()}
+            is_egress = "ZoneIngress" not in kinds or target.kind == "MeshExternalService"
+            kind = "ZoneEgress" if is_egress else "ZoneIngress"
+        return Source(
+            self.proxy.mesh or target.mesh, "zone-egress" if kind == "ZoneEgress" else "zone-ingress", kind
+        )
+
+    def _sent(
+        self, side: str, named: str, cluster: str, endpoint: str, outcome: Outcome, protocol: str
+    ) -> list[Key] | None:
+        mesh, failure, is_zone = self.proxy.mesh, outcome.failure, side == sides.ZONE
+        if is_zone and self.proxy.kind == "Dataplane" and not self.proxy.spec.networking.listeners:
+            return []
+        by_tag, by_label, zone = (*endpoint.split(",", 2), "", "", "")[:3]
+        version = _valid(_VERSION, by_tag) or _valid(_VERSION, by_label)
+        requested = self.target(mesh, named, "") if side == sides.OUTBOUND and named else None
+        if side == sides.PASSTHROUGH:
+            target: Target | None = Target(PASSTHROUGH, mesh, "passthrough")
+        elif cluster not in ("", "-"):
+            target = self.target(mesh, cluster, zone)
+        else:
+            target = None
+        if target is None and failure is not None and outcome.counts:  # no failure is dropped
+            target = requested or Target(UNROUTED, mesh, "unrouted")
+        elif target is None and cluster == "-" and outcome.counts:  # such as a redirect
+            target = requested
+        if target is None:
+            return None
+        if failure is not None:
+            failure = failure._replace(version=version, seen_by=ZONE_PROXY if is_zone else CALLER)
+            outcome = outcome._replace(failure=self._refined(failure, target))
+        is_rerouted = requested is not None and requested.addressed() != target.addressed()
+        source = self.source(target, passes_on=is_zone)
+        return [
+            Key(
+                source,
+                target._replace(protocol=protocol),
+                outcome,
+                version,
+                None,
+                requested if is_rerouted else None,
+            )
+        ]
+
+    def _refined(self, failure: Failure, target: Target) -> Failure:
+        blocked = (Reason.UNKNOWN_DESTINATION, Reason.NO_LISTENER, Reason.NO_ROUTE)
+        if target.kind == PASSTHROUGH and failure.reason in blocked:
+            return failure._replace(reason=Reason.PASSTHROUGH_BLOCKED)
+        if failure.reason == Reason.NO_ENDPOINTS and (host := self.host_name(self.proxy, target)):
+            return failure._replace(reason=Reason.NAME_NOT_RESOLVED, address=host)
+        return failure
+
+    def _inbound(self, port: str, outcome: Outcome, peer: str | None, address: str) -> list[Key] | None:
+        """Three series, whose numbers grow with the callers plus the instances, and not with their product."""
+        source = source_of(self.proxy) if self.proxy.kind == "Dataplane" else None
+        target = None if source is None else inbound_at(self.proxy, source, port, self.zone)
+        if source is None or target is None:
+            return []
+        version, instance = version_of(self.proxy, target.port), self.proxy.name
+        total = of_instance = of_caller = outcome
+        if (failure := outcome.failure) is not None:
+            failure = failure._replace(seen_by=DESTINATION)
+            if failure.reason in _OF_CALLERS or outcome.shares != FAILURES:
+                total = of_caller = outcome._replace(
+                    failure=failure._replace(peer=peer or "", version=version)
+                )
+                of_instance = outcome._replace(failure=failure._replace(instance=instance))
+            else:
+                known = failure._replace(instance=instance, address=address, version=version)
+                total = of_instance = outcome._replace(failure=known)
+                of_caller = outcome._replace(failure=failure)
+        keys = [
+            Key(source, target, total, version),
+            Key(source, target, of_instance, "", ("instances", instance)),
+        ]
+        if peer is not None:
+            keys.append(Key(source, target, of_caller, "", ("callers", _valid(_IDENTITY, peer))))
+        return keys
+
+
+def _outcome(kind: str, side: str, logged: Logged, *, has_cluster: bool, is_named: bool) -> Outcome | None:
+    """None if the statistic adds nothing to what others count."""
+    is_inbound = side == sides.INBOUND
+    if kind == "reject":
+        reason = outcomes.of_handshake(logged, logged.details)
+        return reason and Outcome(failure=Failure(reason.value), shares=FAILURES)
+    if kind in ("rq", "timed", "try"):
+        outcome = outcomes.of_request(logged, is_last_hop=side != sides.OUTBOUND, is_inbound=is_inbound)
+    elif kind in ("cx", "dial"):
+        if side != sides.OUTBOUND and outcomes.of_handshake(
+            logged, logged.details.partition("downstream:")[2]
+        ):
+            return None
+        outcome = outcomes.of_connection(logged, is_inbound=is_inbound)
+        if not has_cluster and outcome.failure is None:  # it had no TCP proxy
+            failure = Failure(Reason.UNKNOWN_DESTINATION.value)
+            return Outcome(failure=failure, shares=FAILURES) if side == sides.OUTBOUND and is_named else None
+    else:
+        return None
+    if kind in ("try", "dial"):
+        is_failed = outcome.shares == FAILURES and not is_inbound
+        return Outcome(False, failure=outcome.failure, shares=ATTEMPTS) if is_failed else None
+    return outcome
+
+
+def _valid(form: re.Pattern[str], text: str) -> str:
+    return text if text != "-" and form.fullmatch(text) else ""

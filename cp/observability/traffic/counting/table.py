@@ -1,0 +1,295 @@
+"""The edges that one worker knows, within fixed limits. Pure: times (Unix seconds) are arguments.
+
+Counts are this worker's own, so those of all workers add up. When an edge was first and last seen, and when a service
+reported, merge by minimum, maximum and union: so they can be copied between workers and files any number of times.
+"""
+
+from __future__ import annotations
+
+from array import array
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from weakref import WeakValueDictionary
+
+from cp.observability.traffic import limits
+from cp.observability.traffic.counting.counts import (
+    LANE,
+    Counts,
+    Sample,
+    Series,
+    Sums,
+    newest_rates,
+    unpack_latencies,
+)
+from cp.observability.traffic.counting.outcomes import ATTEMPTS, FAILURES, Outcome
+from cp.observability.traffic.counting.series import Key
+from cp.observability.traffic.edges import Part, Query, Shares, Source, Span, Target, Values, added_up, union
+
+Totals = dict[int, Counter[Outcome]]
+"""By row, the counts of each outcome without its facts."""
+
+
+class Table:
+    """added, dropped: how often a new edge got a row, and found none."""
+
+    def __init__(self, edges_max: int = limits.EDGES_MAX) -> None:
+        self.added = self.dropped = 0
+        self._edges_max = edges_max
+        self._rows: dict[Source, dict[Target, int]] = {}
+        self._targets: dict[Target, Target] = {}  # so that equal ones are one object
+        self._free: list[int] = []
+        self._first, self._last, self._last_error, self._errors_until = (array("d") for _ in range(4))
+        self._errors_since, self._errors_by = array("d"), array("d")  # the first report of a run of errors
+        self._totals: Totals = {}
+        self._counts = Counts(lambda sums: _add_totals(self._totals, sums))
+        self._series: dict[Source, WeakValueDictionary[Key, Series]] = {}  # they live as long as their counts
+        self._series_count = 0  # at least as many as there are
+        self._observed: dict[Source, list[Span]] = {}
+        self._dropped_at = 0.0
+
+    def __len__(self) -> int:
+        """The number of edges."""
+        return self.size - len(self._free)
+
+    @property
+    def size(self) -> int:
+        """The number of rows, with those that are free."""
+        return len(self._last)
+
+    def edges(self, seen_after: float = 0.0) -> Iterator[tuple[Source, Target, int]]:
+        """Each edge with its row."""
+        for source, rows in self._rows.items():
+            yield from ((source, target, row) for target, row in rows.items() if self._last[row] > seen_after)
+
+    def has(self, source: Source, target: Target) -> bool:
+        """Return whether an edge is known."""
+        return target in self._rows.get(source, ())
+
+    def series(self, key: Key, start: float) -> Series | None:
+        """Return the series of a key; if full, that of `key.without_facts()`, or None. start: of the report."""
+        row = self._row(key.source, key.target, start, start)
+        if row is None:
+            return None
+        known = self._series.get(key.source) or self._series.setdefault(key.source, WeakValueDictionary())
+        for wanted, times in ((key, 1), (key.without_facts(), 2)):
+            if (series := known.get(wanted)) is not None and series.row == row:
+                return series
+            # A source with few series always has room, whatever the others do.
+            has_room = self._series_count < times * limits.SERIES_KEPT_MAX or len(known) < limits.SHARES_MAX
+            if has_room and len(known) < times * limits.SERIES_PER_SOURCE_MAX:
+                self._series_count += 1
+                series = known[wanted] = Series(wanted, row)
+                return series
+        return None
+
+    def add(self, source: Source | None, sample: Sample, active: Iterable[Series]) -> None:
+        """Count the report of one proxy. source: None for a zone proxy. active: the series with open requests."""
+        start, end, last = sample.start, sample.end, self._last
+        if source is not None:
+            self._observe(source, [(start, end)])
+        for series in active:
+            last[series.row] = end
+        for series in sample.series:
+            row = series.row
+            last[row] = end
+            shares = series.key.outcome.shares
+            if shares == FAILURES:
+                if start - self._errors_until[row] > limits.ERROR_GAP_S:
+                    self._errors_since[row], self._errors_by[row] = start, end
+                self._errors_until[row] = self._last_error[row] = end
+            elif shares == ATTEMPTS:
+                self._last_error[row] = end
+        self._counts.add(sample)
+
+    def totals(self) -> Totals:
+        """Return the counts since the start."""
+        totals = {row: counts.copy() for row, counts in self._totals.items()}
+        _add_totals(totals, self._counts.open)
+        return totals
+
+    def merge(self, part: Part) -> None:
+        """Learn the calls that another worker, or an earlier process, has seen."""
+        self._dropped_at = max(self._dropped_at, part.dropped_at)
+        for source, spans in part.observed:
+            self._observe(source, spans)
+        for source, target, values in part.edges():
+            if (row := self._row(source, target, values.first_seen, values.last_seen)) is not None:
+                self._last[row] = max(self._last[row], values.last_seen)
+
+    def expire_counts(self, now: float) -> None:
+        """Forget the counts before the last hour."""
+        self._counts.expire(now)
+        self._series = {source: known for source, known in self._series.items() if known}
+        self._series_count = sum(map(len, self._series.values()))
+
+    def expire_calls(self, now: float) -> None:
+        """Forget old calls. A full table also forgets its oldest tenth, as far as that has no counts any more."""
+        self._counts.expire(now)
+        oldest = now - limits.CALLS_KEPT_S
+        self._observed = {source: spans for source, spans in self._observed.items() if spans[-1][1] > oldest}
+        if len(self) >= self._edges_max:
+            uncounted = now - (limits.STEPS + 1) * limits.STEP_S
+            oldest = max(oldest, min(sorted(self._last)[self._edges_max // 10], uncounted))
+        for source, target, row in [each for each in self.edges() if self._last[each[2]] <= oldest]:
+            self._dropped_at = max(self._dropped_at, self._last[row])
+            self._free.append(self._rows[source].pop(target))
+            self._targets.pop(target, None)
+            if not self._rows[source]:
+                del self._rows[source]
+
+    def respond(
+        self, query: Query, newest: Sequence[Sample], active: Iterable[tuple[Series, int]], now: float
+    ) -> Part:
+        """Return the edges that a query asks for. newest, active: of each proxy that still reports."""
+        self._counts.expire(now)
+        if query.series:
+            return self._by_step(query, newest, now)
+        positions: dict[Target, int] = {}
+        rows: dict[Source, list[tuple[int, Values]]] = {}
+        by_row: dict[int, Values] = {}
+        for source, target, row in self.edges(query.seen_after):
+            if query.mesh in ("", source.mesh, target.mesh) and query.service in (
+                "",
+                source.name,
+                target.name,
+            ):
+                values = by_row[row] = Values(self._first[row], self._last[row])
+                rows.setdefault(source, []).append((positions.setdefault(target, len(positions)), values))
+        if query.window_s is not None:
+            end = query.at or now
+            holding = () if query.at else newest
+            _fill(
+                by_row,
+                *(
+                    self._counts.between(end - query.window_s, end, holding)
+                    if query.window_s
+                    else newest_rates(newest)
+                ),
+            )
+            for series, level in active:
+                if series.row in by_row:
+                    by_row[series.row].active += level
+            for row, values in by_row.items():
+                values.last_error = self._last_error[row]
+                if values.error_rate and self._errors_since[row] <= end:
+                    values.errors_since, values.errors_by = self._errors_since[row], self._errors_by[row]
+        return Part(
+            dropped_at=self._dropped_at,
+            targets=list(positions),
+            rows=list(rows.items()),
+            observed=[each for each in self._observed.items() if query.mesh in ("", each[0].mesh)],
+        )
+
+    def _by_step(self, query: Query, newest: Sequence[Sample], now: float) -> Part:
+        steps = [self._counts.by_step(query.first_step + step, now, newest) for step in range(limits.STEPS)]
+
+        def points(measure: int, row: int | None) -> list[float]:
+            columns = () if row is None else (step[measure] for step in steps)
+            means = [column[row] if row is not None and row < len(column) else 0.0 for column in columns]
+            return means if any(means) else []
+
+        rows = (self._rows.get(source, {}).get(target) for source, target in query.series)
+        return Part(series=[(points(0, row), points(1, row)) for row in rows])
+
+    def _row(self, source: Source, target: Target, first: float, last: float) -> int | None:
+        """The row of an edge, a new one if necessary; None if there is no room."""
+        rows = self._rows.get(source, {})
+        if (row := rows.get(target)) is not None:
+            self._first[row] = min(self._first[row], first)
+            return row
+        if len(self) >= self._edges_max or len(rows) >= limits.EDGES_PER_SOURCE_MAX:
+            self.dropped += 1
+            self._dropped_at = max(self._dropped_at, last)
+            return None
+        row = self._free.pop() if self._free else self.size
+        times = (
+            self._first,
+            self._last,
+            self._last_error,
+            self._errors_until,
+            self._errors_since,
+            self._errors_by,
+        )
+        self._totals.pop(row, None)
+        for column in times:
+            column[row : row + 1] = array("d", [0.0])
+        self._first[row], self._last[row] = first, last
+        self._rows.setdefault(source, rows)[self._targets.setdefault(target, target)] = row
+        self.added += 1
+        return row
+
+    def _observe(self, source: Source, spans: list[Span]) -> None:
+        if source in self._observed or len(self._observed) < limits.SOURCES_MAX:
+            merged = union([*self._observed.get(source, ()), *spans], limits.SPAN_GAP_S)
+            while len(merged) > limits.SPANS_MAX:
+                merged.remove(min(merged[:-1], key=lambda span: span[1] - span[0]))
+            self._observed[source] = merged
+
+
+def _fill(by_row: dict[int, Values], sums: Sums, factor: float) -> None:
+    """Add counts to the values of their rows. factor: makes them rates."""
+    latencies: dict[int, tuple[Values, int]] = {}
+    failing: dict[int, Values] = {}
+    for series, count in sums.items():
+        if (edge := by_row.get(series.row)) is None:
+            continue
+        key, rate = series.key, (count & LANE) * factor
+        outcome, part = key.outcome, key.part or (("versions", key.version) if key.version else None)
+        wanted = [] if key.part else [edge]
+        if part is not None:
+            parts: dict[str, Values] = getattr(edge, part[0])
+            wanted.append(
+                parts.get(part[1]) or parts.setdefault(part[1], Values(edge.first_seen, edge.last_seen))
+            )
+        if key.requested is not None:
+            edge.requested = added_up([*edge.requested, (key.requested, rate)])
+        for values in wanted:
+            if outcome.counts:
+                _count(values, outcome, rate)
+            if outcome.failure is not None:
+                getattr(values, outcome.shares).append((outcome.failure, rate))
+                failing[id(values)] = values
+            if count > LANE:
+                latencies[id(values)] = values, latencies.get(id(values), (values, 0))[1] + count
+    for values, count in latencies.values():
+        sum_us, buckets = unpack_latencies(count)
+        values.buckets = [each * factor for each in buckets]
+        values.latency_us, values.timed = sum_us * factor, sum(buckets) * factor
+    for values in failing.values():
+        values.failures, values.attempts, values.suspects = map(
+            _limited, (values.failures, values.attempts, values.suspects)
+        )
+
+
+def _count(values: Values, outcome: Outcome, rate: float) -> None:
+    values.rate += rate
+    values.retried_rate += outcome.retried * rate
+    if outcome.shares == FAILURES:
+        values.error_rate += rate
+    if outcome.status:
+        values.statuses[outcome.status] = values.statuses.get(outcome.status, 0.0) + rate
+    if outcome.grpc:
+        values.grpc[outcome.grpc] = values.grpc.get(outcome.grpc, 0.0) + rate
+
+
+def _limited(shares: Shares) -> Shares:
+    """The most frequent failures, and the others without their places."""
+    if len(shares) <= limits.SHARES_MAX:
+        return shares
+    shares = added_up(shares)
+    others = [
+        (each._replace(instance="", address="", version=""), rate)
+        for each, rate in shares[limits.SHARES_MAX :]
+    ]
+    others = added_up(
+        (each if each.peer.startswith("spiffe:") else each._replace(peer=""), rate) for each, rate in others
+    )
+    return shares[: limits.SHARES_MAX] + others
+
+
+def _add_totals(totals: Totals, sums: Sums) -> None:
+    for series, count in sums.items():
+        key = series.key
+        if key.part is None and key.outcome.shares != ATTEMPTS:
+            outcome = key.outcome if key.outcome.failure is None else key.without_facts().outcome
+            (totals.get(series.row) or totals.setdefault(series.row, Counter()))[outcome] += count

@@ -1,0 +1,228 @@
+"""Joins both ends of calls: the caller's counts say how many failed, the destination's say why. Pure (ADR 95).
+
+The other end only explains calls that the caller has counted itself, to a destination that the other end serves.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple, Protocol
+
+from cp.observability.traffic.edges import INBOUND, ZONE_PROXIES, Edge, Shares, Target, Values, added_up
+from cp.observability.traffic.failures import CALLER, Failure, Reason
+
+# What a caller knows of a failure that the other end may know better: by its status, and without a response.
+_RESPONSES = (Reason.APPLICATION_ERROR, Reason.GRPC_ERROR, Reason.UNKNOWN)
+_CLOSED = (Reason.CONNECTION_CLOSED, Reason.TLS_FAILED)
+_HANDSHAKES = (
+    Reason.CALLER_NOT_TRUSTED, Reason.SERVER_NOT_TRUSTED, Reason.CALLER_WITHOUT_MTLS, Reason.CERTIFICATE_EXPIRED,
+    Reason.TLS_FAILED, Reason.NO_LISTENER,
+)  # fmt: skip
+# Requests that had not ended at the other end when it reported, or ended there because the caller gave up.
+_NO_CAUSE = (Reason.CANCELLED, Reason.UNKNOWN)
+
+
+class Zone(Protocol):
+    """The traffic of one zone: a Summary."""
+
+    edges: dict[Edge, Values]
+
+
+class _End(NamedTuple):
+    """An inbound or a zone proxy. kind: INBOUND, or one of ZONE_PROXIES. zone: of an inbound."""
+
+    kind: str
+    zone: str
+    values: Values
+
+
+def join_zone(edges: Mapping[Edge, Values]) -> None:
+    """Explain the failures of a zone's calls by its own inbounds and egresses, in place. Must be called once."""
+    for (_, target), values in edges.items():
+        if values.attempts or values.retried_rate:
+            for each in (values, *values.versions.values()):
+                _use_attempts(each, has_retries=target.kind != INBOUND)
+    _join(edges, _ends(edges, (INBOUND, "ZoneEgress")))
+    for values in edges.values():
+        for each in (values, *values.versions.values(), *values.instances.values(), *values.callers.values()):
+            if len(each.failures) > 1:
+                each.failures = added_up(each.failures)
+
+
+def join_ends(summaries: Iterable[Zone]) -> None:
+    """Explain the calls of each zone by the inbounds and ingresses of the other zones, in place, once."""
+    zones = [each.edges for each in summaries]
+    ends = [_ends(edges, (INBOUND, "ZoneIngress")) for edges in zones]
+    for edges, own in zip(zones, ends, strict=True):
+        others: dict[Target, list[_End]] = defaultdict(list)
+        for each in ends:
+            for target, more in each.items() if each is not own else ():
+                others[target] += more
+        _join(edges, others)
+
+
+def _ends(edges: Mapping[Edge, Values], kinds: Sequence[str]) -> dict[Target, list[_End]]:
+    """By addressed destination, the ends at which something failed."""
+    ends: dict[Target, list[_End]] = defaultdict(list)
+    for (source, target), values in edges.items():
+        if not values.failures:
+            continue
+        if target.kind == INBOUND:
+            for served in values.serves:
+                ends[served].append(_End(INBOUND, target.zone, values))
+        elif source.kind in kinds:
+            zone = target.zone if source.kind == "ZoneIngress" else ""
+            ends[target.addressed()].append(_End(source.kind, zone, values))
+    return ends
+
+
+def _join(edges: Mapping[Edge, Values], ends: Mapping[Target, list[_End]]) -> None:
+    for (source, target), values in edges.items() if ends else ():
+        if target.kind == INBOUND or source.kind in ZONE_PROXIES or not values.rate:
+            continue
+        serving = [
+            end
+            for end in ends.get(target.addressed(), ())
+            if not (end.zone and target.zone) or end.zone == target.zone
+        ]
+        for version, each in (("", values), *values.versions.items()) if serving else ():
+            _Join(serving, values.identities, version).explain(each, is_tcp=target.protocol == "tcp")
+
+
+def _use_attempts(values: Values, *, has_retries: bool) -> None:
+    """Give the failures the addresses of the attempts like them. The attempts that are left were hidden by retries."""
+    attempts, values.attempts = values.attempts, []
+    by_reason: dict[str, Shares] = defaultdict(list)
+    for attempt, rate in attempts:
+        by_reason[attempt.reason].append((attempt, rate))
+    failures: Shares = []
+    for failure, rate in values.failures:
+        like = by_reason.get(failure.reason, [])
+        if failure.reason in _RESPONSES:
+            like = [each for each in like if each[0][1:3] == failure[1:3]]
+        elif not like and failure.reason in (Reason.TIMEOUT, Reason.CANCELLED):  # its attempt only ends
+            like = by_reason.get(Reason.UNKNOWN, [])
+            like = [each for each in like if not each[0].status]
+        like = [each for each in like if failure.version in ("", each[0].version)]
+        placed = [(failure._replace(**_place(attempt)), share) for attempt, share in _spread(rate, like)]
+        failures += placed or [(failure, rate)]
+    values.failures = added_up(failures)
+    if has_retries and values.retried_rate:
+        values.retried = _spread(values.retried_rate, attempts) or [
+            (Failure(Reason.UNKNOWN), values.retried_rate)
+        ]
+        values.retried = added_up(values.retried)
+
+
+def _place(failure: Failure) -> dict[str, str]:
+    return {
+        "instance": failure.instance,
+        "address": failure.address,
+        "version": failure.version,
+        "via": failure.via,
+    }
+
+
+def _spread(rate: float, shares: Shares) -> Shares:
+    """Divide a rate in the proportions of some shares."""
+    total = sum(share for _, share in shares)
+    return [(failure, rate * share / total) for failure, share in shares] if total else []
+
+
+class _Join:
+    """Explains the calls of one caller to one destination, or to one version of it."""
+
+    def __init__(self, ends: Sequence[_End], identities: Sequence[str], version: str) -> None:
+        self._ends = ends
+        self._identities = identities
+        self._causes = [
+            (cause, rate)
+            for end in ends
+            for cause, rate in end.values.failures
+            if self._may_concern(end, cause) and (not version or cause.version in ("", version))
+        ]
+
+    def explain(self, values: Values, *, is_tcp: bool) -> None:
+        """Replace the vague reasons, and count as errors what the caller took for successes."""
+        failures = list(self._explained(values.failures))
+        values.retried = added_up(self._explained(values.retried))
+        hidden = self._closed(values) if is_tcp else self._rejected(values)
+        values.failures = added_up([*failures, *hidden])
+        if hidden:
+            values.error_rate = min(values.error_rate + sum(rate for _, rate in hidden), values.rate)
+            newest = max((end.values for end in self._ends), key=lambda each: each.last_error)
+            values.last_error = max(values.last_error, min(newest.last_error, values.last_seen))
+            if not values.errors_since:
+                values.errors_since, values.errors_by = newest.errors_since, newest.errors_by
+
+    def _may_concern(self, end: _End, cause: Failure) -> bool:
+        if cause.reason in _NO_CAUSE:
+            return False
+        if cause.reason == Reason.CALLER_WITHOUT_MTLS:
+            return not self._identities
+        if (
+            cause.reason in _HANDSHAKES and cause.peer
+        ):  # it has no identity, so it is not that of a caller who got in
+            return not any(each in end.values.callers for each in self._identities)
+        return not cause.peer or cause.peer in self._identities
+
+    def _explained(self, shares: Shares) -> Iterator[tuple[Failure, float]]:
+        for failure, rate in shares:
+            causes = self._causes_of(failure) if failure.seen_by == CALLER else []
+            for cause, share in _spread(rate, causes) or [(failure, rate)]:
+                yield (failure if cause is failure else _combined(failure, cause)), share
+
+    def _causes_of(self, failure: Failure) -> Shares:
+        if failure.reason in _RESPONSES and failure.status:
+            causes = [each for each in self._causes if each[0][1:3] == failure[1:3]]
+        elif failure.reason in _CLOSED:
+            causes = [each for each in self._causes if not each[0].status]
+        else:
+            return []
+        if failure.instance and not failure.via:
+            return [each for each in causes if each[0].instance in ("", failure.instance)]
+        return causes
+
+    def _rejected(self, values: Values) -> Shares:
+        """The responses such as 403 that a proxy sent, and not the application."""
+        rejected: Shares = []
+        suspects, values.suspects = values.suspects, []
+        for suspect, rate in suspects:
+            causes = self._causes_of(suspect)
+            of_application = sum(
+                share
+                for end in self._ends
+                for each, share in (end.values.suspects if causes else ())
+                if each[1:3] == suspect[1:3] and self._may_concern(end, each)
+            )
+            shares = _spread(rate, [*causes, (suspect, of_application)]) or [(suspect, rate)]
+            rejected += [(_combined(suspect, cause), share) for cause, share in shares[:-1]]
+            values.suspects += [each for each in shares[-1:] if each[1]]
+        return rejected
+
+    def _closed(self, values: Values) -> Shares:
+        """The connections that the other end closed because of a failure, which looks like any end to the caller."""
+        fine, closed = max(values.rate - values.error_rate, 0.0), []
+        everybody = sum(end.values.rate for end in self._ends)
+        own = sum(
+            end.values.callers[each].rate
+            for end in self._ends
+            for each in self._identities
+            if each in end.values.callers
+        )
+        for cause, rate in self._causes:
+            if not cause.status:  # the share of the connections that the other end has seen
+                seen = own if cause.peer in self._identities else 0.0 if cause.peer else everybody
+                closed.append((cause, fine * rate / seen if seen else rate))
+        total = sum(rate for _, rate in closed)
+        return [] if not fine else closed if total <= fine else _spread(fine, closed)
+
+
+def _combined(failure: Failure, cause: Failure) -> Failure:
+    """A cause with what only the caller knows: its own status, and the instance that it dialled."""
+    instance = cause.instance or ("" if failure.via else failure.instance)
+    version = cause.version or failure.version
+    return cause._replace(
+        status=failure.status, grpc_status=failure.grpc_status, instance=instance, version=version
+    )

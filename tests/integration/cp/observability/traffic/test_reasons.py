@@ -1,0 +1,260 @@
+"""Real Envoys count their traffic, and `GET /traffic` joins both ends into the reason of each failure."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from functools import partial
+from typing import Any
+
+import grpc
+import pytest
+import pytest_asyncio
+from aiohttp import web
+
+from dp.ports import free_ports
+from tests.support.policies.harness import DEADLINE_S, HOST, Seen, World
+from tests.support.xds.envoy.worlds import MTLS
+
+pytestmark = [pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
+
+Json = dict[str, Any]
+# Services of the one proxy `server`, and their protocols. Nothing listens behind `dead` and `deaddb`.
+SERVED = {"api": "http", "db": "tcp", "rpc": "grpc", "dead": "http", "deaddb": "tcp"}
+WEB = {"spiffeID": {"type": "Exact", "value": "spiffe://default/web"}}
+
+
+class Shop(World):
+    """ports: by which `web` calls each service. inbounds, applications: their ports."""
+
+    environ = {"RAFTMESH_TRAFFIC_REPORT_INTERVAL": "1s"}
+
+    async def start(self, mesh: Mapping[str, Any]) -> None:
+        await super().start(mesh)
+        free = iter(free_ports(16))
+        self.ports = {name: next(free) for name in (*SERVED, "typo")}
+        self.inbounds = {name: next(free) for name in (*SERVED, "web")}
+        (await self.app("api")).answer = self._respond
+        self.applications = {
+            "api": self.apps["api"].port,
+            "db": await self.lines("db"),
+            "rpc": await self._rpc(),
+        }
+        self.applications |= {name: next(free) for name in ("dead", "deaddb", "web")}
+        await self.put(
+            "meshtrafficpermissions",
+            "MeshTrafficPermission",
+            "web",
+            spec={"rules": [{"default": {"allow": [WEB]}}]},
+        )
+        await self.proxy("server", {"inbound": [self._inbound(*each) for each in SERVED.items()]})
+        outbounds = [{"port": port, "tags": {"kuma.io/service": name}} for name, port in self.ports.items()]
+        await self.proxy("web-1", {"inbound": [self._inbound("web", "http")], "outbound": outbounds})
+
+    def _inbound(self, name: str, protocol: str) -> Json:
+        tags = {"kuma.io/service": name, "kuma.io/protocol": protocol, "version": "v1"}
+        return {"port": self.inbounds[name], "servicePort": self.applications[name], "tags": tags}
+
+    async def _respond(self, seen: Seen) -> web.Response:
+        if seen.path == "/slow":
+            await asyncio.sleep(0.2)
+        is_flaky = seen.path == "/flaky" and self.apps["api"].paths().count("/flaky") % 2
+        return web.Response(
+            status=500 if is_flaky else int(seen.path[1:]) if seen.path[1:].isdecimal() else 200
+        )
+
+    async def _rpc(self) -> int:
+        async def stream(request: bytes, context: Any) -> AsyncIterator[bytes]:
+            yield b""
+            if request == b"fail":
+                await context.abort(grpc.StatusCode.INTERNAL, "")
+            if request == b"wait":
+                await asyncio.Event().wait()
+
+        methods = {"Call": grpc.unary_stream_rpc_method_handler(stream)}
+        server = grpc.aio.server(handlers=[grpc.method_handlers_generic_handler("rpc", methods)])
+        port = server.add_insecure_port(f"{HOST}:0")
+        await server.start()
+        self._stack.push_async_callback(server.stop, None)
+        return int(port)
+
+    async def rpc(self, request: bytes) -> None:
+        """Make a call; one that waits is cancelled after its first message."""
+        async with grpc.aio.insecure_channel(f"{HOST}:{self.ports['rpc']}") as channel:
+            with contextlib.suppress(grpc.RpcError):
+                async for _ in channel.unary_stream("/rpc/Call")(request):
+                    if request == b"wait":
+                        break
+
+    def get(self, service: str, path: str = "/") -> Callable[[], Awaitable[object]]:
+        return partial(self.request, self.ports[service], path)
+
+    async def shows(
+        self,
+        service: str,
+        call: Callable[[], Awaitable[object]],
+        holds: Callable[[Json], object],
+        among: str = "edges",
+    ) -> Json:
+        """Repeat a call until the newest reports of its edge, or of its inbound, meet a condition."""
+        shown: Json = {}
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(DEADLINE_S / 3):
+                while not (shown and holds(shown)):
+                    await asyncio.gather(call(), asyncio.sleep(0.1))
+                    listed = (await self.call("GET", "/traffic?window=0s"))[among]
+                    named = (
+                        each
+                        for each in listed
+                        if service in (each.get("service"), each.get("destination", {}).get("name"))
+                    )
+                    shown = next(named, {})
+        assert shown and holds(shown), (
+            shown,
+            await self.proxies["web-1"].stats("^raftmesh"),
+            await self.proxies["server"].stats("^raftmesh"),
+        )
+        return shown
+
+    async def fails(
+        self, service: str, call: Callable[[], Awaitable[object]], message: str, among: str = "edges"
+    ) -> Json:
+        """Return the failure of a call, once all fail for one reason."""
+
+        def holds(shown: Json) -> bool:
+            return {each["message"] for each in shown["failures"]} == {message} and shown[
+                "errorRate"
+            ] == shown["rate"]
+
+        failure: Json = (await self.shows(service, call, holds, among))["failures"][0]
+        return failure
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def shop(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Shop]:
+    world = Shop(tmp_path_factory.mktemp("shop"))
+    try:
+        await world.start({"mtls": MTLS})
+        yield world
+    finally:
+        await world.close()
+
+
+def to(service: str, default: Json) -> Json:
+    return {"to": [{"targetRef": {"kind": "MeshService", "name": service}, "default": default}]}
+
+
+async def test_successes_have_statuses_versions_instances_callers_and_percentiles(shop: Shop) -> None:
+    edge = await shop.shows("api", shop.get("api", "/slow"), lambda each: set(each["statuses"]) == {"2xx"})
+    assert not edge["errorRate"] and edge["versions"]["v1"]["rate"] == edge["rate"]
+    assert 150 <= edge["p50Ms"] <= edge["p95Ms"] <= edge["p99Ms"]
+    inbound = await shop.shows(
+        "api", shop.get("api", "/slow"), lambda each: each["p50Ms"] and each["rate"], "inbounds"
+    )
+    assert (
+        list(inbound["callers"]) == ["spiffe://default/web"]
+        and inbound["instances"]["server"]["p50Ms"] >= 150
+    )
+    traffic = await shop.call("GET", "/traffic")
+    assert (traffic["proxies"], traffic["silent"], traffic["warnings"]) == (2, [], [])
+
+
+async def test_an_application_that_is_down_is_named_with_its_address(shop: Shop) -> None:
+    refused = "the application refused the connection at 127.0.0.1:{}"
+    http, tcp = await asyncio.gather(
+        shop.fails("dead", shop.get("dead"), refused.format(shop.applications["dead"])),
+        shop.fails(
+            "deaddb", partial(shop.says, shop.ports["deaddb"]), refused.format(shop.applications["deaddb"])
+        ),
+    )
+    assert (http["status"], http["instance"], tcp["instance"]) == (503, "server", "server")
+
+
+async def test_a_service_that_does_not_exist_has_no_endpoints(shop: Shop) -> None:
+    await shop.fails("typo", shop.get("typo"), "the destination has no healthy instance")
+
+
+async def test_errors_of_the_application_are_told_from_its_other_responses(shop: Shop) -> None:
+    await shop.fails("api", shop.get("api", "/503"), "the application responded with status 503")
+    edge = await shop.shows("api", shop.get("api", "/403"), lambda each: set(each["statuses"]) == {"4xx"})
+    assert not edge["errorRate"]
+
+
+async def test_errors_in_grpc_trailers_count_but_a_cancelled_stream_does_not(shop: Shop) -> None:
+    await shop.fails("rpc", partial(shop.rpc, b"fail"), "the application responded with gRPC status INTERNAL")
+    for among in ("edges", "inbounds"):
+        shown = await shop.shows(
+            "rpc", partial(shop.rpc, b"wait"), lambda each: set(each["grpcStatuses"]) == {"CANCELLED"}, among
+        )
+        assert not shown["errorRate"]
+
+
+async def test_a_denial_names_its_permission_for_http_grpc_and_tcp(shop: Shop) -> None:
+    calls = {
+        "api": shop.get("api"),
+        "rpc": partial(shop.rpc, b""),
+        "db": partial(shop.says, shop.ports["db"]),
+    }
+    async with shop.policy("MeshTrafficPermission", {"rules": [{"default": {"deny": [WEB]}}]}, "not-web"):
+        await asyncio.gather(
+            *(shop.fails(*each, "denied by the permission not-web") for each in calls.items())
+        )
+
+
+async def test_a_caller_without_a_proxy_is_seen_at_the_inbound(shop: Shop) -> None:
+    message = "the caller 127.0.0.1 has no mesh certificate, and the destination requires mTLS"
+    await asyncio.gather(
+        *(
+            shop.fails(each, partial(shop.request, shop.inbounds[each]), message, "inbounds")
+            for each in ("api", "db")
+        )
+    )
+
+
+async def test_a_timeout_names_the_instance(shop: Shop) -> None:
+    async with shop.policy("MeshTimeout", to("api", {"http": {"requestTimeout": "50ms"}})):
+        failure = await shop.fails(
+            "api", shop.get("api", "/slow"), "the response did not arrive within the timeout"
+        )
+    assert failure["instance"] == "server"
+
+
+async def test_attempts_that_a_retry_hides_are_counted_with_their_reason(shop: Shop) -> None:
+    async with shop.policy("MeshRetry", to("api", {"http": {"numRetries": 1, "retryOn": ["5xx"]}})):
+        edge = await shop.shows(
+            "api", shop.get("api", "/flaky"), lambda each: each["retriedRate"] == each["rate"] > 0
+        )
+    assert not edge["errorRate"]
+    assert [(each["reason"], each["instance"]) for each in edge["retried"]] == [
+        ("application-error", "server")
+    ]
+
+
+async def test_a_rate_limit_is_an_error_of_the_caller(shop: Shop) -> None:
+    limit = {"local": {"http": {"requestRate": {"num": 1, "interval": "100s"}}}}
+    async with shop.policy(
+        "MeshRateLimit", {"targetRef": {"kind": "Dataplane"}, "rules": [{"default": limit}]}
+    ):
+        await shop.fails("api", shop.get("api"), "rejected by a rate limit")
+
+
+async def test_a_mirror_is_seen_as_a_call(shop: Shop) -> None:
+    mirror = {
+        "type": "RequestMirror",
+        "requestMirror": {"backendRef": {"kind": "MeshService", "name": "web"}},
+    }
+    rule = {"matches": [{"path": {"type": "PathPrefix", "value": "/"}}], "default": {"filters": [mirror]}}
+    async with shop.policy(
+        "MeshHTTPRoute", {"to": [{"targetRef": {"kind": "MeshService", "name": "api"}, "rules": [rule]}]}
+    ):
+        await shop.shows("web", shop.get("api"), lambda each: each["lastSeen"])
+
+
+async def test_a_connection_that_stays_open_is_seen(shop: Shop) -> None:
+    await shop.shows(
+        "db", partial(shop.says, shop.ports["db"]), lambda each: each["rate"] and not each["errorRate"]
+    )
+    _, writer = await asyncio.open_connection(HOST, shop.ports["db"])
+    with contextlib.closing(writer):
+        await shop.shows("db", writer.drain, lambda each: each["active"] == 1 and not each["rate"])

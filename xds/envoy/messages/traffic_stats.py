@@ -1,0 +1,170 @@
+"""The access loggers with which a proxy counts its requests and connections (ADR 94).
+
+Each statistic has one tag, whose value is the fields of a format below, joined by ";". Envoy appends it to the name, so
+the control plane finds all that it knows about a series by one look-up (cp/observability/traffic/series.py). No field
+comes from a path or header. **Any change here drains the connections of every proxy.**
+"""
+
+from __future__ import annotations
+
+from functools import cache, lru_cache
+from typing import Any
+
+from xds.encode import LABELS_METADATA, LB_METADATA
+from xds.envoy.draft import Draft, Typed, message, named_extension, wrap_value
+from xds.envoy.messages import hcm
+from xds.limits import STAT_SERIES_MAX
+from xds.model.inputs.client import Counting
+from xds.types import STAT_SCOPE
+
+OUTBOUND, INBOUND, PASSTHROUGH, ZONE = "out", "in", "pass", "zone"
+"""The sides on which a listener counts."""
+
+_LOG = "envoy.config.accesslog.v3.AccessLog"
+_STATS = "envoy.extensions.access_loggers.stats.v3.Config"
+_CEL = "envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter"
+# Until the response begins: unlike its end, every request with a status has that time.
+_LATENCY = "%COMMON_DURATION(DS_RX_BEG:DS_TX_BEG:us)%"
+_CLUSTER = "%UPSTREAM_CLUSTER_RAW%"
+_ENDPOINT = ",".join(
+    f"%UPSTREAM_METADATA({path})%"
+    for path in (f"{LB_METADATA}:version", f"{LABELS_METADATA}:version", f"{LB_METADATA}:kuma.io/zone")
+)
+# The first URI only: the others are tags, which may differ for each instance.
+_PEER = "%CEL(connection.uri_san_peer_certificate)%"
+_OF_REQUEST = "%RESPONSE_CODE%;%GRPC_STATUS_NUMBER%;%RESPONSE_FLAGS%;%UPSTREAM_REQUEST_ATTEMPT_COUNT%"
+_OF_CONNECTION = "0;-;%RESPONSE_FLAGS%;%UPSTREAM_REQUEST_ATTEMPT_COUNT%"
+_UPSTREAM_FAILURE = "%UPSTREAM_TRANSPORT_FAILURE_REASON%"
+_DOWNSTREAM_FAILURE = "%DOWNSTREAM_TRANSPORT_FAILURE_REASON%"
+_GRPC_FAILURES = ("DEADLINE_EXCEEDED", "UNIMPLEMENTED", "INTERNAL", "UNAVAILABLE", "DATA_LOSS")
+# Eviction leaves the series of at most five reports. So Envoy, which does not count what it drops, only reaches its cap
+# after a report that the control plane has counted as capped.
+_SERIES_MAX = 5 * STAT_SERIES_MAX
+
+
+def count_traffic(listener: Draft, counting: Counting, side: str, name: str = "") -> None:
+    """Add the loggers to a finished listener, after those of policies.
+
+    Args:
+        name: What the listener stands for: the KRI or the service of an outbound, or the port of an inbound.
+    """
+    if not counting:
+        return
+    name = name.replace("%", "").replace(";", "")
+    managers = list(hcm.managers(listener))
+    for manager in managers:
+        _append(manager, "access_log", _of_requests(counting, side, name))
+        if side != INBOUND:
+            _append(manager["http_filters"][-1]["typed_config"], "upstream_log", _of_attempts(counting, side))
+    if not managers or any(hcm.tcp_proxies(listener)):
+        _append(listener, "access_log", _of_connections(counting, side, name))
+    if side != OUTBOUND:
+        _append(listener, "access_log", _of_rejections(counting, side, name))
+
+
+def _append(draft: Draft, field: str, loggers: tuple[Any, ...]) -> None:
+    draft[field] = [*draft.get(field, ()), *loggers]
+
+
+def _head(side: str, name: str) -> str:
+    """side;name;cluster;endpoint;peer. The endpoint of an inbound is the address of the application."""
+    if side == INBOUND:
+        return f"{side};{name};;%UPSTREAM_HOST%;{_PEER}"
+    return f"{side};{name};{_CLUSTER};{_ENDPOINT};{_PEER if side == ZONE else ''}"
+
+
+@lru_cache(maxsize=64)
+def _of_requests(counting: Counting, side: str, name: str) -> tuple[Any, ...]:
+    """`rq` and `timed` have the same fields. A request is in one of them; a histogram has a count, too."""
+    fields = f"{_head(side, name)};{_OF_REQUEST};%RESPONSE_CODE_DETAILS%"
+    if side == INBOUND:  # a histogram for each caller would double the size of a report
+        return (
+            _logger(
+                counting, {"counters": [_counter("rq", fields)], "histograms": [_histogram("time", name)]}
+            ),
+        )
+    return (
+        _logger(counting, {"histograms": [_histogram("timed", fields)]}),
+        _logger(counting, {"counters": [_counter("rq", fields)]}, _status("LE", 0)),
+    )
+
+
+@cache
+def _of_attempts(counting: Counting, side: str) -> tuple[Any, ...]:
+    """`try`: failed attempts, with their addresses. `copy`: mirrored requests, which no other logger sees."""
+    fields = f"{side};%UPSTREAM_HOST%;{_CLUSTER};{_ENDPOINT};;{_OF_REQUEST};{_UPSTREAM_FAILURE}"
+    failed = _any(
+        _status("GE", 500),
+        _status("LE", 0),
+        {"response_flag_filter": {}},
+        {"grpc_status_filter": {"statuses": _GRPC_FAILURES}},
+    )
+    mirrored = {"header_filter": {"header": {"name": ":authority", "string_match": {"contains": "-shadow"}}}}
+    return (
+        _logger(counting, {"counters": [_counter("try", fields)]}, failed, "failures"),
+        _logger(counting, {"counters": [_counter("copy", _CLUSTER)]}, mirrored),
+    )
+
+
+@lru_cache(maxsize=64)
+def _of_connections(counting: Counting, side: str, name: str) -> tuple[Any, ...]:
+    """`cx`: connections, when they close. `dial`: those that failed, with their addresses."""
+    why = f"%CONNECTION_TERMINATION_DETAILS% {_UPSTREAM_FAILURE}"
+    why += f" downstream:{_DOWNSTREAM_FAILURE}" if side in (INBOUND, ZONE) else ""
+    closed = _logger(counting, {"counters": [_counter("cx", f"{_head(side, name)};{_OF_CONNECTION};{why}")]})
+    if side == INBOUND:
+        return (closed,)
+    address = "%DOWNSTREAM_LOCAL_ADDRESS%" if side == PASSTHROUGH else "%UPSTREAM_HOST%"
+    fields = f"{side};{address};{_CLUSTER};{_ENDPOINT};;{_OF_CONNECTION};{_UPSTREAM_FAILURE}"
+    failed = {"response_flag_filter": {}}
+    return closed, _logger(counting, {"counters": [_counter("dial", fields)]}, failed, "failures")
+
+
+@lru_cache(maxsize=64)
+def _of_rejections(counting: Counting, side: str, name: str) -> tuple[Any, ...]:
+    """`reject`: connections that ended before a filter saw a request, with the address of the client."""
+    address = (
+        "%DOWNSTREAM_LOCAL_ADDRESS%"
+        if side == PASSTHROUGH
+        else "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%"
+    )
+    denied = "" if side == PASSTHROUGH else _DOWNSTREAM_FAILURE
+    expression = {"expression": "connection.transport_failure_reason != ''"}
+    rejected = _any(
+        {"response_flag_filter": {"flags": ["NR"]}},
+        {"extension_filter": named_extension("envoy.access_loggers.extension_filters.cel", _CEL, expression)},
+    )
+    fields = f"{side};{name};;;{address};{_OF_CONNECTION};{denied}"
+    return (_logger(counting, {"counters": [_counter("reject", fields)]}, rejected, "failures"),)
+
+
+def _logger(counting: Counting, stats: Draft, only: Draft | None = None, scope: str = "calls") -> Any:
+    """An AccessLog. Series with addresses have a scope of their own, so that they cannot displace the others."""
+    place: Draft = {"stat_prefix": STAT_SCOPE}
+    if counting == Counting.SCOPED:
+        limits = dict.fromkeys(("max_counters", "max_histograms"), wrap_value(_SERIES_MAX))
+        shared = {"prefix": STAT_SCOPE, "sharing_name": f"{STAT_SCOPE}.{scope}", "enable_eviction": True}
+        place = {"stats_scope": shared | limits}
+    draft = {"name": "envoy.access_loggers.stats", "typed_config": Typed(_STATS, place | stats)}
+    return message(_LOG, draft | {"filter": only} if only else draft)
+
+
+def _counter(name: str, fields: str) -> Draft:
+    return {"stat": _stat(name, fields), "value_fixed": wrap_value(1)}
+
+
+def _histogram(name: str, fields: str) -> Draft:
+    return {"stat": _stat(name, fields), "value_format": _LATENCY}
+
+
+def _stat(name: str, fields: str) -> Draft:
+    return {"name": name, "tags": [{"name": "k", "value_format": fields}]}
+
+
+def _status(operator: str, status: int) -> Draft:
+    value = {"default_value": status, "runtime_key": f"{STAT_SCOPE}.{status}"}
+    return {"status_code_filter": {"comparison": {"op": operator, "value": value}}}
+
+
+def _any(*filters: Draft) -> Draft:
+    return {"or_filter": {"filters": list(filters)}}
