@@ -6,9 +6,12 @@ CommandError to fail. Only the module of the command that runs is imported, so `
 
 from __future__ import annotations
 
+import atexit
+import contextlib
 import os
 import sys
 from collections.abc import Sequence
+from typing import NoReturn
 
 import click
 
@@ -113,6 +116,22 @@ def _print_version(ctx: click.Context, _: click.Parameter, is_given: bool) -> No
 )
 def root() -> None:
     """A service mesh that needs no database."""
+
+
+def run_program() -> NoReturn:
+    """Run `main` as the whole program, and exit without freeing every module, which takes 5 % of a short command."""
+    statuses: list[int] = []
+
+    @atexit.register  # registered first, so it runs after all other handlers, and after threads have ended
+    def exit_without_teardown() -> None:
+        with contextlib.suppress(OSError, ValueError):  # the interpreter reports a failure to flush
+            for stream in filter(None, (sys.stdout, sys.stderr)):
+                stream.flush()
+            if statuses:
+                os._exit(statuses[0])
+
+    statuses.append(main())
+    sys.exit(statuses[0])
 
 
 def main(argv: Sequence[str] | None = None) -> int:

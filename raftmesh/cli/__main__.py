@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import sys
+from raftmesh.cli import run_program
 
-from raftmesh.cli import main
-
-sys.exit(main())
+run_program()

@@ -46,3 +46,13 @@ def test_the_client_is_imported_when_it_is_used() -> None:
     assert imported_by("import sys, raftmesh") & {"raftmesh.client", "msgspec", "ssl"} == set()
     assert "urllib3" not in imported_by(RUN, "explain", "meshtimeout")
     assert "click" not in imported_by("import sys; from raftmesh import *")
+
+
+def test_the_program_exits_with_its_status_after_exit_handlers_and_with_all_output() -> None:
+    program = """
+import atexit, raftmesh.cli as cli
+cli.main = lambda: atexit.register(print, "handler", end="") and 3
+cli.run_program()
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=120)
+    assert (done.returncode, done.stdout, done.stderr) == (3, "handler", "")
