@@ -161,6 +161,10 @@ judges: setup ## verify that the tests detect deliberately broken builds and ser
 renewal: setup ## run a mesh with tokens of one minute for ten lifetimes, under load and with restarts
 	TOKEN_LIFETIME_S=60 TOKEN_LIFETIMES=10 $(BIN)/python -m pytest -s tests/integration/process/test_renewal.py
 
+.PHONY: guards
+guards: setup ## test guards and canaries under traffic: each kind of harm, two guards at once, both kinds of services
+	RAFTMESH_ALL_GUARDS=1 $(BIN)/python -m pytest tests/integration/process/test_guards.py $(ARGS)
+
 .PHONY: hostile
 hostile: setup ## attack real replicas with hostile proxies, zones and users: [ARGS="proxy --seed 7 --effort 5"]
 	$(BIN)/python -m chaos.hostile $(or $(ARGS),--seed $$(date +%s))

@@ -57,6 +57,7 @@ nav:
     - howto/split-traffic.md
     - howto/timeouts-and-retries.md
     - howto/rate-limits.md
+    - howto/guard-a-change.md
     - howto/switch-mtls-on.md
     - howto/allow-only.md
     - howto/external-services.md
@@ -75,6 +76,7 @@ nav:
     - traffic.md
     - troubleshooting.md
     - bug-reports.md
+    - guards.md
     - compose.md
     - migration.md
   - Security:

@@ -38,6 +38,8 @@ class Feature(Enum):
     ZONE_SERVICES = 2, "the kind ZoneServices"
     # It refuses these reports, and its listeners lack the loggers, so each failover would drain all connections.
     TRAFFIC_STATS = 2, "counting every request in proxies"
+    # As the leader, it would neither watch a guarded change nor undo it.
+    GUARDS = 2, "a guard or a canary"
 
     def __init__(self, version: int, title: str) -> None:
         self.version = version

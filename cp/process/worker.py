@@ -82,6 +82,7 @@ LOADING_S = 20.0
 CONTROLLER_PACKAGES = (
     "cp.controllers",
     "cp.enrollment",
+    "cp.guards",
     "cp.isolation",
     "cp.observability.monitoring",
     "cp.pki.controllers",
@@ -166,6 +167,8 @@ class Worker:
             self.resources,
             self.connections,
             self._breakers,
+            self.traffic,
+            self.context.access,
             Provisions(self._provided),
         ]
         return Environment(self.config, self.store, self.live, self.leadership, services, self.number)

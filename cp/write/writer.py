@@ -45,6 +45,8 @@ from raftstore.port import Store
 from raftstore.types import Outcome, Txn
 
 T = TypeVar("T")
+Amend = Callable[[Plan], None]
+"""Adds writes to each attempt's plan, or refuses it by raising Problem. It has no other effects."""
 # Statuses that depend on the state: invalid (no such mesh), not found, in use, precondition failed.
 _STATE_MAY_REFUSE = frozenset({400, 404, 409, 412})
 
@@ -92,23 +94,29 @@ class ResourceWriter:
         self.around_commit: Callable[[Txn], AbstractContextManager[object]] = nullcontext
 
     async def write(
-        self, operations: Sequence[Operation], origin: Origin, allowed: Allowed = allow_everything
+        self,
+        operations: Sequence[Operation],
+        origin: Origin,
+        allowed: Allowed = allow_everything,
+        amend: Amend | None = None,
     ) -> Written:
         """Apply all operations in one transaction, or none. Raises Problem or StoreError.
 
         A client's write (it has a request id) is refused with Overloaded while this worker does not keep up.
         """
         with self._backpressure.pending_write() if origin.request_id else nullcontext():
-            return await self._write(operations, origin, allowed)
+            return await self._write(operations, origin, allowed, amend)
 
-    async def _write(self, operations: Sequence[Operation], origin: Origin, allowed: Allowed) -> Written:
+    async def _write(
+        self, operations: Sequence[Operation], origin: Origin, allowed: Allowed, amend: Amend | None
+    ) -> Written:
         request_id = origin.request_id or secrets.token_hex(16)
         deadline = time.monotonic() + WRITE_TIMEOUT_S
         own = allowed is allow_everything
         signing_keys: dict[str, bytes] = {}
 
         def planned(view: View) -> Plan:
-            return plan(
+            made = plan(
                 view,
                 operations,
                 self._config,
@@ -117,6 +125,9 @@ class ResourceWriter:
                 own=own,
                 signing_keys=signing_keys,
             )
+            if amend is not None:
+                amend(made)
+            return made
 
         async def decided() -> Plan:
             return await (run_check(planned, self._live.view) if own else self.check_with_view(planned))

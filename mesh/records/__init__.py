@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from mesh.records.guards import Guard, GuardPlan
 from mesh.records.links import Allowed, GlobalLink, Holder, LinkStatus, Position, Takeover
 from mesh.records.permissions import Permissions
 from mesh.records.record import Record
@@ -30,6 +31,12 @@ ADMINISTRATORS_BOUND = Record("administrators-bound", bool)
 SERVER_CERTIFICATE = Record("server-certificate-", str)
 # By a hash of the key of the resource that cannot be derived (mesh/health/failures.py).
 FAILURE = Record("failure.", Failure, unreadable=None, cached=256)
+
+# --- guards ------------------------------------------------------------------------------------
+# By the id of a guard: its progress or outcome (cp/guards/).
+GUARD = Record("guard.", Guard, unreadable=None, cached=256)
+# By the id of a running guard. It has copies of resources, which may contain credentials.
+GUARD_PLAN = Record("guard-plan.", GuardPlan, unreadable=None, cached=32)
 
 # --- proxies -----------------------------------------------------------------------------------
 # By the id of a join token (cp/enrollment/join_tokens.py).

@@ -39,6 +39,8 @@ SECTIONS = {
         "describe": "resources.describe:describe",
         "plan": "resources.plan:plan",
         "apply": "resources.apply:apply",
+        "canary": "resources.guards:canary",
+        "guard": "resources.guards:guard_group",
         "edit": "resources.edit:edit",
         "delete": "resources.apply:delete",
         "sync": "sync.command:sync",

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import builtins
-from collections.abc import Iterable, Iterator, Mapping
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -18,10 +19,12 @@ from raftmesh.client.models import (
     Delete,
     Document,
     Event,
+    Guard,
     Operation,
     Plan,
     Put,
     Snapshot,
+    StartedCanary,
     Stored,
     Written,
     decode_response,
@@ -34,6 +37,7 @@ if TYPE_CHECKING:
 
 Moment = int | str
 """A log index, or a time in RFC 3339."""
+_POLL_S = 1.0
 
 
 def connect(
@@ -93,9 +97,9 @@ class Client(Session):
         """Return the log index of the newest committed write. Later reads of this client include that write."""
         return self.call("GET", "/meshes", params={"size": "1", "consistency": "linearizable"}).index
 
-    def apply(self, *documents: Mapping[str, Any], reason: str = "") -> Written:
-        """Create or replace resources, all or none. `reason` is recorded in the history."""
-        return self.transact([Put(document) for document in documents], reason=reason)
+    def apply(self, *documents: Mapping[str, Any], reason: str = "", guard_s: float | None = None) -> Written:
+        """Create or replace resources, all or none. The other arguments are those of `transact`."""
+        return self.transact([Put(document) for document in documents], reason=reason, guard_s=guard_s)
 
     def delete(
         self, kind: str, name: str, *, mesh: str = "default", if_version: int | None = None, reason: str = ""
@@ -104,13 +108,20 @@ class Client(Session):
         return self.transact([Delete(kind_of(kind).name, mesh, name, if_version)], reason=reason)
 
     def transact(
-        self, operations: Iterable[Operation], *, reason: str = "", if_unchanged_since: Moment = ""
+        self,
+        operations: Iterable[Operation],
+        *,
+        reason: str = "",
+        if_unchanged_since: Moment = "",
+        guard_s: float | None = None,
     ) -> Written:
         """Apply 1 to 1,000 operations, all or none, and at most once.
 
         Args:
             reason: One line for the history, of at most 512 bytes.
             if_unchanged_since: Write only if none of the resources was written after this moment.
+            guard_s: Have the control plane watch the affected calls for so many seconds, and undo the transaction if
+                they get worse. `follow_guard` has the outcome.
 
         Raises:
             Conflict: A resource does not have the expected version. Nothing was written.
@@ -118,9 +129,10 @@ class Client(Session):
             UnknownOutcome: The transaction may have been applied.
         """
         body, params = {"operations": [*operations]}, _query(ifUnchangedSince=if_unchanged_since)
-        response = self.call(
-            "POST", "/transactions", body=body, params=params, headers=reason_headers(reason)
+        path, params = (
+            ("/transactions", params) if guard_s is None else ("/guards", params | _duration(guard_s))
         )
+        response = self.call("POST", path, body=body, params=params, headers=reason_headers(reason))
         return decode_response(response.body, Written)
 
     def plan(
@@ -136,6 +148,57 @@ class Client(Session):
         params |= {"consistency": "linearizable"} if linearizable else {}
         response = self.call("POST", "/transactions", body={"operations": [*operations]}, params=params)
         return decode_response(response.body, Plan)
+
+    def canary(
+        self,
+        service: str,
+        to: str,
+        *,
+        mesh: str = "default",
+        steps: Sequence[int] = (10, 25, 50, 100),
+        interval_s: float = 60.0,
+        reason: str = "",
+    ) -> StartedCanary:
+        """Start to shift the traffic of a service. The control plane takes it back if the new version does worse.
+
+        Args:
+            to: `KEY=VALUE` for the instances with this tag or label, or the name of another service.
+            steps: The percentages that the new version gets, each for `interval_s` seconds.
+        """
+        body, params = {"mesh": mesh, "service": service, "to": to, "steps": steps}, _duration(interval_s)
+        response = self.call("POST", "/canaries", body=body, params=params, headers=reason_headers(reason))
+        return decode_response(response.body, StartedCanary)
+
+    def guards(self, *, mesh: str = "") -> builtins.list[Guard]:
+        """Return the running guards and canaries, and the last ones that ended; newest first."""
+        items = self.call("GET", "/guards", params=_query(mesh=mesh)).body["items"]
+        return decode_response(items, builtins.list[Guard])
+
+    def follow_guard(self, guard_id: str, *, patience_s: float = 300.0) -> Iterator[Guard]:
+        """Yield the state of a guard whenever it changes; the last one is its outcome.
+
+        Raises:
+            Error: No replica has served a request for `patience_s` seconds. The guard goes on.
+        """
+        last, deadline = None, time.monotonic() + patience_s
+        while True:
+            try:
+                response = self.call("GET", _guard_path(guard_id), params={"consistency": "linearizable"})
+            except Error as error:
+                if (400 <= error.status < 500 and error.status != 429) or time.monotonic() > deadline:
+                    raise
+            else:
+                if (guard := decode_response(response.body, Guard)) != last:
+                    yield (last := guard)
+                if guard.state != "watching":
+                    return
+                deadline = time.monotonic() + patience_s
+            time.sleep(_POLL_S)
+
+    def abort_guard(self, guard_id: str, *, reason: str = "") -> Guard:
+        """Ask to undo a guarded change now; `follow_guard` has the outcome. Raises Conflict if the guard has ended."""
+        response = self.call("POST", f"{_guard_path(guard_id)}/abort", headers=reason_headers(reason))
+        return decode_response(response.body, Guard)
 
     def history(
         self, kind: str = "", name: str = "", *, mesh: str = "", since: Moment = "", actor: str = ""
@@ -223,6 +286,14 @@ def reason_headers(reason: str) -> dict[str, str]:
     if not reason.isprintable() or len(reason.encode(errors="replace")) > REASON_BYTES_MAX:
         raise Error(f"--reason: must be one line of at most {REASON_BYTES_MAX} bytes")
     return {REASON_HEADER: reason}
+
+
+def _guard_path(guard_id: str) -> str:
+    return f"/guards/{quote(guard_id, safe='')}"
+
+
+def _duration(seconds: float) -> dict[str, str]:
+    return {"duration": f"{seconds:.3f}s"}
 
 
 def _filters(kind: str, name: str, mesh: str) -> dict[str, str]:

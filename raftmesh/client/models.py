@@ -82,11 +82,87 @@ class Result(_Model, frozen=True):
         return self.type, self.mesh, self.name
 
 
+class Sample(_Model, frozen=True):
+    """The requests, or TCP connections, of one call in a period. `rate` is per second."""
+
+    calls: int
+    failures: int
+    rate: float
+    p50_ms: float | None = None
+    p95_ms: float | None = None
+
+
+class Evidence(_Model, frozen=True):
+    """One call that a guard watches.
+
+    Attributes:
+        caller: "*" for all that the proxies of the service received.
+        verdict: "errors", "latency" or "vanished" if it got worse; else "doubtful", "ok" or "too-few".
+        before: For the new version of a canary, the stable version.
+        reason: The commonest reason of the failures.
+    """
+
+    mesh: str
+    caller: str
+    service: str
+    verdict: str
+    before: Sample
+    after: Sample
+    reason: str = ""
+
+
+class Canary(_Model, frozen=True):
+    """`steps` are the percentages that the new version gets one after the other; `share` is the present one."""
+
+    service: str
+    to: str
+    steps: tuple[int, ...]
+    share: int
+
+
+class Guard(_Model, frozen=True):
+    """A change that the control plane watches, or has watched (docs/guards.md).
+
+    Attributes:
+        state: "watching", then "kept", "undone", "aborted", "inconclusive", "superseded" or "failed".
+        message: The reason of the state.
+        index: The log index of the change.
+        resources: The `type`, `mesh` and `name` of each resource that it may write.
+        evidence: The worst calls, at most 10.
+    """
+
+    id: str
+    state: str
+    message: str
+    index: int
+    author: str
+    reason: str
+    meshes: tuple[str, ...]
+    started: str
+    duration_seconds: float
+    watched_seconds: float
+    resources: tuple[dict[str, str], ...]
+    canary: Canary | None = None
+    evidence: tuple[Evidence, ...] = ()
+
+
+class StartedCanary(_Model, frozen=True):
+    """The guard of a new canary, and which traffic it cannot shift."""
+
+    guard: Guard
+    warnings: tuple[str, ...] = ()
+
+
 class Written(_Model, frozen=True):
-    """A committed transaction: its log index, which is the new version of its resources, and one result each."""
+    """A committed transaction: its log index, which is the new version of its resources, and one result each.
+
+    Attributes:
+        guard: If one was asked for, and the transaction changed something.
+    """
 
     index: int
     results: tuple[Result, ...]
+    guard: Guard | None = None
 
 
 class EnvoyChange(_Model, frozen=True):

@@ -199,7 +199,7 @@ class Session:
         may_be_applied = False
         for address in tuple(self._addresses):
             if may_be_applied:
-                if request.method == "POST" and path != "/transactions":
+                if request.method == "POST" and path not in ("/transactions", "/guards", "/canaries"):
                     break
                 log.warning("%s; sending the write to %s, with the same request id", failures[-1], address)
             try:

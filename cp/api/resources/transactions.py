@@ -33,6 +33,7 @@ from cp.net.responses import json_response
 from cp.problems import Problem, not_valid
 from cp.write.hooks import with_warnings
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result
+from cp.write.writer import Amend, Origin
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid
 from mesh.registry import KINDS
@@ -53,40 +54,54 @@ _OPERATION = obj(
     },
 )
 _RESULT = obj({"type": TEXT, "mesh": TEXT, "name": TEXT, "outcome": TEXT}, {"warnings": array(TEXT)})
+WRITTEN = {"index": NUMBER, "results": array(_RESULT)}
+BODY = {"anyOf": [obj({"operations": array(_OPERATION)}), array(ANYTHING)]}
+IF_UNCHANGED = query("ifUnchangedSince", MOMENT, "fail with 412 if one of the resources has changed since")
 
 
 @route(
     "POST /transactions",
     right=Right.WRITE,
     tag="history",
-    response=obj({"index": NUMBER, "results": array(_RESULT)}),
+    response=obj(WRITTEN),
     parameters=(
         query("dryRun", FLAG, "return what would change, without writing"),
-        query("ifUnchangedSince", MOMENT, "fail with 412 if one of the resources has changed since"),
+        IF_UNCHANGED,
         query("proxies", FLAG, "with dryRun: include the proxies whose configuration would change"),
         *WRITE[2:],
     ),
-    body={"anyOf": [obj({"operations": array(_OPERATION)}), array(ANYTHING)]},
+    body=BODY,
 )
 async def commit_transaction(request: web.Request, context: Context) -> web.Response:
     """Many writes, all or none."""
     dry = flag(request, "dryRun", otherwise=False)
-    documents = await read_documents(request, TRANSACTION_BYTES_MAX)
-    operations = operations_of(documents)
+    operations = await read_operations(request, context)
+    if dry:
+        return json_response(await dry_run(request, context, operations))
+    body = await write_transaction(request, context, operations, origin_of(request, context))
+    return json_response(body, 200, {INDEX_HEADER: str(body["index"])})
+
+
+async def read_operations(request: web.Request, context: Context) -> list[Operation]:
+    """Return the operations of a request, with their preconditions. Raises Problem."""
+    operations = operations_of(await read_documents(request, TRANSACTION_BYTES_MAX))
     if since := request.query.get("ifUnchangedSince"):
         then = await view_at(context, moment(since, context.live, "ifUnchangedSince"))
         operations = [_if_unchanged(operation, then) for operation in operations]
-    if dry:
-        return json_response(await dry_run(request, context, operations))
-    written = await context.resources.write(
-        operations, origin_of(request, context), allowed_for(request, context)
-    )
+    return operations
+
+
+async def write_transaction(
+    request: web.Request,
+    context: Context,
+    operations: list[Operation],
+    origin: Origin,
+    amend: Amend | None = None,
+) -> dict[str, Any]:
+    """Write the operations, and return the body of the response. Raises Problem."""
+    written = await context.resources.write(operations, origin, allowed_for(request, context), amend)
     results = with_warnings(written.results, context.live.view)
-    return json_response(
-        {"index": written.index, "results": [_result(each) for each in results]},
-        200,
-        {INDEX_HEADER: str(written.index)},
-    )
+    return {"index": written.index, "results": [_result(each) for each in results]}
 
 
 def operations_of(documents: list[Any]) -> list[Operation]:

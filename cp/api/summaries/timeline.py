@@ -42,16 +42,18 @@ from cp.runtime.view.history import Entry
 from cp.write.field_diff import field_changes
 from mesh.documents.codec import rfc3339, to_document
 from mesh.proxies.types import TYPE_OF_KIND
+from mesh.records import GUARD
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from raftstore.types import Event
+from raftstore.types import Commit, Event, Op
 
 _SHOWN = frozenset(kind.name for kind in KINDS.values() if kind.path and not kind.name.endswith("Insight"))
 _RESULT = obj({"type": TEXT, "mesh": TEXT, "name": TEXT, "outcome": TEXT, "changes": array(ANYTHING)})
 _RESULTS = {"results": array(_RESULT), "total": NUMBER}
 _COMMIT = obj(
-    {"index": NUMBER, "time": TIME, "actor": TEXT, "reason": TEXT, "via": TEXT, "undoable": FLAG, **_RESULTS}
+    {"index": NUMBER, "time": TIME, "actor": TEXT, "reason": TEXT, "via": TEXT, "undoable": FLAG, **_RESULTS},
+    {"guard": obj({"id": TEXT, "state": TEXT, "message": TEXT})},
 )
 _EVENTS = (
     *SELECTION,
@@ -92,12 +94,21 @@ async def list_commits(request: web.Request, context: Context) -> Json:
                 return {"items": items, "older": commit.index}
             item = _commit(request, context, events, entries[-1].view if entries else base)
             # The control plane would write again what it wrote.
+            item |= _guard(view, commit)
             items.append(item | {"undoable": item["actor"] != ACTOR and not in_transition(commit)})
         scanned += len(commit.events) + 100 * bool(events)  # a listed commit costs as much as 100 events
         if scanned > HISTORY_SLICE:
             scanned = 0
             await asyncio.sleep(0)
     return {"items": items, "older": None}
+
+
+def _guard(view: View, commit: Commit) -> Json:
+    """The present state of the guard that watches a commit, or wrote it."""
+    written = (each.key for each in commit.events if each.op is Op.PUT and GUARD.matches(each.key))
+    guard_id = next((GUARD.suffix_of(ResourceKey(*key)) for key in written), "")
+    guard = GUARD.get(view, guard_id) if guard_id else None
+    return {"guard": {"id": guard_id, "state": guard.state, "message": guard.message}} if guard else {}
 
 
 def _commit(request: web.Request, context: Context, events: Sequence[Event], before: View) -> Json:

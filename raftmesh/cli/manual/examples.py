@@ -7,6 +7,13 @@ up  # see it work: three replicas, two services, and traffic
 up --zones 2  # a demo with two zones and a global control plane
 apply -f timeout.yaml --reason "slow peers"  # write all documents of a file, or none
 apply -R -f policies/ --prune -l team=web  # also delete this team's resources that are not in the folder
+apply -f timeout.yaml --guard 2m  # undo it automatically if errors or latency get worse
+canary backend --to version=v2  # shift traffic in steps, and go back on failure
+canary backend --abort  # take all traffic from the new version now
+guard list  # guarded changes and canaries, with their outcomes
+guard status 3fa9c1d2e4  # the calls before and after the change
+guard wait 3fa9c1d2e4  # in CI: fail unless the change is kept
+guard abort 3fa9c1d2e4  # undo the change now
 plan -f timeout.yaml  # which fields, proxies and calls a file would change
 lint -f policies/ --strict  # in CI: fail on errors and warnings
 get dataplanes  # the proxies of the mesh "default"

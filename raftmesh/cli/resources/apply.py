@@ -27,6 +27,7 @@ from raftmesh.cli.output import render, show, warn
 from raftmesh.cli.parameters import FILE, complete_kinds, exclusive, output_option, reason_option
 from raftmesh.cli.resources.batches import batches
 from raftmesh.cli.resources.documents import file_option, read_input, recursive_option, var_option, variables
+from raftmesh.cli.resources.guards import check_guard_flags, follow_write, guard_option, no_wait_option
 from raftmesh.cli.resources.locations import annotated_warning, locate_errors
 from raftmesh.cli.resources.plan import Key, Sources, effect_lines, results_lines
 from raftmesh.cli.resources.preconditions import (
@@ -38,7 +39,7 @@ from raftmesh.cli.resources.preconditions import (
 from raftmesh.cli.resources.prune import deletions, prune_option, pruned_labels, selector_option
 from raftmesh.client.client import Client, path_of, reason_headers
 from raftmesh.client.errors import Unreachable
-from raftmesh.client.models import Delete, Operation, Plan, Put, Result
+from raftmesh.client.models import Delete, Operation, Plan, Put, Result, Written
 
 _OUTPUTS = ("text", "json", "yaml", "name")
 in_batches_option = click.option(
@@ -58,6 +59,8 @@ in_batches_option = click.option(
 @if_match_option
 @if_none_match_option
 @in_batches_option
+@guard_option
+@no_wait_option
 @reason_option
 @output_option(_OUTPUTS)
 @connection_options
@@ -71,11 +74,14 @@ def apply(
     if_match: str,
     if_none_match: str | None,
     in_batches: bool,
+    guard_s: float | None,
+    no_wait: bool,
     reason: str,
     output: str,
     connection: Connection,
-) -> None:
+) -> int | None:
     """Create or update resources, all or none."""
+    check_guard_flags(guard_s, no_wait, {"--dry-run": is_dry_run, "--in-batches": in_batches})
     reason_headers(reason)
     labels, given = pruned_labels(prune, selector), read_input(files, variables(pairs), recursive=recursive)
     client, writable = connection.client(), given.writable()
@@ -94,19 +100,27 @@ def apply(
     sources: Sources = {resource.key: document for resource, document in writable}
     if is_dry_run:
         _print_dry_run(client, resources, [operation for _, operation in keyed], sources, output)
-        return
+        return None
     for each in pruned if output == "text" else ():
         print(f"to be pruned: {_named(each)}")
+    if guard_s:
+        written = _write_changes(client, keyed, reason, guard_s)
+        return follow_write(
+            client, written, output, no_wait, lambda: print_results(written.results, sources, output)
+        )
     results: list[Result] = []
     try:
         for batch in batches(keyed) if in_batches else [keyed]:
-            results += _write_changes(client, batch, reason)
+            results += _write_changes(client, batch, reason).results
     finally:  # the batches before a failed one are written
         if results:
             print_results(results, sources, output)
+    return None
 
 
-def _write_changes(client: Client, keyed: Sequence[tuple[Key, Operation]], reason: str) -> list[Result]:
+def _write_changes(
+    client: Client, keyed: Sequence[tuple[Key, Operation]], reason: str, guard_s: float | None = None
+) -> Written:
     """Write the operations that change something, in one transaction. Return a result for each operation."""
     operations = [operation for _, operation in keyed]
     with locate_errors(operations):
@@ -115,11 +129,13 @@ def _write_changes(client: Client, keyed: Sequence[tuple[Key, Operation]], reaso
     # A proxy's resource is written anyway: that makes it the operator's, if the proxy had registered it.
     needed = [operation for key, operation in keyed if key not in unchanged or key[0] in INSIGHT_OF_KIND]
     with locate_errors(needed):
-        written = {
-            result.key: result
-            for result in (client.transact(needed, reason=reason).results if needed else ())
-        }
-    return [unchanged.get(key) or written[key] for key, _ in keyed]
+        done = (
+            client.transact(needed, reason=reason, guard_s=guard_s) if needed else Written(planned.index, ())
+        )
+    written = {result.key: result for result in done.results}
+    return msgspec.structs.replace(
+        done, results=tuple(unchanged.get(key) or written[key] for key, _ in keyed)
+    )
 
 
 def print_results(results: Sequence[Result], sources: Sources, output: str) -> None:

@@ -168,6 +168,8 @@ def _print_commits(client: Client, params: Mapping[str, str], count: int) -> Non
         print(commit_heading(commit))
         for line in results_lines(decode_response(commit["results"], list[Result])):
             print_coloured(f"    {line}")
+        if (guard := commit.get("guard")) and not commit["actor"].endswith(":guard"):
+            print(printable(f"    guard {guard['id']}: {guard['state']}: {guard['message']}"))
         if (more := commit["total"] - len(commit["results"])) > 0:
             print(f"    and {more} more")
         printed += 1

@@ -92,7 +92,7 @@ def test_the_unnumbered_pages_work_as_they_are_written(tmp_path: Path) -> None:
 
 def test_every_job_is_listed_and_shows_a_result() -> None:
     index = (PAGES / "README.md").read_text()
-    assert len(ORDER) == 16
+    assert len(ORDER) == 17
     for page in ORDER[1:]:
         assert f"]({page})" in index
         assert any(step.shown for step in steps((PAGES / page).read_text())), page

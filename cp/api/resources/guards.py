@@ -1,0 +1,296 @@
+"""`/guards` and `/canaries`: changes that are undone automatically if they make calls worse (ADR 100, 101).
+
+A guarded transaction has a path of its own: a replica without guards would ignore a parameter, and write unguarded.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from itertools import pairwise
+from typing import Annotated
+
+import jwt
+import msgspec
+from aiohttp import web
+from msgspec import Meta
+from msgspec.structs import replace
+
+from cp.api.context import Context
+from cp.api.requests.auth import token_of, user_of
+from cp.api.requests.consistency import view_for
+from cp.api.requests.kinds import allowed_for, may_see_proxies
+from cp.api.requests.parameters import seconds
+from cp.api.resources.crud import origin_of
+from cp.api.resources.transactions import BODY, IF_UNCHANGED, WRITTEN, read_operations, write_transaction
+from cp.api.routing import Json, route
+from cp.api.schemas import ANYTHING, DURATION, NUMBER, READ, TEXT, TIME, WRITE, array, obj, one_of, query
+from cp.auth.login.local_admin import is_local
+from cp.auth.rights import Right
+from cp.auth.roles import Edit
+from cp.guards import limits
+from cp.guards.canary import CanaryPlan, plan_canary
+from cp.guards.changes import all_guards, guard_of, operations_for, record, undo_of
+from cp.guards.measurement import with_baseline
+from cp.guards.scope import scope_of
+from cp.guards.start import TITLE, add_guard, changed_keys, new_id
+from cp.guards.versions import TITLE as CANARY_TITLE
+from cp.guards.versions import Versions
+from cp.limits import BODY_BYTES_MAX
+from cp.net.headers import INDEX_HEADER
+from cp.net.request_body import read_documents
+from cp.net.responses import json_response
+from cp.problems import Problem, bad_parameter, bad_request, not_valid
+from cp.write.checks import control_plane_of
+from cp.write.impact import Impacts
+from cp.write.plan import Plan
+from cp.write.planner import plan
+from cp.write.writer import Amend, Origin
+from mesh.documents.codec import rfc3339
+from mesh.errors import FieldError
+from mesh.features import Feature
+from mesh.formats.durations import format_s
+from mesh.records import GUARD_PLAN
+from mesh.records.guards import PREPARING, STATES, Author, Call, Canary, Guard, GuardPlan
+from mesh.registry import KINDS
+from mesh.view import View
+
+_GUARD = obj(
+    {
+        "id": TEXT,
+        "state": one_of(*STATES),
+        "message": TEXT,
+        "index": NUMBER,
+        "author": TEXT,
+        "reason": TEXT,
+        "meshes": array(TEXT),
+        "started": TIME,
+        "durationSeconds": {"type": "number"},
+        "watchedSeconds": {"type": "number"},
+        "resources": array(obj({"type": TEXT, "mesh": TEXT, "name": TEXT})),
+        "canary": {"type": ["object", "null"]},
+        "evidence": array(ANYTHING),
+    }
+)
+_Name = Annotated[str, Meta(min_length=1, max_length=253, pattern=r"^[!-~]+$")]
+
+
+class _NewCanary(msgspec.Struct, forbid_unknown_fields=True):
+    service: _Name
+    to: _Name
+    mesh: _Name = "default"
+    steps: tuple[int, ...] = limits.STEPS_DEFAULT
+
+
+@route(
+    "POST /guards",
+    right=Right.WRITE,
+    tag="history",
+    response=obj(WRITTEN, {"guard": _GUARD}),
+    parameters=(
+        query("duration", DURATION, "how long to watch the calls (default: 2m)"),
+        IF_UNCHANGED,
+        *WRITE[2:],
+    ),
+    body=BODY,
+)
+async def commit_guarded(request: web.Request, context: Context) -> web.Response:
+    """A transaction that is undone automatically if calls get worse. Without a change, it has no `guard`."""
+    if "dryRun" in request.query:
+        raise bad_parameter("dryRun", "is not a parameter of this path; use POST /transactions")
+    operations, origin = await read_operations(request, context), origin_of(request, context)
+    allowed, zone = allowed_for(request, context), context.config.multizone.zone.name
+    await _expect_guards(context, TITLE)
+    trial = await context.resources.check_with_view(
+        lambda view: plan(
+            view, operations, context.config, allowed=allowed, expectations_as_guards=origin.retry
+        )
+    )
+    keys, impact = changed_keys(trial), None
+    if keys and context.config.mode != "global":
+        changes = [(key, trial.view.get(*key)) for key in keys]
+        impact = await context.state(Impacts, context.live, context.config).of(
+            trial.base, changes, with_paths=True
+        )
+    scope = await asyncio.to_thread(scope_of, trial.base, trial.view, keys, impact, zone)
+    guard_id, amend = await _new_guard(request, context, origin, GuardPlan(scope=scope), None)
+    body = await write_transaction(request, context, operations, origin, amend)
+    if guard := guard_of(context.live.view, guard_id):
+        body["guard"] = _document(request, context, guard_id, guard)
+    return json_response(body, 200, {INDEX_HEADER: str(body["index"])})
+
+
+@route(
+    "POST /canaries",
+    right=Right.WRITE,
+    tag="history",
+    response=obj({"guard": _GUARD, "warnings": array(TEXT)}),
+    parameters=(query("duration", DURATION, "how long to watch each step (default: 2m)"), *WRITE[2:]),
+    body=obj({"service": TEXT, "to": TEXT}, {"mesh": TEXT, "steps": array(NUMBER)}),
+)
+async def start_canary(request: web.Request, context: Context) -> web.Response:
+    """Shift the traffic of a service to a new version in steps, and take it back if that version does worse."""
+    asked, origin = await _read_canary(request), origin_of(request, context)
+    await _expect_guards(context, CANARY_TITLE)
+
+    def planned(view: View) -> tuple[View, GuardPlan, CanaryPlan]:
+        control_plane = control_plane_of(context.config, view)
+        versions = Versions(view, asked.mesh, asked.service, asked.to, control_plane)
+        made = plan_canary(view, versions, asked.steps, control_plane)
+        if not made.steps:
+            why = "; ".join(made.warnings) or f"its routes already lead only to {asked.to}"
+            raise Problem(409, CANARY_TITLE, f"no traffic of {asked.service} can be shifted: {why}")
+        scope = tuple(Call(asked.mesh, "", name) for name in sorted(versions.names))
+        watched = GuardPlan(
+            scope=scope, steps=made.steps, retreat=made.retreat, new_service=versions.new_name
+        )
+        return view, watched, made
+
+    view, watched, routes = await context.resources.check_with_view(planned)
+    canary = Canary(asked.service, asked.to, asked.steps)
+    guard_id, add = await _new_guard(request, context, origin, watched, canary)
+
+    def amend(made: Plan) -> None:
+        keys = {each.key for step in (routes.services, *routes.steps) for each in step}
+        if (
+            any(made.base.get(*key) != view.get(*key) for key in keys)
+            and guard_of(made.base, guard_id) is None
+        ):
+            raise Problem(409, CANARY_TITLE, f"a route of {asked.service} has just been changed; retry")
+        add(made)
+
+    operations = operations_for(view, routes.services)
+    written = await context.resources.write(operations, origin, allowed_for(request, context), amend)
+    body = {"guard": _shown(request, context, context.live.view, guard_id), "warnings": routes.warnings}
+    return json_response(body, 200, {INDEX_HEADER: str(written.index)})
+
+
+@route(
+    "GET /guards",
+    right=Right.READ,
+    tag="history",
+    response=obj({"items": array(_GUARD)}),
+    parameters=(query("mesh", TEXT, "only those of this mesh"), *READ),
+)
+async def list_guards(request: web.Request, context: Context) -> Json:
+    """The running guards and canaries, and the last 100 that ended; newest first."""
+    guards, mesh = all_guards(await view_for(request, context)), request.query.get("mesh")
+    wanted = ((each, guard) for each, guard in guards.items() if not mesh or mesh in guard.meshes)
+    return {"items": [_document(request, context, *each) for each in wanted]}
+
+
+@route("GET /guards/{id}", right=Right.READ, tag="history", response=_GUARD, parameters=READ)
+async def get_guard(request: web.Request, context: Context, id: str) -> Json:
+    """One guard or canary, with its evidence."""
+    return _shown(request, context, await view_for(request, context), id)
+
+
+@route("POST /guards/{id}/abort", right=Right.WRITE, tag="history", response=_GUARD, parameters=WRITE[2:])
+async def abort_guard(request: web.Request, context: Context, id: str) -> web.Response:
+    """Ask the leader to undo a guarded change now, or to take all traffic from a canary.
+
+    It needs the rights to write the guard's resources.
+    """
+    allowed, author = allowed_for(request, context), _author(request, context)
+
+    def amend(made: Plan) -> None:
+        view = made.base
+        guard, watched = _expect_guard(view, id), GUARD_PLAN.get(view, id)
+        if watched is None:
+            raise Problem(
+                409, "Could not abort a guard", f"guard {id} has ended as {guard.state}: {guard.message}"
+            )
+        for stored in filter(None, (view.get(*each.key) for each in guard.resources)):
+            allowed(KINDS[stored.kind], stored.key, Edit(stored, stored))
+        plan(view, operations_for(view, undo_of(guard, watched)), context.config, allowed=allowed)
+        record(made, id, replace(guard, aborted_by=guard.aborted_by or author))
+
+    written = await context.resources.write((), origin_of(request, context), allowed, amend)
+    return json_response(
+        _shown(request, context, context.live.view, id), 200, {INDEX_HEADER: str(written.index)}
+    )
+
+
+async def _expect_guards(context: Context, title: str) -> None:
+    def check(view: View) -> None:
+        if refusal := Feature.GUARDS.refusal(view) or context.traffic.unavailable:
+            raise Problem(409, title, refusal)
+
+    await context.resources.check_with_view(check)
+
+
+async def _read_canary(request: web.Request) -> _NewCanary:
+    documents = await read_documents(request, BODY_BYTES_MAX)
+    try:
+        (asked,) = msgspec.convert(documents, tuple[_NewCanary])
+    except msgspec.ValidationError as error:
+        raise bad_request(str(error).replace("$[0]", "$")[:300], CANARY_TITLE) from None
+    steps = asked.steps
+    if not 1 <= len(steps) <= limits.STEPS_MAX or any(a >= b for a, b in pairwise((0, *steps, 101))):
+        reason = f"must be 1 to {limits.STEPS_MAX} rising percentages between 1 and 100, such as 10,50,100"
+        raise not_valid(CANARY_TITLE, [FieldError("steps", reason)])
+    if asked.to.count("=") > 1 or not all(asked.to.split("=")):
+        raise not_valid(
+            CANARY_TITLE, [FieldError("to", "must be KEY=VALUE, such as version=v2, or a service")]
+        )
+    return asked
+
+
+async def _new_guard(
+    request: web.Request, context: Context, origin: Origin, watched: GuardPlan, canary: Canary | None
+) -> tuple[str, Amend]:
+    """Measure the baseline. Returns the id of the guard, and what adds it to a transaction."""
+    duration_s = seconds(
+        request, "duration", otherwise=limits.DURATION_S_DEFAULT, at_most=limits.DURATION_S_MAX
+    )
+    watched = await with_baseline(context.traffic, context.live.view, watched, canary)
+    if duration_s < (least_s := limits.REPORTS_MIN * watched.interval_s):
+        reason = f"must be at least {format_s(least_s)}, because proxies report every {format_s(watched.interval_s)}"
+        raise bad_parameter("duration", reason)
+    guard = Guard(
+        author=_author(request, context),
+        reason=origin.cause,
+        message="no calls were counted yet",
+        meshes=tuple(sorted({call.mesh for call in watched.scope})),
+        canary=canary,
+        step=0 if canary is None else PREPARING,
+        started_s=context.live.clock.now(),
+        duration_s=duration_s,
+    )
+    guard_id, allowed = new_id(origin.actor, origin.request_id), allowed_for(request, context)
+    return guard_id, lambda made: add_guard(made, guard_id, guard, watched, allowed)
+
+
+def _author(request: web.Request, context: Context) -> Author:
+    user, token = user_of(request, context), token_of(request)  # which has been verified
+    claims = jwt.decode(token, options={"verify_signature": False}) if token and not is_local(token) else {}
+    issued_s = claims.get("iat") if isinstance(claims.get("iat"), int | float) else 0.0 if claims else None
+    return Author(user.name, user.groups, str(claims.get("jti", "")), issued_s)
+
+
+def _expect_guard(view: View, guard_id: str) -> Guard:
+    if (guard := guard_of(view, guard_id)) is None:
+        raise Problem(404, "Not Found", f'there is no guard "{guard_id[:60]}"; see `raftmesh guard list`')
+    return guard
+
+
+def _shown(request: web.Request, context: Context, view: View, guard_id: str) -> Json:
+    return _document(request, context, guard_id, _expect_guard(view, guard_id))
+
+
+def _document(request: web.Request, context: Context, guard_id: str, guard: Guard) -> Json:
+    evidence = [each for each in guard.evidence if may_see_proxies(request, context, each.mesh)]
+    return {
+        "id": guard_id,
+        "state": guard.state,
+        "message": guard.message,
+        "index": guard.index,
+        "author": guard.author.name,
+        "reason": guard.reason,
+        "meshes": guard.meshes,
+        "started": rfc3339(int(guard.started_s) * 1000),
+        "durationSeconds": guard.duration_s,
+        "watchedSeconds": guard.watched_s,
+        "resources": [dict(zip(("type", "mesh", "name"), each.key, strict=True)) for each in guard.resources],
+        "canary": msgspec.to_builtins(guard.canary),
+        "evidence": msgspec.to_builtins(evidence),
+    }

@@ -1,0 +1,135 @@
+"""The values of the records of guards (ADR 100). Times are Unix seconds, durations are seconds."""
+
+from __future__ import annotations
+
+from typing import Any, Literal, NamedTuple, get_args
+
+import msgspec
+
+from mesh.resource import ResourceKey
+
+State = Literal["watching", "kept", "undone", "aborted", "inconclusive", "superseded", "failed"]
+STATES: tuple[State, ...] = get_args(State)
+Finding = Literal["errors", "latency", "vanished", "doubtful", "ok", "too-few"]
+"""What the comparison of one call shows, worst first."""
+PREPARING = -1
+"""The step of a canary whose routes are not written yet."""
+
+
+class _Value(msgspec.Struct, frozen=True, rename="camel"):
+    pass
+
+
+class Call(NamedTuple):
+    """The calls from one service of a mesh to another. In a scope, "" stands for every caller or service."""
+
+    mesh: str
+    caller: str
+    service: str
+
+
+class Sample(_Value, frozen=True):
+    """The requests, or TCP connections, of a period. rate: per second. timed: how many have a latency."""
+
+    calls: int = 0
+    failures: int = 0
+    rate: float = 0.0
+    timed: int = 0
+    p50_ms: float | None = None
+    p95_ms: float | None = None
+
+
+class Evidence(_Value, frozen=True):
+    """One call, compared. For a canary, `before` may be the stable version and `after` the new one.
+
+    reason: the commonest reason of the failures, as a clause.
+    """
+
+    mesh: str
+    caller: str
+    service: str
+    verdict: Finding
+    before: Sample
+    after: Sample
+    reason: str = ""
+
+
+class Author(_Value, frozen=True):
+    """The user in whose name a guard writes. token_id, issued_s: `jti` and `iat` of the token, if there was one."""
+
+    name: str
+    groups: tuple[str, ...] = ()
+    token_id: str = ""
+    issued_s: float | None = None
+
+
+class Guarded(_Value, frozen=True):
+    """A resource of a guard. digest: of its content after the guard's last write; "" if it did not exist then."""
+
+    key: ResourceKey
+    digest: str
+
+
+class Canary(_Value, frozen=True):
+    """to: `KEY=VALUE`, or another service. steps: the percentages. share: the present one."""
+
+    service: str
+    to: str
+    steps: tuple[int, ...]
+    share: int = 0
+
+
+class Guard(_Value, frozen=True, kw_only=True):
+    """The progress or the outcome of a guard. It has no content of resources, so every user may read it.
+
+    Attributes:
+        index, written: The log indexes of its first and its last change; 0 for the version of this record.
+        duration_s: How long each step is watched.
+        elapsed_s: The time for which a leader has followed the present step; watched_s: the part of it in which all
+            proxies reported.
+        step: The position in `canary.steps`, or PREPARING; 0 without a canary.
+        aborted_by: The user who has asked to undo it now.
+    """
+
+    state: State = "watching"
+    message: str = ""
+    author: Author
+    reason: str = ""
+    meshes: tuple[str, ...]
+    resources: tuple[Guarded, ...] = ()
+    canary: Canary | None = None
+    started_s: float
+    duration_s: float
+    index: int = 0
+    written: int = 0
+    step: int = 0
+    elapsed_s: float = 0.0
+    watched_s: float = 0.0
+    evidence: tuple[Evidence, ...] = ()
+    aborted_by: Author | None = None
+
+
+class Content(_Value, frozen=True):
+    """What a resource is to be: a document, or None for its deletion."""
+
+    key: ResourceKey
+    document: dict[str, Any] | None
+
+
+class GuardPlan(_Value, frozen=True, kw_only=True):
+    """What a running guard watches, and what it may write. It is encrypted at rest, and deleted when the guard ends.
+
+    Attributes:
+        interval_s: How often the proxies report.
+        undo: Reverts the first change.
+        steps: Of a canary, the routes of each step; retreat: those that take all traffic from the new version.
+        new_service: Of a canary, the name by which routes call the new version.
+    """
+
+    scope: tuple[Call, ...]
+    baseline: tuple[tuple[Call, Sample], ...] = ()
+    interval_s: float = 0.0
+    undo: tuple[Content, ...] = ()
+    steps: tuple[tuple[Content, ...], ...] = ()
+    retreat: tuple[Content, ...] = ()
+    new_service: str = ""

@@ -1,0 +1,288 @@
+"""`raftmesh guard` and `raftmesh canary`, and the wait of `apply --guard`.
+
+The control plane does the work, so these commands can be interrupted at any time.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator, Mapping
+
+import click
+import msgspec
+
+from mesh.formats.durations import format_s
+from raftmesh.cli.command import command, group
+from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.names import mesh_option
+from raftmesh.cli.output import Progress, narration, show, warn
+from raftmesh.cli.parameters import LIFETIME, TABLE, Parsed, exclusive, output_option, reason_option
+from raftmesh.cli.tables import table
+from raftmesh.client.client import Client
+from raftmesh.client.models import Guard, Sample, Written
+
+# 1 and 2 are errors of the command itself.
+EXIT_STATUS = {
+    "kept": 0,
+    "watching": 0,
+    "undone": 3,
+    "aborted": 3,
+    "inconclusive": 4,
+    "superseded": 4,
+    "failed": 5,
+}
+_OUTCOMES = {
+    "kept": "the change is kept",
+    "undone": "the change was undone",
+    "aborted": "the change was undone",
+    "inconclusive": "the change stays, but it is not verified",
+    "superseded": "the change is not verified",
+    "failed": "the change could not be undone, and is still in effect",
+}
+
+guard_option = click.option(
+    "--guard",
+    "guard_s",
+    type=LIFETIME,
+    help="watch the affected calls for this long, and undo the change if they get worse. Exit status: 3 if it was "
+    "undone, 4 if it could not be verified, 5 if the undo failed",
+)
+no_wait_option = click.option("--no-wait", is_flag=True, help="return once the guard has started")
+_id_argument = click.argument("name", metavar="ID", help="of a guard; or a service, for its latest canary")
+
+
+def check_guard_flags(guard_s: float | None, no_wait: bool, incompatible: Mapping[str, object]) -> None:
+    """Raise a usage error for flags that do not fit --guard, or need it."""
+    for name, value in incompatible.items():
+        exclusive({"--guard": guard_s, name: value})
+    if no_wait and not guard_s:
+        raise click.UsageError("--no-wait: requires --guard")
+
+
+def follow_write(
+    client: Client, written: Written, output: str, no_wait: bool, print_results: Callable[[], None]
+) -> int:
+    """Print the results of a guarded write, and wait for its guard. Returns the exit status.
+
+    If nothing changed, the command may be repeated after an interruption, so it waits for the guard that is running.
+    """
+    keys, is_document = {each.key for each in written.results}, output in ("json", "yaml")
+    running = (each for each in ([] if written.guard else client.guards()) if each.state == "watching")
+    guard = written.guard or next((each for each in running if keys & set(map(_key, each.resources))), None)
+    if not is_document:
+        print_results()
+    if guard is None:
+        print("nothing has changed, so there is nothing to guard", file=sys.stderr)
+    else:
+        guard = _wait_for(client, guard, output, no_wait=no_wait)
+    show(output, msgspec.to_builtins({"results": written.results, "guard": guard}))
+    return 0 if guard is None else EXIT_STATUS.get(guard.state, 4)
+
+
+def _key(resource: Mapping[str, str]) -> tuple[str, str, str]:
+    return resource["type"], resource["mesh"], resource["name"]
+
+
+def _wait_for(client: Client, started: Guard, output: str, *, no_wait: bool = False) -> Guard:
+    """Print what a guard does until it ends, or with `no_wait` that it has started. Returns its last state."""
+    guard, share = started, 0
+    with narration("json" if output == "name" else output):
+        if guard.state == "watching":
+            each_step = " at each step" * bool(guard.canary)
+            print(
+                f"guard {guard.id}: watching the affected calls for {format_s(guard.duration_seconds)}{each_step}",
+                flush=True,
+            )
+        try:
+            with Progress() as progress:
+                for guard in () if no_wait else client.follow_guard(started.id):
+                    if guard.canary and guard.state == "watching" and guard.canary.share != share:
+                        share = guard.canary.share
+                        progress.show("")
+                        print(f"{share}% to {guard.canary.to}", flush=True)
+                    progress.show(f"{_progress(guard)}: {guard.message}")
+        except (KeyboardInterrupt, CommandError):
+            print(f"The guard goes on. Follow it with: raftmesh guard wait {guard.id}", file=sys.stderr)
+            raise
+        if guard.state != "watching":
+            print(_outcome(guard))
+    return guard
+
+
+def _progress(guard: Guard) -> str:
+    return f"{guard.watched_seconds:.0f}s of {format_s(guard.duration_seconds)}"
+
+
+def _outcome(guard: Guard) -> str:
+    if guard.state == "watching":
+        return f"watched for {_progress(guard)}: {guard.message}"
+    result, canary = _OUTCOMES.get(guard.state, ""), guard.canary
+    if canary is not None:
+        result = f"the routes give {canary.share}% of the traffic of {canary.service} to {canary.to}"
+    return f"{guard.state}: {guard.message}\n{result}"
+
+
+def _subject(guard: Guard) -> str:
+    if guard.canary is not None:
+        return f"canary of {guard.canary.service}, {guard.canary.share}% to {guard.canary.to}"
+    first, more = guard.resources[0], len(guard.resources) - 1
+    return f"{first['type']} {first['name']}" + f" and {more} more" * bool(more)
+
+
+def _details(guard: Guard) -> Iterator[str]:
+    def numbers(sample: Sample) -> str:
+        latency = "" if sample.p95_ms is None else f", p95 {sample.p95_ms:.0f} ms"
+        return f"{sample.failures} of {sample.calls} failed{latency}"
+
+    yield f"guard {guard.id}: {_subject(guard)}, by {guard.author} at index {guard.index}"
+    yield _outcome(guard)
+    if guard.canary is not None:
+        yield "resources: " + ", ".join(f"{each['type']} {each['name']}" for each in guard.resources)
+    if guard.evidence:
+        rows = [
+            (each.caller, each.service, each.verdict, numbers(each.before), numbers(each.after))
+            for each in guard.evidence
+        ]
+        yield "\n" + table(("CALLER", "SERVICE", "VERDICT", "COMPARED WITH", "NOW"), rows)
+
+
+def _find(client: Client, name: str, mesh: str) -> Guard:
+    client.index()  # the replica must not be behind
+    for each in client.guards():
+        if name == each.id or (each.canary and each.canary.service == name and mesh in each.meshes):
+            return each
+    raise CommandError(
+        f'there is no guard "{name}", and no canary of such a service; see `raftmesh guard list`'
+    )
+
+
+def _show_status(client: Client, name: str, mesh: str, output: str) -> None:
+    guard = _find(client, name, mesh)
+    show(output, msgspec.to_builtins(guard), *_details(guard))
+
+
+def _abort(client: Client, name: str, mesh: str, reason: str, output: str) -> int:
+    *_, guard = client.follow_guard(client.abort_guard(_find(client, name, mesh).id, reason=reason).id)
+    show(output, msgspec.to_builtins(guard), _outcome(guard))
+    return 0 if guard.state in ("aborted", "undone") else EXIT_STATUS.get(guard.state, 4)
+
+
+def _exit_status(guard: Guard, output: str) -> int:
+    show(output, msgspec.to_builtins(guard))
+    return EXIT_STATUS.get(guard.state, 4)
+
+
+@group("guard")
+def guard_group() -> None:
+    """Follow or abort guarded changes and canaries."""
+
+
+@guard_group.command("list")
+@mesh_option("", "only the guards of this mesh")
+@output_option(TABLE)
+@connection_options
+def list_guards(mesh: str, output: str, connection: Connection) -> None:
+    """List the running guards, and the last ones that ended."""
+    guards = connection.client().guards(mesh=mesh)
+    rows = [(each.id, each.started, each.author, each.state, _subject(each)) for each in guards]
+    show(
+        output,
+        {"items": msgspec.to_builtins(guards)},
+        table(("ID", "STARTED", "AUTHOR", "STATE", "CHANGE"), rows),
+    )
+
+
+@guard_group.command()
+@_id_argument
+@mesh_option()
+@output_option()
+@connection_options
+def status(name: str, mesh: str, output: str, connection: Connection) -> None:
+    """Show the state of a guard, and its evidence."""
+    _show_status(connection.client(), name, mesh, output)
+
+
+@guard_group.command()
+@_id_argument
+@mesh_option()
+@output_option()
+@connection_options
+def wait(name: str, mesh: str, output: str, connection: Connection) -> int:
+    """Wait until a guard ends.
+
+    The exit status is 0 if the change is kept, 3 if it was undone, 4 if it is not verified, and 5 if the undo failed.
+    """
+    client = connection.client()
+    return _exit_status(_wait_for(client, _find(client, name, mesh), output), output)
+
+
+@guard_group.command()
+@_id_argument
+@mesh_option()
+@reason_option
+@output_option()
+@connection_options
+def abort(name: str, mesh: str, reason: str, output: str, connection: Connection) -> int:
+    """Undo a guarded change now, or take all traffic from a canary."""
+    return _abort(connection.client(), name, mesh, reason, output)
+
+
+def _parse_steps(text: str) -> tuple[int, ...]:
+    parts = [each.strip().removesuffix("%") for each in text.split(",")]
+    if not all(each.isdecimal() and len(each) <= 3 for each in parts):
+        raise ValueError("must be percentages, such as 10,50,100")
+    return tuple(map(int, parts))
+
+
+@command()
+@click.argument("service", help="the service whose traffic is shifted")
+@click.option(
+    "--to",
+    default="",
+    metavar="KEY=VALUE|SERVICE",
+    help="its instances with this tag or label, or another service",
+)
+@click.option(
+    "--steps",
+    type=Parsed("percentages", _parse_steps),
+    default="10,25,50,100",
+    help="the share of the new version at each step",
+)
+@click.option("--interval", "interval_s", type=LIFETIME, default="1m", help="how long each step is watched")
+@no_wait_option
+@click.option("--status", "is_status", is_flag=True, help="show the latest canary of the service")
+@click.option("--abort", "is_abort", is_flag=True, help="take all traffic from the running canary")
+@mesh_option()
+@reason_option
+@output_option()
+@connection_options
+def canary(
+    service: str,
+    to: str,
+    steps: tuple[int, ...],
+    interval_s: float,
+    no_wait: bool,
+    is_status: bool,
+    is_abort: bool,
+    mesh: str,
+    reason: str,
+    output: str,
+    connection: Connection,
+) -> int:
+    """Shift traffic to a new version in steps, and go back if it does worse.
+
+    The control plane does this, also if the command is interrupted. The exit status is 0 after the last step, 3 if the
+    canary went back, 4 if it stopped because somebody changed its routes, and 5 if it could not go back.
+    """
+    exclusive({"--to": to, "--status": is_status, "--abort": is_abort}, required=True)
+    client = connection.client()
+    if is_abort:
+        return _abort(client, service, mesh, reason, output)
+    if is_status:
+        _show_status(client, service, mesh, output)
+        return 0
+    started = client.canary(service, to, mesh=mesh, steps=steps, interval_s=interval_s, reason=reason)
+    for warning in started.warnings:
+        warn(warning)
+    return _exit_status(_wait_for(client, started.guard, output, no_wait=no_wait), output)

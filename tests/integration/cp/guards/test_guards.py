@@ -1,0 +1,201 @@
+"""Guards in one worker without proxies: what is refused, what an undo writes, and when nothing may be written."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from cp.guards import limits
+from cp.guards.changes import guard_of, later_change
+from cp.pki.encryption.envelope import is_sensitive
+from cp.runtime.view.history import History
+from kds.submission import put_of
+from mesh.features import version_record
+from mesh.records import GUARD_PLAN
+from raftstore.types import Key, Txn
+from tests.support.cp.auth.access import SETTINGS, apply, binding, role, until_there, user
+from tests.support.cp.worker import Answer, Api, ApiFactory
+from tests.support.xds.envoy.worlds import dataplane, policy
+
+Json = dict[str, Any]
+PATH = "/meshes/default/meshtimeouts/"
+
+
+def timeout(name: str, seconds: int) -> Json:
+    default = {"idleTimeout": f"{seconds}s"}
+    return policy("MeshTimeout", name, to=[{"targetRef": {"kind": "Mesh"}, "default": default}])
+
+
+async def seconds_of(api: Api, name: str) -> int | None:
+    stored = await api.get(PATH + name)
+    return None if stored.status == 404 else int(stored.json["spec"]["to"][0]["default"]["idleTimeout"][:-1])
+
+
+async def guarded(api: Api, *documents: Json, **options: Any) -> Answer:
+    return await api.call("POST", "/guards?duration=10m", list(documents), **options)
+
+
+async def started(api: Api, *documents: Json, **options: Any) -> str:
+    response = await guarded(api, *documents, **options)
+    assert response.status == 200, response.text
+    return str(response.json["guard"]["id"])
+
+
+async def ended(api: Api, guard_id: str) -> Json:
+    while True:
+        response = await api.get(f"/guards/{guard_id}")
+        if response.json["state"] != "watching":
+            return dict(response.json)
+        assert await api.worker.live.wait_for(response.index + 1, 60.0)
+
+
+async def aborted(api: Api, guard_id: str, **options: Any) -> Json:
+    response = await api.call("POST", f"/guards/{guard_id}/abort", **options)
+    assert response.status == 200, response.text
+    return await ended(api, guard_id)
+
+
+async def test_an_undo_reverts_creations_updates_and_deletions_in_one_commit(api: Api) -> None:
+    await api.mesh()
+    await apply(api, timeout("updated", 1), timeout("deleted", 2))
+    operations = [{"op": "put", "resource": timeout(name, 9)} for name in ("updated", "created")]
+    operations.append({"op": "delete", "type": "MeshTimeout", "mesh": "default", "name": "deleted"})
+    written = (await api.call("POST", "/guards", {"operations": operations})).json
+    guard_id = written["guard"]["id"]
+    assert written["guard"]["index"] == written["index"] == GUARD_PLAN.version(api.worker.live.view, guard_id)
+
+    assert (await aborted(api, guard_id))["state"] == "aborted"
+    assert [await seconds_of(api, name) for name in ("updated", "deleted", "created")] == [1, 2, None]
+    undo, change = (await api.get("/history/commits?automatic=false")).json["items"][:2]
+    assert (undo["actor"], undo["total"]) == ("mesh-system:guard", 3)
+    assert (
+        undo["reason"].startswith(f"undo of {written['index']}: ") and change["guard"]["state"] == "aborted"
+    )
+    assert GUARD_PLAN.stored(api.worker.live.view, guard_id) is None
+    assert (await api.call("POST", f"/guards/{guard_id}/abort")).status == 409
+
+
+@pytest.mark.parametrize("later", ["other content", "same content", "deletion"])
+async def test_a_later_change_of_one_resource_ends_the_guard(api: Api, later: str) -> None:
+    await api.mesh()
+    guard_id = await started(api, timeout("a", 9), timeout("b", 9))
+    wanted = {"other content": 5, "same content": 9}.get(later)
+    await (apply(api, timeout("b", wanted)) if wanted else api.delete(PATH + "b"))
+    guard = await ended(api, guard_id)
+    assert guard["state"] == "superseded" and 'changed MeshTimeout "b"' in guard["message"]
+    assert [await seconds_of(api, name) for name in "ab"] == [9, wanted]
+
+
+async def test_the_control_planes_own_writes_and_a_compacted_history_hide_no_change(api: Api) -> None:
+    await api.mesh()
+    guard_id, live = await started(api, timeout("a", 9)), api.worker.live
+    guard, stored = guard_of(live.view, guard_id), live.view.get("MeshTimeout", "default", "a")
+    assert guard and stored
+    outcome = await api.store.submit(Txn((put_of(stored),), actor="mesh-system:control-plane"))
+    await live.wait_for(outcome.index, 60.0)
+    assert not later_change(guard, live.view, live.history) and not later_change(
+        guard, live.view, History(live.view)
+    )
+    await apply(api, timeout("a", 5))
+    assert later_change(guard, live.view, History(live.view)) == 'MeshTimeout "a" was changed later'
+
+
+async def test_a_guard_from_before_a_restore_writes_nothing(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await api.mesh()
+    guard_id = await started(api, timeout("a", 9))
+    monkeypatch.setattr(
+        "cp.restore.epoch.RESTORE_EPOCH_GAP", api.worker.live.index + 1
+    )  # the next index begins one
+    guard = await aborted(api, guard_id)
+    assert guard["state"] == "inconclusive" and "restored" in guard["message"]
+    assert await seconds_of(api, "a") == 9
+
+
+async def test_a_retry_starts_one_guard_and_a_write_without_a_change_none(api: Api) -> None:
+    await api.mesh()
+    headers = {"X-Raftmesh-Request-Id": "once"}
+    first, second = [await started(api, timeout("a", 9), headers=headers) for _ in range(2)]
+    assert [each["id"] for each in (await api.get("/guards")).json["items"]] == [first] == [second]
+    await apply(api, timeout("b", 9))
+    assert "guard" not in (await guarded(api, timeout("b", 9))).json
+
+
+async def test_what_cannot_be_guarded_is_not_written(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    await api.mesh()
+    guard_id, new = await started(api, timeout("a", 9)), timeout("new", 1)
+    secret = {"type": "Secret", "mesh": "default", "name": "s", "data": "eA=="}
+    assert f"still watched by guard {guard_id}" in (await guarded(api, new, timeout("a", 1))).text
+    assert "never undone automatically" in (await guarded(api, new, secret)).text
+    assert "never undone automatically" in (await guarded(api, new, {"type": "Mesh", "name": "other"})).text
+    for query in ("duration=31m", "duration=1s", "duration=soon", "dryRun=true"):
+        assert (await api.call("POST", f"/guards?{query}", [new])).status == 400
+    monkeypatch.setattr(limits, "RUNNING_PER_AUTHOR_MAX", 1)
+    assert "guards run at once" in (await guarded(api, new)).text
+    outcome = await api.store.submit(Txn((put_of(version_record(1)),)))
+    await api.worker.live.wait_for(outcome.index, 60.0)
+    assert "finish-upgrade" in (await guarded(api, new)).text
+    assert await seconds_of(api, "new") is None
+
+
+async def test_only_the_last_guards_that_ended_are_kept(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "ENDED_KEPT", 1)
+    await api.mesh()
+    ids = [(await aborted(api, await started(api, timeout("a", 9))))["id"] for _ in range(3)]
+    assert [each["id"] for each in (await api.get("/guards")).json["items"]] == ids[:0:-1]
+
+
+async def test_the_copies_of_resources_are_never_shown_and_are_encrypted_at_rest(api: Api) -> None:
+    await api.mesh()
+    await apply(api, timeout("a", 41))
+    since = api.worker.live.index
+    guard_id = await started(api, timeout("a", 9))
+    for path in ("/guards", f"/history?since={since}&type=Config&include=changes"):
+        assert "41s" not in (await api.get(path)).text
+    assert is_sensitive(Key(*GUARD_PLAN.key(guard_id)), b"{}")
+
+
+async def test_a_guard_needs_the_rights_to_undo_and_so_does_an_abort(make_api: ApiFactory) -> None:
+    api = await make_api(**SETTINGS)
+    await until_there(api, "GlobalSecret", "user-token-signing-key-1")
+    await api.mesh()
+    creator = role("creator", {"types": ["MeshTimeout"], "access": ["CREATE", "UPDATE"]})
+    ann, guard_id = await user(api, "ann"), await started(api, timeout("b", 9))
+    await apply(api, creator, binding("ann", "ann", "creator"))
+    await api.delete("/access-role-bindings/default")
+    refused = await guarded(api, timeout("a", 9), headers=ann)
+    assert refused.status == 403 and "could not be undone" in refused.text
+    assert (await api.call("POST", f"/guards/{guard_id}/abort", headers=ann)).status == 403
+    assert (await api.get(f"/guards/{guard_id}", headers=ann)).json["state"] == "watching"
+
+
+async def test_a_canary_begins_by_itself_and_an_abort_takes_all_traffic_back(api: Api) -> None:
+    await api.mesh()
+    await apply(
+        api,
+        *(
+            dataplane(v, address=f"10.0.0.{v[1]}", service="backend", tags={"version": v})
+            for v in ("v1", "v2")
+        ),
+    )
+    asked = {"service": "backend", "to": "version=v2"}
+    for wrong in (
+        {"steps": [50, 10]},
+        {"steps": [0]},
+        {"steps": []},
+        {"to": "=v2"},
+        {"service": "x"},
+        {"more": 1},
+    ):
+        assert (await api.call("POST", "/canaries", asked | wrong)).status == 400
+    guard_id = (await api.call("POST", "/canaries", asked)).json["guard"]["id"]
+    await until_there(api, "MeshTCPRoute", "backend-canary", "default")
+    assert (await api.get(f"/guards/{guard_id}")).json["canary"]["share"] == 10
+    assert (await api.call("POST", "/canaries", asked)).status == 409
+    assert (await aborted(api, guard_id))["canary"]["share"] == 0
+    route = (await api.get("/meshes/default/meshtcproutes/backend-canary")).json
+    assert [each["tags"] for each in route["spec"]["to"][0]["rules"][0]["default"]["backendRefs"]] == [
+        {"version": "v1"}
+    ]

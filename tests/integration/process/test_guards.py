@@ -1,0 +1,248 @@
+"""Guards and canaries with real replicas, Envoys and traffic. `make guards` also runs the longer tests."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import os
+from collections import deque
+from collections.abc import AsyncIterator
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import pytest
+import yaml
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
+
+from chaos.tagged_demo import Cluster
+from cp.net.api_client import FAILURES
+from dp.ports import free_ports
+from raftmesh.demo.client import Api
+from raftmesh.demo.cluster import HOST
+from raftmesh.demo.processes import python
+from raftmesh.demo.proxies import make_proxy
+from raftmesh.demo.scenario import until
+from tests.support.process.fixtures import ready
+from tests.support.xds.envoy.worlds import MTLS, mesh, policy
+
+pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.slow]
+longer = pytest.mark.skipif(not os.environ.get("RAFTMESH_ALL_GUARDS"), reason="run by `make guards`")
+
+Json = dict[str, Any]
+STEP_S = 90.0
+ANYBODY = {"spiffeID": {"type": "Prefix", "value": "spiffe://default/"}}
+INSTANCES = {"v1": "backend", "v2": "backend", "db": "db", "web": "web"}
+FAILED = "failed"
+
+
+@dataclass
+class World:
+    """`web` keeps calling `backend` and `db`. failing: the applications that respond with status 500."""
+
+    cluster: Cluster
+    api: Api
+    failing: set[str] = field(default_factory=set)
+    responses: dict[str, deque[str]] = field(default_factory=dict)
+
+    async def serve(self, name: str, _: web.BaseRequest) -> web.Response:
+        await asyncio.sleep(0.01)
+        return web.Response(status=500 if name in self.failing else 200, text=name)
+
+    async def keep_calling(self, service: str, port: int) -> None:
+        last = self.responses[service] = deque(maxlen=40)
+        async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(force_close=True)) as http:
+            while True:
+                try:
+                    async with http.get(f"http://{HOST}:{port}") as response:
+                        last.append(await response.text() if response.status == 200 else FAILED)
+                except FAILURES:
+                    last.append(FAILED)
+                await asyncio.sleep(0.02)
+
+    async def responders_become(self, *wanted: str, service: str = "backend") -> None:
+        """Wait until the last 40 calls have exactly these outcomes, and the control plane has counted nothing else."""
+        last = self.responses[service]
+        last.clear()
+
+        async def holds() -> bool:
+            return len(last) == last.maxlen and set(last) == set(wanted)
+
+        async def is_counted() -> bool:
+            running = next(each for each in self.cluster.replicas if each.process.running)
+            traffic = await self.api.get(running.api, "/traffic?window=4s")
+            edges = [each for each in traffic["edges"] if each["destination"]["name"].startswith(service)]
+            rate, errors = (sum(each[name] for each in edges) for name in ("rate", "errorRate"))
+            return (
+                not traffic["silent"] and rate > 2 and (errors > rate / 3 if FAILED in wanted else not errors)
+            )
+
+        await until(f"responses of {wanted}", holds, STEP_S)
+        await until(f"counts of {wanted}", is_counted, STEP_S)
+
+    async def cli(self, *arguments: str, given: list[Json] | None = None, status: int = 0) -> str:
+        addresses = [word for each in self.cluster.replicas for word in ("--cp-address", each.api)]
+        pipe = asyncio.subprocess.PIPE
+        command = python("raftmesh.cli", *arguments, *addresses)
+        process = await asyncio.create_subprocess_exec(*command, stdin=pipe, stdout=pipe)
+        out, _ = await process.communicate(yaml.safe_dump_all(given or []).encode())
+        print(out.decode())
+        assert process.returncode == status
+        return out.decode()
+
+    async def guarded(self, document: Json, *flags: str, status: int = 0, duration: str = "5s") -> Json:
+        arguments = ("apply", "-f", "-", "--guard", duration, "-o", "json", *flags)
+        return dict(json.loads(await self.cli(*arguments, given=[document], status=status))["guard"])
+
+    async def canary(self, *, status: int) -> str:
+        return await self.cli(
+            "canary", "backend", "--to", "version=v2", "--steps", "50,100", "--interval", "4s", status=status
+        )
+
+
+@contextlib.asynccontextmanager
+async def running(directory: Path, replicas: int, *, by_tags: bool) -> AsyncIterator[World]:
+    free = iter(free_ports(6 * replicas + 3))
+    cluster = Cluster(directory, ["n1", "n2", "n3"][:replicas], free, {"traffic": {"reportInterval": "1s"}})
+    inbound, ports = next(free), {"backend": next(free), "db": next(free)}
+
+    def outbound(service: str) -> Json:
+        ref = {"backendRef": {"kind": "MeshService", "name": service, "port": inbound}}
+        return {"port": ports[service]} | ({"tags": {"kuma.io/service": service}} if by_tags else ref)
+
+    async with contextlib.AsyncExitStack() as stack:
+        world = World(cluster, await stack.enter_async_context(Api()))
+        for replica in cluster.replicas:
+            stack.push_async_callback(replica.process.kill)
+            await replica.process.start()
+        await ready(world.api, cluster.replicas)
+        settings = mesh(mtls=MTLS, meshServices={"mode": "Disabled" if by_tags else "Exclusive"})
+        allowed = policy("MeshTrafficPermission", "all", rules=[{"default": {"allow": [ANYBODY]}}])
+        await world.cli("apply", "-f", "-", given=[settings, allowed])
+        for number, (name, service) in enumerate(INSTANCES.items(), 1):
+            served = await stack.enter_async_context(RawTestServer(partial(world.serve, name)))
+            tags = {"kuma.io/service": service, "kuma.io/protocol": "http", "version": name}
+            own = {"port": inbound, "serviceAddress": HOST, "servicePort": served.port, "tags": tags}
+            networking = {"address": f"127.0.1.{number}", "inbound": [own]}
+            networking |= {"outbound": [outbound(each) for each in ports]} if name == "web" else {}
+            document = {"type": "Dataplane", "mesh": "default", "name": name, "labels": {"app": service}}
+            proxy = make_proxy(directory, cluster, document | {"networking": networking}, 0)
+            stack.push_async_callback(proxy.process.kill)
+            await proxy.start(await proxy.bound_token(world.api, cluster.replicas[0].api))
+        for service, port in ports.items():
+            stack.callback(asyncio.create_task(world.keep_calling(service, port)).cancel)
+        await asyncio.sleep(0)
+        await world.responders_become("db", service="db")
+        await world.responders_become("v1", "v2")
+        yield world
+
+
+def timeout(name: str, value: str) -> Json:
+    to = [
+        {
+            "targetRef": {"kind": "MeshService", "name": "backend"},
+            "default": {"http": {"requestTimeout": value}},
+        }
+    ]
+    return policy("MeshTimeout", name, targetRef={"kind": "Dataplane", "labels": {"app": "web"}}, to=to)
+
+
+def at_backend(kind: str, default: Json) -> Json:
+    return policy(
+        kind,
+        "new",
+        targetRef={"kind": "Dataplane", "labels": {"app": "backend"}},
+        rules=[{"default": default}],
+    )
+
+
+async def test_a_bad_change_is_undone_without_its_client_and_its_leader_and_a_good_one_is_kept(
+    tmp_path: Path,
+) -> None:
+    async with running(tmp_path, 3, by_tags=False) as world:
+        replicas = world.cluster.replicas
+        leader = await world.api.leader([each.api for each in replicas])
+        guard = await world.guarded(timeout("t", "1ms"), "--no-wait", duration="1m")
+        await next(each for each in replicas if each.name == leader).process.kill()
+        assert "calls from web to backend" in await world.cli("guard", "wait", guard["id"], status=3)
+        await world.responders_become("v1", "v2")
+        history = await world.cli("history", "--count", "2")
+        assert f"undo of {guard['index']}: guard {guard['id']}: calls from web to backend" in history
+
+        world.failing.add("v2")
+        assert "undone: calls" in await world.canary(status=3)
+        await world.responders_become("v1")
+
+        guard = await world.guarded(timeout("t", "9s"), "--no-wait")
+        world.failing.add("db")  # an outage of calls that the change does not affect
+        await world.cli("guard", "wait", guard["id"])
+
+
+@longer
+@pytest.mark.parametrize("by_tags", [True, False], ids=["tags", "services"])
+async def test_canaries(tmp_path: Path, by_tags: bool) -> None:
+    async with running(tmp_path, 1, by_tags=by_tags) as world:
+        world.failing.add("v2")
+        await world.responders_become("v1", FAILED)
+        assert "give 0% of the traffic" in await world.canary(status=3)
+        await world.responders_become("v1")
+        world.failing.clear()
+        assert "give 100% of the traffic" in await world.canary(status=0)
+        await world.responders_become("v2")
+        assert "kept" in await world.cli("canary", "backend", "--status")
+
+
+@longer
+async def test_harm_of_each_kind_is_undone(tmp_path: Path) -> None:
+    removal = {"listener": {"operation": "Remove", "match": {"origin": "outbound"}}}
+    changes = {
+        "latency": at_backend(
+            "MeshFaultInjection", {"http": [{"delay": {"value": "200ms", "percentage": 100}}]}
+        ),
+        "errors": at_backend("MeshTrafficPermission", {"deny": [ANYBODY]}),
+        "vanished": policy("MeshProxyPatch", "new", default={"appendModifications": [removal]}),
+    }
+    async with running(tmp_path, 1, by_tags=True) as world:
+        for verdict, change in changes.items():
+            guard = await world.guarded(change, status=3, duration="15s")
+            assert guard["evidence"][0]["verdict"] == verdict
+            await world.responders_become("v1", "v2")
+
+
+@longer
+async def test_only_the_change_that_is_to_blame_is_undone(tmp_path: Path) -> None:
+    async with running(tmp_path, 1, by_tags=False) as world:
+        older = await world.guarded(timeout("z", "9s"), "--no-wait", duration="12s")
+        await world.guarded(timeout("a", "1ms"), status=3)
+        await world.cli("guard", "wait", older["id"])
+
+        guard = await world.guarded(timeout("z", "8s"), "--no-wait", duration="1m")
+        await world.cli("apply", "-f", "-", given=[timeout("z", "1ms")])
+        assert "superseded" in await world.cli("guard", "wait", guard["id"], status=4)
+        await world.responders_become(FAILED)
+        await world.guarded(timeout("z", "2ms"))  # the calls failed before it, too
+
+
+@longer
+async def test_no_calls_are_no_success_and_a_revoked_user_undoes_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running(tmp_path, 1, by_tags=True) as world:
+        unused = timeout("t", "9s")
+        unused["spec"]["to"][0]["targetRef"]["name"] = "web"
+        unused["spec"]["targetRef"] = {"kind": "Dataplane", "name": "db"}
+        assert (await world.guarded(unused, status=4))["state"] == "inconclusive"
+
+        token = await world.cli(
+            "generate", "user-token", "--name", "ann", "--group", "dev", "--valid-for", "1h"
+        )
+        with monkeypatch.context() as patch:
+            patch.setenv("RAFTMESH_CP_TOKEN", token.strip())
+            guard = await world.guarded(timeout("t", "9s"), "--no-wait", duration="1m")
+        await world.cli("revoke", "user-token", "--name", "ann")
+        world.failing |= {"v1", "v2"}
+        assert "the token is revoked" in await world.cli("guard", "wait", guard["id"], status=5)

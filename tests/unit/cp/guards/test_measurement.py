@@ -1,0 +1,86 @@
+"""From summaries of traffic to verdicts: whose silence matters, and how the versions of a canary are told apart."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from cp.guards.measurement import Period
+from cp.guards.verdict import Verdict
+from cp.observability.traffic.edges import INBOUND, TAGGED, Reporting, Source, Target, Values
+from cp.observability.traffic.summary import Summary
+from mesh.records.guards import Call, Canary, GuardPlan, Sample
+from tests.support.xds.envoy.worlds import dataplane, mesh, view_of
+
+NOW, WINDOW_S = 10_000.0, 60.0
+CALL = Call("default", "web", "backend")
+OUTBOUND = Source("default", "web"), Target(TAGGED, "default", "backend")
+RECEIVED = Source("default", "backend"), Target(INBOUND, "default", "backend")
+PROXIES = {"web": "web", "v1": "backend", "v2": "backend", "db": "db"}
+VIEW = view_of(
+    [
+        mesh(),
+        *(dataplane(name, service=service, tags={"track": name}) for name, service in PROXIES.items()),
+        *(
+            {"type": "DataplaneInsight", "mesh": "default", "name": name}
+            | {"subscriptions": [{"id": "1", "connectTime": "2026-01-01T00:00:00Z"}]}
+            for name in PROXIES
+        ),
+    ]
+)
+
+
+def heard(**fields: Any) -> Reporting:
+    return Reporting(**{"heard_at": NOW - 1, "due": NOW + 9, "observed_s": WINDOW_S} | fields)
+
+
+def judged(
+    edges: dict[Any, Values], canary: Canary | None = None, **reports: Reporting | None
+) -> tuple[Verdict, str]:
+    reporting = {
+        ("Dataplane", "default", name): each for name in PROXIES if (each := reports.get(name, heard()))
+    }
+    scope = (CALL._replace(caller="") if canary else CALL,)
+    plan = GuardPlan(scope=scope, baseline=((CALL, Sample(600, 0, 10.0)),), new_service="backend")
+    summary = Summary(0, NOW, edges=edges, reporting=reporting)
+    return Period(summary, NOW, WINDOW_S, VIEW, plan, canary).verdict(1, 30, is_global=False)
+
+
+@pytest.mark.parametrize("name", ["web", "v2"])
+@pytest.mark.parametrize(
+    "report",
+    [None, heard(due=NOW - 1), heard(detailed=False), heard(capped_at=NOW - 5), heard(heard_at=NOW + 60)],
+)
+def test_calls_are_unknown_while_a_proxy_at_either_end_does_not_count_them(
+    name: str, report: Reporting | None
+) -> None:
+    verdict, gap = judged({}, None, **{name: report})
+    assert gap.startswith(f"the proxy {name} ")
+    assert verdict.is_harmful == (name == "v2")  # that calls have stopped, only their caller can tell
+
+
+def test_the_silence_of_other_proxies_does_not_matter() -> None:
+    verdict, gap = judged({OUTBOUND: Values(1, NOW, rate=10)}, db=None)
+    assert verdict.is_harmless and not gap
+
+
+def test_calls_have_not_vanished_if_their_counts_were_lost_with_a_replica() -> None:
+    assert judged({})[0].evidence[0].verdict == "vanished"
+    assert judged({OUTBOUND: Values(1, NOW, rate=0.5)}, web=heard(observed_s=3))[0].is_harmless
+
+
+def test_a_new_call_is_counted_from_when_it_was_first_seen() -> None:
+    assert judged({OUTBOUND: Values(NOW - 10, NOW, rate=10)})[0].evidence[0].after.calls == 100
+
+
+def test_a_canary_needs_calls_to_its_new_version_which_is_compared_with_the_stable_one() -> None:
+    def verdict(**instances: Values) -> Verdict:
+        edges = {OUTBOUND: Values(1, NOW, rate=10), RECEIVED: Values(1, NOW, rate=10, instances=instances)}
+        return judged(edges, Canary("backend", "track=v2", (10,)))[0]
+
+    stable = Values(1, NOW, rate=9)
+    assert not verdict(v1=stable).is_harmless
+    assert verdict(v1=stable, v2=Values(1, NOW, rate=1)).is_harmless
+    harmful = verdict(v1=stable, v2=Values(1, NOW, rate=1, error_rate=0.2))
+    assert harmful.message == "calls to backend track=v2: 20.0% of 60 failed, against 0.0% of 540"
