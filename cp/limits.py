@@ -99,6 +99,22 @@ IMPACT_IDLE_S = 120.0
 DRY_RUN_PROXIES_MAX = 200
 DRY_RUN_RESOURCES_MAX = 50
 
+# --- the check of a write (ADR 98) ----------------------------------------------------------
+# How long the response to a write waits for its warnings, unless the client asks for another time.
+CHECK_S = 1.0
+CHECK_S_MAX = 30.0
+# Of a series of writes, a worker checks so many and then one each second, so that bulk writes are not slowed down. In a
+# large mesh, each second of checking counts as so many more. A pause ends the series.
+CHECK_BURST = 100.0
+CHECK_COST_PER_S = 500
+CHECK_PAUSE_S = 1.0
+# Proxies whose calls are examined: half a second when they are first derived.
+CHECK_PROXIES_MAX = 100
+# Derivations that run or wait, including those whose writes have given up.
+CHECK_DERIVATIONS_MAX = 4
+# Units of work (mesh/work) for the statuses of the written policies.
+CHECK_WORK_MAX = 200_000
+
 # --- processes ----------------------------------------------------------------------------
 RESTART_BACKOFF_S_MIN = 0.2
 RESTART_BACKOFF_S_MAX = 10.0

@@ -62,3 +62,12 @@ def problem(
     if errors:
         body["causes"] = [{"field": e.field, "message": e.reason} for e in errors]
     return body
+
+
+def closest(word: str, known: Iterable[str]) -> str:
+    """Return the known word that `word` probably misspells, for "did you mean"; "" if none is similar."""
+    import difflib
+
+    by_lower = {each.lower(): each for each in known if each != word}
+    matches = difflib.get_close_matches(word[:100].lower(), by_lower, n=1, cutoff=0.65)
+    return by_lower[matches[0]] if matches else ""

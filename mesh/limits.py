@@ -51,3 +51,9 @@ ROUTE_ENTRIES_MAX = 5_000
 
 # Inbounds, outbounds and listeners of an ordinary proxy: what is left of a Dataplane that is set aside.
 ORDINARY_PORTS = 8
+
+# Units of work (mesh/work) for the status of one policy, and for all statuses of one request or mesh.
+STATUS_WORK_MAX = 500_000
+STATUSES_WORK_MAX = 5_000_000
+# Findings of one sort in a status, because people read them.
+STATUS_FINDINGS_MAX = 10

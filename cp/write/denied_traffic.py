@@ -1,8 +1,7 @@
 """Warns when a write leaves a mesh with mTLS but without a MeshTrafficPermission.
 
 Then the proxies deny all requests between them with status 403, as in Kuma. Whoever enables mTLS seldom expects that,
-so the response says it before the write (`plan`) and after it (`apply`), with a document that allows all traffic. Only
-that of a transaction: the response to a single PUT is Kuma's, which has no such warning.
+so the response says it before the write (`plan`) and after it (`apply`), with a document that allows all traffic.
 """
 
 from __future__ import annotations

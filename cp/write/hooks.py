@@ -7,7 +7,7 @@ for each operation       AUTHORIZE      the secrets that its author must be allo
                          AFTER_PUT      further writes of the same transaction
                          BEFORE_DELETE  the same for a deletion, which these hooks may also refuse
 once, on the result      CHECK          refuses the whole transaction, or adds guards and warnings
-for the response         ADVISE         warnings that only the response to a transaction or a dry run has
+for the response         ADVISE         warnings that depend on the state after the whole transaction
 """
 
 from __future__ import annotations
@@ -57,6 +57,13 @@ def _mesh_errors(plan: Plan, update: RequestedUpdate) -> Iterator[FieldError]:
     if update.admitted.step == "resource":
         yield from file_errors(update.resource, plan.config.general.data_source_dir)
         yield from unusable_ca_errors(update.resource, plan.config)
+
+
+def _mode_errors(plan: Plan, update: RequestedUpdate) -> Iterable[FieldError]:
+    """A rollback, which asks for no initial policies, restores a Mesh as it was."""
+    if update.previous is None or plan.own or not update.operation.initial_policies:
+        return ()
+    return service_modes.omitted_mode_errors(plan.view, update.previous, update.resource)
 
 
 def _patch_errors(plan: Plan, update: RequestedUpdate) -> Iterable[FieldError]:
@@ -150,17 +157,20 @@ def _mode_advice(resource: Resource, after: View) -> Iterator[str]:
         yield f'{resource.kind} "{resource.display_name}" {text}; {CODES[code][1]}'
 
 
-def with_warnings(results: Iterable[Result], after: View) -> Iterator[Result]:
+def with_warnings(results: Iterable[Result], after: View, *, is_single: bool = False) -> Iterator[Result]:
     """Return the results with the warnings of ADVISE, and one for each mesh that now denies all traffic.
 
     Args:
         after: The state after the whole transaction, so that one may enable mTLS and allow traffic.
+        is_single: For a PUT or DELETE, where a permission can only follow. Like Kuma, do not warn of its absence
+            while the mesh has no proxies.
     """
     warned: set[str] = set()
     for result in results:
         written = result.resource
         added = [text for hook in ADVISE.of(written.kind) for text in hook(written, after)] if written else []
-        added += denied_traffic.denial_warning(result, after, warned)
+        if not is_single or after.count("Dataplane", result.key.mesh or result.key.name):
+            added += denied_traffic.denial_warning(result, after, warned)
         yield replace(result, warnings=(*result.warnings, *added)) if added else result
 
 
@@ -176,6 +186,7 @@ AUTHORIZE: Hooks[Callable[[Edit, Config], Iterable[needed_secrets.Needed]]] = Ho
 )
 VALIDATE: Hooks[Callable[[Plan, RequestedUpdate], Iterable[FieldError]]] = Hooks(
     ("Mesh", _mesh_errors),
+    ("Mesh", _mode_errors),
     ("MeshProxyPatch", _patch_errors),
 )
 VALIDATE_DELETE: Hooks[Callable[[Resource, Reader], Iterable[FieldError]]] = Hooks(

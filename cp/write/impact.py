@@ -23,13 +23,16 @@ from typing import Literal, NamedTuple
 from cp.limits import IMPACT_IDLE_S, IMPACT_PROXIES_MAX
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
+from cp.write.plan import Plan
+from mesh.health.service_modes import doomed_services
 from mesh.health.set_aside import effective
 from mesh.proxies.identity import zone_of_proxy
 from mesh.proxies.types import INSIGHT_OF_KIND, TYPE_OF_KIND
-from mesh.registry import KINDS
+from mesh.registry import KINDS, ROUTE_KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Change, View
 from raftstore.errors import Compacted
+from raftstore.types import DeleteScope, Key
 from xds.config_source import NodeInfo
 from xds.envoy.explain.paths import Paths
 from xds.envoy.proxies.derived_config import DerivedConfigSource, ProxyStream
@@ -37,6 +40,10 @@ from xds.types import Delta
 
 ResourceOp = Literal["add", "change", "remove"]
 Name = tuple[str, str]  # type URL, name
+_OF_PATHS = frozenset(
+    {"Mesh", "Dataplane", "MeshGateway", "ZoneIngress", "ZoneEgress", "MeshZoneAddress"}
+    | {"MeshTrafficPermission", "MeshTLS", "MeshIdentity", "MeshTrust", "MeshLoadBalancingStrategy"}
+)
 
 
 class ResourceChange(NamedTuple):
@@ -106,17 +113,23 @@ class Derivation:
         """Move to a newer view; `keys` are those written in between."""
         self._move(view, [(key, view.get(*key)) for key in keys])
 
-    def impact(self, changes: Sequence[Change], meshes: Iterable[str], with_paths: bool = False) -> Impact:
-        """Return what `changes` would change for the proxies of these meshes."""
-        self._meshes.update(meshes)
+    def impact(
+        self,
+        changes: Sequence[Change],
+        meshes: Iterable[str],
+        with_paths: bool = False,
+        only: Sequence[ResourceKey] | None = None,
+    ) -> Impact:
+        """Return what `changes` would change for the proxies of these meshes, or for `only` some proxies."""
+        self._meshes.update(meshes if only is None else ())
         base = self.view
-        left_out = self._follow()
+        left_out = self._follow(only)
         back = [(key, base.get(*key)) for key, _ in changes]
         after, _ = base.with_changes(base.index, changes)
         self._take_all()
         self._move(after, changes)
         forward = self._take_all()
-        added = self._added(after, changes)
+        added = self._added(after, changes) if only is None else []
         paths = self._paths() if with_paths and forward else None
         self._move(base, back)
         differences = _compared(forward, self._take_all())
@@ -142,12 +155,14 @@ class Derivation:
         self._source.advance(view, differing)
         self.view = view
 
-    def _follow(self) -> int:
+    def _follow(self, only: Sequence[ResourceKey] | None = None) -> int:
         """Follow the present proxies, up to the limit; returns how many are not followed."""
         there = [*self.view.list("ZoneIngress"), *self.view.list("ZoneEgress")] if self._meshes else []
         there = [each for each in there if zone_of_proxy(each) in ("", self._zone)]
         for mesh in sorted(self._meshes):
             there += self.view.list("Dataplane", mesh)
+        if only is not None:
+            there = [each for key in only if (each := self.view.get(*key)) is not None]
         wanted = {each.key: each for each in there[: self._proxies_max]}
         for key in [key for key in self._followed if key not in wanted]:
             stream = self._followed.pop(key).stream
@@ -213,6 +228,35 @@ def _op(before: str | None, after: str | None) -> ResourceOp:
     return "add" if before is None else "remove" if after is None else "change"
 
 
+def changes_of(made: Plan) -> list[Change]:
+    """Return each key that a transaction writes, once, with its new resource or None."""
+    keys: dict[ResourceKey, None] = {}
+    for write in made.writes:
+        if isinstance(write, DeleteScope):
+            keys |= dict.fromkeys(each.key for each in made.base if write.scope.holds(Key(*each.key)))
+        else:
+            keys[ResourceKey(*write.key)] = None
+    return [(key, made.view.get(*key)) for key in keys]
+
+
+def effective_changes(made: Plan) -> list[Change]:
+    """Return the changes of more than a modification time, and the deletions that a controller will add to them."""
+    changes = [(key, new) for key, new in changes_of(made) if _differs(made.base.get(*key), new)]
+    meshes = (new for key, new in changes if key.kind == "Mesh" and new is not None)
+    return changes + [(each.key, None) for mesh in meshes for each in doomed_services(made.view, mesh)]
+
+
+def _differs(old: Resource | None, new: Resource | None) -> bool:
+    if old is None or new is None:
+        return old is not new
+    return (old.spec, old.labels) != (new.spec, new.labels)
+
+
+def may_end_calls(kind: str) -> bool:
+    """Return whether a kind can change the paths of calls: their routes, endpoints, certificates or permissions."""
+    return kind in _OF_PATHS or kind in ROUTE_KINDS or KINDS[kind].is_destination
+
+
 def meshes_of(view: View, keys: Iterable[ResourceKey]) -> set[str]:
     """Return the meshes whose proxies a change of these keys may affect."""
     meshes = set()
@@ -236,7 +280,14 @@ class Impacts:
         self._derivation: Derivation | None = None
         self._forget: asyncio.TimerHandle | None = None
 
-    async def of(self, view: View, changes: Sequence[Change], *, with_paths: bool = False) -> Impact:
+    async def of(
+        self,
+        view: View,
+        changes: Sequence[Change],
+        *,
+        with_paths: bool = False,
+        only: Sequence[ResourceKey] | None = None,
+    ) -> Impact:
         """The impact of `changes` to `view`, which is one of the live view's. Raises what a derivation raises."""
         async with self._lock:
             if self._forget is not None:
@@ -244,7 +295,7 @@ class Impacts:
             try:
                 derivation = await self._at(effective(view))
                 meshes = meshes_of(view, (key for key, _ in changes))
-                impact = await asyncio.to_thread(derivation.impact, changes, meshes, with_paths)
+                impact = await asyncio.to_thread(derivation.impact, changes, meshes, with_paths, only)
             except BaseException:
                 self._derivation = None  # it may be halfway between two views
                 raise

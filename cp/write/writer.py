@@ -66,10 +66,11 @@ class Origin:
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """The log index of a write, and the outcome of each operation."""
+    """The log index of a write, the outcome of each operation, and the plan that was committed."""
 
     index: int
     results: tuple[Result, ...]
+    plan: Plan
 
 
 def allow_everything(kind: Kind, key: ResourceKey, edit: Edit | None = None) -> None:
@@ -147,7 +148,7 @@ class ResourceWriter:
                 raise self._timed_out(origin, attempt)
             outcome = await self._submit(write_plan, origin, f"{request_id}#{attempt}", deadline)
             if outcome.applied:
-                return Written(outcome.index, self._results(write_plan, outcome))
+                return Written(outcome.index, self._results(write_plan, outcome), write_plan)
             await self._live.wait_for(outcome.index, INDEX_WAIT_S)
             expected = write_plan.expected.get(outcome.failed_guard or 0)
             if expected is not None:

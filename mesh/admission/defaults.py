@@ -40,6 +40,11 @@ def default_policies(mesh: Resource[Mesh]) -> list[Resource]:
     ]
 
 
+def is_default_policy(kind: str, mesh: str, name: str) -> bool:
+    """Return whether a policy has the name of one that a new mesh starts with."""
+    return any((kind, name) == (own, f"{prefix}-{mesh}") for own, prefix, _ in _POLICIES)
+
+
 def _proxies(kind: str) -> dict[str, Any]:
     return {"kind": "Mesh", "proxyTypes": [kind]}
 

@@ -275,6 +275,13 @@ CODES: dict[str, tuple[Severity, str]] = {
     "reachable-services-ignored": ("warning", "list them in reachableBackends instead"),
     "tags-between-zones": ("warning", "use a backendRef to a MeshService or MeshMultiZoneService instead"),
     "name-of-zone-service": ("warning", "select it with `labels: {kuma.io/display-name: NAME}` instead"),
+    "unresolved-reference": ("warning", "correct the name, create what it names, or remove the reference"),
+    "selects-no-proxy": ("warning", "correct its selector, start the proxies that it is for, or delete it"),
+    "policy-overridden": (
+        "warning",
+        "change the policy that takes precedence, select the proxies more precisely than it does, or delete this one",
+    ),
+    "setting-overridden": ("warning", "change the policy that takes precedence, or remove the setting"),
     "no-proxies": ("warning", "start a proxy for it, correct its selector, or delete it"),
     "inbound-not-ready": ("warning", "check that the application is running and listening on its port"),
     "proxy-offline": ("warning", "check the log of its runner, or delete it if it is gone"),

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from mesh.kinds.mesh import MESH
+from mesh.errors import FieldError
+from mesh.kinds.mesh import MESH, Mesh
 from mesh.kinds.policy_structs import BackendRef
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.proxies.external_access import stand_in
+from mesh.proxies.selection import is_redirected
 from mesh.reader import Reader
 from mesh.registry import POLICY_KINDS, ROUTE_KINDS
 from mesh.resource import MANAGED_BY, Resource
@@ -35,11 +37,37 @@ def problems_of(reader: Reader, resource: Resource) -> Problems:
         yield from _tags_of_policy(reader, resource)
 
 
+def doomed_services(reader: Reader, mesh: Resource[Mesh]) -> list[Resource]:
+    """Return the generated MeshServices that will be deleted because a Mesh has the mode Disabled."""
+    services = reader.list("MeshService", mesh.name) if mesh.spec.mesh_services_mode == "Disabled" else ()
+    return [each for each in services if MANAGED_BY in each.labels]
+
+
+def omitted_mode_errors(
+    reader: Reader, previous: Resource[Mesh], mesh: Resource[Mesh]
+) -> Iterator[FieldError]:
+    """Refuse a Mesh that disables MeshServices only by omission, while proxies or routes depend on them (ADR 98)."""
+    mode = previous.spec.mesh_services_mode
+    if mesh.spec.mesh_services is not None or mode == "Disabled" or not doomed_services(reader, mesh):
+        return
+    for resource in (
+        each for kind in ("Dataplane", *sorted(ROUTE_KINDS)) for each in reader.list(kind, mesh.name)
+    ):
+        is_transparent = resource.kind == "Dataplane" and is_redirected(reader, resource)
+        if (is_transparent and mode == "Exclusive") or any(_mesh_service_refs(resource)):
+            yield FieldError(
+                "meshServices.mode",
+                f"is {mode} now, and omitting it means Disabled: the generated MeshServices would be deleted, and the "
+                f'requests of {resource.kind} "{resource.display_name}" to them would fail; add `meshServices: '
+                f"{{mode: {mode}}}` to keep them, or `meshServices: {{mode: Disabled}}` to delete them",
+            )
+            return
+
+
 def _without_mesh_services(reader: Reader, resource: Resource) -> Problems:
     if resource.kind == "Mesh":
         # With an explicit `Disabled`, the author wants them to be deleted.
-        services = reader.list("MeshService", resource.name) if resource.spec.mesh_services is None else ()
-        if any(MANAGED_BY in each.labels for each in services):
+        if resource.spec.mesh_services is None and doomed_services(reader, resource):
             yield (
                 "mesh-services-disabled",
                 "has no meshServices.mode, which means Disabled: its generated MeshServices will be deleted, and "

@@ -43,5 +43,18 @@ def is_selected(service: Resource, dataplane: Resource[Dataplane]) -> bool:
 def dataplanes_of_gateway(reader: Reader, gateway: Resource) -> list[Resource]:
     """Return the Dataplanes that serve a MeshGateway, sorted by name."""
     own = item_of(gateway).meta
-    gateways = (each for each in DATAPLANE.list(reader, gateway.mesh) if each.spec.is_builtin_gateway)
+    gateways = builtin_gateways(reader, gateway.mesh)
     return [each for each in gateways if proxy_of(reader, item_of(each)).gateway_meta == own]
+
+
+def builtin_gateways(reader: Reader, mesh: str) -> list[Resource]:
+    """Return the Dataplanes of a mesh that are builtin gateways, sorted by name."""
+    return [each for each in DATAPLANE.list(reader, mesh) if each.spec.is_builtin_gateway]
+
+
+def is_redirected(reader: Reader, dataplane: Resource) -> bool:
+    """Return whether a proxy is transparent, according to its Dataplane or to what its runner last reported."""
+    if dataplane.spec.networking.transparent_proxying is not None:
+        return True
+    insight = reader.get("DataplaneInsight", dataplane.mesh, dataplane.name)
+    return insight is not None and bool((insight.spec.metadata or {}).get("transparentProxy"))

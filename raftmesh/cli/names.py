@@ -16,11 +16,12 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cp.limits import PAGE_SIZE_MAX
+from mesh.errors import closest
 from raftmesh.cli.common import Connection
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.parameters import Decorator
 from raftmesh.client.client import Client, kind_of, path_of
-from raftmesh.client.errors import NotFound, closest
+from raftmesh.client.errors import NotFound
 from raftmesh.client.models import Stored
 
 if TYPE_CHECKING:

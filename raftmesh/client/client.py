@@ -12,8 +12,9 @@ from urllib.parse import quote
 
 from cp.limits import REASON_BYTES_MAX
 from cp.net.headers import REASON_HEADER
+from mesh.errors import closest
 from raftmesh.client.contexts import default_path, select_control_plane
-from raftmesh.client.errors import Error, closest
+from raftmesh.client.errors import Error
 from raftmesh.client.models import (
     Commit,
     Delete,
@@ -114,6 +115,7 @@ class Client(Session):
         reason: str = "",
         if_unchanged_since: Moment = "",
         guard_s: float | None = None,
+        check_s: float | None = None,
     ) -> Written:
         """Apply 1 to 1,000 operations, all or none, and at most once.
 
@@ -122,13 +124,17 @@ class Client(Session):
             if_unchanged_since: Write only if none of the resources was written after this moment.
             guard_s: Have the control plane watch the affected calls for so many seconds, and undo the transaction if
                 they get worse. `follow_guard` has the outcome.
+            check_s: How long the response may wait for warnings, in seconds; 0 skips the checks that take time.
 
         Raises:
             Conflict: A resource does not have the expected version. Nothing was written.
             ApiError: An operation is invalid or not allowed. Nothing was written.
             UnknownOutcome: The transaction may have been applied.
         """
-        body, params = {"operations": [*operations]}, _query(ifUnchangedSince=if_unchanged_since)
+        body, params = (
+            {"operations": [*operations]},
+            _query(ifUnchangedSince=if_unchanged_since) | _check(check_s),
+        )
         path, params = (
             ("/transactions", params) if guard_s is None else ("/guards", params | _duration(guard_s))
         )
@@ -136,15 +142,21 @@ class Client(Session):
         return decode_response(response.body, Written)
 
     def plan(
-        self, operations: Iterable[Operation], *, proxies: bool = True, linearizable: bool = False
+        self,
+        operations: Iterable[Operation],
+        *,
+        proxies: bool = True,
+        linearizable: bool = False,
+        check_s: float | None = None,
     ) -> Plan:
         """Return what `transact` would change, without writing. Raises the error that `transact` would.
 
         Args:
             proxies: Whether to compute the effect on proxies and calls, which takes longer.
             linearizable: Plan on the newest state of the cluster, which needs a quorum, instead of the replica's.
+            check_s: Without `proxies`, look for ended calls for at most this many seconds, as a write does.
         """
-        params = {"dryRun": "true"} | ({} if proxies else {"proxies": "false"})
+        params = {"dryRun": "true"} | ({} if proxies else {"proxies": "false"}) | _check(check_s)
         params |= {"consistency": "linearizable"} if linearizable else {}
         response = self.call("POST", "/transactions", body={"operations": [*operations]}, params=params)
         return decode_response(response.body, Plan)
@@ -301,6 +313,10 @@ def _filters(kind: str, name: str, mesh: str) -> dict[str, str]:
         return _query(name=name, mesh=mesh)
     declared = kind_of(kind)
     return _query(type=declared.name, name=name, mesh=mesh if declared.scope == "mesh" else "")
+
+
+def _check(check_s: float | None) -> dict[str, str]:
+    return {} if check_s is None else {"check": f"{round(check_s * 1000)}ms"}
 
 
 def _query(**params: Moment) -> dict[str, str]:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Any
+
+from mesh.errors import closest as closest
 
 
 class Error(Exception):
@@ -64,12 +65,3 @@ class Compacted(ApiError):
 def api_error(status: int, body: Any) -> ApiError:
     """Return the exception for an error response."""
     return {404: NotFound, 409: Conflict, 410: Compacted, 412: Conflict}.get(status, ApiError)(status, body)
-
-
-def closest(word: str, known: Iterable[str]) -> str:
-    """Return the known word that `word` probably misspells, for "did you mean"; "" if none is similar."""
-    import difflib
-
-    by_lower = {each.lower(): each for each in known if each != word}
-    matches = difflib.get_close_matches(word[:100].lower(), by_lower, n=1, cutoff=0.65)
-    return by_lower[matches[0]] if matches else ""

@@ -158,11 +158,15 @@ class Written(_Model, frozen=True):
 
     Attributes:
         guard: If one was asked for, and the transaction changed something.
+        ended_calls: As in `Plan`, as far as the limited check of a write has come.
     """
 
     index: int
     results: tuple[Result, ...]
     guard: Guard | None = None
+    ended_calls: tuple[dict[str, Any], ...] = ()
+    ended_calls_total: int = 0
+    ended_calls_reason: str = ""
 
 
 class EnvoyChange(_Model, frozen=True):

@@ -21,6 +21,7 @@ from cp.api.context import Context
 from cp.api.requests.consistency import moment, view_at
 from cp.api.requests.kinds import allowed_for
 from cp.api.requests.parameters import flag
+from cp.api.resources.consequences import CHECK, check_time_s, review_write
 from cp.api.resources.crud import origin_of
 from cp.api.resources.dry_run import dry_run
 from cp.api.routing import route
@@ -31,7 +32,6 @@ from cp.net.headers import INDEX_HEADER
 from cp.net.request_body import read_documents
 from cp.net.responses import json_response
 from cp.problems import Problem, not_valid
-from cp.write.hooks import with_warnings
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result
 from cp.write.writer import Amend, Origin
 from mesh.documents.codec import decode
@@ -63,11 +63,14 @@ IF_UNCHANGED = query("ifUnchangedSince", MOMENT, "fail with 412 if one of the re
     "POST /transactions",
     right=Right.WRITE,
     tag="history",
-    response=obj(WRITTEN),
+    response=obj(
+        WRITTEN, {"endedCalls": array(ANYTHING), "endedCallsTotal": NUMBER, "endedCallsReason": TEXT}
+    ),
     parameters=(
         query("dryRun", FLAG, "return what would change, without writing"),
         IF_UNCHANGED,
         query("proxies", FLAG, "with dryRun: include the proxies whose configuration would change"),
+        CHECK,
         *WRITE[2:],
     ),
     body=BODY,
@@ -99,9 +102,11 @@ async def write_transaction(
     amend: Amend | None = None,
 ) -> dict[str, Any]:
     """Write the operations, and return the body of the response. Raises Problem."""
+    check_s = check_time_s(request)
     written = await context.resources.write(operations, origin, allowed_for(request, context), amend)
-    results = with_warnings(written.results, context.live.view)
-    return {"index": written.index, "results": [_result(each) for each in results]}
+    review = await review_write(request, context, written.plan, written.results, check_s)
+    body = {"index": written.index, "results": [_result(each) for each in review.results]}
+    return body | (review.calls_document() if review.ended or review.unchecked else {})
 
 
 def operations_of(documents: list[Any]) -> list[Operation]:

@@ -38,6 +38,7 @@ from mesh.health.diagnosis import (
 )
 from mesh.health.diagnostic import Diagnostic, by_urgency, diagnostic
 from mesh.health.log_files import unwritten_logs
+from mesh.health.status.statuses import ineffective_policies
 from mesh.health.topology import Topology, topology_of
 from mesh.kinds.mesh import Mesh
 from mesh.proxies.types import INSIGHT_OF_KIND
@@ -144,6 +145,7 @@ def diagnose_state(
             *unreachable_external_services(view),
             *unserved_inbounds(view),
             *mismatched_references(view),
+            *ineffective_policies(view, zone),
             *_of_cluster(config, view),
         ]
     )

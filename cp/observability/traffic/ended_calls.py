@@ -2,16 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+import re
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import chain, islice
 from typing import Any
+
+import msgspec
 
 from cp.observability.traffic.coverage import period
 from cp.observability.traffic.edges import Edge, Source, Target, Values, edge_document, timestamp
 from cp.observability.traffic.reachability import Reachability
 from cp.observability.traffic.summary import Summary
+from mesh.health.status.population import shape_of
+from mesh.indexes import target_term
+from mesh.proxies.identity import caller_name
+from mesh.proxies.selection import dataplanes_of
+from mesh.registry import POLICY_KINDS
+from mesh.resource import WORKLOAD, Resource, ResourceKey
+from mesh.view import Change, View
 from xds.envoy.explain.paths import DENIED, GATEWAY, NO_ENDPOINTS, Caller, Upstream
 
 UNREACHABLE = "unreachable"
+_WORDS_MAX = 1_000
 _CONSEQUENCES = {
     DENIED: "would be denied",
     NO_ENDPOINTS: "would find no endpoint",
@@ -37,6 +49,50 @@ def ended_calls(
             message = _message(edge, values, reason, summary.now)
             calls.append(edge_document(edge, zone) | details | {"message": message})
     return calls
+
+
+def proxies_to_examine(
+    view: View, meshes: Collection[str], changes: Sequence[Change], summary: Summary, count_max: int
+) -> list[ResourceKey]:
+    """Return the Dataplanes of some meshes. If there are too many: those at both ends of the calls that the changes
+    name, then of the busiest calls; of equal instances, only one."""
+    if sum(view.count("Dataplane", mesh) for mesh in meshes) <= count_max:
+        return [each.key for mesh in sorted(meshes) for each in view.list("Dataplane", mesh)]
+    changed = [each for key, new in changes[:count_max] for each in (view.get(*key), new) if each is not None]
+    named = {(each.mesh, name) for each in changed for name in _names_in(view, each)}
+    ends = [
+        ([(source.mesh, source.name), (source.mesh, target.name)], values.rate)
+        for (source, target), values in summary.calls()
+    ]
+    ends.sort(key=lambda call: (-len(named.intersection(call[0])), -call[1]))
+    first = sorted(named) if len(named) <= count_max // 2 else []
+    chosen: dict[tuple[str, bytes], ResourceKey] = {}
+    for mesh, name in dict.fromkeys(chain(first, (end for pair, _ in ends for end in pair))):
+        for dataplane in islice(_instances(view, mesh, name), count_max):
+            chosen.setdefault((mesh, shape_of(view, dataplane)), dataplane.key)
+        if len(chosen) >= count_max:
+            break
+    return list(chosen.values())[:count_max]
+
+
+def _names_in(view: View, resource: Resource) -> Iterator[str]:
+    """The names of the services that a resource may be about: all words of its spec, and those that it selects."""
+    yield resource.display_name
+    yield from re.findall(r"[\w.-]+", msgspec.json.encode(resource.spec).decode())[:_WORDS_MAX]
+    if resource.kind in POLICY_KINDS and (term := target_term(resource)):
+        keys = view.lookup("by_label", "Dataplane", resource.mesh, *term)
+        keys += view.lookup("dataplane_by_tag", resource.mesh, *term)
+        yield from (caller_name(each) for key in keys[:_WORDS_MAX] if (each := view.get(*key)))
+
+
+def _instances(view: View, mesh: str, name: str) -> Iterator[Resource]:
+    """The Dataplanes that have a name as callers, or serve a MeshService of that name."""
+    keys = view.lookup("dataplane_by_service", mesh, name) or view.lookup(
+        "by_label", "Dataplane", mesh, WORKLOAD, name
+    )
+    yield from filter(None, (view.get(*key) for key in (*keys, ("Dataplane", mesh, name))))
+    if not keys and (service := view.get("MeshService", mesh, name)) is not None:
+        yield from dataplanes_of(view, service)
 
 
 def _pairs(before: Reachability, after: Reachability, source: Source) -> list[tuple[Caller, Caller]]:

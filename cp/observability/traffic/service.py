@@ -80,13 +80,19 @@ class Traffic:
                 )
         background.keep("saving calls", self._maintain)
 
-    async def summary(self, query: Query) -> Summary:
-        """Return the response for all workers of all replicas; those that do not answer are named in its warnings."""
+    async def summary(self, query: Query, within_s: float | None = None) -> Summary:
+        """Return the response for all workers of all replicas; those that do not answer are named in its warnings.
+
+        within_s: unless all have answered by then, return only what this worker knows.
+        """
         if self.unavailable:
             return Summary(query.seen_after, self.clock(), warnings=[self.unavailable])
         async with self._asking:
             try:
-                responses, warnings = await self._ask(query), []
+                async with asyncio.timeout(within_s):
+                    responses, warnings = await self._ask(query), []
+            except TimeoutError:
+                responses, warnings = self._own(query), ["not all replicas responded in time"]
             except StoreError as error:
                 responses, warnings = self._own(query), [f"other replicas were not asked: {error}"]
             summary = await asyncio.to_thread(summarise, query, responses, self.clock())

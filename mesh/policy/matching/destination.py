@@ -70,6 +70,19 @@ def resolve_backend(reader: Reader, author: Meta, ref: TargetRef, zone: str) -> 
     return sorted(resolved, key=distance) if len(resolved) > 1 else resolved
 
 
+def may_be_tag(ref: TargetRef) -> bool:
+    """Return whether the name in a backendRef can be that of a service known by tags."""
+    return ref["kind"] == "MeshService" and not any(
+        ref.get(field) for field in ("port", "labels", "sectionName")
+    )
+
+
+def describe_ref(ref: TargetRef) -> str:
+    """Return a reference for a message: `MeshService 'backend'`, or `Dataplane with labels app=web`."""
+    labels = ", ".join(f"{key}={value}" for key, value in (ref.get("labels") or {}).items())
+    return f"{ref['kind']} " + (f"with labels {labels}" if labels else repr(ref.get("name")))
+
+
 def resolve_outbound(reader: Reader, proxy: Meta, ref: TargetRef) -> list[ResourceKey]:
     """Return the resources to which a reference in a Dataplane refers, best first.
 

@@ -28,14 +28,15 @@ def merge_patch(target: Any, patch: Any) -> Any:
     for key, value in patch.items():
         if value is None:
             result.pop(key, None)
-        elif _collects(key) and isinstance(value, list) and isinstance(result.get(key), list):
+        elif collects(key) and isinstance(value, list) and isinstance(result.get(key), list):
             result[key] = result[key] + value
         else:
             result[key] = merge_patch(result.get(key), value)
     return result
 
 
-def _collects(key: str) -> bool:
+def collects(key: str) -> bool:
+    """Return whether merging concatenates the lists of a field, instead of replacing them."""
     return key.startswith("append") and key[6:7].isupper()
 
 

@@ -7,11 +7,11 @@ from datetime import datetime
 from typing import Any
 from urllib.parse import quote
 
+from mesh.errors import closest
 from mesh.health.diagnostic import Change, Diagnosis, Diagnostic, Diagnostics, FailingCall
 from raftmesh.cli.doctor.results import CheckResult, decode_response
 from raftmesh.cli.tables import age
 from raftmesh.client.client import Client
-from raftmesh.client.errors import closest
 
 Json = Mapping[str, Any]
 CALLS_SHOWN_MAX, PASSING_CALLS_SHOWN_MAX = 5, 20

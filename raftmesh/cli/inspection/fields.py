@@ -6,9 +6,9 @@ import textwrap
 from collections.abc import Iterator
 
 from mesh.documents.json_schema import Schema, document_schema
+from mesh.errors import closest
 from raftmesh.cli.errors import CommandError
 from raftmesh.client.client import kind_of
-from raftmesh.client.errors import closest
 
 _WIDTH = 100
 

@@ -7,6 +7,7 @@ pipe; what they would change is printed between them, in comments.
 
 from __future__ import annotations
 
+import contextlib
 import sys
 from collections.abc import Iterable, Sequence
 
@@ -26,9 +27,10 @@ from raftmesh.cli.names import complete_names, copy_name, kind_and_name, mesh_op
 from raftmesh.cli.output import render, show, warn
 from raftmesh.cli.parameters import FILE, complete_kinds, exclusive, output_option, reason_option
 from raftmesh.cli.resources.batches import batches
+from raftmesh.cli.resources.confirmation import check_write, with_planned_warnings, yes_option
 from raftmesh.cli.resources.documents import file_option, read_input, recursive_option, var_option, variables
 from raftmesh.cli.resources.guards import check_guard_flags, follow_write, guard_option, no_wait_option
-from raftmesh.cli.resources.locations import annotated_warning, locate_errors
+from raftmesh.cli.resources.locations import locate_errors
 from raftmesh.cli.resources.plan import Key, Sources, effect_lines, results_lines
 from raftmesh.cli.resources.preconditions import (
     expected_version,
@@ -38,7 +40,7 @@ from raftmesh.cli.resources.preconditions import (
 )
 from raftmesh.cli.resources.prune import deletions, prune_option, pruned_labels, selector_option
 from raftmesh.client.client import Client, path_of, reason_headers
-from raftmesh.client.errors import Unreachable
+from raftmesh.client.errors import ApiError, Unreachable
 from raftmesh.client.models import Delete, Operation, Plan, Put, Result, Written
 
 _OUTPUTS = ("text", "json", "yaml", "name")
@@ -61,6 +63,7 @@ in_batches_option = click.option(
 @in_batches_option
 @guard_option
 @no_wait_option
+@yes_option
 @reason_option
 @output_option(_OUTPUTS)
 @connection_options
@@ -76,11 +79,15 @@ def apply(
     in_batches: bool,
     guard_s: float | None,
     no_wait: bool,
+    yes: bool,
     reason: str,
     output: str,
     connection: Connection,
 ) -> int | None:
-    """Create or update resources, all or none."""
+    """Create or update resources, all or none.
+
+    It prints the warnings of `plan`. At a terminal, it asks before a write that would make calls fail.
+    """
     check_guard_flags(guard_s, no_wait, {"--dry-run": is_dry_run, "--in-batches": in_batches})
     reason_headers(reason)
     labels, given = pruned_labels(prune, selector), read_input(files, variables(pairs), recursive=recursive)
@@ -104,45 +111,45 @@ def apply(
     for each in pruned if output == "text" else ():
         print(f"to be pruned: {_named(each)}")
     if guard_s:
-        written = _write_changes(client, keyed, reason, guard_s)
-        return follow_write(
-            client, written, output, no_wait, lambda: print_results(written.results, sources, output)
-        )
+        written = _write_changes(client, keyed, sources, reason, yes, guard_s)
+        return follow_write(client, written, output, no_wait, lambda: print_results(written.results, output))
     results: list[Result] = []
     try:
         for batch in batches(keyed) if in_batches else [keyed]:
-            results += _write_changes(client, batch, reason).results
+            results += _write_changes(client, batch, sources, reason, yes).results
     finally:  # the batches before a failed one are written
         if results:
-            print_results(results, sources, output)
+            print_results(results, output)
     return None
 
 
 def _write_changes(
-    client: Client, keyed: Sequence[tuple[Key, Operation]], reason: str, guard_s: float | None = None
+    client: Client,
+    keyed: Sequence[tuple[Key, Operation]],
+    sources: Sources,
+    reason: str,
+    yes: bool,
+    guard_s: float | None = None,
 ) -> Written:
     """Write the operations that change something, in one transaction. Return a result for each operation."""
-    operations = [operation for _, operation in keyed]
-    with locate_errors(operations):
-        planned = client.plan(operations, proxies=False, linearizable=True)
+    planned = check_write(client, [operation for _, operation in keyed], sources, yes=yes, linearizable=True)
     unchanged = {result.key: result for result in planned.results if result.outcome == "unchanged"}
     # A proxy's resource is written anyway: that makes it the operator's, if the proxy had registered it.
     needed = [operation for key, operation in keyed if key not in unchanged or key[0] in INSIGHT_OF_KIND]
     with locate_errors(needed):
         done = (
-            client.transact(needed, reason=reason, guard_s=guard_s) if needed else Written(planned.index, ())
+            client.transact(needed, reason=reason, guard_s=guard_s, check_s=0)
+            if needed
+            else Written(planned.index, ())
         )
-    written = {result.key: result for result in done.results}
+    written = {result.key: result for result in with_planned_warnings(done.results, planned)}
     return msgspec.structs.replace(
         done, results=tuple(unchanged.get(key) or written[key] for key, _ in keyed)
     )
 
 
-def print_results(results: Sequence[Result], sources: Sources, output: str) -> None:
-    """Print the outcome of each write in the format of -o, and its warnings to standard error."""
-    for result in results:
-        for warning in result.warnings:
-            warn(annotated_warning(sources.get(result.key), warning))
+def print_results(results: Sequence[Result], output: str) -> None:
+    """Print the outcome of each write in the format of -o."""
     lines = [
         f"{each.type.lower()}/{each.name}"
         if output == "name"
@@ -223,6 +230,7 @@ def _comments(lines: Iterable[str]) -> str:
 )
 @mesh_option()
 @if_match_option
+@yes_option
 @reason_option
 @output_option(_OUTPUTS)
 @connection_options
@@ -236,6 +244,7 @@ def delete(
     silent: bool,
     mesh: str,
     if_match: str,
+    yes: bool,
     reason: str,
     output: str,
     connection: Connection,
@@ -250,9 +259,7 @@ def delete(
         writable = read_input(files, variables(pairs), recursive=recursive).writable()
         version = expected_version(if_match, None, len(writable))
         keys = _existing(client := connection.client(), [each.key for each, _ in writable], ignore_not_found)
-        results = (
-            client.transact([Delete(*key, version) for key in keys], reason=reason).results if keys else ()
-        )
+        results = _delete_all(client, [Delete(*key, version) for key in keys], reason, yes)
     elif recursive or pairs:
         raise CommandError("-R and -v: require -f")
     else:
@@ -261,12 +268,12 @@ def delete(
         if silent and (name or if_match):
             raise CommandError("--silent: cannot be combined with NAME or --if-match")
         if silent:
-            results = _delete_silent(connection.client(), kind, mesh, reason)
+            results = _delete_silent(connection.client(), kind, mesh, reason, yes)
         else:
             headers = reason_headers(reason) | (
                 {"If-Match": f'"{version_of(if_match, "--if-match")}"'} if if_match else {}
             )
-            results = _delete_named(connection.client(), kind, mesh, name, headers, ignore_not_found)
+            results = _delete_named(connection.client(), kind, mesh, name, headers, ignore_not_found, yes)
     lines = [
         f"{each.type.lower()}/{each.name}" if output == "name" else f'deleted {each.type} "{each.name}"'
         for each in results
@@ -296,25 +303,51 @@ def _existing(client: Client, keys: Sequence[Key], ignore_not_found: bool) -> li
     return existing
 
 
+def _delete_all(client: Client, operations: Sequence[Delete], reason: str, yes: bool) -> tuple[Result, ...]:
+    if not operations:
+        return ()
+    planned = check_write(client, operations, {}, yes=yes, linearizable=True)
+    return tuple(
+        with_planned_warnings(client.transact(operations, reason=reason, check_s=0).results, planned)
+    )
+
+
 def _delete_named(
-    client: Client, kind: Kind, mesh: str, name: str, headers: dict[str, str], ignore_not_found: bool
+    client: Client,
+    kind: Kind,
+    mesh: str,
+    name: str,
+    headers: dict[str, str],
+    ignore_not_found: bool,
+    yes: bool,
 ) -> tuple[Result, ...]:
     if not name:
         raise CommandError("NAME: is required, unless --silent is given")
-    response = client.call("DELETE", path_of(kind, mesh, name), headers=headers, missing_ok=True)
-    if response.status == 404 and (copy := copy_name(client, kind, mesh, name)) != name:
+
+    def try_delete(stored: str) -> tuple[Result, ...]:
+        planned = Plan(0, ())
+        with contextlib.suppress(ApiError):  # the deletion reports it, as it does to kumactl
+            planned = check_write(client, [Delete(kind.name, mesh, stored)], {}, yes=yes)
+        path, params = path_of(kind, mesh, stored), {"check": "0s"} if planned.results else {}
+        if client.call("DELETE", path, params=params, headers=headers, missing_ok=True).status == 404:
+            return ()
+        warnings = planned.results[0].warnings if planned.results else ()
+        return (Result(kind.name, mesh, name, "deleted", warnings=warnings),)
+
+    results = try_delete(name)
+    if not results and (copy := copy_name(client, kind, mesh, name)) != name:
         if kind.name not in INSIGHT_OF_KIND and copy.startswith(f"{name}-"):
             remedy = f'to delete the copy from another cluster, name it "{copy}"'
             raise CommandError(f'there is no {kind.name} with name "{name}"; {remedy}')
-        response = client.call("DELETE", path_of(kind, mesh, copy), headers=headers, missing_ok=True)
-    if response.status == 404 and not ignore_not_found:
+        results = try_delete(copy)
+    if not results and not ignore_not_found:
         raise CommandError(
             f'there is no {kind.name} with name "{name}"{similar_name(client, kind, mesh, name)}'
         )
-    return () if response.status == 404 else (Result(kind.name, mesh, name, "deleted"),)
+    return results
 
 
-def _delete_silent(client: Client, kind: Kind, mesh: str, reason: str) -> tuple[Result, ...]:
+def _delete_silent(client: Client, kind: Kind, mesh: str, reason: str, yes: bool) -> tuple[Result, ...]:
     """Delete the proxies whose insights say that they are silent."""
     if kind.name not in INSIGHT_OF_KIND:
         raise CommandError(f"--silent: applies only to {', '.join(INSIGHT_OF_KIND)}")
@@ -324,5 +357,5 @@ def _delete_silent(client: Client, kind: Kind, mesh: str, reason: str) -> tuple[
         Delete(kind.name, mesh, each.name) for each in insights if each.spec.is_silent and each.name in stored
     ]
     return tuple(
-        result for batch in batches(operations) for result in client.transact(batch, reason=reason).results
+        result for batch in batches(operations) for result in _delete_all(client, batch, reason, yes)
     )

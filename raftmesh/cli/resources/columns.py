@@ -13,10 +13,14 @@ from raftmesh.cli.tables import age
 
 Document = Mapping[str, Any]
 Column = tuple[str, Callable[[Document], str]]
+STATUS = "computedStatus"
 
 
-def columns_of(kinds: Sequence[Kind], *, is_wide: bool) -> tuple[Column, ...]:
-    """Return the heading and the cell of each column. `is_wide` adds details, and where a resource was written."""
+def columns_of(kinds: Sequence[Kind], *, is_wide: bool, has_status: bool = False) -> tuple[Column, ...]:
+    """Return the heading and the cell of each column. `is_wide` adds details, and where a resource was written.
+
+    has_status: the documents have their computed status under STATUS.
+    """
     if len(kinds) == 1:
         columns = _COLUMNS.get(kinds[0].name) or (_MESH_SCOPED if kinds[0].scope == "mesh" else _GLOBAL)
     else:
@@ -26,7 +30,7 @@ def columns_of(kinds: Sequence[Kind], *, is_wide: bool) -> tuple[Column, ...]:
     if len(kinds) > 1 or is_wide:
         columns += _POLICY if all(kind.is_policy for kind in kinds) else ()
         columns += _SERVICE if all(kind.is_destination for kind in kinds) else ()
-    return (*columns, ("AGE", _age))
+    return (*columns, *(_STATUS if has_status else ()), ("AGE", _age))
 
 
 def tags_of(dataplane: Document) -> str:
@@ -107,12 +111,32 @@ def _proxies(document: Document) -> str:
     return "-" if counts is None else f"{counts.get('healthy', 0)}/{counts.get('total', 0)}"
 
 
+def _state(document: Document) -> str:
+    """Return the state, with what overrides the policy or the names that do not exist."""
+    if (status := document.get(STATUS)) is None:
+        return "-"
+    is_active = status["state"] == "Active"
+    findings = [each for each in status["findings"] if each["severity"] == "warning" or not is_active]
+    by = ",".join(dict.fromkeys(name for each in findings for name in each.get("overriddenBy", ())))
+    missing = ",".join(dict.fromkeys(each["missing"] for each in findings if each.get("missing")))
+    if status["state"] == "Overridden":
+        return f"Overridden by {by}"
+    detail = (
+        missing or (by and f"partly overridden by {by}") or (is_active and findings and findings[0]["code"])
+    )
+    return str(status["state"]) + (f" ({detail})" if detail else "")
+
+
 _GLOBAL: tuple[Column, ...] = (_field("name"),)
 _MESH_SCOPED: tuple[Column, ...] = (_field("mesh"), _field("name"))
 _POLICY: tuple[Column, ...] = (
     ("TARGET", lambda document: _reference(_at(document, "spec", "targetRef"))),
     ("TO", _references("to")),
     ("FROM", _references("from")),
+)
+_STATUS: tuple[Column, ...] = (
+    ("PROXIES", lambda document: str(document[STATUS]["affected"]) if STATUS in document else "-"),
+    ("STATUS", _state),
 )
 _SERVICE: tuple[Column, ...] = (("PORTS", _ports), ("HOSTNAMES", _hostnames), ("HEALTHY", _proxies))
 _COLUMNS: dict[str, tuple[Column, ...]] = {

@@ -13,8 +13,9 @@ from mesh.registry import Kind
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.names import complete_names, get_stored, kind_and_name, mesh_option
-from raftmesh.cli.output import render, show
+from raftmesh.cli.output import pluralize, render, show
 from raftmesh.cli.parameters import complete_kinds, output_option
+from raftmesh.cli.resources.get import statuses_of
 from raftmesh.cli.resources.history import event_lines
 from raftmesh.client.client import Client, path_of
 from raftmesh.client.errors import ApiError
@@ -70,6 +71,8 @@ def _description(client: Client, kind: Kind, mesh: str, name: str, problems: Seq
     if kind.is_policy:
         page = _optional(client, f"{path}/_resources/dataplanes", {"size": str(SHOWN_MAX)})
         description["proxies"] = {"total": page["total"], "names": [each["name"] for each in page["items"]]}
+    for status in statuses_of(client, [stored.document]).values():
+        description["computedStatus"] = status
     if kind.name == "Dataplane":
         description["policies"] = [
             f"{each['type']} {each['name']}"
@@ -77,6 +80,12 @@ def _description(client: Client, kind: Kind, mesh: str, name: str, problems: Seq
         ]
     description["problems"] = [
         each for each in problems if (each.get("type"), each.get("name")) == (kind.name, name)
+    ]
+    listed = {each["message"] for each in description["problems"]}
+    description["problems"] += [
+        each
+        for each in description.get("computedStatus", {}).get("findings", ())
+        if each["severity"] == "warning" and each["message"] not in listed
     ]
     description["history"] = _optional(
         client, "/history", filters | {"size": str(EVENTS_MAX), "include": "changes"}
@@ -104,6 +113,16 @@ def _lines(description: Document) -> Iterator[str]:
     yield _section(
         "Labels", [f"{name}={value}" for name, value in (document.pop("labels", None) or {}).items()]
     )
+    if computed := description.get("computedStatus"):
+        selected = pluralize(computed["selected"], "selected proxy", "selected proxies")
+        notes = [
+            f"{each['message']}; {each['remedy']}"
+            for each in computed["findings"]
+            if each["severity"] == "info"
+        ]
+        yield _section(
+            "Effect", [f"{computed['state']}: affects {computed['affected']} of {selected}", *notes]
+        )
     status = document.pop("status", None)
     spec = document.get("spec", document)
     yield _section("Spec", [render(spec, "yaml")] if spec else [])

@@ -13,6 +13,7 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names, get_stored, kind_and_name, mesh_option
 from raftmesh.cli.parameters import complete_kinds, reason_option
 from raftmesh.cli.resources.apply import print_results
+from raftmesh.cli.resources.confirmation import check_write, yes_option
 from raftmesh.cli.resources.documents import decode_document, parse
 from raftmesh.cli.resources.get import resource_yaml
 from raftmesh.cli.resources.locations import locate_errors
@@ -39,9 +40,10 @@ class _Rejected(CommandError):
 )
 @click.argument("name", default="", shell_complete=complete_names(), help="the name of the resource")
 @mesh_option()
+@yes_option
 @reason_option
 @connection_options
-def edit(kind_name: str, name: str, mesh: str, reason: str, connection: Connection) -> None:
+def edit(kind_name: str, name: str, mesh: str, yes: bool, reason: str, connection: Connection) -> None:
     """Change a resource in the editor that VISUAL or EDITOR names."""
     reason_headers(reason)
     (kind, name), client = kind_and_name(kind_name, name), connection.client()
@@ -61,7 +63,7 @@ def edit(kind_name: str, name: str, mesh: str, reason: str, connection: Connecti
         if error and text == previous:
             raise _keep_copy(error, text)
         try:
-            _write(client, kind, stored, text, reason)
+            _write(client, kind, stored, text, reason, yes)
             return
         except _Rejected as rejected:
             error = rejected
@@ -82,7 +84,7 @@ def _run_editor(text: str, error: str) -> str:
     return "".join(line for line in edited.splitlines(keepends=True) if not line.startswith(_MARK))
 
 
-def _write(client: Client, kind: Kind, stored: Stored, text: str, reason: str) -> None:
+def _write(client: Client, kind: Kind, stored: Stored, text: str, reason: str, yes: bool) -> None:
     """Write the text unless the resource was changed since it was read. Raises _Rejected or CommandError."""
     key = key_of(stored.document)
     try:
@@ -99,13 +101,14 @@ def _write(client: Client, kind: Kind, stored: Stored, text: str, reason: str) -
     is_same = _editable(current.document) == _editable(stored.document)
     operations = [Put(documents[0], current.version if is_same else stored.version)]
     try:
+        check_write(client, operations, {key: documents[0]}, yes=yes)
         with locate_errors(operations):
-            results = client.transact(operations, reason=reason).results
+            results = client.transact(operations, reason=reason, check_s=0).results
     except Conflict as error:
         raise CommandError(f"{error}: it was changed while you were editing; nothing was written") from None
     except CommandError as error:
         raise _Rejected(str(error)) if error.status == 400 else error from None
-    print_results(results, {key: documents[0]}, "text")
+    print_results(results, "text")
 
 
 def _keep_copy(error: CommandError, text: str) -> CommandError:

@@ -28,11 +28,12 @@ from raftmesh.cli.names import (
 )
 from raftmesh.cli.output import is_terminal, render
 from raftmesh.cli.parameters import TABLE, at_option, complete_kinds, exclusive, output_option
-from raftmesh.cli.resources.columns import columns_of
+from raftmesh.cli.resources.columns import STATUS, columns_of
 from raftmesh.cli.resources.preconditions import version_of
 from raftmesh.cli.resources.prune import has_labels, key_of, labels_of, selector_option
 from raftmesh.cli.tables import table
 from raftmesh.client.client import Client, kind_of, label_filters, path_of
+from raftmesh.client.errors import ApiError
 from raftmesh.client.models import Commit, Document
 
 NOT_MODIFIED = 304
@@ -140,9 +141,8 @@ def get(
         documents = _list(client, selection)[1]
         if kinds == _group("services") and output in _TABLES and not selector:
             documents += _services_by_tags(client, selection.mesh, documents)
-        sys.stdout.write(
-            _formatted(kinds, {"total": len(documents), "items": documents, "next": None}, output)
-        )
+        page = {"total": len(documents), "items": documents, "next": None}
+        sys.stdout.write(_formatted(kinds, page, output, client))
 
 
 def _kinds_and_name(argument: str, name: str) -> tuple[list[Kind], str]:
@@ -175,7 +175,7 @@ def _get_one(client: Client, kind: Kind, mesh: str, name: str, output: str, if_n
     return (
         render(response.body, output)
         if output == "json"
-        else _formatted([kind], {"items": [response.body]}, output)
+        else _formatted([kind], {"items": [response.body]}, output, client)
     )
 
 
@@ -194,7 +194,7 @@ def _get_page(client: Client, selection: _Selection, output: str, paging: Mappin
     if output == "name" and not paging:
         return _formatted(selection.kinds, {"items": client.items(path, params, pin=True)}, output)
     page = client.call("GET", path, params={**paging, **params}).body
-    text = _formatted(selection.kinds, page, output)
+    text = _formatted(selection.kinds, page, output, client)
     if page.get("next") and output in _TABLES:
         offset = str(page["next"]).partition("offset=")[2].partition("&")[0]
         text += f"\nRerun command with --offset={offset} argument to retrieve more resources\n"
@@ -224,17 +224,42 @@ def _services_by_tags(client: Client, mesh: str | None, listed: Sequence[Documen
     return rows
 
 
-def _formatted(kinds: Sequence[Kind], page: Mapping[str, Any], output: str) -> str:
+def _formatted(
+    kinds: Sequence[Kind], page: Mapping[str, Any], output: str, client: Client | None = None
+) -> str:
     if output == "name":
         return "".join(f"{each['type'].lower()}/{each['name']}\n" for each in page["items"])
     if output not in _TABLES:
         return render(page, output)
     # Scripts get kumactl's columns unless they ask for more.
     has_namespaces = is_terminal(sys.stdout) and any(label_of(each, NAMESPACE) for each in page["items"])
-    columns = columns_of(kinds, is_wide=output == "wide" or has_namespaces)
-    return table(
-        [name for name, _ in columns], [[cell(each) for _, cell in columns] for each in page["items"]]
-    )
+    wants_status = output == "wide" or len(kinds) > 1 or is_terminal(sys.stdout)
+    statuses = statuses_of(client, page["items"]) if client is not None and wants_status else {}
+    rows = [
+        each | {STATUS: statuses[key]} if (key := key_of(each)) in statuses else each
+        for each in page["items"]
+    ]
+    columns = columns_of(kinds, is_wide=output == "wide" or has_namespaces, has_status=bool(statuses))
+    return table([name for name, _ in columns], [[cell(each) for _, cell in columns] for each in rows])
+
+
+def statuses_of(client: Client, documents: Sequence[Document]) -> dict[ResourceKey, Document]:
+    """Return the computed statuses of the policies and gateways among some resources; none from a control plane that
+    has none, such as Kuma or an earlier release."""
+    kinds = {kind.name for each in documents if (kind := KINDS.get(each["type"])) and kind.is_policy}
+    keys = [key_of(each) for each in documents if each["type"] in (*kinds, "MeshGateway")]
+    # What all have in common narrows the request.
+    parts = zip(("type", "mesh", "name"), zip(*keys, strict=True), strict=False)
+    params = {name: values[0] for name, values in parts if len(set(values)) == 1}
+    try:
+        return {
+            key_of(each): each
+            for each in (client.call("GET", "/statuses", params=params).body["items"] if keys else ())
+        }
+    except ApiError as error:
+        if error.status >= 500:
+            raise
+        return {}
 
 
 # --- watching --------------------------------------------------------------------------------

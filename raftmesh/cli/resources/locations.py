@@ -15,9 +15,10 @@ from typing import Any
 
 import orjson
 
+from mesh.errors import closest
 from mesh.formats.yaml_loader import line_of
 from mesh.registry import KINDS
-from raftmesh.client.errors import ApiError, closest
+from raftmesh.client.errors import ApiError
 from raftmesh.client.models import Operation, Put
 
 Steps = tuple[str | int, ...]

@@ -110,11 +110,16 @@ def effect_lines(planned: Plan) -> Iterator[str]:
         yield f"    {proxy['mesh']}/{proxy['name']}: {effect}: {proxy['reason']}"
     if total > len(planned.without_identity):
         yield f"    and {total - len(planned.without_identity)} more"
-    yield from (f"warning: {call['message']}" for call in planned.ended_calls)
-    if (more := planned.ended_calls_total - len(planned.ended_calls)) > 0:
-        yield f"warning: {more} more calls would fail"
+    yield from (f"warning: {each}" for each in ended_call_warnings(planned))
     if planned.ended_calls_reason:
         yield f"not all calls were checked: {planned.ended_calls_reason}"
+
+
+def ended_call_warnings(planned: Plan) -> Iterator[str]:
+    """Yield a sentence for each call that would fail."""
+    yield from (call["message"] for call in planned.ended_calls)
+    if (more := planned.ended_calls_total - len(planned.ended_calls)) > 0:
+        yield f"{more} more calls would fail"
 
 
 def proxy_lines(planned: Plan) -> Iterator[str]:

@@ -144,6 +144,6 @@ def _restore(
         for warning in proposal["warnings"]:
             print_coloured(f"warning: {warning}")
         is_written = confirm_write(yes)
-    count = len(client.transact(operations, reason=reason).results) if is_written else 0
+    count = len(client.transact(operations, reason=reason, check_s=0).results) if is_written else 0
     document = {"written": is_written, "warnings": proposal["warnings"]} | msgspec.to_builtins(planned)
     show(output, document, *[f"rolled back: {count}"] * is_written)

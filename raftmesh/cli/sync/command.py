@@ -23,6 +23,7 @@ from raftmesh.cli.output import Progress, narration, print_coloured, printable, 
 from raftmesh.cli.parameters import PATH, output_option, pass_flags, reason_option
 from raftmesh.cli.resources.apply import in_batches_option
 from raftmesh.cli.resources.batches import batches
+from raftmesh.cli.resources.confirmation import confirm_ended_calls, yes_option
 from raftmesh.cli.resources.documents import Input, read_input, var_option, variables
 from raftmesh.cli.resources.locations import Loaded, locate_errors
 from raftmesh.cli.resources.plan import CHANGES, describe_key, print_plan
@@ -50,6 +51,7 @@ _NAME = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9._-]{0,61}[A-Za-z0-9])?")  # the va
 @click.option("--check", is_flag=True, help=f"the same, and exit with status {CHANGES} if anything differs")
 @pass_flags(Consent)
 @in_batches_option
+@yes_option
 @reason_option
 @output_option()
 @connection_options
@@ -61,6 +63,7 @@ def sync(
     check: bool,
     flags: Consent,
     in_batches: bool,
+    yes: bool,
     reason: str,
     output: str,
     connection: Connection,
@@ -95,7 +98,7 @@ def sync(
     with narration(output):
         _print_drift(difference)
         for transaction in transactions:
-            results += _plan(client, dict(transaction), declared)
+            results += _plan(client, dict(transaction), declared, yes or not is_writing)
             if is_writing:
                 if not known_name:
                     known_name = _save_name(folder, name)
@@ -180,8 +183,10 @@ def _declared(given: Input, name: str) -> Declared:
 # --- writing ---------------------------------------------------------------------------------
 
 
-def _plan(client: Client, transaction: Mapping[ResourceKey, Operation], declared: Declared) -> list[Result]:
-    """Print and return what a transaction changes, without the digests."""
+def _plan(
+    client: Client, transaction: Mapping[ResourceKey, Operation], declared: Declared, yes: bool
+) -> list[Result]:
+    """Print and return what a transaction changes, without the digests. Raises CommandError if the user declines."""
     with locate_errors(operations := list(transaction.values())):
         planned = client.plan(operations)
     results = [
@@ -195,13 +200,14 @@ def _plan(client: Client, transaction: Mapping[ResourceKey, Operation], declared
         msgspec.structs.replace(planned, results=tuple(results)),
         declared,
     )
+    confirm_ended_calls(planned, yes)
     return results
 
 
 def _write(client: Client, operations: Sequence[Operation], reason: str, index: int) -> None:
     try:
         with locate_errors(operations):
-            client.transact(operations, reason=reason, if_unchanged_since=index)
+            client.transact(operations, reason=reason, if_unchanged_since=index, check_s=0)
     except Conflict as error:
         raise CommandError(
             f"{error}\nThe resource was changed during the sync, so this plan was not written; run it again"

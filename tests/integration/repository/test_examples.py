@@ -27,7 +27,8 @@ def examples(page: Path) -> list[str]:
 async def apply(api: Api, documents: str) -> str:
     """Write YAML documents in one transaction. Return the error or the warnings; "" if there are none."""
     headers = {"Content-Type": "application/yaml"}
-    response = await api.call("POST", "/transactions", documents, headers=headers)
+    # The services and proxies that the examples name do not run here.
+    response = await api.call("POST", "/transactions?check=0s", documents, headers=headers)
     if response.status != 200:
         return response.text
     warnings = (warning for result in response.json["results"] for warning in result.get("warnings", ()))

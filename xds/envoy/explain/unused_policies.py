@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from mesh.policy.matching.destination import REAL_KINDS, resolve
+from mesh.policy.matching.destination import REAL_KINDS, describe_ref, resolve
 from mesh.policy.matching.proxy import Endpoint, Proxy, item_of
 from mesh.policy.matching.targetref import Selection, consider, ordered_policies
 from mesh.policy.merging.inbound import FROM_AS_RULES
@@ -207,9 +207,8 @@ def _names_service(target: Any, place: ServedTraffic) -> bool:
 
 
 def _shown(target: Any) -> str:
-    labels = ", ".join(f"{key}={value}" for key, value in (target.get("labels") or {}).items())
     section = f" section {target['sectionName']!r}" if target.get("sectionName") else ""
-    return f"{target['kind']} " + (f"with labels {labels}" if labels else repr(target.get("name"))) + section
+    return describe_ref(target) + section
 
 
 def _overridden(

@@ -13,6 +13,7 @@ from dataclasses import replace
 from mesh import naming
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS
+from mesh.naming import EGRESS_SERVICE
 from mesh.policy.matching.proxy import Proxy
 from mesh.policy.metadata import Meta
 from mesh.proxies.identity import zone_of_proxy
@@ -71,9 +72,7 @@ def egress_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPlan
             security.identity_secret,
             naming.ca_secret_name(mesh_resource.name, unified=client.unified),
         )
-        identities.append(
-            Identity(mesh_resource.name, name, *secrets, (external_service.EGRESS_SERVICE,), ())
-        )
+        identities.append(Identity(mesh_resource.name, name, *secrets, (EGRESS_SERVICE,), ()))
         for of_mesh, found_items in (
             external_exits(ctx, mesh_resource.name, zone, client, security),
             remote_exits(ctx, mesh_resource.name, zone, client.unified),

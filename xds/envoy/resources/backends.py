@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from mesh import naming
-from mesh.policy.matching.destination import resolve_backend
+from mesh.policy.matching.destination import may_be_tag, resolve_backend
 from mesh.policy.metadata import Meta, with_section
 from mesh.proxies.coverage import has_issuing_identity
 from mesh.proxies.external_access import is_open_to_all
@@ -28,7 +28,6 @@ from xds.envoy.policies.circuitbreaker import detects_outliers
 from xds.envoy.policies.healthcheck import sends_requests
 from xds.envoy.resources import assignments
 from xds.envoy.resources.external_service import (
-    EGRESS_SERVICE,
     client_secret,
     client_secret_name,
     egress_ids,
@@ -183,13 +182,6 @@ class Backends:
         return self._legacy or service_exists(self._ctx, self._profile.mesh, ref.get("name") or "")
 
 
-def may_be_tag(ref: Mapping[str, Any]) -> bool:
-    """Return whether the name in a reference can be that of a service known by tags."""
-    return ref["kind"] == "MeshService" and not any(
-        ref.get(field) for field in ("port", "labels", "sectionName")
-    )
-
-
 @derivation
 def _route_meta(ctx: Context, mesh: str, kri: str) -> Meta:
     """The route with a KRI, on whose origin its references depend: names refer to resources of the same origin."""
@@ -286,7 +278,7 @@ def _egress_ids(ctx: Context, profile: Profile, facts: Destination) -> tuple[str
     if _has_own_egress(ctx, profile):
         return egress_ids(ctx, profile.mesh, profile.zone)
     # A ZoneEgress always has a certificate of `Mesh.mtls`.
-    return (naming.service_id(profile.mesh, EGRESS_SERVICE),)
+    return (naming.service_id(profile.mesh, naming.EGRESS_SERVICE),)
 
 
 def _has_own_egress(ctx: Context, profile: Profile) -> bool:

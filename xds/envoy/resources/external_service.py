@@ -51,9 +51,6 @@ _VERSIONS = {
 }
 
 
-# The service name with which a ZoneEgress identifies itself to the proxies of a mesh.
-EGRESS_SERVICE = "zone-egress"
-
 # --- the egress of a zone ------------------------------------------------------------------------
 
 

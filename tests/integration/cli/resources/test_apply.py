@@ -86,7 +86,8 @@ async def test_a_dry_run_is_yaml_with_the_plan_in_comments(api: Api, cli: Cli, t
         '#     ~ spec.to[0].default.connectionTimeout: "7s" -> "8s"',
         '# create MeshTimeout "b" in mesh "default"',
     ]
-    assert comments[3:5] == ["# 1 proxy would change:", "#     default/web: ~ Cluster web"]
+    assert 'it is overridden by MeshTimeout "a"' in comments[3]
+    assert comments[-3:-1] == ["# 1 proxy would change:", "#     default/web: ~ Cluster web"]
     assert await names(api) == ["a"]
 
 

@@ -12,9 +12,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from mesh.kinds.policy_checks import UNRESOLVED_BACKEND
+from mesh.policy.matching.destination import may_be_tag
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context
-from xds.envoy.resources.backends import Backends, Item, Profile, may_be_tag
+from xds.envoy.resources.backends import Backends, Item, Profile
 from xds.model.inputs.facts import Pairs
 from xds.model.inputs.policy_config import KindConfigs, Names
 from xds.model.inputs.policy_sets import exactly

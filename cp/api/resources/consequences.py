@@ -1,0 +1,276 @@
+"""The warnings of a write, which a dry run and the write itself get from the same code (ADR 98).
+
+`plan` waits for a complete result. A write is checked after its commit, within limits of time and size, so no check can
+delay it for long or make it fail; its response says what was left out.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Awaitable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from aiohttp import web
+
+from cp.api.context import Context
+from cp.api.requests.kinds import may_see_proxies
+from cp.api.requests.parameters import seconds
+from cp.api.schemas import TEXT, query
+from cp.limits import (
+    CHECK_BURST,
+    CHECK_COST_PER_S,
+    CHECK_DERIVATIONS_MAX,
+    CHECK_PAUSE_S,
+    CHECK_PROXIES_MAX,
+    CHECK_S,
+    CHECK_S_MAX,
+    CHECK_WORK_MAX,
+)
+from cp.observability.traffic.coverage import gaps
+from cp.observability.traffic.edges import Query
+from cp.observability.traffic.ended_calls import ended_calls, proxies_to_examine
+from cp.observability.traffic.limits import CALLS_DEFAULT_S, ENDED_CALLS_MAX
+from cp.observability.traffic.reachability import Reachability
+from cp.observability.traffic.summary import Summary
+from cp.write.hooks import with_warnings
+from cp.write.impact import Impact, Impacts, effective_changes, may_end_calls, meshes_of
+from cp.write.operations import Result
+from cp.write.plan import Plan
+from mesh.admission.effects import selecting_by_tags
+from mesh.health.status import statuses
+from mesh.limits import STATUSES_WORK_MAX
+from mesh.resource import ResourceKey
+from mesh.view import Change, View
+
+log = logging.getLogger(__name__)
+
+Json = dict[str, Any]
+CHECK = query(
+    "check",
+    TEXT,
+    "how long to check which calls this ends and which policies have no effect, also for Dataplanes; 0s: not at all",
+)
+ON_GLOBAL = "on Global, the configuration of proxies is unknown; their zones derive it"
+_PLAN = "`raftmesh plan` checks all"
+_BUSY = f"this replica is busy with other writes; {_PLAN}"
+
+
+@dataclass
+class Review:
+    """The results of a write with their warnings, and the calls that it ends. unchecked: why more calls may end."""
+
+    results: list[Result]
+    ended: list[Json] = field(default_factory=list)
+    unchecked: list[str] = field(default_factory=list)
+
+    def calls_document(self) -> Json:
+        """Return the members of a response that are about calls."""
+        body: Json = {"endedCalls": self.ended[:ENDED_CALLS_MAX], "endedCallsTotal": len(self.ended)}
+        return body | ({"endedCallsReason": "; ".join(self.unchecked)} if self.unchecked else {})
+
+    def warnings_document(self) -> Json:
+        """Return the response to a PUT or DELETE, in which Kuma has only `warnings`."""
+        warnings = [text for each in self.results for text in each.warnings]
+        warnings += [each["message"] for each in self.ended[:ENDED_CALLS_MAX]]
+        if (more := len(self.ended) - ENDED_CALLS_MAX) > 0:
+            warnings.append(f"{more} more calls would fail")
+        if self.unchecked:
+            warnings.append(f"not everything was checked: {'; '.join(self.unchecked)}")
+        return {"warnings": warnings} if warnings else {}
+
+
+class _Checks:
+    """What the checks of one worker share: a derivation of few proxies, and the allowance of a series of writes."""
+
+    def __init__(self, context: Context) -> None:
+        self._impacts = Impacts(context.live, context.config)
+        self._left, self._counted_at = CHECK_BURST, time.monotonic()
+        self.derivations = 0
+
+    def admit(self) -> bool:
+        """Return whether the allowance has room for another check, and count it. A pause restores the allowance."""
+        now = time.monotonic()
+        elapsed_s, self._counted_at = now - self._counted_at, now
+        self._left = CHECK_BURST if elapsed_s > CHECK_PAUSE_S else min(CHECK_BURST, self._left + elapsed_s)
+        if self._left < 1:
+            return False
+        self._left -= 1
+        return True
+
+    def charge(self, duration_s: float, *, is_large: bool) -> None:
+        """Count the time that a check took. In a small mesh it is short, unless the machine is busy."""
+        self._left -= duration_s * CHECK_COST_PER_S if is_large else 0
+        self._counted_at = time.monotonic()
+
+    async def impact(self, view: View, changes: Sequence[Change], proxies: Sequence[ResourceKey]) -> Impact:
+        """Derive the paths of some proxies. If the caller gives up, this goes on, so that the next check is quick."""
+
+        async def derive() -> Impact:
+            self.derivations += 1
+            try:
+                return await self._impacts.of(view, changes, with_paths=True, only=proxies)
+            finally:
+                self.derivations -= 1
+
+        return await asyncio.shield(derive())
+
+
+def check_time_s(request: web.Request) -> float | None:
+    """Return the parameter `check`, or None. Raises Problem, so call it before writing."""
+    return seconds(request, "check", otherwise=0, at_most=CHECK_S_MAX) if request.query.get("check") else None
+
+
+async def review_plan(
+    request: web.Request, context: Context, made: Plan, *, with_proxies: bool
+) -> tuple[Review, Impact | None]:
+    """Return all warnings of a dry run, and with_proxies the impact on proxies, unless nothing changes here."""
+    review = Review(list(with_warnings(made.results, made.view)))
+    await _add_statuses(request, context, review, made.view, STATUSES_WORK_MAX)
+    if not with_proxies and (limit_s := check_time_s(request)):
+        await _within(limit_s, review, _add_calls(request, context, review, made, limit_s, is_asked=True))
+    if not with_proxies or context.config.mode == "global" or not (changes := effective_changes(made)):
+        return review, None
+    seen, meshes = await _seen(request, context, made.base, changes)
+    impacts = context.state(Impacts, context.live, context.config)
+    impact = await impacts.of(made.base, changes, with_paths=bool(seen.edges))
+    review.ended = await asyncio.to_thread(_ended, context, seen, impact, made.base, changes)
+    if any(each.op != "add" for each in impact.proxies):
+        zone = context.config.multizone.zone.name
+        review.unchecked = await asyncio.to_thread(lambda: list(gaps(seen, made.base, meshes, zone)))
+    return review, impact
+
+
+async def review_write(
+    request: web.Request, context: Context, made: Plan, results: Iterable[Result], asked_s: float | None
+) -> Review:
+    """Return the warnings of a committed write, as far as they are found in time. asked_s: see `check_time_s`."""
+    review = Review(list(with_warnings(results, made.view, is_single=request.method != "POST")))
+    kinds = {each.key.kind for each in review.results} - (set() if asked_s else {"Dataplane"})
+    if asked_s == 0 or not any(kind in statuses.KINDS or may_end_calls(kind) for kind in kinds):
+        return review
+    checks, started, limit_s = context.state(_Checks, context), time.monotonic(), asked_s or CHECK_S
+
+    async def check() -> None:
+        await _add_statuses(request, context, review, made.view, CHECK_WORK_MAX)
+        await _add_calls(request, context, review, made, limit_s, is_asked=asked_s is not None)
+
+    proxies = made.view.count("Dataplane")
+    if asked_s:
+        await _within(limit_s, review, check())
+    elif checks.admit():
+        await _within(limit_s, review, check())
+        checks.charge(
+            time.monotonic() - started, is_large=proxies > CHECK_PROXIES_MAX or bool(review.unchecked)
+        )
+    elif proxies:
+        review.unchecked.append(_BUSY)
+    return review
+
+
+async def _within(limit_s: float, review: Review, check: Awaitable[None]) -> None:
+    try:
+        async with asyncio.timeout(limit_s):
+            await check
+    except TimeoutError:
+        review.unchecked.append(f"the check did not finish within {limit_s:g} s; {_PLAN}")
+    except Exception:  # the write is committed, or can be
+        log.exception("checking the consequences of a write failed")
+        review.unchecked.append("the check failed; see the control plane's log")
+
+
+# --- policies without effect -----------------------------------------------------------------------
+
+
+async def _add_statuses(
+    request: web.Request, context: Context, review: Review, after: View, work_max: int
+) -> None:
+    """Add the warnings in the statuses of the written resources. Only for users who may see the proxies."""
+    meshes = {each.key.mesh for each in review.results if each.resource and each.key.kind in statuses.KINDS}
+    if not (meshes := {mesh for mesh in meshes if may_see_proxies(request, context, mesh)}):
+        return
+    zone = "" if context.config.mode == "global" else context.config.multizone.zone.name
+    results = _with_statuses(review.results, meshes, after, statuses.Statuses(after, zone, work_max))
+    is_quick = len(review.results) == 1 and not after.count("Dataplane")
+    review.results = list(results) if is_quick else await asyncio.to_thread(list, results)
+
+
+def _with_statuses(
+    results: Sequence[Result], meshes: set[str], after: View, computed: statuses.Statuses
+) -> Iterator[Result]:
+    is_complete = True
+    for result in results:
+        resource = after.get(*result.key) if result.key.kind in statuses.KINDS else None
+        if resource is None or resource.mesh not in meshes:
+            yield result
+            continue
+        name, findings = f'{resource.kind} "{resource.display_name}"', computed.warnings(resource)
+        if findings and any(selecting_by_tags(resource, after)):  # admission has said so
+            findings = [each for each in findings if each.code != "selects-no-proxy"]
+        added = [f"{name} {each.message}; {each.remedy}" for each in findings or ()]
+        if findings is None and is_complete:
+            is_complete = False
+            added = [
+                f"not checked whether {name} and the policies after it have an effect; see `raftmesh doctor`"
+            ]
+        yield replace(result, warnings=(*result.warnings, *added))
+
+
+# --- calls that end ------------------------------------------------------------------------------
+
+
+async def _add_calls(
+    request: web.Request, context: Context, review: Review, made: Plan, limit_s: float, *, is_asked: bool
+) -> None:
+    """Add the ended calls of a limited number of proxies. is_asked: by the client, not by default."""
+    view = made.base
+    if not view.count("Dataplane") or not any(may_end_calls(each.key.kind) for each in review.results):
+        return
+    changes = effective_changes(made)
+    harmful = [key for key, _ in changes if may_end_calls(key.kind)]
+    if not any(key.kind != "Dataplane" or (is_asked and view.get(*key)) for key in harmful):
+        return
+    if context.traffic.unavailable or context.config.mode == "global":
+        review.unchecked += [ON_GLOBAL] if is_asked and context.config.mode == "global" else []
+        return
+    seen, meshes = await _seen(request, context, view, changes, min(limit_s, CHECK_S) / 2)
+    review.unchecked += seen.warnings
+    checks = context.state(_Checks, context)
+    if not seen.edges:
+        return
+    if checks.derivations >= CHECK_DERIVATIONS_MAX:
+        review.unchecked.append(_BUSY)
+        return
+    proxies = await asyncio.to_thread(proxies_to_examine, view, meshes, changes, seen, CHECK_PROXIES_MAX)
+    impact = await checks.impact(view, changes, proxies)
+    review.ended = await asyncio.to_thread(_ended, context, seen, impact, view, changes)
+    if (total := sum(view.count("Dataplane", mesh) for mesh in meshes)) > len(proxies):
+        review.unchecked.append(f"only {len(proxies)} of {total} proxies were examined; {_PLAN}")
+
+
+async def _seen(
+    request: web.Request,
+    context: Context,
+    view: View,
+    changes: Sequence[Change],
+    within_s: float | None = None,
+) -> tuple[Summary, set[str]]:
+    """The calls of the last days in the changed meshes whose proxies the user may see, and these meshes."""
+    traffic = context.traffic
+    seen = await traffic.summary(Query(traffic.clock() - CALLS_DEFAULT_S, window_s=0), within_s)
+    meshes = meshes_of(view, (key for key, _ in changes))
+    meshes = {mesh for mesh in meshes if may_see_proxies(request, context, mesh)}
+    seen.keep_meshes(meshes.__contains__)
+    return seen, meshes
+
+
+def _ended(
+    context: Context, seen: Summary, impact: Impact, view: View, changes: Sequence[Change]
+) -> list[Json]:
+    if impact.paths is None:
+        return []
+    zone, (after, _) = context.config.multizone.zone.name, view.with_changes(view.index, changes)
+    old, new = impact.paths
+    return ended_calls(seen, Reachability(view, old, zone), Reachability(after, new, zone), zone)

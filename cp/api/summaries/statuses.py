@@ -1,0 +1,50 @@
+"""`GET /statuses`: the computed status of policies, routes and gateways (ADR 99)."""
+
+from __future__ import annotations
+
+import asyncio
+
+from aiohttp import web
+from msgspec import Struct
+
+from cp.api.context import Context
+from cp.api.requests.consistency import view_for
+from cp.api.requests.kinds import may_see, may_see_proxies
+from cp.api.routing import route
+from cp.api.schemas import READ, SELECTION
+from cp.auth.rights import Right
+from cp.problems import bad_parameter
+from mesh.health.status.statuses import KINDS as KINDS_WITH_STATUS
+from mesh.health.status.statuses import Status, Statuses
+from mesh.registry import KINDS
+
+
+class StatusList(Struct):
+    """The statuses of the selected resources."""
+
+    total: int
+    items: list[Status]
+
+
+@route("GET /statuses", right=Right.READ_RESOURCES, tag="summaries", parameters=[*SELECTION, *READ])
+async def list_statuses(request: web.Request, context: Context) -> StatusList:
+    """How many proxies each policy, route and gateway affects, and why it has no effect."""
+    kind, mesh, name = (request.query.get(each, "") for each in ("type", "mesh", "name"))
+    if kind and kind not in KINDS_WITH_STATUS:
+        raise bad_parameter(
+            "type", f"{kind[:60]!r} has no computed status; allowed: {', '.join(KINDS_WITH_STATUS)}"
+        )
+    view = await view_for(request, context)
+    meshes = [each.name for each in view.list("Mesh") if mesh in ("", each.name)]
+    resources = [
+        resource
+        for each in meshes
+        if may_see_proxies(request, context, each)
+        for listed in ([kind] if kind else KINDS_WITH_STATUS)
+        for resource in view.list(listed, each)
+        if name in ("", resource.name) and may_see(request, context, KINDS[listed], resource.key)
+    ]
+    statuses = Statuses(view, "" if context.config.mode == "global" else context.config.multizone.zone.name)
+    async with context.state(asyncio.Lock):  # more threads would only compete with the event loop
+        items = await asyncio.to_thread(lambda: [statuses.status(each) for each in resources])
+    return StatusList(len(items), items)

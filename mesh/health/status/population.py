@@ -1,0 +1,176 @@
+"""The proxies of a mesh, in groups that no policy can tell apart, and the destinations that each group calls.
+
+Groups are formed while they are read. So finding one proxy at which a policy has an effect is cheap in any mesh.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Iterable, Iterator
+from functools import cached_property
+from itertools import tee
+
+import msgspec
+
+from mesh.admission.labels import PROXY_TYPE
+from mesh.documents.plain_values import plain
+from mesh.indexes import ANY_PROXY, target_term
+from mesh.kinds.mesh import MESH
+from mesh.policy.matching.destination import Destination, may_be_tag, resolve_backend, resolve_outbound
+from mesh.policy.matching.proxy import item_of, proxy_in
+from mesh.policy.matching.targetref import Selection, consider
+from mesh.policy.values import Item, TargetRef, elements
+from mesh.proxies.selection import is_redirected
+from mesh.reader import Reader
+from mesh.registry import ROUTE_KINDS
+from mesh.resource import DISPLAY_NAME, Resource
+
+Callee = str | tuple[str, str, str]
+"""A value of `kuma.io/service`, or the key of a MeshService or one of its siblings."""
+
+
+class Group:
+    """Proxies with equal labels, tags and outbounds. size: how many have been read so far."""
+
+    def __init__(self, reader: Reader, dataplane: Resource) -> None:
+        self._reader, self._dataplane = reader, dataplane
+        self._selections: dict[tuple[str, str, str], Selection] = {}
+        self.proxy = proxy_in(reader, dataplane)
+        self.is_transparent = is_redirected(reader, dataplane)
+        networking = dataplane.spec.networking
+        # The destinations of gateways and egresses are not in their Dataplanes.
+        self.is_forwarding = self.proxy.gateway == "BUILTIN" or bool(networking.listeners)
+        self.is_caller = self.is_transparent or self.is_forwarding or bool(networking.outbound)
+        self.size = 0
+
+    def selection(self, policy: Item) -> Selection:
+        """Return whether a policy selects these proxies, and which of their endpoints."""
+        if (known := self._selections.get(policy.meta.key)) is None:
+            known = self._selections[policy.meta.key] = consider(
+                self._reader, policy, self.proxy, shadow=True
+            )
+        return known
+
+    @cached_property
+    def terms(self) -> frozenset[tuple[str, str] | None]:
+        """The values of `target_term` that a policy for these proxies can have."""
+        proxy = self.proxy
+        tags = (proxy.meta.labels, proxy.gateway_tags, *(each.tags for each in proxy.endpoints))
+        pairs = (pair for each in tags for pair in each.items())
+        return frozenset({None, ANY_PROXY, (DISPLAY_NAME, proxy.meta.display_name), *pairs})
+
+    @cached_property
+    def outbounds(self) -> frozenset[Callee]:
+        """The destinations of the declared outbounds."""
+        destinations: set[Callee] = set()
+        for outbound in self._dataplane.spec.networking.outbound:
+            if outbound.backend_ref is not None:
+                destinations.update(
+                    resolve_outbound(self._reader, self.proxy.meta, plain(outbound.backend_ref))[:1]
+                )
+            elif outbound.service:
+                destinations.add(outbound.service)
+        return frozenset(destinations)
+
+
+class Population:
+    """The proxies of one mesh in one view."""
+
+    def __init__(self, reader: Reader, mesh: str) -> None:
+        self.reader, self.mesh = reader, mesh
+        resource = MESH.get(reader, "", mesh)
+        self._has_tag_hosts = resource is None or resource.spec.mesh_services_mode != "Exclusive"
+        self._groups: dict[object, Iterator[Group]] = {}
+
+    def candidates(self, policy: Resource) -> Iterator[Group]:
+        """Yield the groups that a policy may select. Their sizes are final when the iterator is exhausted."""
+        term = target_term(policy)
+        by_label = term is not None and policy.spec.target_ref.kind == "Dataplane"
+        key = None if term in (None, ANY_PROXY) else (by_label, term)
+        if key not in self._groups:
+            self._groups[key] = tee(self._grouped(self._dataplanes(term, by_label)), 1)[0]
+        return copy.copy(self._groups[key])
+
+    def calls(self, group: Group, destination: Callee | None) -> bool:
+        """Return whether a group may have a listener or cluster for a destination; for None, for any destination."""
+        if destination is None or not group.is_caller:
+            return group.is_caller
+        if group.is_forwarding or (group.is_transparent and self.is_usual(destination)):
+            return True
+        return destination in group.outbounds or destination in self._backends
+
+    def is_usual(self, destination: Callee | None) -> bool:
+        """Return whether transparent proxies of this mesh address a destination in that way."""
+        return self._has_tag_hosts or not isinstance(destination, str)
+
+    @cached_property
+    def _backends(self) -> set[Callee]:
+        """The destinations of all routes. Any caller may be routed to them."""
+        destinations: set[Callee] = set()
+        for route in (item_of(each) for kind in ROUTE_KINDS for each in self.reader.list(kind, self.mesh)):
+            for _, ref in backend_refs(route):
+                if ref["kind"] == "MeshServiceSubset" or may_be_tag(ref):
+                    destinations.add(ref.get("name") or "")
+                if ref["kind"] != "MeshServiceSubset":
+                    destinations.update(each.meta.key for each in backends_of(self.reader, route, ref))
+        return destinations
+
+    def _dataplanes(self, term: tuple[str, str] | None, by_label: bool) -> Iterable[Resource]:
+        reader, mesh = self.reader, self.mesh
+        if term is None or term == ANY_PROXY:
+            return reader.list("Dataplane", mesh)
+        if by_label:
+            keys = reader.lookup("by_label", "Dataplane", mesh, *term)
+        else:  # the listeners of gateways have tags, too
+            gateways = reader.lookup("by_label", "Dataplane", mesh, PROXY_TYPE, "gateway")
+            keys = tuple(dict.fromkeys((*reader.lookup("dataplane_by_tag", mesh, *term), *gateways)))
+        return (each for key in keys if (each := reader.get(*key)) is not None)
+
+    def _grouped(self, dataplanes: Iterable[Resource]) -> Iterator[Group]:
+        groups: dict[bytes, Group] = {}
+        for dataplane in dataplanes:
+            if (group := groups.get(shape := shape_of(self.reader, dataplane))) is None:
+                group = groups[shape] = Group(self.reader, dataplane)
+            group.size += 1
+            if group.size == 1:
+                yield group
+
+
+def shape_of(reader: Reader, dataplane: Resource) -> bytes:
+    """Return all facts of a Dataplane on which statuses depend. Its name counts only if something selects it."""
+    networking, name = dataplane.spec.networking, dataplane.display_name
+    return msgspec.msgpack.encode(
+        (
+            name if reader.lookup("by_selected", dataplane.mesh, DISPLAY_NAME, name) else "",
+            [pair for pair in dataplane.labels.items() if pair[0] != DISPLAY_NAME],
+            [(each.port, each.name, each.tags, each.state == "Ignored") for each in networking.inbound],
+            [(each.port, each.name) for each in networking.listeners],
+            [(each.tags, each.backend_ref) for each in networking.outbound],
+            networking.gateway,
+            is_redirected(reader, dataplane),
+        )
+    )
+
+
+# --- the backends of routes ----------------------------------------------------------------------
+
+
+def backend_refs(route: Item) -> Iterator[tuple[str, TargetRef]]:
+    """Yield (path, reference) of each backend and mirror of a route that gets traffic."""
+    for at, entry in enumerate(elements(route, "to")):
+        for number, rule in enumerate(entry.get("rules") or ()):
+            path, config = f"spec.to[{at}].rules[{number}].default", rule.get("default") or {}
+            for position, ref in enumerate(config.get("backendRefs") or ()):
+                if ref.get("weight", 1):
+                    yield f"{path}.backendRefs[{position}]", ref
+            for position, each in enumerate(config.get("filters") or ()):
+                if mirror := each.get("requestMirror"):
+                    yield f"{path}.filters[{position}].requestMirror.backendRef", mirror["backendRef"]
+
+
+def backends_of(reader: Reader, route: Item, ref: TargetRef) -> list[Destination]:
+    """Return the resources to which a backendRef leads from any zone, whatever its port."""
+    keys = reader.lookup("by_display_name", ref["kind"], route.meta.mesh, ref.get("name") or "")
+    zones = {each.zone for key in keys if (each := reader.get(*key)) is not None} or {""}
+    whole = {**ref, "sectionName": ""}
+    return [each for zone in sorted(zones) for each in resolve_backend(reader, route.meta, whole, zone)]
