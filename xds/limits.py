@@ -169,3 +169,5 @@ LOAD_UNWANTED_INTERVAL_S = 3600.0
 # A report of statistics: 700 bytes per histogram, 200 per counter. Series beyond the limit are counted as capped.
 STAT_REPORT_BYTES_MAX = 4 << 20
 STAT_SERIES_MAX = 2_000
+# Beyond this the report is refused: more than the caps of Envoy allow, and a gauge for each cluster.
+STAT_NAMES_MAX = 50_000

@@ -61,3 +61,8 @@ Snapshot = Mapping[str, Mapping[str, Encoded]]
 
 STAT_SCOPE = "raftmesh"
 """The prefix of the statistics that count traffic (xds/envoy/messages/traffic_stats.py)."""
+LATENCY_BOUNDS_MS = (
+    0.5, 1, 2, 3, 5, 7.5, 10, 15, 20, 30, 50, 75, 100, 150, 200, 300, 500, 750, 1_000, 1_500, 2_000, 3_000, 5_000,
+    10_000, 15_000, 30_000, 60_000,
+)  # fmt: skip
+"""The buckets of their histograms. Running proxies have these in their bootstrap, so they cannot change."""

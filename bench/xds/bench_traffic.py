@@ -1,8 +1,8 @@
-"""What the load reports of 2,000 proxies cost three replicas: CPU time and memory, with and without them.
+"""What counting all traffic costs: three replicas with 2,000 proxies, and Envoy for each request.
 
-The replicas are real, with TLS and tokens. The proxies are gRPC clients, each with its own connection, that report when
-they are told to: 50 busy clusters, and a node as large as Envoy's. Before that, each only has a health stream.
-It reports on that connection, as Envoy does (tests/integration/process/test_service_health.py).
+The replicas are real, with TLS and tokens. The proxies are gRPC clients, each with a connection and a health stream.
+Each calls 20 services and is called by 20. In the outage no application accepts connections, and each request is tried
+at all instances of its service. Envoy's part is in traffic_envoy.py.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ import contextlib
 import random
 import resource
 import time
-import tracemalloc
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -21,76 +21,80 @@ import grpc
 import uvloop
 
 from bench.harness import Report, cpu_s, scratch_directory
+from bench.xds import traffic_reports as reports
+from bench.xds.traffic_envoy import measure_envoy
 from chaos.tagged_demo import Cluster
-from cp.observability.traffic.counting.counts import Counts, Sample
-from cp.observability.traffic.limits import STEP_S, STEPS
+from cp.observability.traffic.limits import INTERVAL_S
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Replica
 from raftmesh.demo.scenario import until
-from xds.limits import KEEPALIVE_INTERVAL_S
-from xds.proto import msg, parse, serialize
-from xds.server.ads_server import HEALTH_METHOD, HEALTH_SERVICE, LOAD_METHOD, LOAD_SERVICE
-from xds.server.load_reports import REQUEST, RESPONSE
+from xds.proto import msg, serialize
+from xds.server import stat_reports
+from xds.server.ads_server import HEALTH_METHOD, HEALTH_SERVICE
+from xds.server.stat_reports import INTERVAL_HEADER, METHOD, NODE_HEADER
 
-PROXIES, PER_SERVICE, CALLED = 2000, 10, 50
-CORE_PERCENT_MAX, MEMORY_MB_MAX = 6.0, 20.0
+PROXIES, PER_SERVICE, CALLED, REQUESTS = 2000, 5, 20, 150
+CORES_MAX = 0.15
 BATCH = 100
-# 61 kB, as in findings/envoy-load-reports-repeat-the-node.sh.
-EXTENSIONS = [{"name": "n" * 35, "category": "c" * 20, "type_urls": ["t" * 55]}] * 516
 HEALTH_REQUEST = "envoy.service.health.v3.HealthCheckRequestOrEndpointHealthResponse"
 
 
 class Proxy:
+    """report: what it sends in each interval, if anything."""
+
     def __init__(self, number: int, services: int, cluster: Cluster, token: str) -> None:
-        self.reports = 0
+        self.report = b""
         self._number, self._services = number, services
-        self._node = {"id": f"default.p{number}", "extensions": EXTENSIONS}
         self._headers = (("authorization", token),)
         self.channel: Any = grpc.aio.secure_channel(
             cluster.replicas[number % 3].cp.removeprefix("https://"),
             grpc.ssl_channel_credentials(cluster.ca_path.read_bytes()),
             (("grpc.use_local_subchannel_pool", 1), ("grpc.enable_retries", 0), ("grpc.http2.bdp_probe", 0)),
         )
-        self._health = self._call(HEALTH_SERVICE, HEALTH_METHOD)
+        self._health = self._open(f"/{HEALTH_SERVICE}/{HEALTH_METHOD}")(metadata=self._headers)
+
+    def _open(self, method: str) -> Any:
+        return self.channel.stream_stream(method)
 
     async def connect(self) -> None:
-        await self._health.write(serialize(msg(HEALTH_REQUEST)(health_check_request={"node": self._node})))
+        node = {"id": f"default.p{self._number}"}
+        await self._health.write(serialize(msg(HEALTH_REQUEST)(health_check_request={"node": node})))
 
-    async def report(self, delay_s: float) -> None:
-        await asyncio.sleep(delay_s)
-        call = self._call(LOAD_SERVICE, LOAD_METHOD)
-        node = serialize(msg(REQUEST)(node=self._node))
-        await call.write(node)
-        response = await call.read()
-        reading = asyncio.ensure_future(call.read())
+    async def keep_reporting(self, interval_s: float) -> None:
+        named = ((NODE_HEADER, f"default.p{self._number}"), (INTERVAL_HEADER, str(interval_s)))
+        export, due = self.channel.unary_unary(METHOD), time.monotonic() + random.uniform(0, interval_s)
         while True:
-            interval = parse(msg(RESPONSE), response).load_reporting_interval
-            counts = self._counts(interval)
-            while not (await asyncio.wait([reading], timeout=interval.seconds + interval.nanos / 1e9))[0]:
-                await call.write(node + counts)
-                self.reports += 1
-            response, reading = reading.result(), asyncio.ensure_future(call.read())
+            await asyncio.sleep(due - time.monotonic())
+            await export(self.report, metadata=(*self._headers, *named))
+            due += interval_s
 
-    def _counts(self, interval: Any) -> bytes:
-        counts = {"total_issued_requests": 100, "total_successful_requests": 99, "total_error_requests": 1}
-        stats = {
-            "upstream_locality_stats": [counts | {"total_requests_in_progress": 1}],
-            "load_report_interval": interval,
-        }
-        called = {(self._number // PER_SERVICE + step) % self._services for step in range(CALLED)}
-        return serialize(
-            msg(REQUEST)(cluster_stats=[{"cluster_name": f"s{each}", **stats} for each in called])
-        )
 
-    def _call(self, service: str, method: str) -> Any:
-        return self.channel.stream_stream(f"/{service}/{method}")(metadata=self._headers)
+def simulated_report(number: int, services: int, *, is_outage: bool) -> stat_reports.Report:
+    """Return what a proxy sends in one interval."""
+    own, parts = number // PER_SERVICE, []
+    for step in range(1, CALLED + 1):
+        called, peer = (own + step) % services, f"spiffe://default/s{(own - step) % services}"
+        inbound = partial(reports.received, 80, peer=peer, ms=3.0 if step == 1 else None)
+        parts.append(reports.still_open(f"s{called}", 1))
+        if is_outage:
+            addresses = (f"{_address(called * PER_SERVICE + each)}:80" for each in range(PER_SERVICE))
+            parts += [reports.attempted(f"s{called}", each, REQUESTS) for each in addresses]
+            parts.append(reports.sent(f"s{called}", REQUESTS, status=503, flags="URX", attempts=PER_SERVICE))
+            parts.append(inbound(PER_SERVICE * REQUESTS, status=503, flags="UF", details=reports.REFUSED))
+        else:
+            parts += [reports.sent(f"s{called}", REQUESTS), inbound(REQUESTS)]
+    return reports.report_of(*parts)
+
+
+def _address(number: int) -> str:
+    return f"10.0.{number // 250}.{number % 250 + 1}"
 
 
 def _put(number: int) -> dict[str, Any]:
     tags = {"kuma.io/service": f"s{number // PER_SERVICE}", "kuma.io/protocol": "http"}
     networking = {
-        "address": f"10.0.{number // 250}.{number % 250 + 1}",
+        "address": _address(number),
         "inbound": [{"port": 80, "tags": tags}],
     }
     return {
@@ -118,57 +122,44 @@ def _cpu_s(cluster: Cluster) -> float:
     return sum(cpu_s(pid) for each in cluster.replicas for pid in _pids(each))
 
 
-async def _core_percent(cluster: Cluster, seconds: float) -> float:
+async def _cores(cluster: Cluster, seconds: float) -> float:
     before, started = _cpu_s(cluster), time.monotonic()
     await asyncio.sleep(seconds)
-    return 100 * (_cpu_s(cluster) - before) / (time.monotonic() - started)
-
-
-def _hour_mb(edges: int) -> float:
-    """The memory of an hour of counts with errors, which a short run does not fill."""
-    tracemalloc.start()
-    counts = Counts()
-    counts.add(Sample(0, STEPS * STEP_S, [0], ([1], [1], (), (), ())), edges)
-    size, _ = tracemalloc.get_traced_memory()
-    tracemalloc.stop()
-    return size / 1e6
+    return (_cpu_s(cluster) - before) / (time.monotonic() - started)
 
 
 async def _measure(report: Report, cluster: Cluster, api: Api, proxies: Sequence[Proxy]) -> None:
-    async def have_settled() -> bool:
-        return all(each.reports >= 2 for each in proxies)
-
-    seconds = 3 if report.quick else 33  # half the interval of 2,000 proxies
-    await asyncio.sleep(seconds / 2)  # for the work that follows the new Dataplanes
-    idle = await _core_percent(cluster, min(seconds, KEEPALIVE_INTERVAL_S))
-    without_mb = _memory_mb(cluster)
-    async with asyncio.TaskGroup() as group:
-        tasks = [group.create_task(each.report(random.uniform(0, 2 * seconds))) for each in proxies]
-        await until("all proxies report at their final interval", have_settled, 300)
-        await asyncio.sleep(seconds)
-        sent = sum(each.reports for each in proxies)
-        busy = await _core_percent(cluster, 2 * seconds)
-        sent = sum(each.reports for each in proxies) - sent
-        with_mb, before_s = _memory_mb(cluster), _cpu_s(cluster)
-        answer = await api.get(cluster.replicas[0].api, "/traffic")
-        query_s = _cpu_s(cluster) - before_s
-        for task in tasks:
-            task.cancel()
-    edges = len(answer["edges"])
-    report.note(f"{answer['proxies']} proxies, {edges} edges, {sent / 2 / seconds:.0f} reports/s")
-    for warning in answer["warnings"]:
-        report.note(warning)
-    report.figure("CPU of all replicas with reports", busy, "% of a core", idle, "that without")
-    report.figure("CPU for reports", busy - idle, "% of a core", CORE_PERCENT_MAX, "the budget")
-    report.figure("memory of a replica with reports", with_mb, "MB", without_mb, "that without")
-    report.figure(
-        "memory for reports, with an hour of counts",
-        with_mb - without_mb + _hour_mb(edges),
-        "MB",
-        MEMORY_MB_MAX,
-        "the budget",
-    )
-    report.figure("CPU of all replicas for GET /traffic", query_s * 1000, "ms")
+    interval_s, services = 2.0 if report.quick else INTERVAL_S, len(proxies) // PER_SERVICE
+    await asyncio.sleep(interval_s)  # for the work that follows the new Dataplanes
+    idle, without_mb = await _cores(cluster, 2 * interval_s), _memory_mb(cluster)
+    report.figure("CPU of all replicas without reports", idle, "cores")
+    for name, is_outage in (("normal traffic", False), ("a total outage", True)):
+        for number, proxy in enumerate(proxies):
+            proxy.report = reports.encode_report(simulated_report(number, services, is_outage=is_outage))
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(each.keep_reporting(interval_s)) for each in proxies]
+            first = await _cores(cluster, interval_s)
+            busy, before_s = await _cores(cluster, 2 * interval_s), _cpu_s(cluster)
+            started = time.monotonic()
+            answer = await api.get(cluster.replicas[0].api, f"/traffic?window={2 * interval_s:g}s")
+            query_s = _cpu_s(cluster) - before_s - busy * (time.monotonic() - started)
+            for task in tasks:
+                task.cancel()
+        failing = sum(
+            any(each["reason"] == "application-refused" for each in edge["failures"])
+            for edge in answer["edges"]
+        )
+        report.note(
+            f"{name}: {answer['proxies']} proxies, {len(answer['edges'])} edges, {failing} refused by applications"
+        )
+        for warning in answer["warnings"]:
+            report.note(warning)
+        report.figure(f"CPU for reports of {name}", busy - idle, "cores", CORES_MAX, "the budget")
+        report.figure(
+            f"CPU in the first interval of {name}, which has only new series", first - idle, "cores"
+        )
+        report.figure(f"CPU of all replicas for GET /traffic in {name}", query_s * 1000, "ms")
+        report.figure(f"memory of a replica for {name}", _memory_mb(cluster) - without_mb, "MB")
 
 
 async def _run(report: Report, directory: Path) -> None:
@@ -204,4 +195,5 @@ def run(report: Report) -> None:
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     with scratch_directory() as directory:
+        uvloop.run(measure_envoy(report, Path(directory)))
         uvloop.run(_run(report, Path(directory)))

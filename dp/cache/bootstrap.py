@@ -94,7 +94,11 @@ def point_at_relay(
         source["grpcServices"] = [service]
     for sink in report_sinks(edited):
         named = [{"key": key, "value": value} for key, value in report_headers(bootstrap).items()]
-        sink["grpcService"] = service | {"initialMetadata": [*service.get("initialMetadata", ()), *named]}
+        once = {"clusterName": service["envoyGrpc"]["clusterName"]}  # a retry could count a report twice
+        sink["grpcService"] = {
+            "envoyGrpc": once,
+            "initialMetadata": [*service.get("initialMetadata", ()), *named],
+        }
     return edited
 
 

@@ -25,6 +25,7 @@ OTHER_PORTS = (
     ("5678", "`POST /runner/report`", "the proxy's token, and the secret of the runner of its Envoy"),
     ("5678", "`POST /tokens/enrollment`", "a join token of proxies"),
     ("5678", "aggregated discovery (xDS), both protocols", "a dataplane or zone token, for the whole stream"),
+    ("5678", "reports of traffic (OTLP)", "the token of the proxy that the call names"),
     ("5678", "load reports (LRS)", "a dataplane token, for the whole stream"),
     ("5678", "health discovery (HDS)", "a dataplane or zone token, for the whole stream"),
     (

@@ -14,7 +14,7 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from google.protobuf.message import DecodeError
 
 from xds.config_source import NodeInfo, StreamRefused
-from xds.limits import STAT_REPORT_BYTES_MAX
+from xds.limits import STAT_NAMES_MAX, STAT_REPORT_BYTES_MAX
 from xds.server.grpc_call import Call
 from xds.server.health import NO_REQUEST
 from xds.types import STAT_SCOPE
@@ -92,7 +92,11 @@ def decode_report(data: bytes) -> Report:
         merged = _request().FromString(data).resource.scope.metrics
     except DecodeError as error:
         raise ValueError(str(error)) from None
-    counters, histograms, gauges = [], [], []
+    if len(merged.name) > STAT_NAMES_MAX:
+        raise ValueError(f"it has more than {STAT_NAMES_MAX} statistics")
+    counters: list[bytes] = []
+    histograms: list[bytes] = []
+    gauges: list[bytes] = []
     for name in merged.name[:]:
         (histograms if name.startswith(_HISTOGRAM) else counters if name.startswith(_OWN) else gauges).append(
             name

@@ -11,6 +11,7 @@ import msgspec
 
 from cp.observability.traffic.failures import Failure
 from mesh.documents.json_form import rfc3339
+from xds.types import LATENCY_BOUNDS_MS as LATENCY_BOUNDS_MS
 
 TAGGED = "Service"
 """The kind of a destination that is known by its `kuma.io/service` tag."""
@@ -22,12 +23,6 @@ UNROUTED = "Unrouted"
 """The kind of the destination of requests that match no route of a gateway."""
 ZONE_PROXIES = ("ZoneIngress", "ZoneEgress")
 """The kinds of the sources that pass the calls of others on."""
-
-LATENCY_BOUNDS_MS = (
-    0.5, 1, 2, 3, 5, 7.5, 10, 15, 20, 30, 50, 75, 100, 150, 200, 300, 500, 750, 1_000, 1_500, 2_000, 3_000, 5_000,
-    10_000, 15_000, 30_000, 60_000,
-)  # fmt: skip
-"""Running proxies have these in their bootstrap, so they cannot change."""
 
 Span = tuple[float, float]
 
@@ -53,7 +48,7 @@ class Target(NamedTuple):
 
     def addressed(self) -> Target:
         """Return the destination as callers know it: only a MeshService belongs to one zone."""
-        return self._replace(zone=self.zone if self.kind == "MeshService" else "", protocol="")
+        return Target(*self[:5], self.zone if self.kind == "MeshService" else "", "")
 
     def __str__(self) -> str:
         name = f"{self.name}.{self.namespace}" if self.namespace else self.name
@@ -247,6 +242,10 @@ class Query(msgspec.Struct, frozen=True):
     at: float | None = None
     series: tuple[Edge, ...] = ()
     first_step: int = 0
+
+    def is_of_service(self, source: Source, target: Target) -> bool:
+        """Return whether an edge has the service at one of its ends; True if the query names none."""
+        return self.service in ("", source.name, target.name)
 
 
 class Part(msgspec.Struct):

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
 from typing import NamedTuple, Protocol
 
 from cp.observability.traffic.edges import INBOUND, ZONE_PROXIES, Edge, Shares, Target, Values, added_up
@@ -21,6 +22,8 @@ _HANDSHAKES = (
 )  # fmt: skip
 # Requests that had not ended at the other end when it reported, or ended there because the caller gave up.
 _NO_CAUSE = (Reason.CANCELLED, Reason.UNKNOWN)
+_ROUNDING = 1e-9
+_KEPT = 10_000  # many callers have the same failures
 
 
 class Zone(Protocol):
@@ -105,7 +108,7 @@ def _use_attempts(values: Values, *, has_retries: bool) -> None:
             like = by_reason.get(Reason.UNKNOWN, [])
             like = [each for each in like if not each[0].status]
         like = [each for each in like if failure.version in ("", each[0].version)]
-        placed = [(failure._replace(**_place(attempt)), share) for attempt, share in _spread(rate, like)]
+        placed = [(_placed(failure, attempt), share) for attempt, share in _spread(rate, like)]
         failures += placed or [(failure, rate)]
     values.failures = added_up(failures)
     if has_retries and values.retried_rate:
@@ -115,13 +118,11 @@ def _use_attempts(values: Values, *, has_retries: bool) -> None:
         values.retried = added_up(values.retried)
 
 
-def _place(failure: Failure) -> dict[str, str]:
-    return {
-        "instance": failure.instance,
-        "address": failure.address,
-        "version": failure.version,
-        "via": failure.via,
-    }
+@lru_cache(maxsize=_KEPT)
+def _placed(failure: Failure, attempt: Failure) -> Failure:
+    return failure._replace(
+        instance=attempt.instance, address=attempt.address, version=attempt.version, via=attempt.via
+    )
 
 
 def _spread(rate: float, shares: Shares) -> Shares:
@@ -150,7 +151,9 @@ class _Join:
         hidden = self._closed(values) if is_tcp else self._rejected(values)
         values.failures = added_up([*failures, *hidden])
         if hidden:
-            values.error_rate = min(values.error_rate + sum(rate for _, rate in hidden), values.rate)
+            values.error_rate = values.error_rate + sum(rate for _, rate in hidden)
+            if values.error_rate > (1 - _ROUNDING) * values.rate:
+                values.error_rate = values.rate
             newest = max((end.values for end in self._ends), key=lambda each: each.last_error)
             values.last_error = max(values.last_error, min(newest.last_error, values.last_seen))
             if not values.errors_since:
@@ -203,7 +206,7 @@ class _Join:
 
     def _closed(self, values: Values) -> Shares:
         """The connections that the other end closed because of a failure, which looks like any end to the caller."""
-        fine, closed = max(values.rate - values.error_rate, 0.0), []
+        closed = []
         everybody = sum(end.values.rate for end in self._ends)
         own = sum(
             end.values.callers[each].rate
@@ -214,11 +217,12 @@ class _Join:
         for cause, rate in self._causes:
             if not cause.status:  # the share of the connections that the other end has seen
                 seen = own if cause.peer in self._identities else 0.0 if cause.peer else everybody
-                closed.append((cause, fine * rate / seen if seen else rate))
-        total = sum(rate for _, rate in closed)
-        return [] if not fine else closed if total <= fine else _spread(fine, closed)
+                closed.append((cause, values.rate * rate / seen if seen else rate))
+        unnoticed = min(sum(rate for _, rate in closed), values.rate) - values.error_rate
+        return _spread(unnoticed, closed) if unnoticed > _ROUNDING * values.rate else []
 
 
+@lru_cache(maxsize=_KEPT)
 def _combined(failure: Failure, cause: Failure) -> Failure:
     """A cause with what only the caller knows: its own status, and the instance that it dialled."""
     instance = cause.instance or ("" if failure.via else failure.instance)

@@ -35,7 +35,7 @@ REPORTS_PER_S_MAX, REPORTS_AT_ONCE = 2.0, 10
 WORK_PER_S, WORK_AT_ONCE, WORK_OF_NEW_NAME = 400, 8_000, 4
 STAT_NAME_BYTES_MAX = 4_000
 # For how long the series of a proxy's names are cached, and a proxy is remembered after its last report.
-SERIES_CACHED_S = 600.0
+SERIES_CACHED_S = 1_800.0
 REPORTER_KEPT_S = 600.0
 
 # Load reports lack the first interval of a cluster, so the first intervals of a stream are short.

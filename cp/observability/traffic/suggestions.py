@@ -14,6 +14,8 @@ from cp.observability.traffic.edges import TAGGED, Source, Target
 from cp.observability.traffic.reachability import Reachability
 from cp.observability.traffic.summary import Summary
 from mesh.documents.json_form import plain
+from mesh.kinds.base import required
+from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.naming import fnv1a64, service_id
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, SERVICE_TAG, WORKLOAD, ZONE_TAG, Resource
@@ -168,12 +170,34 @@ def _selector(server: Server, view: View) -> tuple[str, Json]:
     """The name and the targetRef of the policy for an inbound, which also selects later proxies of its service."""
     facts, dataplane = server.inbound.facts, view.get(*server.key)
     assert dataplane is not None, "the paths are those of this view"
+    if facts.service and (labels := _labels_of(dataplane, facts.service, view)):
+        is_only = len(required(dataplane.spec.networking).inbound) == 1
+        name = facts.service if is_only else f"{facts.service}.{facts.section}"
+        return _name(name), {"kind": "Dataplane", "labels": labels} | (
+            {} if is_only else {"sectionName": facts.section}
+        )
     if facts.service:
         return _name(facts.service), {"kind": "MeshSubset", "tags": {SERVICE_TAG: facts.service}}
     workload = dataplane.labels.get(WORKLOAD)
     which: Json = {"labels": {WORKLOAD: workload}} if workload else {"name": dataplane.name}
     name = _name(f"{workload or dataplane.name}.{facts.section}")
     return name, {"kind": "Dataplane", **which, "sectionName": facts.section}
+
+
+def _labels_of(dataplane: Resource[Dataplane], service: str, view: View) -> dict[str, str]:
+    """In a mesh of MeshServices, a label that exactly the proxies of a service have, with equally many inbounds."""
+    mesh = MESH.get(view, "", dataplane.mesh)
+    if mesh is None or mesh.spec.mesh_services_mode != "Exclusive":
+        return {}
+    proxies = view.lookup("dataplane_by_service", dataplane.mesh, service)
+    if len({len(required(view.get(*key)).spec.networking.inbound) for key in proxies}) > 1:
+        return {}
+    # Other labels, such as a version or a host, may differ for the next instance.
+    for label in (WORKLOAD, "app", "app.kubernetes.io/name", "service"):
+        value = dataplane.labels.get(label, "")
+        if value and set(view.lookup("by_label", "Dataplane", dataplane.mesh, label, value)) == set(proxies):
+            return {label: value}
+    return {}
 
 
 def _name(service: str) -> str:

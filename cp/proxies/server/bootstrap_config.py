@@ -18,11 +18,10 @@ from typing import Any
 
 import yaml
 
-from cp.observability.traffic.edges import LATENCY_BOUNDS_MS
 from dp.envoy.reconnection import add_retry_policy
 from dp.envoy.stats_tags import FASTER
 from xds.server.stat_reports import INTERVAL_HEADER, NODE_HEADER, TYPE_HEADER
-from xds.types import STAT_SCOPE
+from xds.types import LATENCY_BOUNDS_MS, STAT_SCOPE
 
 TYPE = "type.googleapis.com/envoy."
 DELTA_FEATURE = "feature-delta-grpc"

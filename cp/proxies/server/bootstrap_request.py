@@ -81,12 +81,12 @@ class BootstrapRequest(_Camel):
     @property
     def release(self) -> tuple[int, int]:
         """The release of Kuma's runner, such as (2, 14); (0, 0) if it is unknown."""
-        return _release(self.version and self.version.kuma_dp)
+        return _release((self.version or _Version()).kuma_dp)
 
     @property
     def envoy(self) -> tuple[int, int]:
         """The release of its Envoy, such as (1, 40); (0, 0) if it is unknown."""
-        return _release(self.version and self.version.envoy)
+        return _release((self.version or _Version()).envoy)
 
 
 def _release(reported: dict[str, Any] | None) -> tuple[int, int]:

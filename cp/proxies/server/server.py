@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import socket
 from pathlib import Path
+from typing import Protocol
 
 from aiohttp import web
 
 from cp.auth.token_watch import TokenWatch
 from cp.net.listener import DpServer
-from cp.observability.traffic.counting.collector import Collector, report_interval_s
 from cp.pki.certificates.server_tls import server_context, server_files, trust_anchors
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.lifecycle.health_checks import HealthChecks
@@ -30,14 +30,21 @@ from cp.runtime.provenance import wall_time
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.catch_up import CatchUp
 from cp.runtime.view.live import LiveView
-from mesh.features import Feature
 from mesh.resource import Resource
 from raftstore.port import Store
 from xds.envoy.proxies.mesh_sources import MeshSources
 from xds.limits import FIRST_REQUEST_TIMEOUT_S
 from xds.server import stat_reports
 from xds.server.ads_server import AdsServer
+from xds.server.load_reports import LoadSink
 from xds.server.stream_admission import Admission, RateLimiter
+
+
+class TrafficSink(stat_reports.StatSink, LoadSink, Protocol):
+    """Receives both kinds of reports."""
+
+    def stats_interval_s(self) -> float:
+        """Return how often a proxy that starts now sends statistics; 0 while it must send load reports."""
 
 
 class Proxies:
@@ -54,7 +61,7 @@ class Proxies:
         instance: str,
         number: int,
         issued: CertificateOf,
-        traffic: Collector | None = None,
+        traffic: TrafficSink | None = None,
     ) -> None:
         self._config, self._store, self._live, self._connections = config, store, live, connections
         self._renewal = TokenRenewal(store, live, config, live.clock.now)
@@ -97,6 +104,7 @@ class Proxies:
             streams_per_token=streams.per_token,
             watch_token=self._tokens.watching,
         )
+        self._stats_interval_s = traffic.stats_interval_s if traffic is not None else lambda: 0.0
         reports = stat_reports.StatReports(self._admission.admit_call, traffic, FIRST_REQUEST_TIMEOUT_S)
         self._ads = AdsServer(
             source,
@@ -186,10 +194,6 @@ class Proxies:
             await self._health.stop()
         if self._server is not None:
             await self._server.stop(self._config.dp_server.graceful_shutdown_timeout)
-
-    def _stats_interval_s(self) -> float:
-        view = self._live.view
-        return report_interval_s(self._config, view) if Feature.TRAFFIC_STATS.is_enabled(view) else 0.0
 
     def _find(self, kind: str, mesh: str, name: str) -> Resource | None:
         return self._live.view.get(kind, mesh, name)

@@ -8,7 +8,7 @@ selectors:
 dashboards:
   mesh:
     title: Mesh
-    description: From the load reports that the control plane collects; needs no MeshMetric.
+    description: From the reports that the control plane collects; needs no MeshMetric.
     variables:
       mesh: mesh_dataplanes{CP}
     problems:

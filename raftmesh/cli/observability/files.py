@@ -13,7 +13,7 @@ import yaml
 from raftmesh.cli.observability.grafana import DATASOURCE_UID, Json, dashboards
 
 SCRAPE_INTERVAL = "15s"
-# Grafana computes rates over four times this. Traffic counters only move with each load report, every 30 s.
+# Grafana computes rates over four times this. Traffic counters only move with each report, every 15 s.
 DATA_INTERVAL = "30s"
 
 

@@ -110,7 +110,7 @@ VIEWS = {
     "policies": "Dataplane catalog",
     "resources": "HostnameGenerator",
     "cluster": "3 of 3 voters",
-    "settings?changed=traffic": "traffic.latencytruefalse",
+    "settings?changed=traffic": "traffic.reportInterval",
     "search?found=10.0.7": "billing-1",
 }
 

@@ -113,6 +113,7 @@ async def has_names(world: World, trial: Trial) -> None:
 async def has_metrics(world: World, trial: Trial) -> None:
     async def is_published() -> bool:
         _, text = await world.get(f"http://{trial.client.address}:{METRICS_PORT}/metrics")
+        assert "envoy_raftmesh_" not in text, "the statistics for the control plane are left out"
         return "app_orders_total" in text and "envoy_cluster_upstream_rq" in text
 
     await until(f"{trial.client.name} publishes metrics of Envoy and the application", is_published, STEP_S)

@@ -156,7 +156,8 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
         await found.answer("/meshes", lambda meshes: meshes["total"], replica=1)
         await found.cli("apply", "-f", "-", given=yaml.safe_dump_all(policies(ports["edge"])))
         for document in dataplanes(ports, list(free), served):
-            proxy = make_proxy(tmp_path, cluster, document, 0)
+            relayed = ("--cache-dir", str(tmp_path / "cache")) if document["name"] == "edge-1" else ()
+            proxy = make_proxy(tmp_path, cluster, document, 0, *relayed)
             stack.push_async_callback(proxy.process.kill)
             await proxy.start(await proxy.bound_token(api, cluster.replicas[1].api))
         yield found

@@ -78,11 +78,11 @@ def _of_requests(counting: Counting, side: str, name: str) -> tuple[Any, ...]:
     """`rq` and `timed` have the same fields. A request is in one of them; a histogram has a count, too."""
     fields = f"{_head(side, name)};{_OF_REQUEST};%RESPONSE_CODE_DETAILS%"
     if side == INBOUND:  # a histogram for each caller would double the size of a report
-        return (
-            _logger(
-                counting, {"counters": [_counter("rq", fields)], "histograms": [_histogram("time", name)]}
-            ),
-        )
+        untagged = {
+            "stat": {"name": f"time.k.{name}"},
+            "value_format": _LATENCY,
+        }  # a tag costs time in each request
+        return (_logger(counting, {"counters": [_counter("rq", fields)], "histograms": [untagged]}),)
     return (
         _logger(counting, {"histograms": [_histogram("timed", fields)]}),
         _logger(counting, {"counters": [_counter("rq", fields)]}, _status("LE", 0)),
@@ -116,7 +116,7 @@ def _of_connections(counting: Counting, side: str, name: str) -> tuple[Any, ...]
         return (closed,)
     address = "%DOWNSTREAM_LOCAL_ADDRESS%" if side == PASSTHROUGH else "%UPSTREAM_HOST%"
     fields = f"{side};{address};{_CLUSTER};{_ENDPOINT};;{_OF_CONNECTION};{_UPSTREAM_FAILURE}"
-    failed = {"response_flag_filter": {}}
+    failed: Draft = {"response_flag_filter": {}}
     return closed, _logger(counting, {"counters": [_counter("dial", fields)]}, failed, "failures")
 
 

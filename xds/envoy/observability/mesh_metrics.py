@@ -29,6 +29,8 @@ LISTENER_NAME, SOURCE = "kuma:metrics:prometheus", "kuma:metrics:hijacker"
 PORT, PATH = 5670, "/metrics"
 # What a regular expression may have in a query as it is; `&`, `#`, `%` and `+` would be read as something else.
 _PLAIN_IN_QUERY = "!$()*,./:=?@[\\]^{|}"
+# All statistics but those that count traffic, whose series come and go. RE2 has no negation.
+_NOT_OF_TRAFFIC = "filter=^([^r]|r[^a]|ra[^f])"
 
 
 class Scrape(NamedTuple):
@@ -67,7 +69,8 @@ def mesh_metric_items(
         return
     if scrape.mode == "providedTLS" and not all(client.metrics_certificate):
         return  # never plain text in place of TLS
-    query = f"?{scrape.query}" if scrape.query else ""
+    parts = [_NOT_OF_TRAFFIC] if client.counting and not scrape.query.startswith("filter=") else []
+    query = f"?{text}" if (text := "&".join(filter(None, [*parts, scrape.query]))) else ""
     listener = MetricListener(
         LISTENER_NAME,
         facts.address,

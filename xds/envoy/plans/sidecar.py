@@ -321,7 +321,12 @@ def _telemetry(
         yield dns_item(names, client)
         names = None
     published = dynamic_config.metric_document(
-        proxy, facts, client.work_dir, unified=client.unified, piped=pipes
+        proxy,
+        facts,
+        client.work_dir,
+        unified=client.unified,
+        piped=pipes,
+        counts_traffic=bool(client.counting),
     )
     otel = otel_pipes.otel_document(client, pipes, proxy, log_clusters)
     if published or otel or names is not None:

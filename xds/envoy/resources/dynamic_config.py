@@ -27,7 +27,7 @@ from xds.model.inputs.dataplanes import DataplaneFacts
 from xds.model.inputs.facts import Pairs
 from xds.model.inputs.names import Names, addresses_by_name
 from xds.model.inputs.policy_config import KindConfigs, config_of
-from xds.types import LISTENER, Encoded
+from xds.types import LISTENER, STAT_SCOPE, Encoded
 
 DNS_TTL_S = 30
 NAME = "_kuma:dynamicconfig"
@@ -125,18 +125,25 @@ def metric_document(
     *,
     unified: bool = False,
     piped: Container[str] = (),
+    counts_traffic: bool = False,
 ) -> str:
     """Return the metrics of Envoy and of applications that the runner exposes, and their recipients; "" without a
-    MeshMetric. piped: endpoints in the document `/otel`."""
+    MeshMetric. piped: endpoints in the document `/otel`. counts_traffic: Envoy has statistics for the control plane,
+    which are left out."""
     config = config_of(meshmetric.KIND, proxy)
     if config is None or not config.backends:
         return ""
     # A zone proxy has no application beside it.
     applications = [] if facts.is_zone_proxy else config.applications or ()
+    sidecar = None if config.sidecar is None else _sidecar(config.sidecar)
+    if counts_traffic:
+        sidecar = sidecar or {}
+        own = {"type": "Prefix", "match": f"envoy_{STAT_SCOPE}_"}
+        sidecar.setdefault("profiles", {}).setdefault("exclude", []).append(own)
     metrics = {
         "applications": [_application(found) for found in applications] or None,
         "backends": list(_backends(config.backends, work_dir, piped)),
-        "sidecar": None if config.sidecar is None else _sidecar(config.sidecar),
+        "sidecar": sidecar,
         "extraLabels": extra_labels(facts, unified=unified),
     }
     return _text({"observability": {"metrics": metrics}})

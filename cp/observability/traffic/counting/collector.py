@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import random
+import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from functools import partial
+from functools import cache, partial
 from itertools import chain, islice
 
 from cp.observability.traffic import limits
@@ -16,6 +17,7 @@ from cp.observability.traffic.counting.table import Table
 from cp.observability.traffic.edges import (
     INBOUND,
     TAGGED,
+    UNROUTED,
     ZONE_PROXIES,
     Part,
     ProxyKey,
@@ -29,6 +31,7 @@ from cp.observability.traffic.edges import (
 from cp.observability.traffic.failures import Failure, Reason
 from cp.observability.traffic.names import Names, NamesCache, inbound_of, source_of, tagged_service
 from cp.runtime.settings.schema import Config
+from mesh.features import Feature
 from mesh.proxies.types import KIND_OF_TYPE, type_in
 from mesh.resource import SERVICE_TAG, Resource
 from mesh.view import View
@@ -41,12 +44,6 @@ from xds.server.stream_admission import Bucket
 _GAUGE_START, _GAUGE_END = "cluster.", ".upstream_rq_active"
 _SEEN, _SUCCEEDED = Outcome(counts=False), Outcome()
 _FAILED = Outcome(failure=Failure(Reason.UNKNOWN.value), shares=FAILURES)
-
-
-def report_interval_s(config: Config, view: View) -> float:
-    """Return how often a proxy that starts now reports."""
-    is_small = view.count("Dataplane") < limits.SMALL_ZONE_PROXIES
-    return config.traffic.report_interval or (limits.SMALL_ZONE_INTERVAL_S if is_small else limits.INTERVAL_S)
 
 
 class Reporter:
@@ -155,10 +152,20 @@ class Collector:
 
     # --- statistics ------------------------------------------------------------------------------
 
+    def stats_interval_s(self) -> float:
+        """Return how often a proxy that starts now reports; 0 while a replica may not know statistics."""
+        view = self._view()
+        if not Feature.TRAFFIC_STATS.is_enabled(view):
+            return 0.0
+        is_small = view.count("Dataplane") < limits.SMALL_ZONE_PROXIES
+        return self._config.traffic.report_interval or (
+            limits.SMALL_ZONE_INTERVAL_S if is_small else limits.INTERVAL_S
+        )
+
     def accepts(self, node: NodeInfo) -> bool:
         """Return False if a proxy reports too often."""
         reporter = self.reporters.get(_key_of(node))
-        return reporter is None or reporter.reports.take(max(self.clock(), reporter.spans[-1][1]))
+        return reporter is None or reporter.reports.take(time.monotonic())
 
     def receive(self, node: NodeInfo, interval_s: float, report: Report) -> None:
         """Count a report for the service that the proxy's stored resource names; without one it is dropped."""
@@ -168,7 +175,7 @@ class Collector:
         reporter, reader, start = begun
         reporter.detailed, reporter.active = True, []
         wanted = len(report.histograms) + len(report.counters)
-        room = int(min(STAT_SERIES_MAX, reporter.allowance))
+        room = max(int(min(STAT_SERIES_MAX, reporter.allowance)), 0)
         reporter.allowance -= min(wanted, room)
         timed = ((name, pack_histogram(sum_us, counts)) for name, sum_us, counts in report.histograms)
         counted = ((name, count) for name, count in report.counters if count <= COUNT_MAX)
@@ -200,7 +207,9 @@ class Collector:
         else:
             keys = reader.keys(name)
         series = self._series(reporter, keys or (), start)
-        if keys is not None and len(reporter.series) < 2 * STAT_SERIES_MAX:
+        # Not what may have a destination, or find room, the next time.
+        is_final = keys == [each.key for each in series if each.key.target.kind != UNROUTED]
+        if is_final and len(reporter.series) < 2 * STAT_SERIES_MAX:
             reporter.series[name] = series
         return series
 
@@ -272,7 +281,11 @@ class Collector:
             reporter.source = self.source_of(key)
         start, missing = reporter.cover(seconds, now)
         self.lost += missing
-        return reporter, Reader(proxy, self._zone, partial(self._target, proxy), self._names.host_name), start
+        return (
+            reporter,
+            Reader(proxy, reporter.source, self._zone, partial(self._target, proxy), self._names.host_name),
+            start,
+        )
 
     def _end(
         self, reporter: Reporter, start: float, series: list[Series], counts: list[int], *, is_capped: bool
@@ -296,7 +309,7 @@ class Collector:
         return gone if was_called or gone.name in declared else None
 
     def _of_cluster(self, reader: Reader, cluster: str, zone: str, outcome: Outcome) -> list[Key]:
-        proxy, source = reader.proxy, self.source_of(reader.proxy.key)
+        proxy, source = reader.proxy, reader.service
         target = None if source is None else inbound_of(proxy, source, cluster, self._zone)
         target = target or reader.target(proxy.mesh, cluster, zone)
         if target is not None and source is None and target.kind != "MeshExternalService":
@@ -350,7 +363,7 @@ class Collector:
     def _add_names(self, part: Part) -> None:
         """Add what the view knows, and the join needs: who has an address, who serves what, who has which identity."""
         view = self._view()
-        names = Names(view, self._zone)
+        placed = cache(partial(self._names.placed, Names(view, self._zone)))
         proxies: dict[Source | None, list[ProxyKey]] = {}
         for key, reporter in self.reporters.items():
             proxies.setdefault(reporter.source, []).append(key)
@@ -367,9 +380,7 @@ class Collector:
                     )
                 values.identities = identities[source]
             for each in (values, *values.versions.values()) if values.attempts else ():
-                each.attempts = [
-                    (self._names.placed(names, target, failure), rate) for failure, rate in each.attempts
-                ]
+                each.attempts = [(placed(target, failure), rate) for failure, rate in each.attempts]
 
 
 def _may_be_explained(target: Target, values: Values) -> bool:

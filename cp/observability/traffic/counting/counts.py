@@ -16,7 +16,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from cp.observability.traffic.counting.outcomes import FAILURES
+from cp.observability.traffic.counting.outcomes import ATTEMPTS, FAILURES
 from cp.observability.traffic.counting.series import Key
 from cp.observability.traffic.edges import LATENCY_BOUNDS_MS
 from cp.observability.traffic.limits import RECENT_S, STEP_S, STEPS
@@ -32,11 +32,12 @@ _WHOLE = 1 << 26  # the weight of a report that is wholly within a window
 class Series:
     """One object for each Key, so that it is hashed by its identity. row: of its edge in the table."""
 
-    __slots__ = ("__weakref__", "key", "row")
+    __slots__ = ("__weakref__", "failing", "key", "row")
 
     def __init__(self, key: Key, row: int) -> None:
         self.key = key
         self.row = row
+        self.failing = (row, key.outcome.shares) if key.outcome.shares in (FAILURES, ATTEMPTS) else None
 
 
 Sums = dict[Series, int]

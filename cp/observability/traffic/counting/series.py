@@ -8,19 +8,20 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from functools import lru_cache
 from typing import NamedTuple
 
 from cp.observability.traffic.counting import outcomes
 from cp.observability.traffic.counting.outcomes import ATTEMPTS, FAILURES, Logged, Outcome
 from cp.observability.traffic.edges import PASSTHROUGH, UNROUTED, Source, Target
 from cp.observability.traffic.failures import CALLER, DESTINATION, ZONE_PROXY, Failure, Reason
-from cp.observability.traffic.names import inbound_at, source_of, version_of
+from cp.observability.traffic.names import inbound_at, version_of
 from mesh.resource import Resource
 from xds.envoy.messages import traffic_stats as sides
 from xds.types import STAT_SCOPE
 
 _NAME = re.compile(rf"{STAT_SCOPE}\.(\w+)\.k\.(.*)", re.DOTALL)
-_FIELDS = 10
+_FIELDS = 6
 _ADDRESS = re.compile(r"[\w.-]{1,253}(:\d{1,5})?|\[[0-9a-f:.]{2,45}\]:\d{1,5}|[0-9a-f:.]{2,45}", re.ASCII)
 _IDENTITY = re.compile(r"spiffe://[!-~]{1,300}")
 _VERSION = re.compile(r"\w[\w.:/+-]{0,62}", re.ASCII)
@@ -60,11 +61,13 @@ class Key(NamedTuple):
 class Reader(NamedTuple):
     """Reads the names of one proxy.
 
+    service: as which it calls; None for a zone proxy.
     target: returns the destination of (mesh, cluster, zone of the endpoint); mesh is "" for a proxy of all meshes.
     host_name: returns the host name by which this proxy reaches a destination; "" if it has addresses for it.
     """
 
     proxy: Resource
+    service: Source | None
     zone: str
     target: Callable[[str, str, str], Target | None]
     host_name: Callable[[Resource, Target], str]
@@ -81,29 +84,27 @@ class Reader(NamedTuple):
             return self._sent(sides.OUTBOUND, "", fields[0], "", Outcome(counts=False), "http")
         if len(fields) < _FIELDS:
             return []
-        side, named, cluster, endpoint, peer = fields[:5]
-        logged = Logged.parse(*fields[5:])
-        outcome = _outcome(kind, side, logged, has_cluster=cluster != "-", is_named=bool(named))
+        side, named, cluster, endpoint, peer, logged = ("" if each == "-" else each for each in fields)
+        outcome = _outcome(kind, side, logged, has_cluster=bool(cluster), is_named=bool(named))
         if outcome is None:
             return []
         peer = _valid(_ADDRESS if kind == "reject" else _IDENTITY, peer)
         if side == sides.INBOUND:
             return self._inbound(named, outcome, peer, _valid(_ADDRESS, endpoint))
-        if outcome.failure is not None:
-            address = _valid(_ADDRESS, named) if outcome.shares == ATTEMPTS else ""
-            address, peer = (peer or address, "") if side == sides.PASSTHROUGH else (address, peer)
-            outcome = outcome._replace(failure=outcome.failure._replace(address=address, peer=peer))
+        address = ""
+        if outcome.shares == ATTEMPTS:
+            named, address = "", _valid(_ADDRESS, named)
+        elif side == sides.PASSTHROUGH:
+            address, peer = peer, ""
         protocol = "http" if kind in ("rq", "timed", "try") else "tcp"
-        return self._sent(
-            side, "" if outcome.shares == ATTEMPTS else named, cluster, endpoint, outcome, protocol
-        )
+        return self._sent(side, named, cluster, endpoint, outcome, protocol, (address, peer))
 
     def source(self, target: Target, *, passes_on: bool = False) -> Source:
         """Return the source of the proxy's calls to a destination. passes_on: they arrived at a zone listener."""
         kind = self.proxy.kind
         if kind == "Dataplane":
-            if not passes_on and (source := source_of(self.proxy)) is not None:
-                return source
+            if not passes_on and self.service is not None:
+                return self.service
             kinds = {each.type for each in self.proxy.spec.networking.listeners or ()}
             is_egress = "ZoneIngress" not in kinds or target.kind == "MeshExternalService"
             kind = "ZoneEgress" if is_egress else "ZoneIngress"
@@ -112,8 +113,16 @@ class Reader(NamedTuple):
         )
 
     def _sent(
-        self, side: str, named: str, cluster: str, endpoint: str, outcome: Outcome, protocol: str
+        self,
+        side: str,
+        named: str,
+        cluster: str,
+        endpoint: str,
+        outcome: Outcome,
+        protocol: str,
+        ends: tuple[str, str] = ("", ""),
     ) -> list[Key] | None:
+        """ends: the address and the peer of a failure."""
         mesh, failure, is_zone = self.proxy.mesh, outcome.failure, side == sides.ZONE
         if is_zone and self.proxy.kind == "Dataplane" and not self.proxy.spec.networking.listeners:
             return []
@@ -122,25 +131,29 @@ class Reader(NamedTuple):
         requested = self.target(mesh, named, "") if side == sides.OUTBOUND and named else None
         if side == sides.PASSTHROUGH:
             target: Target | None = Target(PASSTHROUGH, mesh, "passthrough")
-        elif cluster not in ("", "-"):
+        elif cluster:
             target = self.target(mesh, cluster, zone)
         else:
             target = None
         if target is None and failure is not None and outcome.counts:  # no failure is dropped
             target = requested or Target(UNROUTED, mesh, "unrouted")
-        elif target is None and cluster == "-" and outcome.counts:  # such as a redirect
+        elif target is None and not cluster and outcome.counts:  # such as a redirect
             target = requested
         if target is None:
             return None
         if failure is not None:
-            failure = failure._replace(version=version, seen_by=ZONE_PROXY if is_zone else CALLER)
+            failure = failure._replace(
+                address=ends[0], peer=ends[1], version=version, seen_by=ZONE_PROXY if is_zone else CALLER
+            )
             outcome = outcome._replace(failure=self._refined(failure, target))
-        is_rerouted = requested is not None and requested.addressed() != target.addressed()
+        is_rerouted = (
+            requested is not None and requested is not target and requested.addressed() != target.addressed()
+        )
         source = self.source(target, passes_on=is_zone)
         return [
             Key(
                 source,
-                target._replace(protocol=protocol),
+                target if target.protocol == protocol else target._replace(protocol=protocol),
                 outcome,
                 version,
                 None,
@@ -158,7 +171,7 @@ class Reader(NamedTuple):
 
     def _inbound(self, port: str, outcome: Outcome, peer: str | None, address: str) -> list[Key] | None:
         """Three series, whose numbers grow with the callers plus the instances, and not with their product."""
-        source = source_of(self.proxy) if self.proxy.kind == "Dataplane" else None
+        source = self.service
         target = None if source is None else inbound_at(self.proxy, source, port, self.zone)
         if source is None or target is None:
             return []
@@ -184,12 +197,15 @@ class Reader(NamedTuple):
         return keys
 
 
-def _outcome(kind: str, side: str, logged: Logged, *, has_cluster: bool, is_named: bool) -> Outcome | None:
-    """None if the statistic adds nothing to what others count."""
-    is_inbound = side == sides.INBOUND
+@lru_cache(maxsize=1_000)
+def _outcome(kind: str, side: str, text: str, *, has_cluster: bool, is_named: bool) -> Outcome | None:
+    """None if the statistic adds nothing to what others count. text: the fields of Logged."""
+    if len(fields := text.split(";", len(Logged._fields) - 1)) < len(Logged._fields):
+        return None
+    logged, is_inbound = Logged.parse(*fields), side == sides.INBOUND
     if kind == "reject":
         reason = outcomes.of_handshake(logged, logged.details)
-        return reason and Outcome(failure=Failure(reason.value), shares=FAILURES)
+        return None if reason is None else Outcome(failure=Failure(reason.value), shares=FAILURES)
     if kind in ("rq", "timed", "try"):
         outcome = outcomes.of_request(logged, is_last_hop=side != sides.OUTBOUND, is_inbound=is_inbound)
     elif kind in ("cx", "dial"):
@@ -198,7 +214,7 @@ def _outcome(kind: str, side: str, logged: Logged, *, has_cluster: bool, is_name
         ):
             return None
         outcome = outcomes.of_connection(logged, is_inbound=is_inbound)
-        if not has_cluster and outcome.failure is None:  # it had no TCP proxy
+        if not has_cluster and not is_inbound and outcome.failure is None:  # it had no TCP proxy
             failure = Failure(Reason.UNKNOWN_DESTINATION.value)
             return Outcome(failure=failure, shares=FAILURES) if side == sides.OUTBOUND and is_named else None
     else:
@@ -210,4 +226,4 @@ def _outcome(kind: str, side: str, logged: Logged, *, has_cluster: bool, is_name
 
 
 def _valid(form: re.Pattern[str], text: str) -> str:
-    return text if text != "-" and form.fullmatch(text) else ""
+    return text if form.fullmatch(text) else ""

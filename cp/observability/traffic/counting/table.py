@@ -9,6 +9,7 @@ from __future__ import annotations
 from array import array
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
 from weakref import WeakValueDictionary
 
 from cp.observability.traffic import limits
@@ -23,7 +24,19 @@ from cp.observability.traffic.counting.counts import (
 )
 from cp.observability.traffic.counting.outcomes import ATTEMPTS, FAILURES, Outcome
 from cp.observability.traffic.counting.series import Key
-from cp.observability.traffic.edges import Part, Query, Shares, Source, Span, Target, Values, added_up, union
+from cp.observability.traffic.edges import (
+    INBOUND,
+    ZONE_PROXIES,
+    Part,
+    Query,
+    Shares,
+    Source,
+    Span,
+    Target,
+    Values,
+    added_up,
+    union,
+)
 
 Totals = dict[int, Counter[Outcome]]
 """By row, the counts of each outcome without its facts."""
@@ -71,7 +84,8 @@ class Table:
         if row is None:
             return None
         known = self._series.get(key.source) or self._series.setdefault(key.source, WeakValueDictionary())
-        for wanted, times in ((key, 1), (key.without_facts(), 2)):
+        for times in (1, 2):
+            wanted = key if times == 1 else key.without_facts()
             if (series := known.get(wanted)) is not None and series.row == row:
                 return series
             # A source with few series always has room, whatever the others do.
@@ -87,18 +101,14 @@ class Table:
         start, end, last = sample.start, sample.end, self._last
         if source is not None:
             self._observe(source, [(start, end)])
-        for series in active:
-            last[series.row] = end
-        for series in sample.series:
-            row = series.row
+        for row in {series.row for series in chain(active, sample.series)}:
             last[row] = end
-            shares = series.key.outcome.shares
+        for row, shares in {series.failing for series in sample.series if series.failing}:
+            self._last_error[row] = end
             if shares == FAILURES:
                 if start - self._errors_until[row] > limits.ERROR_GAP_S:
                     self._errors_since[row], self._errors_by[row] = start, end
-                self._errors_until[row] = self._last_error[row] = end
-            elif shares == ATTEMPTS:
-                self._last_error[row] = end
+                self._errors_until[row] = end
         self._counts.add(sample)
 
     def totals(self) -> Totals:
@@ -148,10 +158,10 @@ class Table:
         rows: dict[Source, list[tuple[int, Values]]] = {}
         by_row: dict[int, Values] = {}
         for source, target, row in self.edges(query.seen_after):
-            if query.mesh in ("", source.mesh, target.mesh) and query.service in (
-                "",
-                source.name,
-                target.name,
+            # The other ends of a service's calls explain them, whatever their names.
+            explains = query.window_s is not None and (target.kind == INBOUND or source.kind in ZONE_PROXIES)
+            if query.mesh in ("", source.mesh, target.mesh) and (
+                explains or query.is_of_service(source, target)
             ):
                 values = by_row[row] = Values(self._first[row], self._last[row])
                 rows.setdefault(source, []).append((positions.setdefault(target, len(positions)), values))

@@ -13,6 +13,7 @@ import pytest
 import pytest_asyncio
 from aiohttp import web
 
+from bench.xds import traffic_reports
 from dp.ports import free_ports
 from tests.support.policies.harness import DEADLINE_S, HOST, Seen, World
 from tests.support.xds.envoy.worlds import MTLS
@@ -28,11 +29,11 @@ WEB = {"spiffeID": {"type": "Exact", "value": "spiffe://default/web"}}
 class Shop(World):
     """ports: by which `web` calls each service. inbounds, applications: their ports."""
 
-    environ = {"RAFTMESH_TRAFFIC_REPORT_INTERVAL": "1s"}
+    environ = {"RAFTMESH_TRAFFIC_REPORT_INTERVAL": "1s", "RAFTMESH_DP_SERVER_AUTHN_ZONE_PROXY_TYPE": "none"}
 
     async def start(self, mesh: Mapping[str, Any]) -> None:
         await super().start(mesh)
-        free = iter(free_ports(16))
+        free = iter(free_ports(20))
         self.ports = {name: next(free) for name in (*SERVED, "typo")}
         self.inbounds = {name: next(free) for name in (*SERVED, "web")}
         (await self.app("api")).answer = self._respond
@@ -49,7 +50,20 @@ class Shop(World):
             spec={"rules": [{"default": {"allow": [WEB]}}]},
         )
         await self.proxy("server", {"inbound": [self._inbound(*each) for each in SERVED.items()]})
-        outbounds = [{"port": port, "tags": {"kuma.io/service": name}} for name, port in self.ports.items()]
+        outbounds: list[Json] = [
+            {"port": port, "tags": {"kuma.io/service": name}} for name, port in self.ports.items()
+        ]
+        await self.zone_proxy("ZoneEgress", "egress", {"port": next(free)})
+        self.away = next(free)
+        for name, host in (("away", HOST), ("nameless", "nameless.invalid")):
+            spec = {
+                "match": {"type": "HostnameGenerator", "port": 80, "protocol": "http"},
+                "endpoints": [{"address": host, "port": self.away}],
+            }
+            await self.put("meshexternalservices", "MeshExternalService", name, spec=spec)
+            self.ports[name] = next(free)
+            backend = {"kind": "MeshExternalService", "name": name, "port": 80}
+            outbounds.append({"port": self.ports[name], "backendRef": backend})
         await self.proxy("web-1", {"inbound": [self._inbound("web", "http")], "outbound": outbounds})
 
     def _inbound(self, name: str, protocol: str) -> Json:
@@ -157,7 +171,7 @@ async def test_successes_have_statuses_versions_instances_callers_and_percentile
         and inbound["instances"]["server"]["p50Ms"] >= 150
     )
     traffic = await shop.call("GET", "/traffic")
-    assert (traffic["proxies"], traffic["silent"], traffic["warnings"]) == (2, [], [])
+    assert (traffic["proxies"], traffic["warnings"]) == (2, [])
 
 
 async def test_an_application_that_is_down_is_named_with_its_address(shop: Shop) -> None:
@@ -171,8 +185,27 @@ async def test_an_application_that_is_down_is_named_with_its_address(shop: Shop)
     assert (http["status"], http["instance"], tcp["instance"]) == (503, "server", "server")
 
 
+async def test_simulated_reports_have_the_names_of_real_ones(shop: Shop) -> None:
+    simulated = traffic_reports.received(
+        shop.inbounds["dead"], 1, peer="spiffe://default/web", status=503, flags="UF", details=traffic_reports.REFUSED,
+        application=f"{HOST}:{shop.applications['dead']}",
+    )  # fmt: skip
+    attempt = traffic_reports.attempted("dead", f"{HOST}:{shop.inbounds['dead']}", 1, version="v1")
+    await shop.get("dead")()
+    for proxy, report in (("server", simulated), ("web-1", attempt)):
+        assert report.counters[0][0].decode() in await shop.proxies[proxy].stats("^raftmesh")
+
+
 async def test_a_service_that_does_not_exist_has_no_endpoints(shop: Shop) -> None:
     await shop.fails("typo", shop.get("typo"), "the destination has no healthy instance")
+
+
+async def test_the_egress_explains_calls_to_external_services(shop: Shop) -> None:
+    away, _ = await asyncio.gather(
+        shop.fails("away", shop.get("away"), f"the destination refused the connection at {HOST}:{shop.away}"),
+        shop.fails("nameless", shop.get("nameless"), "the host name nameless.invalid does not resolve"),
+    )
+    assert away["seenBy"] == "zone-proxy" and (await shop.call("GET", "/traffic"))["silent"] == []
 
 
 async def test_errors_of_the_application_are_told_from_its_other_responses(shop: Shop) -> None:
@@ -254,6 +287,12 @@ async def test_a_mirror_is_seen_as_a_call(shop: Shop) -> None:
 async def test_a_connection_that_stays_open_is_seen(shop: Shop) -> None:
     await shop.shows(
         "db", partial(shop.says, shop.ports["db"]), lambda each: each["rate"] and not each["errorRate"]
+    )
+    await shop.shows(
+        "db",
+        partial(shop.says, shop.ports["db"]),
+        lambda each: "spiffe://default/web" in each["callers"],
+        "inbounds",
     )
     _, writer = await asyncio.open_connection(HOST, shop.ports["db"])
     with contextlib.closing(writer):

@@ -1,4 +1,4 @@
-"""Load streams over gRPC with tokens, and what the API and the commands make of them."""
+"""Reports over gRPC with tokens, and what the API and the commands make of them."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from typing import Any
 import grpc
 import pytest
 
+from bench.xds.traffic_reports import encode_report, sent
 from cp.auth import tokens
 from tests.support.cli.running import Cli
 from tests.support.cli.running import cli as cli
@@ -21,6 +22,7 @@ from tests.support.xds.envoy.worlds import dataplane
 from xds import proto
 from xds.server.ads_server import LOAD_METHOD, LOAD_SERVICE
 from xds.server.load_reports import REQUEST, RESPONSE
+from xds.server.stat_reports import INTERVAL_HEADER, METHOD, NODE_HEADER
 
 Open = Callable[..., Awaitable[Any]]
 
@@ -61,7 +63,7 @@ async def test_reports_count_for_the_proxy_of_the_token(
     await call.write(report("another", 50))
     await eventually(lambda: api.worker.traffic.collector.reports, "the report arrives")
     shown = (await cli("top", "web", api=api)).out.splitlines()
-    assert shown[2].split()[:4] == ["web", "web", "5.0", "conn/s"]
+    assert ["web", "web", "5.0", "conn/s"] in [line.split()[:4] for line in shown]
     assert "No calls" in (await cli("top", "db", api=api)).out
     assert "mesh_traffic_connections_total{" in (await api.get("/metrics")).text
     assert (await cli("suggest", "reachable-backends", api=api)).status == 0
@@ -102,3 +104,25 @@ async def test_invalid_parameters_are_named(api: Api) -> None:
 async def test_an_answer_says_that_reports_are_disabled(make_api: ApiFactory) -> None:
     disabled = await make_api(RAFTMESH_TRAFFIC_ENABLED="false")
     assert "traffic.enabled is false" in (await disabled.get("/traffic")).json["warnings"][0]
+
+
+async def test_statistics_count_only_for_the_proxy_of_the_token(api: Api, tmp_path: Path) -> None:
+    credentials = grpc.ssl_channel_credentials((tmp_path / "tls" / "server.pem").read_bytes())
+    async with grpc.aio.secure_channel(
+        f"localhost:{api.worker.ports['dpServer.port']}", credentials
+    ) as channel:
+
+        async def export(given: str, data: bytes) -> grpc.StatusCode:
+            headers = (("authorization", given), (NODE_HEADER, "default.web"), (INTERVAL_HEADER, "10"))
+            return await channel.unary_unary(METHOD)(data, metadata=headers, timeout=60).code()
+
+        data = encode_report(sent("web", 50))
+        expired = tokens.sign(
+            PEM, "1", tokens.dataplane_claims("web", "default", {}, "dataplane"), 1_000_000, 600
+        )
+        for refused in (token("another"), expired, ""):
+            assert await export(refused, data) == grpc.StatusCode.UNAUTHENTICATED
+        assert await export(token("web"), data[:-1]) == grpc.StatusCode.INVALID_ARGUMENT
+        assert (await api.get("/traffic")).json["edges"] == []
+        assert await export(token("web"), data) == grpc.StatusCode.OK
+    assert [each["rate"] for each in (await api.get("/traffic?window=0s")).json["edges"]] == [5]

@@ -26,6 +26,7 @@ from raftstore.net.certificate_parts import certificate_builder, common_name, ne
 from tests.support.certificates import make_certificate
 from xds import proto
 from xds.config_source import Authenticator, NodeInfo, StreamRefused
+from xds.model.inputs.client import STATS_FEATURE, Client, Counting
 
 DATAPLANE = {
     "type": "Dataplane",
@@ -356,3 +357,23 @@ def test_an_ip_needs_no_name_resolution() -> None:
 
     assert kind("10.0.0.1", "fd00::1") == "STATIC"
     assert kind("10.0.0.1", "cp.example.com") == "STRICT_DNS"
+
+
+@pytest.mark.parametrize(
+    ("envoy", "interval_s", "counting"),
+    [
+        ("1.36.4", 5, Counting.NONE),
+        ("1.38.2", 5, Counting.PLAIN),
+        ("1.40.2", 5, Counting.SCOPED),
+        ("1.40.2", 0, Counting.NONE),
+    ],
+)
+async def test_a_proxy_counts_its_traffic_if_its_envoy_and_the_cluster_can(
+    certificate: bytes, envoy: str, interval_s: float, counting: Counting
+) -> None:
+    counted = Settings(
+        cert_pem=certificate, listen_port=5678, traffic=True, stats_interval_s=lambda: interval_s
+    )
+    answer = await config(counted, version={"envoy": {"version": envoy}}, features=[STATS_FEATURE])
+    assert Client(frozenset(answer["node"]["metadata"]["features"])).counting == counting
+    assert ("statsSinks" in answer, "clusterManager" in answer) == (bool(counting), not counting)

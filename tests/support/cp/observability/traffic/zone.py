@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from bench.xds.traffic_reports import encode_report
 from cp.observability.traffic.counting.collector import Collector
 from cp.observability.traffic.edges import Query, encode_part
 from cp.observability.traffic.ended_calls import ended_calls
@@ -23,7 +24,9 @@ from tests.support.xds.envoy.worlds import (
     policy,
     view_of,
 )
+from xds.config_source import NodeInfo
 from xds.server.load_reports import Load, LoadHandle
+from xds.server.stat_reports import Report, decode_report
 
 START = 1_800_000_000.0  # a full minute
 API, DB = "default_api___msvc_80", "default_db___msvc_80"
@@ -84,6 +87,12 @@ class Zone:
             if name not in self.reporters:
                 self.reporters[name] = self.collector.connect(f"default.{name}")
             self.reporters[name].report(seconds, iter(own))
+
+    def count(self, seconds: float = 15, **reports: Report) -> None:
+        """Let time pass; then each named proxy sends its statistics."""
+        self.now += seconds
+        for name, report in reports.items():
+            self.collector.receive(NodeInfo(f"default.{name}"), seconds, decode_report(encode_report(report)))
 
     def summary(self, window_s: float = 0, **more: Any) -> Summary:
         query = Query(START, window_s=window_s, **more)

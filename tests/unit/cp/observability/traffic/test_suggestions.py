@@ -59,3 +59,13 @@ def test_the_destination_before_a_route_stays_reachable() -> None:
     (item,), _ = reachable_backends(zone.summary(), zone.reachability(), "default")
     refs = item["networking"]["transparentProxying"]["reachableBackends"]["refs"]
     assert [each["name"] for each in refs] == ["api", "next"]
+
+
+def test_a_mesh_of_meshservices_gets_permissions_that_select_by_label() -> None:
+    zone = Zone(
+        dataplane("api", address="10.0.0.3", tags={"kuma.io/protocol": "http"}) | {"labels": {"app": "api"}}
+    )
+    zone.report(web=[load(API)])
+    (item,), _ = permissions(zone.summary(), zone.reachability(), "default")
+    assert item["spec"]["targetRef"] == {"kind": "Dataplane", "labels": {"app": "api"}}
+    assert zone.ended_by(item, ("MeshTrafficPermission", "all")) == set()

@@ -1,0 +1,150 @@
+"""The CPU time that counting adds to each request in Envoy: a caller's and a destination's proxy, with mTLS.
+
+Two such pairs run under two real control planes, one with `traffic.enabled: false`, and take turns. The application is
+an Envoy with a direct response.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import statistics
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from bench.harness import Report
+from chaos.tagged_demo import Cluster
+from dp.envoy.process import find_envoy
+from dp.ports import free_ports
+from raftmesh.demo.client import Api
+from raftmesh.demo.cluster import HOST
+from raftmesh.demo.proxies import make_proxy
+from raftmesh.demo.scenario import until
+
+PERCENT_MAX = 5.0
+ROUNDS, CONNECTIONS, REQUESTS = 15, 8, 400
+_HCM = "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager"
+_ROUTER = "type.googleapis.com/envoy.extensions.filters.http.router.v3.Router"
+_REQUEST = b"GET /orders/17 HTTP/1.1\r\nHost: backend\r\nUser-Agent: bench\r\nAccept: */*\r\n\r\n"
+_MTLS = {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}
+_ANYBODY = {
+    "rules": [{"default": {"allow": [{"spiffeID": {"type": "Prefix", "value": "spiffe://default/"}}]}}]
+}
+
+
+class _Pair(NamedTuple):
+    """port: of the caller's outbound. runners: the process ids of the caller's and the destination's runner."""
+
+    port: int
+    runners: list[int]
+
+
+async def measure_envoy(report: Report, directory: Path) -> None:
+    """Report the CPU time of both proxies for a request, with and without counting."""
+    async with contextlib.AsyncExitStack() as stack, Api() as api:
+        application = await _start_application(stack)
+        pairs = [
+            await _start_pair(stack, api, directory / f"envoy-{each}", application, each)
+            for each in (False, True)
+        ]
+        rounds = []
+        for _ in range(3 if report.quick else ROUNDS):
+            rounds.append([await _microseconds(pair) for pair in pairs])
+    for position, name in enumerate(("the caller's Envoy", "the destination's Envoy")):
+        without, counted = (statistics.median(each[kind][position] for each in rounds) for kind in (0, 1))
+        report.figure(f"CPU of {name} for a request", counted, "us", without, "that without counting")
+    more = statistics.median(100 * (sum(counted) / sum(without) - 1) for without, counted in rounds)
+    report.figure("more CPU of both for a request", more, "%", PERCENT_MAX, "the budget")
+
+
+async def _start_application(stack: contextlib.AsyncExitStack) -> int:
+    (port,) = free_ports(1)
+    route = {"match": {"prefix": "/"}, "direct_response": {"status": 200, "body": {"inline_string": "done"}}}
+    manager = {
+        "@type": _HCM,
+        "stat_prefix": "application",
+        "route_config": {"virtual_hosts": [{"name": "all", "domains": ["*"], "routes": [route]}]},
+        "http_filters": [{"name": "router", "typed_config": {"@type": _ROUTER}}],
+    }
+    listener = {
+        "address": {"socket_address": {"address": HOST, "port_value": port}},
+        "filter_chains": [{"filters": [{"name": "http", "typed_config": manager}]}],
+    }
+    config = json.dumps({"static_resources": {"listeners": [listener]}})
+    options = ("--config-yaml", config, "--concurrency", "1", "--disable-hot-restart", "--log-level", "error")
+    process = await asyncio.create_subprocess_exec(find_envoy(""), *options)
+    stack.push_async_callback(process.wait)
+    stack.callback(process.kill)
+    return port
+
+
+async def _start_pair(
+    stack: contextlib.AsyncExitStack, api: Api, directory: Path, application: int, counts: bool
+) -> _Pair:
+    directory.mkdir()
+    free = iter(free_ports(8))
+    cluster = Cluster(directory, ["n1"], free, {"traffic": {"enabled": counts}})
+    (replica,), outbound = cluster.replicas, next(free)
+    stack.push_async_callback(replica.process.kill)
+    await replica.process.start()
+    await until("the replica is ready", lambda: api.ready(replica.api), 120)
+    mesh = {"type": "Mesh", "name": "default", "mtls": _MTLS}
+    permission = {"type": "MeshTrafficPermission", "mesh": "default", "name": "all", "spec": _ANYBODY}
+    await api.transact(replica.api, [{"op": "put", "resource": each} for each in (mesh, permission)], "mesh")
+    runners = []
+    for name in ("web", "backend"):
+        tags = {"kuma.io/service": name, "kuma.io/protocol": "http", "version": "v1"}
+        networking: dict[str, Any] = {
+            "address": HOST,
+            "inbound": [{"port": next(free), "servicePort": application, "tags": tags}],
+        }
+        networking["outbound"] = [{"port": outbound, "tags": {"kuma.io/service": "backend"}}] * (
+            name == "web"
+        )
+        proxy = make_proxy(
+            directory,
+            cluster,
+            {"type": "Dataplane", "mesh": "default", "name": name, "networking": networking},
+            0,
+        )
+        stack.push_async_callback(proxy.process.kill)
+        await proxy.start(await proxy.bound_token(api, replica.api))
+        runners.append(proxy.process.pid)
+
+    async def responds() -> bool:
+        with contextlib.suppress(OSError, asyncio.IncompleteReadError):
+            async with asyncio.timeout(1):
+                return b"x-envoy-upstream-service-time" in await _call(outbound, 1)
+        return False
+
+    await until("the application responds through both proxies", responds, 120)
+    return _Pair(outbound, runners)
+
+
+async def _call(port: int, count: int) -> bytes:
+    """Make requests one after the other; the last response."""
+    reader, writer = await asyncio.open_connection(HOST, port)
+    with contextlib.closing(writer):
+        for _ in range(count):
+            writer.write(_REQUEST)
+            response = await reader.readuntil(b"\r\n\r\ndone")
+    return response
+
+
+async def _microseconds(pair: _Pair) -> list[float]:
+    before = [_envoy_ns(each) for each in pair.runners]
+    await asyncio.gather(*(_call(pair.port, REQUESTS // CONNECTIONS) for _ in range(CONNECTIONS)))
+    return [(_envoy_ns(each) - ns) / 1000 / REQUESTS for each, ns in zip(pair.runners, before, strict=True)]
+
+
+def _envoy_ns(runner: int) -> int:
+    """The CPU time of all threads of a runner's Envoy."""
+    children = (
+        pid for each in Path(f"/proc/{runner}/task").glob("*/children") for pid in each.read_text().split()
+    )
+    return sum(
+        int(each.read_text().split()[0])
+        for pid in children
+        for each in Path(f"/proc/{pid}/task").glob("*/schedstat")
+    )
