@@ -75,6 +75,7 @@ nav:
     - observability.md
     - traffic.md
     - troubleshooting.md
+    - tap.md
     - bug-reports.md
     - guards.md
     - compose.md

@@ -40,6 +40,8 @@ class Feature(Enum):
     TRAFFIC_STATS = 2, "counting every request in proxies"
     # As the leader, it would neither watch a guarded change nor undo it.
     GUARDS = 2, "a guard or a canary"
+    # It cannot read a role with this access, nor the queries of a tap.
+    TAP = 2, "tap"
 
     def __init__(self, version: int, title: str) -> None:
         self.version = version

@@ -16,6 +16,7 @@ from cp.auth.login.local_admin import LocalAdmin
 from cp.auth.token_keys import Verifier
 from cp.auth.token_watch import TokenWatch
 from cp.limits import WATCHES_MAX
+from cp.observability.tap.taps import Taps
 from cp.observability.traffic.service import Traffic
 from cp.pki.certificates.source_files import SourceFiles
 from cp.pki.encryption.store import EncryptedStore
@@ -26,6 +27,7 @@ from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.runtime.view.self_check import ViewCheck
 from cp.write.writer import ResourceWriter
+from cp.zones.queries.sending import ZoneQueries
 from raftstore.port import Workers
 
 T = TypeVar("T")
@@ -44,6 +46,8 @@ class Context:
     access: Access
     view_check: ViewCheck
     traffic: Traffic
+    taps: Taps
+    zones: ZoneQueries
     external: ExternalCas
     tokens: TokenWatch
     source_files: SourceFiles

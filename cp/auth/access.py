@@ -105,6 +105,8 @@ class Access:
         elif right is Right.WRITE:
             if self._by_roles(user) and not roles.may_access(self._rules_of(user), *roles.WRITES):
                 raise access_denied(user, "access the resource")
+        elif right is Right.TAP:
+            self.authorize_tap(user)
         elif right.name in _STATIC:
             what, subjects = _STATIC[right.name]
             if not self._by_roles(user):
@@ -190,6 +192,19 @@ class Access:
         if not self._by_roles(user):
             require(subjects(self._static), user, what)
         elif not roles.may_view(self._rules_of(user), access, KINDS[proxy.kind], proxy):
+            raise access_denied(user, what)
+
+    def authorize_tap(self, user: User, mesh: str = "", service: str = "") -> None:
+        """Authorize seeing the requests of a service; without one, of some service."""
+        what = f'tap the service "{service}"' if service else "tap services"
+        if not self._by_roles(user):
+            require(self._static.tap, user, what)
+            return
+        rules, key = self._rules_of(user), ResourceKey("MeshService", mesh, service)
+        may_tap = (
+            roles.may_view(rules, "TAP", KINDS[key.kind], key) if service else roles.may_access(rules, "TAP")
+        )
+        if not (may_tap or roles.may_everything(rules)):
             raise access_denied(user, what)
 
     def authorize_settings(self, user: User) -> None:

@@ -68,7 +68,7 @@ def _rules(mesh: str, service: str) -> Rules:
     if not mesh:
         return common
     if not service:
-        in_mesh = Rule(access=(*_WRITE, "GENERATE_DATAPLANE_TOKEN"), mesh=mesh)
+        in_mesh = Rule(access=(*_WRITE, "GENERATE_DATAPLANE_TOKEN", "TAP"), mesh=mesh)
         return (*common, in_mesh, Rule(access=_WRITE, types=("Mesh",), names=(mesh,)))
     return (*common, *_of_service(mesh, service))
 
@@ -93,4 +93,5 @@ def _of_service(mesh: str, service: str) -> Rules:
         Rule(access=_WRITE, types=_FOR_OWN_PROXIES, mesh=mesh, when=own),
         Rule(access=_WRITE, types=_FOR_CALLERS, mesh=mesh, when=calls),
         Rule(access=("GENERATE_DATAPLANE_TOKEN",), mesh=mesh, when=tokens),
+        Rule(access=("TAP",), mesh=mesh, names=(service,)),
     )

@@ -23,6 +23,7 @@ class Right(Enum):
     VIEW_CONFIG_DUMP = "`viewConfigDump`, or a role with `VIEW_CONFIG_DUMP`"
     VIEW_STATS = "`viewStats`, or a role with `VIEW_STATS`"
     VIEW_CLUSTERS = "`viewClusters`, or a role with `VIEW_CLUSTERS`"
+    TAP = "`tap`, or a role with `TAP` for the service, or one that may write everything"
     GENERATE_DATAPLANE_TOKEN = "`generateDpToken`, or a role with `GENERATE_DATAPLANE_TOKEN`"
     GENERATE_USER_TOKEN = (
         "`generateUserToken`, or a role with `GENERATE_USER_TOKEN`; for a group: to be in it"

@@ -32,6 +32,8 @@ from cp.isolation.watchdog import Watchdog
 from cp.limits import STOP_TIMEOUT_S
 from cp.net.slow_clients import Site, timed
 from cp.observability.monitoring.server import MonitoringAssignments
+from cp.observability.tap.streams import TapStreams
+from cp.observability.tap.taps import Taps
 from cp.observability.traffic.metrics import TrafficMetrics
 from cp.observability.traffic.service import Traffic
 from cp.pki.certificates.issuer import Issuer
@@ -64,7 +66,10 @@ from cp.runtime.view.unreadable import UnreadableRecords
 from cp.write.provisioning import Provisions
 from cp.write.writer import ResourceWriter
 from cp.zones.global_server import ZoneServer
-from cp.zones.zone_side import ZoneSide
+from cp.zones.queries.ended_calls import ZoneChecks
+from cp.zones.queries.sending import ENDED_CALLS, TAP, TRAFFIC, ZoneQueries
+from cp.zones.queries.traffic import GlobalTraffic, answer_global
+from cp.zones.zone_side import Queries, ZoneSide
 from mesh.admission.effects import stored_without_effect
 from mesh.health.set_aside import EffectiveView
 from mesh.tasks.concurrency import race
@@ -125,6 +130,10 @@ class Worker:
         self.unreadable = UnreadableRecords(self.live, workers, store.lock)
         self.resources = ResourceWriter(store, self.live, config, self.metrics)
         self.connections = Connections()
+        self.taps = Taps(config, lambda: self.live.view, workers)
+        zones = ZoneQueries(config, store, lambda: self.live.view)
+        if config.mode == "global":
+            self.traffic.of_zones = GlobalTraffic(zones, lambda: self.live.view, self.traffic.clock).summary
         self.context = Context(
             config,
             store,
@@ -135,6 +144,8 @@ class Worker:
             Access(config, self.live),
             ViewCheck(store, self.live, self.metrics, config.diagnostics.view_check_interval),
             self.traffic,
+            self.taps,
+            zones,
             tokens=TokenWatch(self.live, self.live.clock.now),
             source_files=SourceFiles(config.general.data_source_dir, lambda: None),
             external=self._external,
@@ -220,7 +231,8 @@ class Worker:
 
     def _serve_worker_queries(self) -> None:
         if (workers := self.context.workers) is not None:
-            handler = self.unreadable.wrap_query_handler(make_query_handler(self.live, self.traffic.respond))
+            others = self.taps.wrap_query_handler(self.traffic.respond)
+            handler = self.unreadable.wrap_query_handler(make_query_handler(self.live, others))
             self.background.keep("unreadable records", self.unreadable.run)
             self.background.keep("queries of workers", lambda: workers.answer_queries(handler))
 
@@ -262,7 +274,14 @@ class Worker:
             self._source.when_derived(call)
 
     def _link_with_global(self) -> None:
-        zone_side = ZoneSide(self.config, self.store, self.live, self.resources, self.context.instance)
+        queries: Queries = {
+            TRAFFIC: partial(answer_global, self.traffic),
+            ENDED_CALLS: ZoneChecks(self.config, self.live, self.traffic).answer,
+            TAP: self.taps.answer_global,
+        }
+        zone_side = ZoneSide(
+            self.config, self.store, self.live, self.resources, self.context.instance, queries
+        )
         self.background.keep("link with Global", partial(zone_side.run, self.leadership))
         self._stops.append(zone_side.stop)
 
@@ -346,6 +365,7 @@ class Worker:
             self.number,
             issuer.issued,
             traffic=None if self.traffic.unavailable else self.traffic.collector,
+            more_methods=lambda *checks: TapStreams(*checks, self.taps).methods(),
         )
         server = self.config.dp_server
         opened = self.open_port(server.interface, server.port, "dpServer.port")
@@ -434,7 +454,7 @@ class Component(NamedTuple):
 
 COMPONENTS = (
     Component(Worker._load_view),
-    Component(Worker._collect_traffic, enabled=lambda worker: not worker.traffic.unavailable),
+    Component(Worker._collect_traffic, "zone", enabled=lambda worker: not worker.traffic.unavailable),
     Component(Worker._export_telemetry),
     Component(Worker._serve_worker_queries),
     Component(Worker._serve_api),

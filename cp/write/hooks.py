@@ -31,6 +31,7 @@ from mesh.admission.admit import complete
 from mesh.admission.defaults import default_policies
 from mesh.admission.validation import validate_delete
 from mesh.errors import FieldError
+from mesh.features import Feature
 from mesh.health import permissions, protocols, service_modes, service_ports
 from mesh.health.diagnostic import CODES
 from mesh.health.log_files import log_file_warnings
@@ -69,6 +70,13 @@ def _mode_errors(plan: Plan, update: RequestedUpdate) -> Iterable[FieldError]:
 def _patch_errors(plan: Plan, update: RequestedUpdate) -> Iterable[FieldError]:
     """Find what Envoy would refuse."""
     return proxypatch_values.validation_errors(update.resource.spec, plan.patch_budget)
+
+
+def _role_errors(plan: Plan, update: RequestedUpdate) -> Iterator[FieldError]:
+    """Find what an older replica could not read."""
+    for number, rule in enumerate(update.resource.spec.rules):
+        if "TAP" in rule.access and (refusal := Feature.TAP.refusal(plan.view)):
+            yield FieldError(f"rules[{number}].access", refusal)
 
 
 def _role_warnings(plan: Plan, role: Resource) -> Iterator[str]:
@@ -188,6 +196,7 @@ VALIDATE: Hooks[Callable[[Plan, RequestedUpdate], Iterable[FieldError]]] = Hooks
     ("Mesh", _mesh_errors),
     ("Mesh", _mode_errors),
     ("MeshProxyPatch", _patch_errors),
+    ("AccessRole", _role_errors),
 )
 VALIDATE_DELETE: Hooks[Callable[[Resource, Reader], Iterable[FieldError]]] = Hooks(
     ("Secret", validate_delete)

@@ -38,9 +38,12 @@ from raftstore.port import Store
 
 PATH = "/proxy-requests"
 SIGNATURE = "X-Raftmesh-Signature"
+# A signature of no body. It can be checked before the body is read, which may then be as long as a query to a zone.
+PERMIT = "X-Raftmesh-Permit"
 SIGNED_S = 30.0  # for which a signature is valid, and by which clocks may differ
 CONNECT_TIMEOUT_S = 3.0
 REQUEST_BYTES_MAX = 16 << 10
+QUERY_BYTES_MAX = 1 << 20
 TITLE = "Could not reach the proxy through its zone"
 
 
@@ -70,19 +73,28 @@ async def inspect(
     config: Config, store: Store, reader: Reader, proxy: Resource, aspect: str, options: Mapping[str, str]
 ) -> bytes:
     """Return the response of the Envoy of a proxy in a zone. Raises Problem."""
-    url = await _url(config, store, *_served_by(reader, proxy.zone, aspect))
     request = ProxyRequest(proxy.zone, aspect, proxy.kind, proxy.mesh, name_in_zone(proxy), dict(options))
+    return await send_to_zone(config, store, reader, request, RESPONSE_BYTES_MAX)
+
+
+async def send_to_zone(
+    config: Config, store: Store, reader: Reader, request: ProxyRequest, bytes_max: int
+) -> bytes:
+    """Return a zone's response, through the replica that holds its stream. Raises Problem."""
+    url = await _url(config, store, *_served_by(reader, request.zone, request.aspect))
     body = msgspec.json.encode(request)
-    headers = {SIGNATURE: _signed(reader, body)}
+    if len(body) > QUERY_BYTES_MAX:
+        raise Problem(413, TITLE, f"the request exceeds {QUERY_BYTES_MAX} bytes")
+    headers = {SIGNATURE: _signed(reader, body), PERMIT: _signed(reader, b"")}
     try:
         async with open_session(
             timeout_s=RESPONSE_TIMEOUT_S + SIGNED_S, connect_timeout_s=CONNECT_TIMEOUT_S, tls=_context(config)
         ) as session:
-            response = await fetch(session, url, bytes_max=RESPONSE_BYTES_MAX, data=body, headers=headers)
+            response = await fetch(session, url, bytes_max=bytes_max, data=body, headers=headers)
     except (FetchError, OSError) as error:  # the latter for this replica's certificate
         raise Problem(502, TITLE, str(error)) from error
     if response.status != 200:
-        raise Problem(502, TITLE, response.body.decode(errors="replace")[:1000])
+        raise Problem(502, TITLE, response.body[:1000].decode(errors="replace"))
     return response.body
 
 
@@ -154,6 +166,8 @@ def routes(live: LiveView, side: GlobalSide) -> list[web.RouteDef]:
     """Return the route on the port for zones by which other replicas ask."""
 
     async def answer(request: web.Request) -> web.Response:
+        if _is_signed(live.view, b"", request.headers.get(PERMIT, "")):
+            request = request.clone(client_max_size=QUERY_BYTES_MAX + 1)
         body = await request.read()
         if not _is_signed(live.view, body, request.headers.get(SIGNATURE, "")):
             return web.Response(status=401, text="only replicas of this cluster may send such requests\n")
@@ -165,6 +179,6 @@ def routes(live: LiveView, side: GlobalSide) -> list[web.RouteDef]:
             key = ResourceKey(asked.kind, asked.mesh, asked.name)
             return web.Response(body=await stream.ask(key, asked.options))
         except CannotInspect as error:
-            return web.Response(status=502, text=f"zone {asked.zone}: {error}")
+            return web.Response(status=502, text=f"zone {asked.zone}: {error}"[:1000])
 
     return [web.post(PATH, answer)]

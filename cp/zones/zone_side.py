@@ -19,9 +19,10 @@ import logging
 import math
 import random
 import secrets
-from collections.abc import Hashable, Mapping
+from collections.abc import Awaitable, Callable, Hashable, Mapping
 from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
 from cp.limits import INDEX_WAIT_S
@@ -41,7 +42,7 @@ from kds.channel import CannotConnect, GlobalAddress
 from kds.events.renewal import NOT_RENEWABLE
 from kds.kuma.encoding import Encoder
 from kds.kuma.messages import MESSAGE_BYTES_MAX
-from kds.kuma.proxy_requests import CannotInspect
+from kds.kuma.proxy_requests import QUERY_PREFIX, CannotInspect
 from kds.link_status import newly_held, urgent
 from kds.port import CallRefused
 from mesh.documents.codec import to_document
@@ -72,12 +73,21 @@ RENEWAL_RETRY_S_MAX = 300.0
 CHUNK_BYTES = 1 << 16
 _PATHS = {"xds": "/config_dump", "stats": "/stats", "clusters": "/clusters"}
 
+Queries = Mapping[str, Callable[[bytes], Awaitable[bytes]]]
+"""By topic, the function that answers a query of Global (cp/zones/queries). It may raise CannotInspect."""
+
 
 class ZoneSide:
     """Runs in one worker of each replica."""
 
     def __init__(
-        self, config: Config, store: Store, live: LiveView, resources: ResourceWriter, instance: str
+        self,
+        config: Config,
+        store: Store,
+        live: LiveView,
+        resources: ResourceWriter,
+        instance: str,
+        queries: Queries | None = None,
     ) -> None:
         self._config = config
         self._zone = config.multizone.zone.name
@@ -86,7 +96,7 @@ class ZoneSide:
         self._resources = resources
         self._instance = instance
         self._encoder = Encoder()
-        self._inspection = ProxyInspection(live)
+        self._inspection = ProxyInspection(live, queries or {})
         self._session: LinkSession | None = None
         self._last_error = ""
         self._token_expires_s, self._token_renews = 0, False
@@ -309,12 +319,15 @@ class ZoneSide:
 class ProxyInspection:
     """Any replica reaches any proxy, so the one with the connection to Global can answer."""
 
-    def __init__(self, live: LiveView) -> None:
+    def __init__(self, live: LiveView, queries: Queries) -> None:
         self._live = live
+        self._queries = queries
         self._admin = EnvoyAdmin()
 
     async def inspect(self, key: ResourceKey, aspect: str, query: Mapping[str, str]) -> bytes:
         """See kds.kuma.zone.proxy_responses.Inspect."""
+        if key.kind.startswith(QUERY_PREFIX):
+            return await self._answer(key.kind.removeprefix(QUERY_PREFIX), key.name.encode())
         view = self._live.view
         proxy = view.get(*key)
         if proxy is None:
@@ -335,3 +348,11 @@ class ProxyInspection:
                 return bytes(body + hiding.end())
         except Problem as problem:
             raise CannotInspect(problem.detail or problem.title) from problem
+
+    async def _answer(self, topic: str, query: bytes) -> bytes:
+        if topic not in self._queries:
+            raise CannotInspect(f"its release does not know the query {topic[:40]!r}; upgrade it")
+        try:
+            return await self._queries[topic](query)
+        except msgspec.DecodeError as error:
+            raise CannotInspect(f"the query is invalid: {error}") from None

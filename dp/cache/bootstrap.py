@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
-from dp.envoy.token_file import report_sinks
+from dp.envoy.token_file import TAP, report_sinks, tap_source
 from dp.errors import BadInput
 
 CLUSTER: Final = "system_runner"
@@ -77,7 +77,12 @@ def point_at_relay(
     clusters = {each["name"]: each for each in static.get("clusters", ())} | {CLUSTER: _runner(socket)}
     service: dict[str, Any] = {"envoyGrpc": {"clusterName": CLUSTER, "retryPolicy": _RETRIES}}
     direct = ads["grpcServices"][0].get("envoyGrpc", {}).get("clusterName")
-    has_runtime = any("rtdsLayer" in each for each in edited.get("layeredRuntime", {}).get("layers", ()))
+    layers = edited.get("layeredRuntime", {}).get("layers", ())
+    has_runtime = any("rtdsLayer" in each and each["name"] != TAP for each in layers)
+    if (
+        tap := tap_source(edited)
+    ) is not None:  # it is never cached or awaited, and its cluster has the token
+        tap["grpcServices"] = [{"envoyGrpc": {"clusterName": TAP}}]
     if direct:
         clusters[direct]["waitForWarmOnInit"] = False  # its names may not resolve during an outage
     if direct and outlives_runner and not has_runtime:

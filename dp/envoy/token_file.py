@@ -13,6 +13,8 @@ from typing import Any, Final
 
 # The oldest release with which this was tested.
 ENVOY_MIN: Final = (1, 36)
+TAP: Final = "system_tap"
+"""The name of the runtime layer of `raftmesh tap`, and of the cluster that adds the token to its entries (ADR 104)."""
 _TYPE: Final = "type.googleapis.com/envoy.extensions."
 _HTTP: Final = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 _SCRIPT: Final = """function envoy_on_request(request)
@@ -42,6 +44,7 @@ def reading_token(bootstrap: Mapping[str, Any], path: str, *, keep_header: bool 
         edited.get("dynamicResources", {}).get("adsConfig"),
         edited.get("hdsConfig"),
         edited.get("clusterManager", {}).get("loadStatsConfig"),
+        tap_source(edited),
     )
     services = [each for source in filter(None, sources) for each in source["grpcServices"]]
     names = set()
@@ -54,13 +57,21 @@ def reading_token(bootstrap: Mapping[str, Any], path: str, *, keep_header: bool 
                 ]
                 service |= {"initialMetadata": others} if others else {}
     for cluster in edited.get("staticResources", {}).get("clusters", ()):
-        if cluster["name"] in names:
+        if cluster["name"] == TAP:
+            options = cluster["typedExtensionProtocolOptions"][_HTTP]
+            naming = options["httpFilters"][0]
+            added = naming["typedConfig"]["mutations"]["requestMutations"]
+            added[:] = [
+                each for each in added if keep_header or each["append"]["header"]["key"] != "authorization"
+            ]
+            options["httpFilters"] = [naming, *token_filters(path)]
+        elif cluster["name"] in names:
             http2 = {
                 "@type": f"type.googleapis.com/{_HTTP}",
                 "explicitHttpConfig": {"http2ProtocolOptions": {}},
             }
             options = cluster.setdefault("typedExtensionProtocolOptions", {}).setdefault(_HTTP, http2)
-            options["httpFilters"] = _filters(path)
+            options["httpFilters"] = token_filters(path)
     return edited
 
 
@@ -70,16 +81,22 @@ def report_sinks(bootstrap: Mapping[str, Any]) -> list[dict[str, Any]]:
     return [each for each in configs if "x-raftmesh-node" in str(each.get("grpcService"))]
 
 
-def _filters(path: str) -> list[dict[str, Any]]:
+def tap_source(bootstrap: Mapping[str, Any]) -> dict[str, Any] | None:
+    """Return the ApiConfigSource of the runtime layer TAP, to be edited."""
+    layers = (each for each in bootstrap.get("layeredRuntime", {}).get("layers", ()) if each["name"] == TAP)
+    return next((each["rtdsLayer"]["rtdsConfig"]["apiConfigSource"] for each in layers), None)
+
+
+def token_filters(path: str) -> list[dict[str, Any]]:
+    """Return the last upstream filters of a cluster. Unless the path is empty, they send the token in that file."""
     escaped = re.sub(rb"[^\w/.-]", lambda byte: b"\\%03d" % byte[0][0], path.encode(errors="surrogateescape"))
     source = {"inlineString": _SCRIPT.replace("PATH", escaped.decode())}
-    return [
-        {
-            "name": "envoy.filters.http.lua",
-            "typedConfig": {"@type": _TYPE + "filters.http.lua.v3.Lua", "defaultSourceCode": source},
-        },
-        {
-            "name": "envoy.filters.http.upstream_codec",
-            "typedConfig": {"@type": _TYPE + "filters.http.upstream_codec.v3.UpstreamCodec"},
-        },
-    ]
+    reading = {
+        "name": "envoy.filters.http.lua",
+        "typedConfig": {"@type": _TYPE + "filters.http.lua.v3.Lua", "defaultSourceCode": source},
+    }
+    codec = {
+        "name": "envoy.filters.http.upstream_codec",
+        "typedConfig": {"@type": _TYPE + "filters.http.upstream_codec.v3.UpstreamCodec"},
+    }
+    return [reading, codec] if path else [codec]

@@ -1,7 +1,7 @@
 """Requests of Global for the configuration, statistics and clusters of a proxy, answered by its zone.
 
 The zone opens a stream for each of the three, on which Global asks. Late answers, to requests that were given up, are
-ignored.
+ignored. A Global of raftmesh also sends zones of raftmesh its own queries on the stream for statistics (ADR 103).
 """
 
 from __future__ import annotations
@@ -17,6 +17,8 @@ from mesh.resource import ResourceKey
 
 # A zone answers within 10 s, also if the proxy does not respond.
 RESPONSE_TIMEOUT_S = 15.0
+QUERY_PREFIX = "raftmesh.io/"
+"""Begins the `resource_type` of a query to the zone itself, whose `resource_name` is the query as JSON."""
 
 
 class Aspect(NamedTuple):

@@ -111,7 +111,9 @@ def default_access() -> list[Resource]:
     """Return the role that allows everything, the binding that gives it to the administrators, and the marker that this
     was done: a binding that is deleted later is not created again after a restart."""
     administrators = [{"type": "Group", "name": "mesh-system:admin"}]
-    role = {"type": "AccessRole", "name": "admin", "rules": [{"access": list(get_args(AccessKind))}]}
+    # TAP is implied, and an older replica could not read it.
+    access = [each for each in get_args(AccessKind) if each != "TAP"]
+    role = {"type": "AccessRole", "name": "admin", "rules": [{"access": access}]}
     binding = {"type": "AccessRoleBinding", "name": "default", "subjects": administrators, "roles": ["admin"]}
     return [decode(role), decode(binding), ADMINISTRATORS_BOUND.resource(True)]
 

@@ -51,6 +51,7 @@ SECTIONS = {
         "status": "inspection.status:status",
         "doctor": "doctor.command:doctor",
         "top": "inspection.top:top",
+        "tap": "inspection.tap:tap",
         "inspect": "inspection.inspect:inspect",
         "explain": "inspection.explain:explain",
         "suggest": "inspection.suggest:suggest",

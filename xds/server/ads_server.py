@@ -92,6 +92,7 @@ class AdsServer:
         self._server: asyncio.Server | None = None
         self._connections: dict[GrpcConnection, Callable[[], None]] = {}
         self._calls: set[asyncio.Task[None]] = set()
+        self._others: set[Call] = set()
         self._methods: Mapping[str, Callable[[Call], Awaitable[None]]] = {
             f"/{SERVICE}/{DELTA_METHOD}": partial(self._discover, DeltaSession),
             f"/{SERVICE}/{SOTW_METHOD}": partial(self._discover, SotwSession),
@@ -141,6 +142,8 @@ class AdsServer:
         self._stopping.set()
         self._health.end("UNAVAILABLE", STOPPING)
         self._loads.end("UNAVAILABLE", STOPPING)
+        for call in self._others:
+            call.end("UNAVAILABLE", STOPPING)
         await self._drain(grace / 2)
         if self._calls:
             await asyncio.wait(self._calls, timeout=grace / 2)  # so that each proxy receives its status
@@ -186,7 +189,11 @@ class AdsServer:
             self.call_budgets.forget(call)
 
     async def _call(self, method: Method, call: Call) -> None:
-        await method(call, partial(self._admit, call))
+        self._others.add(call)
+        try:
+            await method(call, partial(self._admit, call))
+        finally:
+            self._others.remove(call)
 
     def _admit(self, call: Call, node_id: str) -> None:
         """Count the call of an authenticated proxy. Raises StreamRefused."""

@@ -1,6 +1,6 @@
-"""`GET /traffic` and below: who calls whom in this zone, and the documents that fit it (docs/traffic.md).
+"""`GET /traffic` and below: who calls whom, and the documents that fit it (docs/traffic.md).
 
-Users see the calls of the meshes whose Dataplanes they may read.
+Users see the calls of the meshes whose Dataplanes they may read: those of this zone, or at Global of all.
 """
 
 from __future__ import annotations
@@ -16,16 +16,18 @@ from cp.api.requests.kinds import allowed_for, may_see_proxies
 from cp.api.requests.parameters import flag, seconds
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, DURATION, FLAG, NUMBER, TEXT, TIME, array, obj, one_of, query
+from cp.api.summaries.topology import own_zone
 from cp.auth.rights import Right
 from cp.observability.traffic.coverage import coverage_document, gaps
-from cp.observability.traffic.documents import by_importance, call_documents, gaps_document, traffic_document
+from cp.observability.traffic.documents import by_importance, call_documents, gaps_document
 from cp.observability.traffic.edges import ProxyKey, Query, timestamp
 from cp.observability.traffic.limits import CALLS_DEFAULT_S, CALLS_KEPT_S, SERIES_MAX, STEP_S, STEPS
 from cp.observability.traffic.reachability import Reachability
 from cp.observability.traffic.suggestions import SUGGESTIONS, Suggestion
 from cp.observability.traffic.summary import Summary
-from cp.problems import bad_parameter, not_found
+from cp.problems import Problem, bad_parameter, not_found
 from cp.write.impact import Derivation
+from cp.zones.queries.traffic import document_of_zones
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
@@ -85,8 +87,12 @@ async def get_rates(request: web.Request, context: Context) -> Json:
         if edges := tuple(by_importance(summary)[:SERIES_MAX]):
             more = await context.traffic.summary(Query(now, series=edges, first_step=first))
             summary.series = more.series
+            for zone in summary.zones.keys() & more.zones.keys():
+                summary.zones[zone].series = more.zones[zone].series
             summary.warnings = list(dict.fromkeys(summary.warnings + more.warnings))
-    return body | await asyncio.to_thread(traffic_document, summary, context.config.multizone.zone.name, at)
+    return body | await asyncio.to_thread(
+        document_of_zones, summary, context.live.view, own_zone(context), at
+    )
 
 
 def _connected(request: web.Request, context: Context, mesh: str) -> list[ProxyKey]:
@@ -115,7 +121,10 @@ async def list_calls(request: web.Request, context: Context) -> Json:
     )
     meshes = [each.name for each in view.list("Mesh") if mesh in ("", each.name)]
     meshes = [each for each in meshes if may_see_proxies(request, context, each)]
-    calls = await asyncio.to_thread(call_documents, summary, context.config.multizone.zone.name)
+    zones = summary.zones or {own_zone(context): summary}
+    calls = await asyncio.to_thread(
+        lambda: [call for zone in zones for call in call_documents(zones[zone], zone)]
+    )
     warnings = list(gaps(summary, view, meshes, context.config.multizone.zone.name))
     return {"calls": calls, "coverage": coverage_document(summary), "warnings": warnings}
 
@@ -137,6 +146,10 @@ async def list_suggestions(request: web.Request, context: Context) -> Json:
     if what not in SUGGESTIONS:
         raise bad_parameter("type", f"{what[:40]!r} is not allowed; allowed: {', '.join(SUGGESTIONS)}")
     view, mesh = context.live.view, _mesh(request, context, "default")
+    if not own_zone(context):
+        raise Problem(
+            409, "Conflict", "suggestions need the configuration of proxies; ask the control plane of a zone"
+        )
     summary = await _summary(request, context, Query(_since(request, context), mesh))
     suggestion = Suggestion([], [])
     if summary.observed_s():

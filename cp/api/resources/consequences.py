@@ -39,6 +39,8 @@ from cp.write.hooks import with_warnings
 from cp.write.impact import Impact, Impacts, effective_changes, may_end_calls, meshes_of
 from cp.write.operations import Result
 from cp.write.plan import Plan
+from cp.zones.queries.ended_calls import ended_in_zones
+from cp.zones.queries.sending import TIMEOUT_S as ZONE_TIMEOUT_S
 from mesh.admission.effects import selecting_by_tags
 from mesh.health.status import statuses
 from mesh.limits import STATUSES_WORK_MAX
@@ -53,7 +55,6 @@ CHECK = query(
     TEXT,
     "how long to check which calls this ends and which policies have no effect, also for Dataplanes; 0s: not at all",
 )
-ON_GLOBAL = "on Global, the configuration of proxies is unknown; their zones derive it"
 _PLAN = "`raftmesh plan` checks all"
 _BUSY = f"this replica is busy with other writes; {_PLAN}"
 
@@ -131,7 +132,15 @@ async def review_plan(
     await _add_statuses(request, context, review, made.view, STATUSES_WORK_MAX)
     if not with_proxies and (limit_s := check_time_s(request)):
         await _within(limit_s, review, _add_calls(request, context, review, made, limit_s, is_asked=True))
-    if not with_proxies or context.config.mode == "global" or not (changes := effective_changes(made)):
+    if not with_proxies or not (changes := effective_changes(made)):
+        return review, None
+    if context.config.mode == "global":
+        if made.base.count("Dataplane") and any(may_end_calls(key.kind) for key, _ in changes):
+            seen, meshes = await _seen(request, context, made.base, changes)
+            review.ended, review.unchecked = await ended_in_zones(
+                context.zones, seen, made.base, changes, meshes
+            )
+            review.unchecked += await asyncio.to_thread(lambda: list(gaps(seen, made.base, meshes, "")))
         return review, None
     seen, meshes = await _seen(request, context, made.base, changes)
     impacts = context.state(Impacts, context.live, context.config)
@@ -232,8 +241,15 @@ async def _add_calls(
     harmful = [key for key, _ in changes if may_end_calls(key.kind)]
     if not any(key.kind != "Dataplane" or (is_asked and view.get(*key)) for key in harmful):
         return
-    if context.traffic.unavailable or context.config.mode == "global":
-        review.unchecked += [ON_GLOBAL] if is_asked and context.config.mode == "global" else []
+    if context.traffic.unavailable:
+        return
+    if context.config.mode == "global":
+        seen, meshes = await _seen(request, context, view, changes, min(limit_s / 2, ZONE_TIMEOUT_S))
+        review.ended, unchecked = await ended_in_zones(
+            context.zones, seen, view, changes, meshes, limit_s / 2
+        )
+        # A write to a mesh with a zone of Kuma would always have a warning.
+        review.unchecked += [*(seen.warnings if is_asked else ()), *unchecked]
         return
     seen, meshes = await _seen(request, context, view, changes, min(limit_s, CHECK_S) / 2)
     review.unchecked += seen.warnings

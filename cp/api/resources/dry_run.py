@@ -16,7 +16,7 @@ from cp.api.context import Context
 from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import allowed_for, may_see
 from cp.api.requests.parameters import flag
-from cp.api.resources.consequences import ON_GLOBAL, review_plan
+from cp.api.resources.consequences import review_plan
 from cp.limits import DRY_RUN_PROXIES_MAX, DRY_RUN_RESOURCES_MAX
 from cp.write.field_diff import field_changes
 from cp.write.impact import Impact, ProxyChange, changes_of
@@ -30,6 +30,7 @@ from mesh.resource import Resource, ResourceKey
 from mesh.view import Change, View
 
 Json = dict[str, Any]
+ON_GLOBAL = "on Global, the configuration of proxies is unknown; their zones derive it"
 
 
 async def dry_run(request: web.Request, context: Context, operations: list[Operation]) -> Json:

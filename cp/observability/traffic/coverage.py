@@ -47,7 +47,7 @@ def gaps(summary: Summary, view: View, meshes: Collection[str], zone: str) -> It
         yield f"not all proxies of {format_names(silent)} are currently reporting"
     zones = {zone_of_proxy(each) for each in view.list("ZoneIngress")}
     zones |= {each.zone for mesh in meshes for each in view.list("MeshService", mesh)}
-    if others := zones - {"", zone}:
+    if not summary.zones and (others := zones - {"", zone}):
         yield f"callers in other zones ({format_names(others)}) report to their own control plane, and are not included"
 
 

@@ -164,9 +164,10 @@ class Values(msgspec.Struct, array_like=True, gc=False):
     def shorten_window(self, start: float, end: float) -> None:
         """Turn the means between two times into those since the edge was first seen, if that was in between."""
         if start < self.first_seen < end:
-            self._scale((end - start) / (end - self.first_seen))
+            self.scale((end - start) / (end - self.first_seen))
 
-    def _scale(self, factor: float) -> None:
+    def scale(self, factor: float) -> None:
+        """Multiply all rates."""
         self.rate *= factor
         self.error_rate *= factor
         self.retried_rate *= factor
@@ -180,7 +181,7 @@ class Values(msgspec.Struct, array_like=True, gc=False):
             shares[:] = [(failure, rate * factor) for failure, rate in shares]
         for parts in self._parts():
             for part in parts.values():
-                part._scale(factor)
+                part.scale(factor)
 
     def _shares(self) -> tuple[Shares, ...]:
         return self.failures, self.retried, self.attempts, self.suspects

@@ -35,20 +35,28 @@ def ended_calls(
     summary: Summary, before: Reachability, after: Reachability, zone: str
 ) -> list[dict[str, Any]]:
     """The calls that would fail for at least one proxy of the caller, as the API shows them; the busiest first."""
+    return [call_document(*each, summary.now, zone) for each in ending_calls(summary, before, after)]
+
+
+def ending_calls(
+    summary: Summary, before: Reachability, after: Reachability
+) -> Iterator[tuple[Edge, Values, str]]:
+    """Yield the same calls, each with its reason."""
     pairs = {source: _pairs(before, after, source) for source in before.callers}
-    calls = []
     for edge, values in sorted(summary.calls(), key=lambda call: (-call[1].rate, -call[1].last_seen)):
         source, target = edge
         reasons = _reasons(before, after, source.mesh, pairs.get(source, ()), target.addressed())
         if reason := next(filter(None, reasons), ""):
-            details = {
-                "rate": round(values.rate, 4),
-                "lastSeen": timestamp(values.last_seen),
-                "reason": reason,
-            }
-            message = _message(edge, values, reason, summary.now)
-            calls.append(edge_document(edge, zone) | details | {"message": message})
-    return calls
+            yield edge, values, reason
+
+
+def call_document(
+    edge: Edge, values: Values, reason: str, now: float, zone: str, *, names_zone: bool = False
+) -> dict[str, Any]:
+    """Return an ended call as the API shows it. zone: of the caller. names_zone: also in the message."""
+    message = _message(edge, values, reason, now, f" in zone {zone}" if names_zone else "")
+    details = {"rate": round(values.rate, 4), "lastSeen": timestamp(values.last_seen), "reason": reason}
+    return edge_document(edge, zone) | details | {"message": message}
 
 
 def proxies_to_examine(
@@ -133,7 +141,7 @@ def _reasons(
                     yield DENIED
 
 
-def _message(edge: Edge, values: Values, reason: str, now: float) -> str:
+def _message(edge: Edge, values: Values, reason: str, now: float, where: str) -> str:
     source, target = edge
     unit = "connections" if target.protocol == "tcp" else "requests"
     seen = (
@@ -141,4 +149,4 @@ def _message(edge: Edge, values: Values, reason: str, now: float) -> str:
         if values.rate >= 0.1
         else f"last seen {period(now - values.last_seen)} ago"
     )
-    return f"calls from {source.name} to {target} {_CONSEQUENCES[reason]} ({seen})"
+    return f"calls from {source.name}{where} to {target} {_CONSEQUENCES[reason]} ({seen})"

@@ -12,7 +12,7 @@ import logging
 import os
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from itertools import chain
 from pathlib import Path
 
@@ -31,14 +31,14 @@ from raftstore.private_files import remove_unfinished, write_private
 
 log = logging.getLogger(__name__)
 
-ON_GLOBAL = "Global has no traffic: proxies report to their zone; ask the control plane of a zone"
 DISABLED = "proxies report no traffic, because traffic.enabled is false"
 # Each query holds the responses of all workers in memory; further ones wait.
 _QUERIES_AT_ONCE = 4
 
 
 class Traffic:
-    """workers: None if this is the only one. saves: to files. unavailable: why no traffic is collected, or ""."""
+    """workers: None if this is the only one. saves: to files. unavailable: why no traffic is collected, or "".
+    of_zones: at Global, which has no proxies, it is asked instead of the workers."""
 
     def __init__(
         self,
@@ -51,9 +51,8 @@ class Traffic:
         saves: bool = True,
     ) -> None:
         self.collector = Collector(config, view, clock)
-        self.unavailable = (
-            ON_GLOBAL if config.mode == "global" else "" if config.traffic.enabled else DISABLED
-        )
+        self.unavailable = "" if config.traffic.enabled else DISABLED
+        self.of_zones: Callable[[Query, float | None], Awaitable[Summary]] | None = None
         self.clock = clock
         self._config = config
         self._workers = workers
@@ -88,6 +87,8 @@ class Traffic:
         if self.unavailable:
             return Summary(query.seen_after, self.clock(), warnings=[self.unavailable])
         async with self._asking:
+            if self.of_zones is not None:
+                return await self.of_zones(query, within_s)
             try:
                 async with asyncio.timeout(within_s):
                     responses, warnings = await self._ask(query), []

@@ -35,6 +35,7 @@ class Summary:
 
     started: since when all workers count. restarted: when one last lost its counts.
     warnings: why edges may be missing, as sentences for users.
+    zones, unknown_zones: at Global, whose Summary is the sum of these, and why each other zone is missing (ADR 103).
     """
 
     since: float
@@ -48,6 +49,8 @@ class Summary:
     series: dict[Edge, tuple[list[float], list[float]]] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
     reporting: dict[ProxyKey, Reporting] = field(default_factory=dict)
+    zones: dict[str, Summary] = field(default_factory=dict)
+    unknown_zones: dict[str, str] = field(default_factory=dict)
 
     def add(self, query: Query, part: Part) -> None:
         """Add the response of one worker."""
@@ -77,6 +80,8 @@ class Summary:
         meshes |= {key[1] for key in self.reporting}
         kept = set(filter(is_kept, meshes))
         if kept != meshes:
+            for zone in self.zones.values():
+                zone.keep_meshes(kept.__contains__)
             self.edges = {edge: values for edge, values in self.edges.items() if edge[0].mesh in kept}
             self.observed = {each: spans for each, spans in self.observed.items() if each.mesh in kept}
             self.proxies = Counter({each: count for each, count in self.proxies.items() if each.mesh in kept})

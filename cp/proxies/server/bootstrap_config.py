@@ -20,6 +20,7 @@ import yaml
 
 from dp.envoy.reconnection import add_retry_policy
 from dp.envoy.stats_tags import FASTER
+from dp.envoy.token_file import TAP, token_filters
 from xds.server.stat_reports import INTERVAL_HEADER, NODE_HEADER, TYPE_HEADER
 from xds.types import LATENCY_BOUNDS_MS, STAT_SCOPE
 
@@ -251,7 +252,39 @@ def _runtime(p: Parameters) -> list[dict[str, Any]]:
         name = "gateway.listeners"
         rtds = {"ads": {}, "resourceApiVersion": "V3"}
         layers.append({"name": name, "rtdsLayer": {"name": name, "rtdsConfig": rtds}})
+    if _is_tappable(p):
+        rtds = {
+            "apiConfigSource": _api_config(p, "DELTA_GRPC", p.reports_cluster),
+            "initialFetchTimeout": "0.001s",  # without a response, nothing is tapped; the start must not wait for that
+            "resourceApiVersion": "V3",
+        }
+        layers.append({"name": TAP, "rtdsLayer": {"name": TAP, "rtdsConfig": rtds}})
     return layers
+
+
+def _is_tappable(p: Parameters) -> bool:
+    """Whether the proxy has the runtime layer and the cluster of `raftmesh tap` (ADR 104)."""
+    return bool(p.stats_interval_s) and p.proxy_type == "dataplane"
+
+
+def _tap_cluster(p: Parameters) -> dict[str, Any]:
+    """Leads to the control planes, and adds the name and the token of the proxy, which its listeners do not have."""
+    headers = {NODE_HEADER: f"{p.mesh}.{p.name}"} | ({"authorization": p.token} if p.token else {})
+    added = [
+        {"append": {"header": {"key": key, "value": text.replace("%", "%%")}}}
+        for key, text in headers.items()
+    ]
+    mutation = {
+        "@type": TYPE + "extensions.filters.http.header_mutation.v3.HeaderMutation",
+        "mutations": {"requestMutations": added},
+    }
+    cluster = _control_planes(p, TAP)
+    (options,) = cluster["typedExtensionProtocolOptions"].values()
+    options["httpFilters"] = [
+        {"name": "envoy.filters.http.header_mutation", "typedConfig": mutation},
+        *token_filters(p.token_path),
+    ]
+    return cluster
 
 
 def _node(p: Parameters) -> dict[str, Any]:
@@ -320,7 +353,7 @@ def _clusters(p: Parameters) -> list[dict[str, Any]]:
     clusters = [_cluster(p, p.access_log_cluster, "STATIC", [pipe])]
     if not p.token_path:
         clusters += [_control_planes(p, name) for name in dict.fromkeys((p.reports_cluster, p.ads_cluster))]
-    return clusters
+    return clusters + ([_tap_cluster(p)] if _is_tappable(p) else [])
 
 
 def _cluster(
@@ -354,11 +387,11 @@ def _control_planes(p: Parameters, name: str) -> dict[str, Any]:
     numeric = all(_is_ip(host) for host, _ in p.addresses)
     # A control plane that lost power does not close its connections: pings detect that. They would cost more than the
     # load reports, if those are alone on a connection.
-    is_pinged = p.fail_over and (name == p.ads_cluster or p.hds)
+    is_pinged = p.fail_over and (name == p.ads_cluster or (p.hds and name != TAP))
     http2 = {"connectionKeepalive": {"interval": "5s", "timeout": "3s"}} if is_pinged else {}
     cluster = _cluster(p, name, "STATIC" if numeric else "STRICT_DNS", addresses, http2)
-    if name == REPORTS_CLUSTER:
-        cluster |= _one_at_a_time(p, addresses)
+    if name in (REPORTS_CLUSTER, TAP):
+        cluster |= _one_at_a_time(p, name, addresses)
     if p.fail_over and not numeric:
         # Envoy prefers IPv6, and would resolve "localhost" to ::1 even if nothing listens there.
         cluster["dnsLookupFamily"] = "V4_PREFERRED"
@@ -376,7 +409,7 @@ def _control_planes(p: Parameters, name: str) -> dict[str, Any]:
     return cluster
 
 
-def _one_at_a_time(p: Parameters, addresses: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+def _one_at_a_time(p: Parameters, name: str, addresses: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     """The fields with which all streams of a cluster go to one control plane, and after a failure to the next.
 
     The name of the proxy decides which is the first, so that they are used evenly.
@@ -387,7 +420,7 @@ def _one_at_a_time(p: Parameters, addresses: Sequence[Mapping[str, Any]]) -> dic
         for priority, address in enumerate((*addresses[first:], *addresses[:first]))
     ]
     return {
-        "loadAssignment": {"clusterName": REPORTS_CLUSTER, "endpoints": endpoints},
+        "loadAssignment": {"clusterName": name, "endpoints": endpoints},
         "outlierDetection": {"consecutive5xx": 1, "maxEjectionPercent": 100},
         "waitForWarmOnInit": False,  # reports must not delay the start
     }

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Protocol
 
@@ -32,12 +33,16 @@ from cp.runtime.view.catch_up import CatchUp
 from cp.runtime.view.live import LiveView
 from mesh.resource import Resource
 from raftstore.port import Store
+from xds.config_source import WatchToken
 from xds.envoy.proxies.mesh_sources import MeshSources
 from xds.limits import FIRST_REQUEST_TIMEOUT_S
 from xds.server import stat_reports
-from xds.server.ads_server import AdsServer
+from xds.server.ads_server import AdsServer, Method
 from xds.server.load_reports import LoadSink
 from xds.server.stream_admission import Admission, RateLimiter
+
+MoreMethods = Callable[[stat_reports.Authenticate, WatchToken], Mapping[str, Method]]
+"""Returns further gRPC methods by their paths, which check tokens with these functions."""
 
 
 class TrafficSink(stat_reports.StatSink, LoadSink, Protocol):
@@ -62,6 +67,7 @@ class Proxies:
         number: int,
         issued: CertificateOf,
         traffic: TrafficSink | None = None,
+        more_methods: MoreMethods = lambda authenticate, watch_token: {},
     ) -> None:
         self._config, self._store, self._live, self._connections = config, store, live, connections
         self._renewal = TokenRenewal(store, live, config, live.clock.now)
@@ -106,6 +112,7 @@ class Proxies:
         )
         self._stats_interval_s = traffic.stats_interval_s if traffic is not None else lambda: 0.0
         reports = stat_reports.StatReports(self._admission.admit_call, traffic, FIRST_REQUEST_TIMEOUT_S)
+        more = more_methods(self._admission.admit_call, self._tokens.watching)
         self._ads = AdsServer(
             source,
             admission,
@@ -114,7 +121,7 @@ class Proxies:
             drain_rate=streams.drain_per_second,
             health=self._health,
             loads=traffic,
-            methods={stat_reports.METHOD: reports.serve},
+            methods={stat_reports.METHOD: reports.serve, **more},
         )
         self._server: DpServer | None = None
 

@@ -300,6 +300,7 @@ class StaticAccess(Section, frozen=True):
     view_stats: Subjects = _EVERYONE
     view_clusters: Subjects = _EVERYONE
     control_plane_metadata: Subjects = _EVERYONE
+    tap: Subjects = _ADMINS
 
 
 class Access(Section, frozen=True):

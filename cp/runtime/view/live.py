@@ -182,6 +182,11 @@ class LiveView:
 
         return unsubscribe
 
+    @property
+    def is_closed(self) -> bool:
+        """Whether the worker stops."""
+        return self._closed
+
     def close(self) -> None:
         """End the iterators of `commits`: the worker stops."""
         self._closed = True

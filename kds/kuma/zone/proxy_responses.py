@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
 from kds.kuma.messages import MESSAGE_BYTES_MAX, parse, serialize
-from kds.kuma.proxy_requests import ASPECTS, BY_METHOD, CannotInspect
+from kds.kuma.proxy_requests import ASPECTS, BY_METHOD, QUERY_PREFIX, CannotInspect
 from kds.port import CallRefused
 from mesh.resource import ResourceKey
 
@@ -80,7 +80,7 @@ async def respond_to(method: str, request: Any, inspect: Inspect) -> bytes:
     key = ResourceKey(request.resource_type, request.resource_mesh, request.resource_name)
     response: dict[str, Any] = {"request_id": request.request_id}
     try:
-        if key.kind not in _KINDS:
+        if key.kind not in _KINDS and not key.kind.startswith(QUERY_PREFIX):
             raise CannotInspect(f"resource_type: {key.kind[:80]!r} is not a proxy kind")
         async with asyncio.timeout(TIMEOUT_S):
             result = await inspect(key, path, _query(request))
@@ -91,7 +91,7 @@ async def respond_to(method: str, request: Any, inspect: Inspect) -> bytes:
     except CannotInspect as error:
         response["error"] = str(error)
     except TimeoutError:
-        response["error"] = f"{key.kind} {key.name}: no response within {TIMEOUT_S:g} s"
+        response["error"] = f"{key.kind} {key.name[:253]}: no response within {TIMEOUT_S:g} s"
     return serialize(aspect.response(**response))
 
 

@@ -30,6 +30,7 @@ AccessKind = Literal[
     "VIEW_STATS",
     "VIEW_CLUSTERS",
     "VIEW_CONTROL_PLANE_METADATA",
+    "TAP",
 ]
 
 

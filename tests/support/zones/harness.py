@@ -164,7 +164,9 @@ class Zone(World):
 class TwoZones:
     """Global and both zones; `web` runs in west."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, of_zones: Mapping[str, str] | None = None) -> None:
+        """of_zones: further settings of the zones, as variables."""
+        self._of_zones = of_zones or {}
         self.top = GlobalControlPlane(directory / "global")
         self._directory = directory
         self.zones: dict[str, Zone] = {}
@@ -178,6 +180,7 @@ class TwoZones:
             await self.top.put(path, kind, name, spec=spec)
         for name in ZONES:
             self.zones[name] = Zone(self._directory / name, name, self.top.address)
+            self.zones[name].environ = {**self.zones[name].environ, **self._of_zones}
         await asyncio.gather(*(zone.start_in_mesh() for zone in self.zones.values()))
         await self.zones["west"].start_client("east")
 

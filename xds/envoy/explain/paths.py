@@ -65,7 +65,7 @@ class Paths:
 
     def __init__(self, engine: Engine, plans: Iterable[Query]) -> None:
         self.callers: dict[Key, Caller] = {}
-        self._servers: dict[Socket, Server] = {}
+        self.inbounds: dict[Socket, Server] = {}
         self._sockets = cache(_sockets)
         self._allows = cache(permission.allows)
         shared: dict[tuple[Query, ...], dict[Socket, Path]] = {}
@@ -78,7 +78,7 @@ class Paths:
             key = ("Dataplane", mesh, name)
             for item in plan.items:
                 if item.type_url == LISTENER and isinstance(inbound := _model(item), Inbound):
-                    self._servers[inbound.facts.advertised, inbound.facts.port] = Server(key, inbound)
+                    self.inbounds[inbound.facts.advertised, inbound.facts.port] = Server(key, inbound)
             if (paths := shared.get(plan.groups)) is None:
                 items = [item for group in plan.groups for item in _result(engine, group) or ()]
                 paths = shared[plan.groups] = dict(_outbounds(items, _upstreams(engine, items)))
@@ -92,19 +92,20 @@ class Paths:
 
     def servers(self, upstream: Upstream) -> list[Server]:
         """Return the endpoints that are inbounds of known proxies."""
-        return [self._servers[each] for each in self._sockets(upstream.assignment) if each in self._servers]
+        return [self.inbounds[each] for each in self._sockets(upstream.assignment) if each in self.inbounds]
 
     def denying(self, caller: Caller, upstream: Upstream) -> set[Key]:
         """Return the proxies behind a cluster that refuse a caller, once a rollout of mTLS is complete."""
-        return {key for key, inbound in self.servers(upstream) if not self._admits(inbound, caller, upstream)}
+        return {key for key, inbound in self.servers(upstream) if not self.admits(inbound, caller, upstream)}
 
     def arrives(self, caller: Caller, upstream: Upstream) -> bool:
         """Return whether at least one endpoint of a cluster is not known to refuse a caller."""
-        servers = (self._servers.get(each) for each in self._sockets(upstream.assignment))
-        admitting = (each is None or self._admits(each.inbound, caller, upstream) for each in servers)
+        servers = (self.inbounds.get(each) for each in self._sockets(upstream.assignment))
+        admitting = (each is None or self.admits(each.inbound, caller, upstream) for each in servers)
         return upstream.assignment is None or any(admitting)
 
-    def _admits(self, inbound: Inbound, caller: Caller, upstream: Upstream) -> bool:
+    def admits(self, inbound: Inbound, caller: Caller, upstream: Upstream) -> bool:
+        """Return whether the permissions and the mode of an inbound let a caller in."""
         if inbound.security is None:
             return True
         if not caller.uris:

@@ -12,7 +12,7 @@ from typing import Any
 
 from xds.encode import LABELS_METADATA, LB_METADATA
 from xds.envoy.draft import Draft, Typed, message, named_extension, wrap_value
-from xds.envoy.messages import hcm
+from xds.envoy.messages import hcm, tap
 from xds.limits import STAT_SERIES_MAX
 from xds.model.inputs.client import Counting
 from xds.types import STAT_SCOPE
@@ -54,6 +54,8 @@ def count_traffic(listener: Draft, counting: Counting, side: str, name: str = ""
     managers = list(hcm.managers(listener))
     for manager in managers:
         _append(manager, "access_log", _of_requests(counting, side, name))
+        if side != ZONE:
+            _append(manager, "access_log", (tap.logger(is_inbound=side == INBOUND),))
         if side != INBOUND:
             _append(manager["http_filters"][-1]["typed_config"], "upstream_log", _of_attempts(counting, side))
     if not managers or any(hcm.tcp_proxies(listener)):

@@ -26,7 +26,6 @@ from cp.observability.traffic.edges import (
     Source,
     Span,
     Target,
-    Values,
 )
 from cp.observability.traffic.failures import Failure, Reason
 from cp.observability.traffic.names import Names, NamesCache, inbound_of, source_of, tagged_service
@@ -372,7 +371,7 @@ class Collector:
             if target.kind == INBOUND:
                 values.serves = self._names.served_by(_dataplanes(view, proxies.get(source, ())), target.port)
                 continue
-            if source.kind not in ZONE_PROXIES and _may_be_explained(target, values):
+            if source.kind not in ZONE_PROXIES and (values.rate or values.failures):
                 if source not in identities:
                     dataplanes = _dataplanes(view, proxies.get(source, ()))
                     identities[source] = sorted(
@@ -381,15 +380,6 @@ class Collector:
                 values.identities = identities[source]
             for each in (values, *values.versions.values()) if values.attempts else ():
                 each.attempts = [(placed(target, failure), rate) for failure, rate in each.attempts]
-
-
-def _may_be_explained(target: Target, values: Values) -> bool:
-    return bool(
-        values.failures
-        or values.suspects
-        or values.retried_rate
-        or (values.rate and target.protocol == "tcp")
-    )
 
 
 def _dataplanes(view: View, keys: Iterable[ProxyKey]) -> list[Resource]:

@@ -1,0 +1,160 @@
+"""`raftmesh tap`: the requests of a service's proxies, one line each, as they end."""
+
+from __future__ import annotations
+
+import json
+import math
+import sys
+import time
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import click
+
+from cp.net.api_response import EventReader
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.names import complete_names, mesh_option
+from raftmesh.cli.output import pluralize, printable, warn
+from raftmesh.cli.parameters import DURATION, output_option
+from raftmesh.client.errors import Unreachable
+from raftmesh.client.session import Session
+from raftmesh.client.watch import SILENCE_S
+
+Json = Mapping[str, Any]
+RETRY_S = 1.0
+# The number of dropped requests changes with each status, and is printed only so often.
+DROPPED_S = 10.0
+
+
+@command()
+@click.argument("service", shell_complete=complete_names("meshservice"), help="whose proxies to tap")
+@mesh_option("default", "the mesh of the service")
+@click.option("--from", "caller", default="", help="only inbound requests of this caller")
+@click.option("--to", "destination", default="", help="only outbound requests to this destination")
+@click.option("--status", default="", help="only these statuses: 503, 5xx or 400-599; 0 is no response")
+@click.option("--method", default="", help="only this method")
+@click.option("--path", default="", help="only paths with this prefix")
+@click.option("--rate", type=click.IntRange(1, 100), default=20, help="at most so many requests per second")
+@click.option("--duration", "duration_s", type=DURATION, default="5m", help="end after this time, at most 1h")
+@click.option("-n", "--count", type=click.IntRange(0), default=0, help="end after so many requests")
+@output_option(("table", "jsonl"), "jsonl: one JSON object for each request")
+@connection_options
+def tap(
+    service: str,
+    mesh: str,
+    caller: str,
+    destination: str,
+    status: str,
+    method: str,
+    path: str,
+    rate: int,
+    duration_s: float,
+    count: int,
+    output: str,
+    connection: Connection,
+) -> None:
+    """Show the requests that a service sends and receives, live."""
+    filters = {"from": caller, "to": destination, "status": status, "method": method, "path": path}
+    params = {"service": service, "rate": str(rate)} | {name: text for name, text in filters.items() if text}
+    notices, shown = _Notices(service), 0
+    try:
+        for name, body in _events(connection.client(), f"/meshes/{mesh}/tap", params, duration_s):
+            if name == "status":
+                notices.update(body)
+            elif name == "request":
+                print(json.dumps(body) if output == "jsonl" else line_of(body), flush=True)
+                if (shown := shown + 1) == count:
+                    return
+    except KeyboardInterrupt:
+        return
+    finally:
+        notices.print_dropped()
+
+
+def _events(
+    session: Session, path: str, params: Mapping[str, str], duration_s: float
+) -> Iterator[tuple[str, Json]]:
+    """The events of a tap, which goes on at another replica if its own is lost. Raises CommandError."""
+    ends, was_connected = time.monotonic() + duration_s, False
+    while (left_s := ends - time.monotonic()) > 0:
+        reader, query = EventReader(), {**params, "duration": f"{math.ceil(left_s)}s"}
+        try:
+            with session.stream(path, query, silence_s=SILENCE_S) as chunks:
+                was_connected = True
+                for event in (each for chunk in chunks for each in reader.feed(chunk)):
+                    body = json.loads(event.data)
+                    if event.name == "end" and time.monotonic() < ends:
+                        raise CommandError(body["reason"])
+                    if event.name == "end":
+                        print(f"The tap has ended: {body['reason']}.", file=sys.stderr)
+                        return
+                    yield event.name, body
+            reason = "the replica has ended the stream"
+        except ValueError as error:
+            raise CommandError(f"invalid event in the stream: {error}") from None
+        except CommandError as error:
+            if not (was_connected and (isinstance(error, Unreachable) or error.status in (429, 503))):
+                raise
+            reason = str(error)
+        warn(f"requests are missing until the tap is connected again: {reason}")
+        session.prefer_next_replica()
+        time.sleep(RETRY_S)
+
+
+def line_of(request: Json) -> str:
+    """Return one request as a line."""
+    outcome = str(request["status"] or "-")
+    if request["grpcStatus"] is not None:
+        outcome += f" grpc={request['grpcStatus']}"
+    cells = (
+        request["time"][11:23],
+        request["proxy"],
+        "in " if request["direction"] == "inbound" else "out",
+        f"{request['caller'] or '?'} -> {request['destination'] or '?'}",
+        outcome,
+        f"{request['durationMs']:.1f}ms".rjust(8),
+        f"{request['method']} {request['path']}",
+        request["reason"] and f"({request['reason']})",
+    )
+    return printable("  ".join(filter(None, cells)))
+
+
+class _Notices:
+    """Prints what changes in the status of a tap to standard error."""
+
+    def __init__(self, service: str) -> None:
+        self._service = service
+        self._warnings: list[str] = []
+        self._tapped = 0
+        self._dropped = self._dropped_shown = 0
+        self._dropped_due = self._sampling_due = 0.0
+
+    def update(self, status: Json) -> None:
+        now = time.monotonic()
+        for warning in status["warnings"]:
+            if warning not in self._warnings:
+                warn(warning)
+        if status["tapped"] > self._tapped:
+            proxies = pluralize(status["proxies"], "proxy", "proxies")
+            print(
+                f"Tapping {status['tapped']} of {proxies} of {self._service}; times are UTC.", file=sys.stderr
+            )
+            self._sampling_due = now + 2.0  # every tap begins with a sample
+        elif status["share"] < 1 and now >= self._sampling_due:
+            self._sampling_due = now + DROPPED_S
+            warn(f"busy proxies show a sample of {status['share']:.2%}; --status is applied before sampling")
+        self._warnings, self._tapped = status["warnings"], status["tapped"]
+        if status["dropped"] < self._dropped:  # a new stream
+            self._dropped_shown -= self._dropped
+        self._dropped = status["dropped"]
+        if now >= self._dropped_due and self.print_dropped():
+            self._dropped_due = now + DROPPED_S
+
+    def print_dropped(self) -> bool:
+        """Say how many requests were left out since the last time. Returns whether there were any."""
+        count, self._dropped_shown = self._dropped - self._dropped_shown, self._dropped
+        if count:
+            warn(f"{pluralize(count, 'request')} not shown; narrow the filters, or raise --rate")
+        return bool(count)

@@ -1,0 +1,131 @@
+"""Traffic, plans and taps at Global, with real Envoys in two zones: `web` in west calls `backend` in east."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import AsyncIterator, Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+import pytest_asyncio
+
+from cp.observability.traffic.service import DISABLED
+from raftmesh.demo.scenario import until
+from tests.support.cp.observability.taps import tapping
+from tests.support.policies.harness import DEADLINE_S, MESH, World
+from tests.support.zones.harness import TwoZones
+from tests.support.zones.traffic import ALLOWED, PERMISSION, SETTINGS, WEB, answers
+
+pytestmark = [
+    pytest.mark.process,
+    pytest.mark.envoy,
+    pytest.mark.slow,
+    pytest.mark.asyncio(loop_scope="module"),
+]
+
+Json = dict[str, Any]
+DENIAL = {"type": PERMISSION[1], "mesh": MESH, "name": "web"} | {
+    "spec": {"from": [{"targetRef": WEB, "default": {"action": "Deny"}}]}
+}
+PATH = f"/meshes/{MESH}/{PERMISSION[0]}/web"
+PLAN = "/transactions?dryRun=true"
+ENDED = "calls from web in zone west to backend:80 would be denied"
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def zones() -> AsyncIterator[TwoZones]:
+    with tempfile.TemporaryDirectory(prefix="zones-") as name:  # a Unix socket's path is short
+        found = TwoZones(Path(name), {"RAFTMESH_TRAFFIC_REPORT_INTERVAL": "1s"})
+        try:
+            await found.start(SETTINGS, (*PERMISSION, ALLOWED))
+            await answers(found.zones["west"], found.zones["west"].ports.elsewhere, {"east"})
+            yield found
+        finally:
+            await found.close()
+
+
+async def traffic(zones: TwoZones, at: World, condition: Callable[[Json], object], query: str = "") -> Json:
+    """The first response that meets a condition, while `web` calls."""
+    west, found = zones.zones["west"], {}
+
+    async def holds() -> bool:
+        await west.request(west.ports.elsewhere)
+        found.update(await at.call("GET", f"/traffic?window=5s{query}"))
+        return bool(condition(found))
+
+    try:
+        await until("the traffic is shown", holds, DEADLINE_S)
+    except Exception as error:
+        error.add_note(str(found))
+        raise
+    return found
+
+
+def ends(found: Json) -> list[tuple[str, str, str, str]]:
+    return [
+        (
+            each["source"]["name"],
+            each["source"]["zone"],
+            each["destination"]["name"],
+            each["destination"]["zone"],
+        )
+        for each in found["edges"]
+    ]
+
+
+async def test_global_shows_a_call_once_and_its_destination_shows_it_too(zones: TwoZones) -> None:
+    found = await traffic(zones, zones.top, lambda each: each["edges"] and each["inbounds"], "&series=true")
+    assert ends(found) == [("web", "west", "backend", "east")] and found["edges"][0]["rate"] > 0
+    assert "series" in found["edges"][0] and found["unknownZones"] == []
+    assert [(each["service"], each["zone"]) for each in found["inbounds"]] == [("backend", "east")]
+    await traffic(zones, zones.top, lambda each: each["proxies"] == 3 and not each["silent"])
+    found = await traffic(zones, zones.zones["east"], lambda each: each["edges"])
+    assert (
+        ends(found) == [("web", "west", "backend", "east")] and found["edges"][0]["seenBy"] == "destination"
+    )
+
+
+async def test_global_taps_a_service_in_its_zone(zones: TwoZones) -> None:
+    west = zones.zones["west"]
+    async with tapping(zones.top.api, service="backend") as tap:
+        await tap.shows(
+            lambda: west.request(west.ports.elsewhere, "/a"), zone="east", proxy="backend", caller="web"
+        )
+
+
+async def test_a_denial_in_another_zone_is_foreseen_and_then_explained(zones: TwoZones) -> None:
+    await traffic(zones, zones.top, lambda each: each["edges"])
+    harmless = await zones.top.call("POST", PLAN, [DENIAL | {"name": "web2", "spec": ALLOWED}])
+    assert harmless["endedCalls"] == []
+    planned = await zones.top.call("POST", PLAN, [DENIAL])
+    assert [each["message"][: len(ENDED)] for each in planned["endedCalls"]] == [ENDED]
+    assert ENDED in str(await zones.top.call("PUT", f"{PATH}?check=20s", DENIAL))
+
+    def is_denied(found: Json) -> bool:
+        return [each["reason"] for edge in found["edges"] for each in edge["failures"]] == ["denied"]
+
+    await traffic(zones, zones.top, is_denied, "&service=web")
+
+    async def is_diagnosed() -> bool:
+        await traffic(zones, zones.top, bool)
+        problems = (await zones.top.call("GET", "/problems"))["items"]
+        print(
+            causes := [(each["code"], each.get("calls")) for each in problems if each["severity"] == "error"]
+        )
+        return any("denied" in code and calls and calls[0]["caller"] == "web" for code, calls in causes)
+
+    await until("Global's problems name the denial", is_diagnosed, 15)
+
+
+async def test_a_zone_without_counts_is_unknown_and_its_calls_are_seen_by_their_destination(
+    zones: TwoZones,
+) -> None:
+    zones.zones["west"].worker.traffic.unavailable = DISABLED
+    found = await traffic(zones, zones.top, lambda each: each["unknownZones"] and each["edges"])
+    assert [each["zone"] for each in found["unknownZones"]] == ["west"] and "zone west is unknown" in found[
+        "warnings"
+    ][0]
+    assert (
+        ends(found) == [("web", "west", "backend", "east")] and found["edges"][0]["seenBy"] == "destination"
+    )
