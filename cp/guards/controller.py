@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from cp.auth.access import Access
 from cp.guards import limits
 from cp.guards.changes import GUARD_ACTOR, guard_of, later_change, operations_for, record, rights_of, undo_of
-from cp.guards.measurement import Period, query_of
+from cp.guards.measurement import Period, exact_window_s, query_of
 from cp.guards.scope import overlaps
 from cp.guards.verdict import ANY_CALLER, Verdict
 from cp.limits import REASON_BYTES_MAX
@@ -174,6 +174,7 @@ class Guards:
         if window_s < 1:
             return Verdict(), ""
         end = self._traffic.clock()
+        window_s = exact_window_s(end, window_s)
         summary = await self._traffic.summary(query_of(watched, end, window_s))
         view, is_global = self._live.view, self._config.mode == "global"
         pause_s = min(limits.PAUSE_S, (guard.duration_s - watched.interval_s) / 2)

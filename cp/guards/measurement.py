@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain
@@ -16,12 +17,13 @@ from cp.guards.verdict import ANY_CALLER, HARM, Counted, Verdict, baseline_of, i
 from cp.guards.versions import version_of
 from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Query, Target, Values
 from cp.observability.traffic.failures import describe
+from cp.observability.traffic.limits import RECENT_S, STEP_S
 from cp.observability.traffic.service import Traffic
 from cp.observability.traffic.summary import Summary
 from cp.runtime.view.clock import TOLERANCE_S
 from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
 from mesh.proxies.identity import caller_name, services_of
-from mesh.records.guards import Call, Canary, GuardPlan, Sample
+from mesh.records.guards import Call, Canary, Evidence, GuardPlan, Sample
 from mesh.resource import Resource
 from mesh.view import View
 
@@ -118,7 +120,7 @@ class Period:
         }
         versions = judge({call: stable[call] for call in self.new if call in stable}, self.new, {})
         harm = (each for each in whole.evidence if each.verdict in HARM)
-        return in_order((*versions.evidence, *harm)), gap
+        return in_order((*map(_unless_broken, versions.evidence), *harm)), gap
 
     def _proxies(self, since_index: int) -> dict[tuple[str, str], list[Resource]]:
         """The running Dataplanes at both ends of the calls, by mesh and service."""
@@ -164,9 +166,20 @@ class Period:
         return observed
 
 
+def _unless_broken(evidence: Evidence) -> Evidence:
+    """A new version that mostly fails is not verified, even if the stable one fails as well."""
+    is_broken = evidence.verdict == "ok" and 2 * evidence.after.failures > evidence.after.calls
+    return replace(evidence, verdict="doubtful") if is_broken else evidence
+
+
 def _named(problems: Mapping[str, str]) -> str:
     others = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
     return f"the proxy {min(problems)}{others} {problems[min(problems)]}" if problems else ""
+
+
+def exact_window_s(end: float, window_s: float) -> float:
+    """Shorten a window so that it has no earlier calls: older counts are kept by whole minutes."""
+    return window_s if window_s <= RECENT_S else end - math.ceil((end - window_s) / STEP_S) * STEP_S
 
 
 def query_of(plan: GuardPlan, end: float, window_s: float) -> Query:

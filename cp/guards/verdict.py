@@ -145,7 +145,9 @@ def describe(evidence: Evidence) -> str:
     before, after, named = evidence.before, evidence.after, _named(evidence)
     if evidence.verdict == "too-few":
         return f"{named}: only {after.calls} were made, and {limits.CALLS_MIN} are needed"
-    if evidence.verdict == "errors" or (evidence.verdict == "doubtful" and _share(after) > _share(before)):
+    if evidence.verdict == "errors" or (
+        evidence.verdict == "doubtful" and _share(after) > limits.FAILURE_DOUBT
+    ):
         usual = f"{_share(before):.1%} of {before.calls}" if before.calls else "no calls"
         reason = evidence.reason and f" ({evidence.reason})"
         return f"{named}: {_share(after):.1%} of {after.calls} failed, against {usual}{reason}"

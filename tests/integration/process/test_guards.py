@@ -84,6 +84,10 @@ class World:
         await until(f"responses of {wanted}", holds, STEP_S)
         await until(f"counts of {wanted}", is_counted, STEP_S)
 
+    async def kill_leader(self) -> None:
+        leader = await self.api.leader([each.api for each in self.cluster.replicas])
+        await next(each for each in self.cluster.replicas if each.name == leader).process.kill()
+
     async def cli(self, *arguments: str, given: list[Json] | None = None, status: int = 0) -> str:
         addresses = [word for each in self.cluster.replicas for word in ("--cp-address", each.api)]
         pipe = asyncio.subprocess.PIPE
@@ -160,14 +164,12 @@ def at_backend(kind: str, default: Json) -> Json:
     )
 
 
-async def test_a_bad_change_is_undone_without_its_client_and_its_leader_and_a_good_one_is_kept(
+async def test_a_bad_change_is_undone_without_its_client_and_its_leader_and_a_bad_canary_goes_back(
     tmp_path: Path,
 ) -> None:
     async with running(tmp_path, 3, by_tags=False) as world:
-        replicas = world.cluster.replicas
-        leader = await world.api.leader([each.api for each in replicas])
         guard = await world.guarded(timeout("t", "1ms"), "--no-wait", duration="1m")
-        await next(each for each in replicas if each.name == leader).process.kill()
+        await world.kill_leader()
         assert "calls from web to backend" in await world.cli("guard", "wait", guard["id"], status=3)
         await world.responders_become("v1", "v2")
         history = await world.cli("history", "--count", "2")
@@ -177,8 +179,15 @@ async def test_a_bad_change_is_undone_without_its_client_and_its_leader_and_a_go
         assert "undone: calls" in await world.canary(status=3)
         await world.responders_become("v1")
 
-        guard = await world.guarded(timeout("t", "9s"), "--no-wait")
-        world.failing.add("db")  # an outage of calls that the change does not affect
+
+@longer
+async def test_a_good_change_is_kept_without_its_leader_and_beside_an_unrelated_outage(
+    tmp_path: Path,
+) -> None:
+    async with running(tmp_path, 3, by_tags=False) as world:
+        guard = await world.guarded(timeout("t", "9s"), "--no-wait", duration="10s")
+        world.failing.add("db")
+        await world.kill_leader()
         await world.cli("guard", "wait", guard["id"])
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cp.guards.measurement import Period
+from cp.guards.measurement import Period, exact_window_s
 from cp.guards.verdict import Verdict
 from cp.observability.traffic.edges import INBOUND, TAGGED, Reporting, Source, Target, Values
 from cp.observability.traffic.summary import Summary
@@ -84,3 +84,11 @@ def test_a_canary_needs_calls_to_its_new_version_which_is_compared_with_the_stab
     assert verdict(v1=stable, v2=Values(1, NOW, rate=1)).is_harmless
     harmful = verdict(v1=stable, v2=Values(1, NOW, rate=1, error_rate=0.2))
     assert harmful.message == "calls to backend track=v2: 20.0% of 60 failed, against 0.0% of 540"
+    assert verdict(
+        v1=Values(1, NOW, rate=9, error_rate=9), v2=Values(1, NOW, rate=1, error_rate=1)
+    ).is_doubtful
+
+
+def test_a_long_window_begins_at_a_whole_minute_after_the_change() -> None:
+    assert exact_window_s(6_015, 100) == 100
+    assert exact_window_s(6_015, 200) == 195
