@@ -190,7 +190,7 @@ class Client(Session):
         """Yield the state of a guard whenever it changes; the last one is its outcome.
 
         Raises:
-            Error: No replica has served a request for `patience_s` seconds. The guard goes on.
+            Error: No replica has served a request for `patience_s` seconds. The guard continues.
         """
         last, deadline = None, time.monotonic() + patience_s
         while True:

@@ -24,12 +24,12 @@ from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names, copy_name, kind_and_name, mesh_option, similar_name
+from raftmesh.cli.operations.guards import check_guard_flags, follow_write, guard_option, no_wait_option
 from raftmesh.cli.output import render, show, warn
 from raftmesh.cli.parameters import FILE, complete_kinds, exclusive, output_option, reason_option
 from raftmesh.cli.resources.batches import batches
 from raftmesh.cli.resources.confirmation import check_write, with_planned_warnings, yes_option
 from raftmesh.cli.resources.documents import file_option, read_input, recursive_option, var_option, variables
-from raftmesh.cli.resources.guards import check_guard_flags, follow_write, guard_option, no_wait_option
 from raftmesh.cli.resources.locations import locate_errors
 from raftmesh.cli.resources.plan import Key, Sources, effect_lines, results_lines
 from raftmesh.cli.resources.preconditions import (

@@ -103,7 +103,7 @@ def _wait_for(client: Client, started: Guard, output: str, *, no_wait: bool = Fa
                         print(f"{share}% to {guard.canary.to}", flush=True)
                     progress.show(f"{_progress(guard)}: {guard.message}")
         except (KeyboardInterrupt, CommandError):
-            print(f"The guard goes on. Follow it with: raftmesh guard wait {guard.id}", file=sys.stderr)
+            print(f"The guard continues. Follow it with: raftmesh guard wait {guard.id}", file=sys.stderr)
             raise
         if guard.state != "watching":
             print(_outcome(guard))
@@ -273,7 +273,7 @@ def canary(
     """Shift traffic to a new version in steps, and go back if it does worse.
 
     The control plane does this, also if the command is interrupted. The exit status is 0 after the last step, 3 if the
-    canary went back, 4 if it stopped because somebody changed its routes, and 5 if it could not go back.
+    canary went back, 4 if it stopped because its routes were changed, and 5 if it could not go back.
     """
     exclusive({"--to": to, "--status": is_status, "--abort": is_abort}, required=True)
     client = connection.client()
