@@ -163,7 +163,7 @@ renewal: setup ## run a mesh with tokens of one minute for ten lifetimes, under 
 
 .PHONY: guards
 guards: setup ## test guards and canaries under traffic: each kind of harm, two guards at once, both kinds of services
-	RAFTMESH_ALL_GUARDS=1 $(BIN)/python -m pytest tests/integration/process/test_guards.py $(ARGS)
+	RAFTMESH_ALL_GUARDS=1 $(BIN)/python -m pytest tests/integration/process/test_guards.py tests/integration/zones/test_guards.py $(ARGS)
 
 .PHONY: hostile
 hostile: setup ## attack real replicas with hostile proxies, zones and users: [ARGS="proxy --seed 7 --effort 5"]
