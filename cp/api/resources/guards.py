@@ -20,6 +20,7 @@ from cp.api.requests.auth import token_of, user_of
 from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import allowed_for, may_see_proxies
 from cp.api.requests.parameters import seconds
+from cp.api.resources.consequences import CHECK
 from cp.api.resources.crud import origin_of
 from cp.api.resources.transactions import BODY, IF_UNCHANGED, WRITTEN, read_operations, write_transaction
 from cp.api.routing import Json, route
@@ -89,6 +90,7 @@ class _NewCanary(msgspec.Struct, forbid_unknown_fields=True):
     parameters=(
         query("duration", DURATION, "how long to watch the calls (default: 2m)"),
         IF_UNCHANGED,
+        CHECK,
         *WRITE[2:],
     ),
     body=BODY,

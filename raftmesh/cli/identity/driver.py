@@ -23,7 +23,7 @@ from raftmesh.cli.identity.blockers import KINDS_BY_CLIENT, find_blockers
 from raftmesh.cli.identity.steps import MeshState, next_step, operations, undone, wanted_resources
 from raftmesh.cli.identity.waiting import Ignored, wait_reasons
 from raftmesh.cli.output import Progress
-from raftmesh.cli.resources.preconditions import version_of
+from raftmesh.cli.resources.writing.preconditions import version_of
 from raftmesh.client.client import Client, path_of
 
 POLL_S = 0.3

@@ -18,8 +18,8 @@ from mesh.registry import KINDS, Kind
 from mesh.resource import ENV, MESH, ORIGIN, POLICY_ROLE, ZONE, ResourceKey
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kuma import Inventory
-from raftmesh.cli.resources.batches import batches
 from raftmesh.cli.resources.export import OWN_CAS, USER_KEYS, arrange_documents, in_order
+from raftmesh.cli.resources.writing.batches import batches
 from raftmesh.client.client import Client
 
 Document = dict[str, Any]

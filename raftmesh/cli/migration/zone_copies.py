@@ -13,7 +13,7 @@ from mesh.registry import KINDS
 from mesh.resource import ORIGIN, ZONE
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kuma import Document
-from raftmesh.cli.resources.batches import batches
+from raftmesh.cli.resources.writing.batches import batches
 from raftmesh.client.client import Client
 
 

@@ -27,18 +27,18 @@ from raftmesh.cli.names import complete_names, copy_name, kind_and_name, mesh_op
 from raftmesh.cli.operations.guards import check_guard_flags, follow_write, guard_option, no_wait_option
 from raftmesh.cli.output import render, show, warn
 from raftmesh.cli.parameters import FILE, complete_kinds, exclusive, output_option, reason_option
-from raftmesh.cli.resources.batches import batches
-from raftmesh.cli.resources.confirmation import check_write, with_planned_warnings, yes_option
 from raftmesh.cli.resources.documents import file_option, read_input, recursive_option, var_option, variables
 from raftmesh.cli.resources.locations import locate_errors
 from raftmesh.cli.resources.plan import Key, Sources, effect_lines, results_lines
-from raftmesh.cli.resources.preconditions import (
+from raftmesh.cli.resources.prune import deletions, prune_option, pruned_labels, selector_option
+from raftmesh.cli.resources.writing.batches import batches
+from raftmesh.cli.resources.writing.confirmation import check_write, with_planned_warnings, yes_option
+from raftmesh.cli.resources.writing.preconditions import (
     expected_version,
     if_match_option,
     if_none_match_option,
     version_of,
 )
-from raftmesh.cli.resources.prune import deletions, prune_option, pruned_labels, selector_option
 from raftmesh.client.client import Client, path_of, reason_headers
 from raftmesh.client.errors import ApiError, Unreachable
 from raftmesh.client.models import Delete, Operation, Plan, Put, Result, Written

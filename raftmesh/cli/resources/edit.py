@@ -13,11 +13,11 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names, get_stored, kind_and_name, mesh_option
 from raftmesh.cli.parameters import complete_kinds, reason_option
 from raftmesh.cli.resources.apply import print_results
-from raftmesh.cli.resources.confirmation import check_write, yes_option
 from raftmesh.cli.resources.documents import decode_document, parse
 from raftmesh.cli.resources.get import resource_yaml
 from raftmesh.cli.resources.locations import locate_errors
 from raftmesh.cli.resources.prune import key_of
+from raftmesh.cli.resources.writing.confirmation import check_write, yes_option
 from raftmesh.client.client import Client, reason_headers
 from raftmesh.client.errors import Conflict
 from raftmesh.client.models import Document, Put, Stored

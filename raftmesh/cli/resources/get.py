@@ -29,8 +29,8 @@ from raftmesh.cli.names import (
 from raftmesh.cli.output import is_terminal, render
 from raftmesh.cli.parameters import TABLE, at_option, complete_kinds, exclusive, output_option
 from raftmesh.cli.resources.columns import STATUS, columns_of
-from raftmesh.cli.resources.preconditions import version_of
 from raftmesh.cli.resources.prune import has_labels, key_of, labels_of, selector_option
+from raftmesh.cli.resources.writing.preconditions import version_of
 from raftmesh.cli.tables import table
 from raftmesh.client.client import Client, kind_of, label_filters, path_of
 from raftmesh.client.errors import ApiError

@@ -22,11 +22,11 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import Progress, narration, print_coloured, printable, show, warn
 from raftmesh.cli.parameters import PATH, output_option, pass_flags, reason_option
 from raftmesh.cli.resources.apply import in_batches_option
-from raftmesh.cli.resources.batches import batches
-from raftmesh.cli.resources.confirmation import confirm_ended_calls, yes_option
 from raftmesh.cli.resources.documents import Input, read_input, var_option, variables
 from raftmesh.cli.resources.locations import Loaded, locate_errors
 from raftmesh.cli.resources.plan import CHANGES, describe_key, print_plan
+from raftmesh.cli.resources.writing.batches import batches
+from raftmesh.cli.resources.writing.confirmation import confirm_ended_calls, yes_option
 from raftmesh.cli.sync import ownership
 from raftmesh.cli.sync.comparison import Consent, Declared, Difference, compare
 from raftmesh.cli.sync.ownership import DIGEST, KEY, OWNER

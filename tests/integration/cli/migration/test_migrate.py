@@ -9,7 +9,7 @@ from aiohttp import web
 
 from mesh.proxies.self_registration import FOR_PROXY
 from raftmesh.cli.migration.migrate import INCOMPLETE
-from raftmesh.cli.resources.batches import batches
+from raftmesh.cli.resources.writing.batches import batches
 from tests.support.cli.migration.serving import Serve
 from tests.support.cli.resources.export import DOCUMENTS
 from tests.support.cli.running import Cli

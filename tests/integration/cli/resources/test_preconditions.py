@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.resources.preconditions import version_of
+from raftmesh.cli.resources.writing.preconditions import version_of
 from tests.support.cli.resources.apply import timeout, write
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api
