@@ -28,7 +28,7 @@ from mesh.health.service_modes import doomed_services
 from mesh.health.set_aside import effective
 from mesh.proxies.identity import zone_of_proxy
 from mesh.proxies.types import INSIGHT_OF_KIND, TYPE_OF_KIND
-from mesh.registry import KINDS, ROUTE_KINDS
+from mesh.registry import KINDS, policies_with
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Change, View
 from raftstore.errors import Compacted
@@ -41,9 +41,17 @@ from xds.types import Delta
 ResourceOp = Literal["add", "change", "remove"]
 Name = tuple[str, str]  # type URL, name
 _OF_PATHS = frozenset(
-    {"Mesh", "Dataplane", "MeshGateway", "ZoneIngress", "ZoneEgress", "MeshZoneAddress"}
-    | {"MeshTrafficPermission", "MeshTLS", "MeshIdentity", "MeshTrust", "MeshLoadBalancingStrategy"}
-)
+    (
+        "Mesh",
+        "Dataplane",
+        "MeshGateway",
+        "ZoneIngress",
+        "ZoneEgress",
+        "MeshZoneAddress",
+        "MeshIdentity",
+        "MeshTrust",
+    )
+).union(policies_with(lambda kind: kind.is_route or kind.decides_paths))
 
 
 class ResourceChange(NamedTuple):
@@ -254,7 +262,7 @@ def _differs(old: Resource | None, new: Resource | None) -> bool:
 
 def may_end_calls(kind: str) -> bool:
     """Return whether a kind can change the paths of calls: their routes, endpoints, certificates or permissions."""
-    return kind in _OF_PATHS or kind in ROUTE_KINDS or KINDS[kind].is_destination
+    return kind in _OF_PATHS or KINDS[kind].is_destination
 
 
 def meshes_of(view: View, keys: Iterable[ResourceKey]) -> set[str]:

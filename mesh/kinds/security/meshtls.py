@@ -122,6 +122,7 @@ KIND = PolicyKind(
     short="mtls",
     in_kumactl=True,
     from_is_rules=True,
+    decides_paths=True,
     order=300,
     # No service_owner: it can lift what the owner of the mesh requires.
     validate=validate,

@@ -111,6 +111,7 @@ KIND = PolicyKind(
     plural="Mesh Traffic Permissions",
     short="mtp",
     in_kumactl=True,
+    decides_paths=True,
     order=1100,
     service_owner="proxies",
     validate=validate,

@@ -348,6 +348,7 @@ KIND = PolicyKind(
     plural="Mesh Load Balancing Strategies",
     short="mlbs",
     in_kumactl=True,
+    decides_paths=True,
     order=400,
     producer_fields=("localityAwareness", "loadBalancer", "hashPolicies"),
     service_owner="callers",
