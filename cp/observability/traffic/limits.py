@@ -20,6 +20,7 @@ SPANS_MAX = 32
 SPAN_GAP_S = 2.0
 # Errors after a longer pause begin a new run.
 ERROR_GAP_S = 120.0
+ERROR_PAUSE_S = 2.0  # the same for a failure that the edge did not have before
 
 # Series that differ by their facts, such as addresses. Beyond this their counts are kept, but not the facts.
 SERIES_PER_SOURCE_MAX = 10_000

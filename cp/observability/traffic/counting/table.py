@@ -92,6 +92,8 @@ class Table:
             has_room = self._series_count < times * limits.SERIES_KEPT_MAX or len(known) < limits.SHARES_MAX
             if has_room and len(known) < times * limits.SERIES_PER_SOURCE_MAX:
                 self._series_count += 1
+                if key.outcome.shares == FAILURES and start - self._errors_until[row] > limits.ERROR_PAUSE_S:
+                    self._errors_until[row] = 0.0  # another kind of failure after a pause is another outage
                 series = known[wanted] = Series(wanted, row)
                 return series
         return None

@@ -5,10 +5,11 @@ from __future__ import annotations
 import gc
 
 from cp.observability.traffic.counting.counts import Sample
-from cp.observability.traffic.counting.outcomes import Outcome
+from cp.observability.traffic.counting.outcomes import FAILURES, Outcome
 from cp.observability.traffic.counting.series import Key
 from cp.observability.traffic.counting.table import Table
 from cp.observability.traffic.edges import Query, Source, Target, encode_part
+from cp.observability.traffic.failures import Failure, Reason
 from cp.observability.traffic.limits import CALLS_KEPT_S
 from cp.observability.traffic.summary import summarise
 from tests.support.cp.observability.traffic.zone import START
@@ -44,6 +45,27 @@ def test_a_full_table_warns_and_later_reuses_the_oldest_rows() -> None:
         sorted(each.total() for each in table.totals().values()) == [60, 120]
         and "may be missing" in found.warnings[0]
     )
+
+
+def test_another_failure_after_a_pause_has_its_own_beginning() -> None:
+    table, source = Table(), Source("m", "web")
+
+    def fail(now: float, reason: Reason) -> float:
+        """Count failures in the 5 s until `now`, and return when the errors of the edge began."""
+        key = Key(source, Target("Service", "m", "a"), Outcome(failure=Failure(reason), shares=FAILURES))
+        series = table.series(key, now - 5)
+        assert series is not None
+        table.add(source, Sample(now - 5, now, [series], [10]), ())
+        query = Query(START, window_s=10)
+        [(_, values)] = summarise(
+            query, {"n1": [encode_part(table.respond(query, [], [], now))]}, now
+        ).calls()
+        return values.errors_since - START
+
+    assert fail(START + 10, Reason.TIMEOUT) == 5
+    assert fail(START + 15, Reason.CIRCUIT_OPEN) == 5
+    assert fail(START + 40, Reason.TIMEOUT) == 5
+    assert fail(START + 70, Reason.NO_ENDPOINTS) == 65
 
 
 def test_memory_does_not_grow_with_time() -> None:
