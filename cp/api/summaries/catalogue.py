@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Iterator
 from typing import Any
 
 from aiohttp import web
@@ -26,7 +25,7 @@ from mesh.policy.matching.targetref import ordered_policies
 from mesh.policy.values import elements, target_of
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.registry import KINDS, Kind
-from mesh.resource import DISPLAY_NAME, ResourceKey
+from mesh.resource import ResourceKey
 from mesh.view import View
 
 
@@ -82,8 +81,8 @@ def _is_listed(kind: Kind) -> bool:
 
 
 def _rows(view: View, kind: Kind, mesh: str) -> list[Json]:
-    """The resources of a kind. A policy also has its targets, the names of all that it refers to, the services
-    between which it splits traffic, and its precedence within the kind: 1 is the highest."""
+    """The resources of a kind. A policy also has its targets, the names of all that it refers to, and its precedence
+    within the kind: 1 is the highest."""
     rows: dict[str, Json] = {
         each.name: {"type": kind.name, "mesh": mesh, "name": each.name, "zone": each.zone}
         | {"modificationTime": rfc3339(each.modified_ms)}
@@ -96,20 +95,8 @@ def _rows(view: View, kind: Kind, mesh: str) -> list[Json]:
             "targetRef": target_of(policy),
             "to": [each["targetRef"] for each in elements(policy, "to")],
             "refersTo": sorted(_references(policy.spec)),
-            "splits": list(_splits(policy.spec)),
         }
     return list(rows.values())
-
-
-def _splits(value: Any) -> Iterator[list[str]]:
-    """The names of the services in each list of backendRefs that has more than one."""
-    if isinstance(value, dict) and isinstance(backends := value.get("backendRefs"), list | tuple):
-        names = {each.get("name") or (each.get("labels") or {}).get(DISPLAY_NAME) for each in backends}
-        if len(services := sorted(filter(None, names))) > 1:
-            yield services
-    children = value.values() if isinstance(value, dict) else value if isinstance(value, list | tuple) else ()
-    for child in children:
-        yield from _splits(child)
 
 
 def _references(value: Any) -> set[str]:

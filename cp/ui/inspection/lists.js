@@ -29,7 +29,7 @@ function latencyColumn(field) {
 }
 
 function errorShare(row) {
-  if (row.errorRate) return badge(healthOf(row), percent(row.errorRate, row.rate));
+  if (row.errorRate) return badge(row.problems ? healthOf(row) : "error", percent(row.errorRate, row.rate));
   if (row.retriedRate) return badge("warning", `${perSecond(row.retriedRate)} retried`);
   return muted(row.rate ? "0%" : "–");
 }

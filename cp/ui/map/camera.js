@@ -94,7 +94,8 @@ export class Camera {
   #apply() {
     if (!this.width) return;
     const [{ x, y, scale }, svg] = [this.#view, this.#svg];
-    svg.querySelector("g").setAttribute("transform", `translate(${x} ${y}) scale(${scale})`);
+    const [picture, transform] = [svg.querySelector("g"), `translate(${x} ${y}) scale(${scale})`];
+    if (picture.getAttribute("transform") !== transform) picture.setAttribute("transform", transform);
     const distance = scale >= ZOOM.near ? "near" : scale < ZOOM.far ? "far" : "middle";
     if (distance !== this.distance) redraw();
     this.distance = distance;

@@ -8,11 +8,12 @@ import { shortName } from "./graph.js";
 import { FONTS, VERSION_ROW } from "./picture.js";
 import { fittedText, textWidth } from "./text.js";
 
-export const LINE_TONES = { ok: "traffic", warning: "some errors", error: "failing", idle: "no traffic" };
+export const LINE_TONES = { ok: "traffic", warning: "some errors", error: "failing", idle: "no traffic reported" };
 const ICONS = { gateway: "gateway", ingress: "gateway", service: "service", multizone: "map" };
 const CAPTIONS = {
   clients: "no proxy reports them",
   ingress: "through the ingress",
+  remote: "in another zone",
   Passthrough: "outside the mesh",
   Unrouted: "no route matches",
   external: "external service",

@@ -91,6 +91,12 @@ function byNamespace(parent, services, budget) {
   return grouped(parent, "namespace", services, namespaceOf, itemsOf);
 }
 
+/** "service-1 … 25": the words with which both names begin are not repeated. */
+function rangeName(first, last) {
+  const shared = first.match(/^.*[-_.]/)?.[0] ?? "";
+  return `${first} … ${last.startsWith(shared) ? last.slice(shared.length) : last}`;
+}
+
 /** Too many services in one place are grouped by the first word of their names, or else by ranges of names. */
 function byName(parent, services, budget) {
   const size = Math.max(Math.ceil(services.length / Math.min(NAME_GROUPS.count, budget - 2)), NAME_GROUPS.sizeMin);
@@ -102,7 +108,9 @@ function byName(parent, services, budget) {
   }
   for (let start = 0; rest.length > NAME_GROUPS.sizeMin && start < rest.length; start += size) {
     const range = rest.slice(start, start + size);
-    for (const service of range) names.set(service, range.length > 1 ? `${range[0].name} … ${range.at(-1).name}` : "");
+    for (const service of range) {
+      names.set(service, range.length > 1 ? rangeName(range[0].name, range.at(-1).name) : "");
+    }
   }
   const items = grouped(parent, "services", services, (each) => names.get(each) ?? "", (_, own) => own);
   return items.length > 1 ? items : services;

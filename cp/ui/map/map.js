@@ -2,7 +2,7 @@
  * The map in its frame, with controls, legend, and the numbers of what the user points at.
  * Parameters: `groups`, "all" or "none" to expand; `toggled`, the groups that differ from that; `latency`, a percentile.
  */
-import { local, read } from "../core/data.js";
+import { local } from "../core/data.js";
 import { h } from "../core/dom.js";
 import { count, percent } from "../core/format.js";
 import { route, setParams } from "../core/route.js";
@@ -20,6 +20,7 @@ const HEIGHT = { min: 220, beside: 250 }; // beside: what the page needs above a
 const STEP_PX = 40; // smaller changes of the window keep the layout
 const LEGIBLE_SCALE = 0.7;
 const VERSIONS_MAX = 4;
+const ROUNDING = 0.001; // of the rates in the API
 
 /**
  * traffic: of model/traffic.js. focus(service): whether to show it, with its neighbours; without it, all are shown.
@@ -100,7 +101,7 @@ function sceneOf(mesh, traffic, focus, state) {
     focus,
     received,
     versionsOf,
-    shareOf: splits(mesh, graph),
+    shareOf: splits(graph.calls),
     toggle,
     point,
   };
@@ -129,22 +130,20 @@ function versions(service, edges) {
   return all.filter((each) => largest.has(each));
 }
 
-/** A function from a call to its share, as text, of the calls that a route splits between several services. */
-function splits(mesh, { calls }) {
-  const counts = mesh.meshes.find((each) => each.name === mesh.name)?.resources ?? {};
-  const hasRoutes = counts.MeshHTTPRoute || counts.MeshTCPRoute;
-  const routes = hasRoutes ? read("/_inventory", { mesh: mesh.name }).data?.items ?? [] : [];
-  const byDestination = Map.groupBy(calls, ({ to }) => to.name.split(".")[0]);
+/** A function from a call to its share, as text, of the requests for a service that a route sends to others. */
+function splits(calls) {
+  const parts = calls.flatMap((call) =>
+    call.edges.flatMap(({ destination, rate, requested = [] }) => {
+      const direct = { destination, rate: rate - total(requested).rate, isDirect: true };
+      return destination ? [...requested, direct].map((each) => ({ ...each, call })) : [];
+    })
+  );
+  const keyOf = ({ call, destination: { name, namespace } }) => `${call.from.id} ${name} ${namespace}`;
   const found = new Map();
-  for (const { splits = [] } of routes) {
-    for (const names of splits) {
-      const all = names.flatMap((name) => byDestination.get(name.split(".")[0]) ?? []);
-      for (const own of Map.groupBy(all, ({ from }) => from.id).values()) {
-        const { rate } = total(own);
-        if (own.length > 1 && rate) {
-          for (const call of own) found.set(call.id, `${Math.round(100 * call.rate / rate)}%`);
-        }
-      }
+  for (const same of Map.groupBy(parts.filter(({ rate }) => rate > ROUNDING), keyOf).values()) {
+    if (same.every((each) => each.isDirect)) continue;
+    for (const [call, own] of Map.groupBy(same, (each) => each.call)) {
+      found.set(call.id, `${Math.round(100 * total(own).rate / total(same).rate)}%`);
     }
   }
   return (call) => found.get(call.id);

@@ -5,6 +5,7 @@ import { live } from "../core/live.js";
 import { route } from "../core/route.js";
 
 const PROBLEMS_S = 3; // most problems begin and end without a commit
+const OUTDATED_MS = 15_000; // a request that hangs must not keep the page green
 const NOT_LOADED = { status: "unknown", total: 0, items: [] };
 const STATUS_BY_SEVERITY = { error: "failing", warning: "degraded", unknown: "silent" };
 
@@ -23,7 +24,7 @@ export function currentMesh() {
   const problems = cached(
     "problems",
     at ?? `${version} ${every(PROBLEMS_S)}`,
-    () => call("/problems", at ? { at } : { index: live.index }),
+    async () => ({ ...await call("/problems", at ? { at } : { index: live.index }), loadedAt: Date.now() }),
   );
   const doubt = doubtOf(problems, at);
   const [memo, inputs] = [local("mesh"), [result.data, problems.data, doubt, mesh]];
@@ -36,7 +37,7 @@ export function currentMesh() {
 
 function doubtOf({ data, error }, at) {
   if (error) return error.message;
-  if (!data) return "Checking…";
+  if (!data || (!at && Date.now() - data.loadedAt > OUTDATED_MS)) return "Checking…";
   return at || live.isConnected ? "" : "The page is not connected to the control plane";
 }
 
@@ -106,9 +107,9 @@ function callIndex(problems, own) {
   };
 }
 
-/** A proxy or service is not "online" while it has a problem; one that serves is only "failing" with an error. */
+/** A proxy or service is not "online" while it has a problem; a warning counts only if it affects calls. */
 function withStatus(row, problems) {
-  const severity = severityOf(problems);
+  const severity = severityOf(problems.filter((each) => each.severity !== "warning" || each.calls));
   const isKept = row.status !== "online" && (severity !== "error" || !["degraded", "unknown"].includes(row.status));
   return isKept || severity === "ok" ? row : { ...row, status: STATUS_BY_SEVERITY[severity] };
 }

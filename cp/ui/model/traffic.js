@@ -7,11 +7,13 @@ import { cached, every } from "../core/data.js";
 import { queryString } from "../core/route.js";
 import { severityOf } from "./mesh.js";
 
-const POLL_S = 3;
 const WINDOW = "15s";
 const NAMES_MAX = 4; // each takes a request
 const NAMELESS = { Passthrough: "passthrough", Unrouted: "no route" };
 export const PERCENTILES = ["p50", "p95", "p99"];
+
+/** The proxies of a large zone report less often, and its traffic is costly to sum up. */
+const pollSeconds = ({ allProxies }) => (allProxies.size > 100 ? 10 : 3);
 
 /**
  * `{calls, inbounds, data, notes, isKnown}` at the page's moment. params: of the API. data: its response, if any.
@@ -19,7 +21,9 @@ export const PERCENTILES = ["p50", "p95", "p99"];
  */
 export function trafficOf(mesh, params = {}) {
   const asked = { mesh: mesh.name, ...params };
-  const [version, moment] = mesh.isPast ? [mesh.time, { at: mesh.time }] : [every(POLL_S), { window: WINDOW }];
+  const [version, moment] = mesh.isPast
+    ? [mesh.time, { at: mesh.time }]
+    : [every(pollSeconds(mesh)), { window: WINDOW }];
   const { data, error } = cached(
     `traffic${queryString(asked)}`,
     version,
@@ -51,7 +55,10 @@ export function trafficAround(mesh, name) {
 /** Join edges of the API into calls. A service that the topology does not have (any more) is made up. */
 export function callsOf(mesh, edges) {
   const find = finder(mesh);
-  const ends = (edge) => ({ from: find({ mesh: edge.mesh, ...edge.source }), to: find(edge.destination) });
+  const ends = (edge) => ({
+    from: find({ mesh: edge.mesh, ...edge.source, isElsewhere: edge.seenBy === "destination" && !edge.source.zone }),
+    to: find(edge.destination),
+  });
   return joined(mesh, edges.map((edge) => ({ ...edge, ...ends(edge) })));
 }
 
@@ -72,7 +79,7 @@ function callsFromOutside(mesh, calls, inbounds, hops) {
     source.kind === "ZoneIngress" && destination.mesh === mesh.name
   )
     .map((hop) => ({ ...hop, from: zones, to: find(hop.destination) }))
-    .filter(({ to }) => mesh.zone || !crossed.has(to.id));
+    .filter(({ to }) => !crossed.has(to.id));
   const called = [...calls, ...entering].map(({ to }) => to);
   const receivers = new Set(called.flatMap((to) => [to.name, ...to.callers]));
   const others = inbounds.filter(({ service }) => !receivers.has(service))
@@ -101,6 +108,9 @@ function finder(mesh) {
       return madeUp({ id: `(${end.kind})`, name: NAMELESS[end.kind], role: end.kind, isOutside: true });
     }
     const name = end.namespace ? `${end.name}.${end.namespace}` : end.name;
+    if (end.isElsewhere) {
+      return madeUp({ id: `${name}@?`, name: name || "other zones", role: "remote", isOutside: true });
+    }
     const isForeign = end.mesh && end.mesh !== mesh.name;
     const id = `${isForeign ? `${end.mesh}/` : ""}${name}@${end.zone ?? ""}`;
     const named = isForeign ? null : known.get(name);

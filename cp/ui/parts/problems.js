@@ -27,7 +27,8 @@ function group(code, problems, mesh) {
     const content = h(
       "div",
       statement(problem, mesh),
-      detail && detail !== previous?.detail && h("pre.quote", detail),
+      detail && detail !== previous?.detail &&
+        (calls.length ? h("p.evidence", sentence(detail)) : h("pre.quote", detail)),
       calls.length > 0 && failingCalls(calls),
       change && origin(change),
       remedy && remedy !== next?.remedy && h("p.muted", sentence(remedy)),

@@ -43,10 +43,11 @@ export function view(mesh) {
     ),
     problemList(problems, mesh.name),
     columns(
-      h("div.view", trafficCard(mesh, traffic, edges), versionCard(edges), instanceCard(traffic.inbounds)),
+      h("div.view", trafficCard(mesh, traffic, edges), instanceCard(traffic.inbounds)),
       h(
         "div.view",
         failureCard(edges),
+        versionCard(edges),
         sender &&
           card("Endpoints", endpointTable(sender, traffic.service, proxiesOf(mesh, to)), muted(`at ${sender.name}`)),
       ),

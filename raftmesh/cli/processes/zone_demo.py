@@ -25,7 +25,7 @@ async def run_script(mesh: LocalZones) -> int:
     """Start the zones and run the unattended scenario. Raises ScenarioFailed."""
     started = time.monotonic()
     async with Api() as api:
-        await _start(mesh, api)
+        await start_zones(mesh, api)
         await first_response(mesh)
         async with Traffic(mesh.url) as traffic:
             await ZoneScenario(mesh, api, traffic, say_ok).run()
@@ -36,7 +36,7 @@ async def run_script(mesh: LocalZones) -> int:
 async def run_until_stopped(mesh: LocalZones) -> int:
     """Start the zones and show the traffic between them until cancelled."""
     async with Api() as api:
-        await _start(mesh, api)
+        await start_zones(mesh, api)
         await first_response(mesh)
         print(hints(mesh, await api.sign_in_link(mesh.global_.replicas[0].api)), flush=True)
         replicas = [replica for zone in mesh.zones for replica in zone.cluster.replicas]
@@ -44,7 +44,7 @@ async def run_until_stopped(mesh: LocalZones) -> int:
     return 0
 
 
-async def _start(mesh: LocalZones, api: Api) -> None:
+async def start_zones(mesh: LocalZones, api: Api) -> None:
     """Start Global and the zones at once; a zone connects as soon as it has its token."""
     print(f"files and logs are in {mesh.directory}")
     await start_replicas(mesh.global_.replicas)

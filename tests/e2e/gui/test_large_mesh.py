@@ -19,17 +19,15 @@ async def test_the_work_of_the_page_is_bounded() -> None:
         async with page.expect_response("**/history/summary") as summary:
             await user.open()
         assert (await (await summary.value).json())["events"] >= EVENTS
-        await user.sees(user.main, "No problems detected", "2000 / 2000", "16 of 200 services")
+        await user.sees(user.main, "No problems detected", "2000 / 2000", "200 services")
 
         # A controller may write meanwhile, so the update is not always the first.
         responses: list[Response] = []
         page.on("response", lambda response: responses.append(response))
         await mesh.write(insight(1999, "no such file"))
-        await user.sees(user.on_map("service-199"), "configuration rejected")
+        await user.sees(user.map.locator(".node.error"), "service-199$")
         updates = [await each.json() for each in responses if "/topology?index=" in each.url]
         assert {each["name"] for update in updates for each in update["proxies"]} == {"dp-1999"}
-        await user.open("map")
-        await user.screenshot("large")
 
         await mesh.write(*(insight(number, "no such file") for number in range(1000)))
         await user.open()

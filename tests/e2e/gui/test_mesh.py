@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 import pytest_asyncio
+import yaml
 from playwright.async_api import Browser, expect
 
 from chaos.tagged_demo import route_to
@@ -58,23 +59,26 @@ async def test_the_questions_about_a_broken_mesh(user: Visitor, shop: Shop, brow
     await shop.apply(NEVER_STARTED, "ana", "billing starts next week")
     await shop.apply(REJECTED, "ben", "keep an audit log")
     await shop.apply(FAULT, "chris", "resilience drill")
-    await user.sees(user.main, "4 problems")
+    await user.sees(user.problems, "edge → catalog", "billing", "backend-2 rejects")
     for service, tone in {"billing": "error", "backend": "error", "catalog": "error", "web": "ok"}.items():
         await expect(user.on_map(service)).to_contain_class(tone)
+    await user.sees_on_map("edge calls catalog", "% errors", "error")
     await user.sees(user.main, "Proxies connected5 / 6Rejecting config1")
-    await user.screenshot("overview", 1400)
+    shown = user.problems.get_by_role("listitem")
+    await expect(shown).to_have_count((await shop.get("/problems"))["total"])
 
     async with user.asks("Is anything broken, and what?", clicks=0):
-        await user.sees(user.problems, "edge → catalog fails", "billing has no healthy endpoint")
-    async with user.asks("Which proxies refuse their configuration, and why?", clicks=0):
+        await user.sees(user.problems, r"edge → catalog [\d.]+% of [\d.]+/s fail", "billing has no")
+    async with user.asks("Which proxies reject their configuration, and why?", clicks=0):
         await user.sees(user.problems, "backend-2 rejects its configuration.*unable to open file")
-    async with user.asks("Why do calls from A to B fail? What changed before?", clicks=1):
+    async with user.asks("What changed before the errors began?", clicks=0):
+        await user.sees(user.problems, "Began after chris created MeshFaultInjection drill")
+    await user.screenshot("overview", 1130)
+    async with user.asks("Why do calls from A to B fail?", clicks=1):
         await user.click("edge → catalog")
-        await user.sees("Failure reasons", r"a fault was injected \(MeshFaultInjection\)")
-        await user.sees(
-            "Changes before the errors began", "chris.*resilience drill.*MeshFaultInjection drill"
-        )
-    await user.screenshot("call")
+        await user.sees("Failure reasons", "Aborted by fault injection")
+        await user.sees("Traffic", r"p99[\d.]+ m?s", r"2xx [\d.]+%5xx")
+    await user.screenshot("call", 860)
     async with user.asks("Which proxies does this policy hit?", clicks=2):
         await user.click("Policies")
         await user.click("drill", user.card("All policies"))
@@ -88,12 +92,13 @@ async def test_the_questions_about_a_broken_mesh(user: Visitor, shop: Shop, brow
 
     await shop.apply(TIMEOUT.replace("backend", "catalog"), "dana", "too late to be the cause")
     await user.open("call?from=edge&to=catalog")
-    await user.sees("Changes before the errors began", "Later changes.*too late")
-    before = user.card("Changes before the errors began").locator("ol.commits").first
-    await expect(before).not_to_contain_text("too late")
+    await user.sees(user.problems, "Began after chris")
+    await expect(user.problems.get_by_role("link", name="Undo")).to_have_count(1)
+    await user.open("policies")
+    await user.sees(user.main.get_by_role("row", name="drill"), "Active1")
 
     await user.open("services")
-    await user.sees(user.main.get_by_role("row", name="catalog"), "Requests failing")
+    await user.sees(user.main.get_by_role("row", name="catalog"), "Failing")
     await user.open("service?name=billing")
     await user.sees("Is it safe to remove?", "Uncertain. No calls were seen")
     await user.open("proxy?name=backend-2&tab=Connections")
@@ -110,7 +115,7 @@ VIEWS = {
     "policies": "Dataplane catalog",
     "resources": "HostnameGenerator",
     "cluster": "3 of 3 voters",
-    "settings?changed=traffic": "traffic.reportInterval",
+    "settings?changed=traffic": 'traffic.reportInterval"1s"',
     "search?found=10.0.7": "billing-1",
 }
 
@@ -122,7 +127,7 @@ async def every_view_fits_a_phone(user: Visitor, shop: Shop, browser: Browser) -
         "edit?example=Retries": "would be reconfigured",
     }
     async with visit(browser, shop.url, color_scheme="dark", **PHONE) as phone:
-        for address, text in (VIEWS | others | {"overview": "4 problems"}).items():
+        for address, text in (VIEWS | others | {"overview": r"\d problems"}).items():
             await phone.open(address)
             await phone.sees(phone.main, text)
             assert await phone.page.evaluate("document.documentElement.scrollWidth") == 390, address
@@ -147,14 +152,14 @@ async def test_the_questions_about_a_healthy_mesh(user: Visitor) -> None:
         await user.sees("Allowed clients", r"edgeallowport \d+shop")
         await user.sees("Is it safe to remove?", "No. It is called by.*web", "backend-timeout")
     async with user.asks("Which timeout is in force from A to B, and why?", clicks=2):
-        await user.click(user.on_map("web calls backend"))
+        await user.click_on_call("web calls backend")
         await user.click(user.card("Effective policies").get_by_text("9s", exact=True))
         await user.sees("Effective policies", "backend-timeout, last written by ben.*reports take up to 8 s")
         await user.sees("Effective policies", "precedence over 15s in rule 1 of mesh-timeout-all-default")
     await user.screenshot("why", 1150)
     async with user.asks("How much traffic, how many errors, how slow?", clicks=0):
-        await user.sees(user.on_map("edge calls web"), r"[\d.]+/s, [\d.]+K? ms")
-    async with user.asks("Which certificates end soon?", clicks=0):
+        await user.sees_on_map("edge calls web", r"[\d.]+/s, p95 [\d.]+ m?s")
+    async with user.asks("Which certificates expire soon?", clicks=0):
         await user.sees("Certificates expiring soon", "backend-1in 24 h")
     async with user.asks("What would this change do?", clicks=2):
         await user.click("Policies")
@@ -276,21 +281,43 @@ async def test_envoys_own_pages_and_the_examples(user: Visitor) -> None:
         await user.sees("Plan", "created Mesh")
 
 
-async def test_refused_calls_are_a_problem_although_envoy_reports_no_error(user: Visitor, shop: Shop) -> None:
-    """A permission denies one caller, and mTLS turns away a client without a proxy. Both have to last some seconds."""
+async def test_denied_calls_and_clients_without_a_proxy_are_problems(user: Visitor, shop: Shop) -> None:
     inbound = (await shop.get("/meshes/default/dataplanes/web"))["networking"]["inbound"][0]
     async with Traffic(f"http://127.0.0.1:{inbound['port']}/", workers=1, pause_s=0.05):
         await user.open("call?from=edge&to=catalog")
         await shop.apply(DENIAL, "ana", "lock down")
-        await user.sees(user.problems, "catalog is denying requests")
-        await user.sees("Failure reasons", r"denied \(MeshTrafficPermission\) rising")
+        await user.sees(user.problems, "Began after ana created MeshTrafficPermission closed")
+        await user.sees("Failure reasons", "Denied by the permission closed.*403")
         await user.sees("Clients allowed to call catalog", "spiffe://default/edgedeny")
 
         await user.open()
-        await user.sees(user.problems, "web is rejecting clients without a mesh certificate", "Permissive")
-        await expect(user.on_map("web")).to_contain_class("error")
-        await user.click("web", user.problems)
-        await user.sees(user.main.get_by_role("heading", level=1), "Rejecting clients")
+        await user.sees(user.problems, "other clients → web", "Permissive")
+        await user.sees_on_map("edge calls catalog", "errors", "error")
+
+
+async def test_live_requests_are_filtered_and_end_with_the_view(user: Visitor) -> None:
+    await user.open("call?from=web&to=backend")
+    card = user.card("Live requests")
+    await card.get_by_label("Status").fill("nonsense")
+    await user.click("Start")
+    await user.sees(card.get_by_role("alert"), "status")
+    await card.get_by_label("Status").fill("2xx")
+    await user.click("Start")
+    await user.sees(card, "Tapping 1 of 1 proxy", "(GET /200web → backend.*){8}")
+    await user.screenshot("tap", of=card)
+    async with user.page.expect_event("requestfailed", lambda request: "/tap" in request.url):
+        await user.click("Services")
+
+
+async def test_a_guarded_change_is_shown_and_aborted(user: Visitor, shop: Shop) -> None:
+    await shop.api.post(shop.url, "/guards?duration=10m", [yaml.safe_load(TIMEOUT.replace("9s", "8s"))])
+    await user.open("timeline")
+    await user.sees("Guarded changes", "guarded MeshTimeout backend-timeout.* of 10 min")
+    await user.sees(user.main.locator("ol.commits"), "guarded")
+    await user.screenshot("guard", 660)
+    await user.click("Abort and undo")
+    await user.sees("Guarded changes", "aborted")
+    await user.sees(user.main.locator("ol.commits"), "requestTimeout8s9s.*aborted")
 
 
 async def test_the_story_of_the_demo(user: Visitor, shop: Shop) -> None:
@@ -300,8 +327,9 @@ async def test_the_story_of_the_demo(user: Visitor, shop: Shop) -> None:
     await expect(user.on_map("web calls backend")).to_have_class(flowing)
     await shop.apply(json.dumps(route_to("v2")), "ana", "release v2")
     await user.sees("Recent changes", "release v2")
-    await user.click(user.on_map("web calls backend"))
-    await user.sees("Endpoints", "backend-2healthy100%")
+    await user.sees_on_map("backend", "v1 0%, v2 100%")
+    await user.click_on_call("web calls backend")
+    await user.sees("Endpoints", "backend-2in use100%")
 
     leader = await shop.api.leader([shop.url])
     victim, survivor, _ = sorted(shop.mesh.replicas, key=lambda each: each.name != leader)
@@ -311,6 +339,7 @@ async def test_the_story_of_the_demo(user: Visitor, shop: Shop) -> None:
     await user.open()
     await victim.process.kill()
     await orphan.sees(orphan.page.get_by_role("contentinfo"), "Reconnecting")
+    await expect(orphan.main.get_by_role("heading", level=1)).not_to_have_text("No problems detected")
     await user.sees(user.problems, f"{victim.name} is not reachable")
     await expect(user.on_map("web calls backend")).to_have_class(flowing)
     await user.click(victim.name)

@@ -30,7 +30,7 @@ _PEER = Member("cp-2", "", "observer", connected=True)
 Json = dict[str, Any]
 
 
-class _StoreWithPeer(MemoryStore):
+class StoreWithPeer(MemoryStore):
     """Names another replica as the holder of all streams. The worker would close streams that nobody holds."""
 
     async def status(self) -> Status:
@@ -92,19 +92,19 @@ class LargeMesh:
         await self.store.submit(Txn(transaction_of(*documents).writes, actor="operator"))
 
     def report_traffic(self) -> None:
-        """Count one load report of each proxy."""
+        """Count one load report of each proxy. The next is not due for an hour."""
         collector = self.worker.traffic.collector
         collector.reporters.clear()
         for number in range(PROXIES):
             counts = dict.fromkeys(callees(number), 30) | {"localhost:8080": 90}
             loads = ((cluster, "", count, count, 0, 0) for cluster, count in counts.items())
-            collector.connect(f"default.dp-{number}").report(30.0, loads)
+            collector.count_loads(("Dataplane", "default", f"dp-{number}"), 30.0, 3600.0, loads)
 
 
 @contextlib.asynccontextmanager
 async def large_mesh(events_per_commit: int) -> AsyncIterator[LargeMesh]:
     """The running worker. Fewer events per commit make a longer history, and take longer to write."""
-    store = _StoreWithPeer()
+    store = StoreWithPeer()
     mesh = LargeMesh(
         Worker(load(None, LOOPBACK | NO_KEYS | NO_DEFAULTS).config, store, generate=False), store
     )

@@ -111,7 +111,7 @@ async def running_shop(directory: Path) -> AsyncIterator[Shop]:
     async with contextlib.AsyncExitStack() as stack:
         environment = stack.enter_context(pytest.MonkeyPatch.context())
         environment.setenv("RAFTMESH_API_SERVER_AUTHN_LOCALHOST_IS_ADMIN", "true")
-        environment.setenv("RAFTMESH_TRAFFIC_REPORT_INTERVAL", "2s")
+        environment.setenv("RAFTMESH_TRAFFIC_REPORT_INTERVAL", "1s")
         environment.setenv("RAFTMESH_DEFAULTS_ACCESS_LOG_DIRS", "/")  # for a file that Envoy cannot open
         environment.setenv("RAFTMESH_MULTIZONE_ZONE_NAME", "east")
         environment.setenv("RAFTMESH_XDS_SERVER_DATAPLANE_STATUS_FLUSH_INTERVAL", "1s")

@@ -108,9 +108,11 @@ class Visitor:
         assert self._clicks == clicks, question
         print(f"| {question} | {clicks} | {time.monotonic() - started:.1f} s |")
 
-    async def screenshot(self, name: str, height: int = 0) -> None:
+    async def screenshot(self, name: str, height: int = 0, of: Locator | None = None) -> None:
         """Save a picture, if that was asked for. height: in pixels, if not that of the window."""
-        if SCREENSHOTS and (size := self.page.viewport_size):
+        if SCREENSHOTS and of:
+            await of.screenshot(path=Path(SCREENSHOTS) / f"{name}.png")
+        elif SCREENSHOTS and (size := self.page.viewport_size):
             await self.page.set_viewport_size({"width": size["width"], "height": height or size["height"]})
             await self.page.mouse.move(0, 0)
             await self.page.evaluate("scrollTo(0, 0)")

@@ -1,0 +1,47 @@
+"""The page at Global and in a zone, for the demo with two zones and real Envoys."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from dp.ports import free_ports
+from raftmesh.cli.processes.demo import first_response
+from raftmesh.cli.processes.zone_demo import start_zones
+from raftmesh.demo.client import Api
+from raftmesh.demo.traffic import Traffic
+from raftmesh.demo.zones import LocalZones
+from tests.support.gui.chromium import chromium
+from tests.support.gui.visitor import MARKS, visit
+
+pytestmark = [*MARKS, pytest.mark.envoy]
+FLOWING = r"[\d.]+/s, p95 "
+
+
+async def test_global_and_the_serving_zone_show_the_calls_between_zones(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("RAFTMESH_API_SERVER_AUTHN_LOCALHOST_IS_ADMIN", "true")
+    monkeypatch.setenv("RAFTMESH_TRAFFIC_REPORT_INTERVAL", "1s")
+    monkeypatch.setenv("RAFTMESH_RAFT_ELECTION_TIMEOUT", "2s")  # no election on a busy machine
+    mesh = LocalZones(tmp_path, ports=free_ports(LocalZones.ports_count(2, 1)), zone_replicas=1)
+    try:
+        async with Api() as api:
+            await start_zones(mesh, api)
+        await first_response(mesh)
+        async with Traffic(mesh.url, workers=1, pause_s=0.05), chromium() as browser:
+            async with visit(browser, mesh.issuer().api) as user:
+                await user.open()
+                await user.sees_on_map("web calls backend", FLOWING, "ok")
+                await user.sees_on_map("ingress of zone zone-2", "1 of 1 connected", "ok")
+                await user.sees(user.main, "No problems detected")
+                await user.open("map")
+                await user.sees("Calls", "web → backendzone-1 → zone-2")
+                await user.screenshot("zones", 660)
+            async with visit(browser, mesh.zones[1].cluster.replicas[0].api) as user:
+                await user.open()
+                await user.sees_on_map("other zones calls backend", r"\d", "ok")
+                await user.sees(user.main, r"Requests[1-9]")
+    finally:
+        await mesh.stop()
