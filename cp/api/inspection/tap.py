@@ -80,7 +80,7 @@ async def tap_service(request: web.Request, context: Context, mesh: str) -> web.
                     if reason := await reader.follow(response, duration_s):
                         await response.write(_event("end", {"reason": reason}))
         finally:
-            log.info("tap: %s no more; requests shown: %d", reader, reader.shown)
+            log.info("tap: ended after %d requests: %s", reader.shown, reader)
             await reader.stop()
     return response
 

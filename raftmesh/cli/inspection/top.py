@@ -27,7 +27,7 @@ REFRESH_S = 2.0
 # Long tables are refreshed less often: a thousand edges cost the control plane a tenth of a second.
 ROWS_PER_S = 1_000
 PROBLEMS_SHOWN_MAX = 5
-COLUMNS = ("MESH", "SOURCE", "DESTINATION", "ZONE", "RATE", "ERRORS", "LATENCY", "OPEN", "SEEN")
+COLUMNS = ("MESH", "SOURCE", "FROM", "DESTINATION", "ZONE", "RATE", "ERRORS", "LATENCY", "OPEN", "SEEN")
 _OWN_SCREEN, _FORMER_SCREEN, _CLEAR = "\033[?1049h", "\033[?1049l", "\033[H\033[J"
 
 
@@ -103,6 +103,8 @@ def lines_of(answer: Json, problems: Sequence[Diagnostic] = ()) -> list[str]:
         return [*lines, "No calls were reported in the last hour."]
     needed = {
         "MESH": len({each["mesh"] for each in edges}) > 1,
+        "FROM": "unknownZones" in answer
+        or any("seenBy" in each for each in edges),  # callers of several zones
         "ZONE": any(each["destination"]["zone"] != each["source"]["zone"] for each in edges),
         "LATENCY": any(each["latencyMs"] for each in edges),
     }
@@ -118,6 +120,7 @@ def _cells(edge: Json, now: datetime) -> dict[str, str]:
     return {
         "MESH": edge["mesh"],
         "SOURCE": edge["source"]["name"],
+        "FROM": edge["source"]["zone"] or "other",
         "DESTINATION": ".".join(filter(None, (to["name"], to["namespace"])))
         + (f":{to['port']}" if to["port"] else ""),
         "ZONE": to["zone"],
