@@ -140,6 +140,7 @@ async def _measure(report: Report, cluster: Cluster, api: Api, proxies: Sequence
             tasks = [group.create_task(each.keep_reporting(interval_s)) for each in proxies]
             first = await _cores(cluster, interval_s)
             busy, before_s = await _cores(cluster, 2 * interval_s), _cpu_s(cluster)
+            report.figure(f"CPU for reports of {name}", busy - idle, "cores", CORES_MAX, "the budget")
             started = time.monotonic()
             answer = await api.get(cluster.replicas[0].api, f"/traffic?window={2 * interval_s:g}s")
             query_s = _cpu_s(cluster) - before_s - busy * (time.monotonic() - started)
@@ -154,7 +155,6 @@ async def _measure(report: Report, cluster: Cluster, api: Api, proxies: Sequence
         )
         for warning in answer["warnings"]:
             report.note(warning)
-        report.figure(f"CPU for reports of {name}", busy - idle, "cores", CORES_MAX, "the budget")
         report.figure(
             f"CPU in the first interval of {name}, which has only new series", first - idle, "cores"
         )
@@ -166,7 +166,7 @@ async def _run(report: Report, directory: Path) -> None:
     count = BATCH if report.quick else PROXIES
     cluster = Cluster(directory, ["n1", "n2", "n3"], iter(free_ports(15)))
     address = cluster.replicas[0].api
-    async with contextlib.AsyncExitStack() as stack, Api() as api:
+    async with contextlib.AsyncExitStack() as stack, Api(timeout_s=120) as api:
 
         async def are_ready() -> bool:
             return all([await api.ready(each.api) for each in cluster.replicas])

@@ -30,8 +30,8 @@ class ApiError(Exception):
 class Api:
     """One client for all replicas, with their local tokens; `replica` is a base URL. All raise ApiError."""
 
-    def __init__(self) -> None:
-        self._client = ApiClient(timeout_s=TIMEOUT_S)
+    def __init__(self, timeout_s: float = TIMEOUT_S) -> None:
+        self._client = ApiClient(timeout_s=timeout_s)
         self._credentials: dict[str, dict[str, str]] = {}  # headers, by replica
 
     async def __aenter__(self) -> Api:

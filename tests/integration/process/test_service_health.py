@@ -133,16 +133,23 @@ async def test_only_services_that_answer_get_traffic(mesh: LocalMesh, api: Api) 
 
 
 async def active(admin: Admin, replica: Replica) -> tuple[int, ...]:
-    """Envoy's connections and streams to a replica for health and load."""
+    """Envoy's connections to a replica for health and traffic, its open streams, and its completed reports."""
     _, clusters = await admin.request("GET", "/clusters")
     host = re.escape(replica.cp.removeprefix("https://"))
     return tuple(
-        map(int, re.findall(rf"^system_reports::{host}::(?:cx|rq)_active::(\d+)$", clusters, re.MULTILINE))
+        map(
+            int,
+            re.findall(
+                rf"^system_reports::{host}::(?:cx_active|rq_active|rq_success)::(\d+)$",
+                clusters,
+                re.MULTILINE,
+            ),
+        )
     )
 
 
 @pytest.mark.parametrize("fault", ["killed", "without power", "without a quorum"])
-async def test_health_and_load_share_a_connection_and_leave_a_failed_replica(
+async def test_health_and_traffic_share_a_connection_and_leave_a_failed_replica(
     cluster: LocalMesh, api: Api, fault: str
 ) -> None:
     service = cluster.services[0]
@@ -156,13 +163,14 @@ async def test_health_and_load_share_a_connection_and_leave_a_failed_replica(
     admin = Admin(Address(str(cluster.directory / f"{service.name}-proxy" / "kuma-envoy-admin.sock")))
     counts: list[tuple[int, ...]] = []
 
-    async def both_streams_are_at(replicas: list[Replica]) -> bool:
+    async def both_are_at(replicas: list[Replica]) -> bool:
         counts[:] = [await active(admin, each) for each in replicas]
-        return sum(streams for _, streams in counts) == 2
+        # The health stream counts as a success, too.
+        return sum(each[1] for each in counts) == 1 and any(each[1] and each[2] > 1 for each in counts)
 
-    await until("both streams are open", partial(both_streams_are_at, cluster.replicas))
-    assert sorted(counts) == [(0, 0), (0, 0), (1, 2)]
-    failed = cluster.replicas[counts.index((1, 2))]
+    await until("health and traffic are reported", partial(both_are_at, cluster.replicas))
+    assert sorted(each[:2] for each in counts) == [(0, 0), (0, 0), (1, 1)]
+    failed = cluster.replicas[counts.index(max(counts))]
     others = [each for each in cluster.replicas if each is not failed]
 
     async def is_recorded() -> bool:
@@ -174,7 +182,7 @@ async def test_health_and_load_share_a_connection_and_leave_a_failed_replica(
             os.kill(store_of(failed.process.pid), signal.SIGSTOP)
         else:
             os.killpg(failed.process.pid, signal.SIGKILL if fault == "killed" else signal.SIGSTOP)
-            await until("both streams have moved", partial(both_streams_are_at, others))
+            await until("both have moved", partial(both_are_at, others))
         await service.process.kill()
         await until("another replica has recorded the failure", is_recorded)
     finally:
