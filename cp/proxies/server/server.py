@@ -101,21 +101,12 @@ class Proxies:
         hds = config.dp_server.hds
         self._health = HealthChecks(hds, store, live) if hds.enabled else None
         listening = ListeningObserver(lambda: live.view, self._registrar.listens)
-        admission = Admission(
-            freshness=self._catch_up,
-            authenticator=self._admission,
-            rate_limiter=limiter,
-            register=self._registrar.register,
-            token_id=self._admission.token_id,
-            streams_per_token=streams.per_token,
-            watch_token=self._tokens.watching,
-        )
         self._stats_interval_s = traffic.stats_interval_s if traffic is not None else lambda: 0.0
         reports = stat_reports.StatReports(self._admission.admit_call, traffic, FIRST_REQUEST_TIMEOUT_S)
         more = more_methods(self._admission.admit_call, self._tokens.watching)
         self._ads = AdsServer(
             source,
-            admission,
+            self._stream_admission(limiter),
             [connections, self.holds, XdsMetrics(metrics, connections), self._tokens, listening],
             control_plane=instance,
             drain_rate=streams.drain_per_second,
@@ -124,6 +115,17 @@ class Proxies:
             methods={stat_reports.METHOD: reports.serve, **more},
         )
         self._server: DpServer | None = None
+
+    def _stream_admission(self, limiter: RateLimiter) -> Admission:
+        return Admission(
+            freshness=self._catch_up,
+            authenticator=self._admission,
+            rate_limiter=limiter,
+            register=self._registrar.register,
+            token_id=self._admission.token_id,
+            streams_per_token=self._config.xds_server.streams.per_token,
+            watch_token=self._tokens.watching,
+        )
 
     def _publish(self, metrics: Metrics, limiter: RateLimiter) -> None:
         metrics.gauge("xds_streams_waiting", "Streams that wait for admission.", lambda: len(limiter))

@@ -1,8 +1,8 @@
 """The access loggers with which a proxy counts its requests and connections (ADR 94).
 
 Each statistic has one tag, whose value is the fields of a format below, joined by ";". Envoy appends it to the name, so
-the control plane finds all that it knows about a series by one look-up (cp/observability/traffic/series.py). No field
-comes from a path or header. **Any change here drains the connections of every proxy.**
+the control plane finds all that it knows about a series by one look-up (cp/observability/traffic/counting/series.py).
+No field comes from a path or header. **Any change here drains the connections of every proxy.**
 """
 
 from __future__ import annotations

@@ -9,12 +9,13 @@ counted as idle, it would make every rate drop towards the present. So readers m
 
 from __future__ import annotations
 
-import marshal
 import zlib
 from array import array
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
+
+import msgspec
 
 from cp.observability.traffic.counting.outcomes import ATTEMPTS, FAILURES
 from cp.observability.traffic.counting.series import Key
@@ -104,7 +105,7 @@ class Counts:
             return
         sums, self.open = self.open, {}
         if sums:
-            counts = zlib.compress(marshal.dumps(list(sums.values())), 1)
+            counts = _compress(sums.values())
             self._minutes[self._step] = _Minute(tuple(sums), counts, *_by_row(sums, 1.0))
             self._on_minute(sums)
         self._step = step
@@ -124,7 +125,7 @@ class Counts:
         for step, minute in self._minutes.items():
             inside_s = min(end, (step + 1) * STEP_S, recent_from) - max(start, step * STEP_S)
             if inside_s > 0:
-                counts = marshal.loads(zlib.decompress(minute.counts))
+                counts = list(map(int.from_bytes, msgspec.msgpack.decode(zlib.decompress(minute.counts))))
                 Sample(0, 0, minute.series, counts).add_to(sums, round(_WHOLE * inside_s / STEP_S))
         held = set(map(id, holding))
         for sample in self._recent if end > recent_from else ():
@@ -159,6 +160,12 @@ def newest_rates(samples: Iterable[Sample]) -> tuple[Sums, float]:
     for sample in samples:
         sample.add_to(sums, round(_WHOLE / (sample.end - sample.start)))
     return sums, 1 / _WHOLE
+
+
+def _compress(counts: Iterable[int]) -> bytes:
+    return zlib.compress(
+        msgspec.msgpack.encode([each.to_bytes((each.bit_length() + 7) // 8) for each in counts]), 1
+    )
 
 
 def _per_second(count: float) -> float:
