@@ -32,8 +32,11 @@ class FailingCall(Struct, frozen=True, rename="camel"):
     retried_rate: float = 0.0
 
 
-class Change(Struct, frozen=True):
-    """The change of a resource in the commit `index`. time: RFC 3339. Proxies join and leave."""
+class Change(Struct, frozen=True, rename="camel"):
+    """The change of a resource in the commit `index`. time: RFC 3339. Proxies join and leave.
+
+    display_name: the name that its author gave it; `name` has a suffix if it is a copy from another cluster.
+    """
 
     index: int
     time: str
@@ -43,6 +46,7 @@ class Change(Struct, frozen=True):
     name: str
     actor: str
     undoable: bool
+    display_name: str = ""
 
 
 class Diagnostic(Struct, frozen=True, omit_defaults=True, rename="camel"):

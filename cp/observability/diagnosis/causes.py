@@ -11,6 +11,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
+from msgspec.structs import replace
+
 from cp.observability.diagnosis import destinations
 from cp.observability.diagnosis.evidence import (
     Evidence,
@@ -39,6 +41,7 @@ _IDENTITY_KINDS = ("MeshIdentity", "MeshTrust")
 _DEFAULT_TIMEOUT = "15s"  # Envoy's
 # A timeout that was set at most this long before calls began to exceed it is at fault, unless they were faster since.
 RECENT_POLICY_S = 300.0
+HEALTH_CHECK_S = 60.0  # until a new health check has failed often enough
 
 
 @dataclass
@@ -122,11 +125,14 @@ def cause_of(symptom: Symptom) -> Finding:
     finding = _RULES.get(symptom.failure.reason, _unreachable_outside)(symptom)
     if finding is not None:
         return finding
-    routes = symptom.evidence.of_policies(ROUTE_KINDS, symptom.callers)
-    problem = symptom.problem(
-        "calls-failing", "is failing calls for a reason that is not known", of_instance=True
-    )
-    return Finding(problem, any_of(symptom.of_servers, routes), is_inferred=True)
+    problem = symptom.problem("calls-failing", "is failing calls", of_instance=True)
+    if symptom.is_remote:
+        message, remedy = (
+            f"is failing calls in zone {symptom.zone}",
+            "run raftmesh doctor on Global or in that zone",
+        )
+        problem = replace(problem, message=message, remedy=remedy)
+    return Finding(problem, any_of(symptom.of_servers, _of_routes_to(symptom)), is_inferred=True)
 
 
 # --- the call found no instance --------------------------------------------------------------------
@@ -177,10 +183,6 @@ def _empty_subset(symptom: Symptom) -> Finding | None:
     for caller in symptom.callers[:1]:
         subsets += [(caller, each.tags) for each in caller.spec.networking.outbound if each.service == name]
     serving = [set(each.tags) for each in evidence.instances(symptom.service) if each.serves(name)]
-    if version := symptom.failure.version:
-        subsets += [
-            (each, {"version": version}) for each in evidence.policies("MeshHTTPRoute", symptom.callers)[:1]
-        ]
     for author, tags in subsets:
         wanted = sorted(f"{tag}={value}" for tag, value in tags.items() if tag != SERVICE_TAG)
         if wanted and not any(each.issuperset(wanted) for each in serving):
@@ -219,6 +221,7 @@ def _taken_out(symptom: Symptom) -> Finding | None:
             finding = symptom.by_policy(code, message, setting, kind)
             finding.suspects = any_of(finding.suspects, symptom.of_servers)
             finding.is_configured, finding.is_inferred = False, True
+            finding.delay_s = HEALTH_CHECK_S if kind == "MeshHealthCheck" else 0.0
             return finding
     return None
 

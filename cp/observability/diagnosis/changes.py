@@ -47,13 +47,17 @@ def changes_in(before: View, entry: Entry, *, is_undoable: bool = True) -> Itera
             key, is_by_user = key._replace(kind=_PROXY_OF_INSIGHT[key.kind]), False
             action = _transition(old, new)
             old, new = None, entry.view.get(*key)
-        elif key.kind == "MeshService" and not is_by_user:
-            continue  # it follows from a change of its Dataplanes
+        elif event.actor == ACTOR and (
+            key.kind == "MeshService" or (key.kind == "ZoneIngress" and old and new)
+        ):
+            continue  # it follows from a change of proxies
         else:
             action = _action(key.kind, old, new)
         if action is not None and (versions := tuple(each for each in (old, new) if each is not None)):
-            time = rfc3339(entry.time_ms)
-            change = Change(entry.commit.index, time, action, *key, event.actor, is_by_user and is_undoable)
+            # A copy from another cluster would be written again.
+            can_undo = is_by_user and is_undoable and not event.actor.startswith("mesh-system:zone")
+            facts = entry.commit.index, rfc3339(entry.time_ms), action, *key, event.actor
+            change = Change(*facts, can_undo, versions[-1].display_name)
             yield Noted(change, entry.time_ms / 1000, versions)
 
 

@@ -6,6 +6,8 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from msgspec.structs import replace
+
 from cp.observability.diagnosis.evidence import (
     Call,
     Evidence,
@@ -34,19 +36,25 @@ from xds.model.routes import CATCH_ALL
 Json = Mapping[str, Any]
 # Without a declared outbound, nothing shows that a service that is gone is still wanted. It counts as wanted for
 # WANTED_S if it was called in the last CALLED_S of its life.
-CALLED_S, WANTED_S = 60.0, 900.0
+CALLED_S, WANTED_S = 20.0, 900.0
 
 
 def dead_ends(evidence: Evidence) -> Iterator[Finding]:
     """Yield a finding for each caller whose destination, or whose route's backend, does not exist."""
     seen = {edge: values.last_seen for edge, values in evidence.traffic.calls()}
-    called = {(target.mesh, service_name(target)) for _, target in seen}
+    called = {
+        (target.mesh, service_name(target)): seen[source, target]
+        for source, target in sorted(seen, key=seen.__getitem__)
+    }
     edges: dict[Edge, None] = dict.fromkeys(seen)
     for (source, _), (dataplane, outbound) in _declared(evidence).items():
         target, fault = _resolve(evidence, dataplane, outbound)
+        last_seen = called.get((target.mesh, target.name), 0.0)
+        # The outbound of a tag has a listener in any case, so it is known whether it is used.
+        is_unused = target.kind == TAGGED and evidence.traffic.now > last_seen + WANTED_S
         if not fault:
             edges[source, target] = None
-        elif (target.mesh, target.name) in called and evidence.service(target) is None:
+        elif last_seen and not is_unused and evidence.service(target) is None:
             yield _uncounted(without_instances(evidence, target), source, target)
         elif evidence.zone:  # Global does not know all that a name can mean in a zone of Kuma
             subject = "Service", source.mesh, source.name, target.zone
@@ -54,6 +62,7 @@ def dead_ends(evidence: Evidence) -> Iterator[Finding]:
             problem = diagnostic(
                 "unknown-destination", subject, message, fault, source.name, (dataplane.display_name,)
             )
+            problem = replace(problem, severity="warning") if is_unused else problem
             suspects = any_of(
                 of_resources(dataplane.key), of_service(target.mesh, target.name, "left", "deleted")
             )
@@ -80,7 +89,9 @@ def without_instances(evidence: Evidence, target: Target) -> Finding:
     """Return the finding for a destination that has no Dataplane, or does not exist any more."""
     name, service = service_name(target), evidence.service(target)
     resource = evidence.view.get(service.type, service.mesh, service.resource) if service else None
-    detail = ""
+    has_left = of_service(target.mesh, target.name, "left", "deleted")
+    is_unknown = service is None and not any(map(has_left, evidence.newest_changes()))
+    detail = f"there is no such service{evidence.did_you_mean(target.mesh, name)}" if is_unknown else ""
     if resource is not None and resource.kind == "MeshService":
         selector = resource.spec.selector
         labels = (
@@ -100,8 +111,20 @@ def _is_still_wanted(evidence: Evidence, source: Source, target: Target, last_se
     ):
         return False
     has_left = of_service(target.mesh, target.name, "left", "deleted")
-    left_s = next((each.time_s for each in reversed(evidence.changes) if has_left(each)), last_seen)
-    return last_seen >= left_s - CALLED_S and evidence.traffic.now < last_seen + WANTED_S
+    left_s = next((each.time_s for each in evidence.newest_changes() if has_left(each)), last_seen)
+    if last_seen < left_s - CALLED_S or evidence.traffic.now > last_seen + WANTED_S:
+        return False
+    # The backend of a route, such as a canary, is no longer wanted once that route has changed.
+    routes = (
+        each
+        for each in evidence.newest_changes(last_seen - evidence.window_s)
+        if each.change.type in ROUTE_KINDS and each.change.action != "created"
+    )
+    return not any(
+        target.name in (_name_in(ref) for rule in _rules(each.versions[0]) for ref in backends_of(rule))
+        for each in routes
+        if each.change.mesh == target.mesh
+    )
 
 
 def _declared(evidence: Evidence) -> dict[tuple[Source, str], tuple[Resource, Outbound]]:

@@ -24,7 +24,15 @@ from mesh.proxies.identity import caller_name
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 
+# The work of one diagnosis is limited. Beyond these limits, problems are listed without their policy or their change.
+CALLS_EXPLAINED_MAX, CHANGES_READ_MAX = 200, 200_000
+
 Suspects = Callable[[Noted], bool]
+
+
+def nothing(noted: Noted) -> bool:
+    """Suspect no change."""
+    return False
 
 
 class Call(NamedTuple):
@@ -56,18 +64,25 @@ class Finding:
         is_inferred: Whether the cause was found by elimination, which is unreliable shortly after a change.
         is_counted: Whether only the counts of proxies show it.
         since: The failures began between this time and `by`; both are 0 if none were counted.
+        delay_s: How long such a change can take to have this effect, beyond the time that reports take.
         covers: The resources whose own warnings this finding explains.
     """
 
     problem: Diagnostic
-    suspects: Suspects = lambda noted: False
+    suspects: Suspects = nothing
     is_configured: bool = False
     is_inferred: bool = False
     is_counted: bool = True
     since: float = 0.0
     by: float = 0.0
+    delay_s: float = 0.0
     calls: dict[Call, Rates] = field(default_factory=dict)
     covers: set[ResourceKey] = field(default_factory=set)
+
+    @property
+    def failed(self) -> float:
+        """The calls that fail for this cause, per second."""
+        return sum(each.failed for each in self.calls.values())
 
     def add_calls(self, effect: Finding) -> None:
         """Add the calls of an effect to those of this cause."""
@@ -109,13 +124,22 @@ class Evidence:
     window_s: float
     usual: Mapping[Edge, Values] = field(default_factory=dict)
     changes: Sequence[Noted] = ()
+    _changes_read: int = 0
     _sections: dict[object, list[dict[str, Any]]] = field(default_factory=dict)
+
+    def newest_changes(self, after: float = 0.0) -> Iterator[Noted]:
+        """Yield the changes since a time, the newest first."""
+        for noted in reversed(self.changes):
+            self._changes_read += 1
+            if noted.time_s < after or self._changes_read > CHANGES_READ_MAX:
+                return
+            yield noted
 
     @cached_property
     def lag_s(self) -> float:
         """How long it can take until the counts of all proxies show a change."""
-        patience = (each.due - each.heard_at for each in self.traffic.reporting.values())
-        return min(max(patience, default=self.window_s), self.window_s)
+        intervals = [each.interval_s for each in self.traffic.reporting.values() if each.detailed]
+        return min(2 * max(intervals, default=self.window_s) + 1, self.window_s)
 
     @cached_property
     def _services(self) -> Mapping[tuple[str, str], list[ServiceSummary]]:
@@ -193,12 +217,12 @@ class Evidence:
         if not dataplanes or not self.view.count(kind, dataplanes[0].mesh):
             return
         key = dataplanes[0].key, callee
-        if key not in self._sections:
+        if key not in self._sections and len(self._sections) < CALLS_EXPLAINED_MAX:
             try:
                 self._sections[key] = sections_of(self.view, dataplanes[0], callee)
             except TooManySubsets:
                 self._sections[key] = []
-        for section in self._sections[key]:
+        for section in self._sections.get(key, ()):
             is_wanted = section["kind"] == kind and (callee is not None or section["direction"] != "outbound")
             for each in section["values"] if is_wanted else ():
                 if each["path"].startswith(path) and each["from"]:
@@ -221,7 +245,8 @@ class Evidence:
 
 def of_resources(*keys: ResourceKey) -> Suspects:
     """Suspect any change of these resources."""
-    return lambda noted: noted.key in keys
+    wanted = set(keys)
+    return lambda noted: noted.key in wanted
 
 
 def of_service(mesh: str, name: str, *actions: str) -> Suspects:

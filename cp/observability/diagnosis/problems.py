@@ -10,7 +10,6 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import takewhile
 
 from msgspec.structs import replace
 
@@ -18,7 +17,7 @@ from cp.observability.diagnosis import state
 from cp.observability.diagnosis.causes import Symptom, cause_of
 from cp.observability.diagnosis.changes import Noted
 from cp.observability.diagnosis.destinations import dead_ends
-from cp.observability.diagnosis.evidence import Call, Evidence, Finding, Rates, any_of, service_name
+from cp.observability.diagnosis.evidence import Call, Evidence, Finding, Rates, any_of, nothing, service_name
 from cp.observability.traffic.coverage import format_names
 from cp.observability.traffic.edges import INBOUND, Edge, Values, timestamp
 from cp.observability.traffic.failures import Failure, Reason
@@ -30,7 +29,7 @@ from mesh.registry import KINDS
 ERROR_SHARE, SINGLE_ERROR_SHARE, WARNING_SHARE = 0.01, 0.2, 0.001
 # Of attempts that were retried: users notice only the delay, but the next failure has nothing to hide behind.
 RETRIED_ERROR_SHARE, RETRIED_WARNING_SHARE = 0.2, 0.05
-# Clients cancel some requests in any mesh.
+# Clients cancel some requests in any mesh. At the destination, a caller's timeout looks the same.
 CANCELLED_SHARE = 0.25
 # A quantile of the latency is a problem above SLOW_MS and SLOW_FACTOR times that of the last hour. By quantile:
 # how many requests it takes to tell.
@@ -47,6 +46,7 @@ def diagnose(evidence: Evidence, of_state: Iterable[Diagnostic]) -> list[Diagnos
     counted = _merged([*_failures(evidence), *_slow_calls(evidence)])
     findings = _merged([*state.findings(evidence, of_state), *dead_ends(evidence), *counted])
     findings = _fold_chains(evidence, state.fold(evidence, findings))
+    findings.sort(key=lambda each: (-each.failed, each.problem.severity != "error"))
     problems = [problem for each in findings if (problem := _problem(evidence, each))]
     return by_urgency([*_by_change(problems), *state.silence(evidence)])
 
@@ -88,7 +88,16 @@ def _of_edge(
     shares = [(each, Rates(total, rate, 0.0)) for each, rate in values.failures[:FAILURES_PER_EDGE_MAX]]
     shares += [(each, Rates(total, 0.0, rate)) for each, rate in values.retried[:FAILURES_PER_EDGE_MAX]]
     for failure, rates in shares:
-        is_usual = failure.reason == Reason.CANCELLED and rates.failed < total * CANCELLED_SHARE
+        if edge[1].kind == INBOUND and not failure.instance:
+            names = (
+                name
+                for name, own in values.instances.items()
+                if any(each.reason == failure.reason for each, _ in own.failures)
+            )
+            failure = failure._replace(instance=min(names, default=""))
+        is_usual = failure.reason == Reason.CANCELLED and (
+            edge[1].kind == INBOUND or rates.failed < total * CANCELLED_SHARE
+        )
         if only in ("", failure.reason) and not is_usual:
             finding = cause_of(Symptom(evidence, *edge, values, failure))
             finding.calls[_call(edge)] = rates
@@ -175,12 +184,11 @@ def _fold_chains(evidence: Evidence, findings: list[Finding]) -> list[Finding]:
         if problem.code not in _PASSED_ON:
             return None
         names = {name for each in evidence.services(problem.mesh, problem.name) for name in each.callers}
-        failed = sum(rates.failed for rates in effect.calls.values())
         candidates = [
             (rates.failed, cause)
             for name in sorted(names)
             for cause, rates in by_caller.get((problem.mesh, name), ())
-            if cause is not effect and _explains(cause, rates, problem.code, failed)
+            if cause is not effect and _explains(cause, rates, problem.code, effect.failed)
         ]
         return max(candidates, key=lambda each: each[0], default=(0, None))[1]
 
@@ -287,17 +295,20 @@ def _is_settling(evidence: Evidence, finding: Finding) -> bool:
     if finding.problem.code == "calls-failing" and now - finding.by < evidence.lag_s:
         return True
     after = max(finding.by, now - evidence.window_s)
-    return any(
-        finding.suspects(each)
-        for each in takewhile(lambda each: each.time_s > after, reversed(evidence.changes))
-    )
+    return any(map(finding.suspects, evidence.newest_changes(after)))
 
 
 def _began_with(evidence: Evidence, finding: Finding) -> Noted | None:
     """The last suspected change before the failures. If they have no time, or a setting causes them, of any age."""
-    earliest = 0.0 if finding.is_configured or not finding.since else finding.since - evidence.lag_s
+    if finding.suspects is nothing:
+        return None
+    earliest = (
+        0.0
+        if finding.is_configured or not finding.since
+        else finding.since - evidence.lag_s - finding.delay_s
+    )
     latest = finding.by + evidence.lag_s if finding.by and not finding.is_counted else finding.by or math.inf
-    recent = takewhile(lambda each: each.time_s >= earliest, reversed(evidence.changes))
+    recent = evidence.newest_changes(earliest)
     suspected = (each for each in recent if each.time_s <= latest and finding.suspects(each))
     return next(suspected, None)
 

@@ -14,6 +14,7 @@ from cp.observability.diagnosis.evidence import (
     Finding,
     Suspects,
     any_of,
+    nothing,
     of_resources,
     of_service,
 )
@@ -36,6 +37,9 @@ _ERRORS = (
     "application-unreachable",
     "slow-application",
 )
+_HELD = "its proxies are silent, and their removal is held"
+# Retries and vague reports come with any cause of failures.
+_SIDE_EFFECTS = ("calls-failing", "circuit-breaker-open")
 _ABOUT_REFERENCES = ("unresolved-reference", "selects-no-proxy", "mesh-services-disabled")
 # By code: the codes of the same service that are its effects.
 _EFFECTS: Mapping[str, Sequence[str]] = {
@@ -44,7 +48,7 @@ _EFFECTS: Mapping[str, Sequence[str]] = {
     "proxy-not-starting": ("no-healthy-endpoint", "calls-failing"),
     "certificate-expired": _TLS,
     "no-identity": _TLS,
-    "no-healthy-endpoint": (*_DOWN, *_UNREACHED, "no-proxies", "empty-subset"),
+    "no-healthy-endpoint": (*_DOWN, "removal-held", *_UNREACHED, "no-proxies", "empty-subset"),
     "no-egress": ("external-unreachable", "name-not-resolved", "calls-failing"),
     "instances-ejected": _ERRORS,
     "health-checks-failing": _ERRORS,
@@ -64,7 +68,7 @@ def findings(evidence: Evidence, problems: Iterable[Diagnostic]) -> Iterator[Fin
     }
     for problem in problems:
         key = ResourceKey(problem.type, "" if problem.type == "Mesh" else problem.mesh, problem.name)
-        suspects: Suspects = of_resources(key) if problem.type in POLICY_KINDS else of_resources()
+        suspects: Suspects = of_resources(key) if problem.type in POLICY_KINDS else nothing
         if (proxy := evidence.topology.proxies.get(key)) is not None:
             service = services.get((key.mesh, key.name), "") if key.kind == "Dataplane" else ""
             since = proxy.since if problem.code == "proxy-offline" else ""
@@ -75,6 +79,8 @@ def findings(evidence: Evidence, problems: Iterable[Diagnostic]) -> Iterator[Fin
         elif problem.type in ("Service", "MeshExternalService"):
             resource = evidence.view.get(*key) if problem.type != "Service" else None
             problem = replace(problem, service=resource.display_name if resource else problem.name)
+        if problem.code == "no-proxies" and evidence.zone not in ("", problem.zone):
+            continue  # its own zone reports it; here it matters only if it is called
         if problem.code == "no-healthy-endpoint":
             yield _without_endpoints(evidence, problem)
         elif problem.code in ("traffic-denied", "zone-not-trusted"):
@@ -109,7 +115,7 @@ def _not_starting(evidence: Evidence, services: Mapping[tuple[str, str], str]) -
 def _of_proxy(evidence: Evidence, code: str, proxy: ProxySummary) -> Suspects:
     resource = evidence.resource(proxy)
     if code != "configuration-rejected":
-        return of_resources(resource.key) if code in _DOWN else of_resources()
+        return of_resources(resource.key) if code in _DOWN else nothing
     # Envoy rejects what it was sent last. Its own reaction, that it takes no traffic, is no cause.
     policies = evidence.of_policies(POLICY_KINDS, [resource] if resource.kind == "Dataplane" else [])
     return any_of(policies, lambda noted: noted.key == resource.key and noted.change.action != "left")
@@ -194,6 +200,10 @@ def fold(evidence: Evidence, findings: Sequence[Finding]) -> list[Finding]:
         causes[id(effect)] = next(
             (each for each in (*general, *related) if _is_effect(problem, each.problem)), None
         )
+    for effect in findings:
+        if causes[id(effect)] is None and effect.problem.service:
+            siblings = by_service[effect.problem.mesh, effect.problem.service]
+            causes[id(effect)] = next((each for each in siblings if _is_side_effect(effect, each)), None)
     roots = []
     for finding in findings:
         problem, root = finding.problem, finding
@@ -205,14 +215,30 @@ def fold(evidence: Evidence, findings: Sequence[Finding]) -> list[Finding]:
         ) in gone
         if root is not finding:
             root.absorb(finding)
+            if problem.code == "removal-held" and _HELD not in root.problem.detail:
+                root.problem = replace(
+                    root.problem, detail="; ".join(filter(None, (root.problem.detail, _HELD)))
+                )
         elif not (is_explained and problem.code in _ABOUT_REFERENCES):
             roots.append(finding)
     return roots
 
 
+def _is_side_effect(effect: Finding, cause: Finding) -> bool:
+    def is_secondary(finding: Finding) -> bool:
+        problem = finding.problem
+        return problem.code in _SIDE_EFFECTS or (problem.code, problem.severity) == (
+            "slow-application",
+            "warning",
+        )
+
+    failing = sum(each.failed + each.retried for each in cause.calls.values())
+    return is_secondary(effect) and not is_secondary(cause) and failing > 0 and failing >= effect.failed / 2
+
+
 def _is_effect(effect: Diagnostic, cause: Diagnostic) -> bool:
     if cause.code in ("ingress-down", "egress-down"):
-        is_its_proxy = effect.code in (*_DOWN, "no-healthy-endpoint") and set(
+        is_its_proxy = effect.code in (*_DOWN, "removal-held", "no-healthy-endpoint") and set(
             effect.instances or [""]
         ) <= set(cause.instances)
         is_behind = cause.code == "ingress-down" and effect.code in (

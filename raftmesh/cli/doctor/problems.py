@@ -79,9 +79,9 @@ def _call(call: FailingCall) -> str:
 
 def _change(change: Change) -> str:
     if change.action in ("joined", "left"):
-        return f"{change.type} {change.name} {change.action}"
+        return f"{change.type} {change.display_name} {change.action}"
     undo = f" (index {change.index})" if change.undoable else ""
-    return f"{change.type} {change.name} was {change.action} by {change.actor}{undo}"
+    return f"{change.type} {change.display_name} was {change.action} by {change.actor}{undo}"
 
 
 def of_meshes(client: Client, mesh: str) -> list[CheckResult]:

@@ -18,6 +18,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlencode
 
 import aiohttp
 import pytest
@@ -28,20 +29,21 @@ from mesh.health.diagnostic import CODES
 from raftmesh.demo.processes import Process
 from tests.support.cli.running import Cli
 from tests.support.diagnosis.outages import HIDDEN, OUTAGES, Steps
-from tests.support.diagnosis.stage import CALLS_PER_S, EAST, START_S, WEST, Expected, Json, Scene, Stage
+from tests.support.diagnosis.stage import CALLS_PER_S, EAST, WEST, Expected, Json, Scene, Stage
 from tests.support.gui import chromium
 from tests.support.policies.harness import HOST
 
 pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
 
 IN_REAL_TIME = bool(os.environ.get("OUTAGES_IN_REAL_TIME"))
-REPORTED_WITHIN_S, DEADLINE_S = 45.0, float(os.environ.get("OUTAGES_DEADLINE_S", 90))
+REPORTED_WITHIN_S, DEADLINE_S = 45.0, 120.0
 SHORTENED = {
     "RAFTMESH_TRAFFIC_REPORT_INTERVAL": "2s",
     "RAFTMESH_XDS_SERVER_DATAPLANE_STATUS_FLUSH_INTERVAL": "1s",
 }
 # For so long all calls succeed before the outages begin, so that the start of a proxy is not taken for their cause.
 HEALTHY_S = 30.0 if IN_REAL_TIME else 10.0
+COMMANDS_FOR_ONE_IN = 8  # of the problems; for the others, the request that the commands make is enough
 # Envoy's names of clusters, listeners and statistics.
 ENVOYS_NAMES = re.compile(r"kri_|localhost[_:]\d|_msvc_|-[0-9a-f]{16}\b|upstream_|self_inbound")
 
@@ -80,7 +82,7 @@ def named(expected: Iterable[Expected]) -> set[Named]:
 
 def fits(problem: Json, expected: Expected) -> bool:
     change = problem.get("change")
-    began_with = f"{change['action']} {change['name']}" if change else ""
+    began_with = f"{change['action']} {change['displayName']}" if change else ""
     return (
         (problem["code"], problem.get("service", "")) == (expected.code, expected.service)
         and expected.severity in ("", problem["severity"])
@@ -108,6 +110,7 @@ class Catalogue:
     stage: Stage
     outages: list[Outage]
     prometheus: str = ""
+    healthy_since: float = 0.0
     blamed: dict[Named, Json] = field(default_factory=dict)
 
     @property
@@ -146,6 +149,11 @@ class Catalogue:
     async def while_healthy(self) -> list[Any]:
         failing = [f"calls fail in {each.name}" for each in self.outages if not each.is_healthy()]
         return [*failing, *await self.problems(), *await self.alerts()]
+
+    async def before_the_outages(self) -> list[Any]:
+        faults, now = await self.while_healthy(), time.monotonic()
+        self.healthy_since = now if faults or not self.healthy_since else self.healthy_since
+        return faults or ["not healthy for long enough"] * (now < self.healthy_since + HEALTHY_S)
 
     async def while_broken(self) -> list[Any]:
         problems, alerts, faults = await self.problems(), await self.alerts(), list[Any]()
@@ -237,7 +245,7 @@ async def check_doctor(catalogue: Catalogue, cli: Cli) -> list[Any]:
             or (not wanted and status)
         ):
             faults.append(f"doctor in {zone} exits with {status} and says {found}")
-    for zone, problem in await catalogue.problems():
+    for number, (zone, problem) in enumerate(await catalogue.problems()):
         if not (service := problem.get("service")):
             continue
         questions = [("service", service)] + [
@@ -246,6 +254,14 @@ async def check_doctor(catalogue: Catalogue, cli: Cli) -> list[Any]:
             if each["caller"] and each["service"]
         ]
         for question in questions:
+            selection = dict(zip(("service", "caller"), question[:0:-1], strict=False), mesh=problem["mesh"])
+            selected = (await catalogue.stage.zones[zone].call("GET", f"/problems?{urlencode(selection)}"))[
+                "items"
+            ]
+            if [each["code"] for each in selected if each["severity"] != "unknown"] != [problem["code"]]:
+                faults.append(f"{selection} selects {selected}")
+            if number % COMMANDS_FOR_ONE_IN:
+                continue
             status, found = await rows(zone, *question, "--mesh", problem["mesh"])
             found = [each for each in found if each["status"] != "unknown"]
             if [each["name"] for each in found] != [problem["code"]] or status != (
@@ -296,15 +312,11 @@ async def test_each_outage_is_named_and_nothing_else(directory: Path, cli: Cli) 
         catalogue.prometheus = await stage.exits.enter_async_context(
             running_prometheus(stage, directory, cli)
         )
+        stage.exits.callback(stage.kill_proxies)
         for flow in (flow for each in outages for flow in each.scene.flows):
             stage.exits.callback(asyncio.create_task(flow.run()).cancel)
-        await until_nothing("before the outages", catalogue.while_healthy, START_S)
+        await until_nothing("before the outages", catalogue.before_the_outages, DEADLINE_S + HEALTHY_S)
         catalogue.blamed.clear()
-        end = time.monotonic() + HEALTHY_S
-        while time.monotonic() < end:
-            await catalogue.problems()
-            await asyncio.sleep(1)
-        assert not catalogue.blamed
 
         await step()
         await until_nothing("during the outages", catalogue.while_broken)

@@ -308,7 +308,7 @@ async def mtls_without_permissions(scene: Scene) -> Steps:
     await scene.at("", "locked").delete("MeshTrafficPermission", "allow-all")
     yield [
         Expected("traffic-denied", "", "locked", "deleted allow-all"),
-        Expected("traffic-denied", "", "locked", severity="warning", zone=EAST),
+        Expected("traffic-denied", "", "locked", "deleted allow-all", severity="warning", zone=EAST),
     ]
     await scene.at("", "locked").allow_all()
 
@@ -324,7 +324,7 @@ async def timeout_is_too_short(scene: Scene) -> Steps:
 
 @outage
 async def circuit_breaker_is_open(scene: Scene) -> Steps:
-    (await scene.service("convert")).delay_s = 0.9
+    (await scene.service("convert")).delay_s = 1.4
     yield []
     limits = {"maxConnections": 1, "maxPendingRequests": 1, "maxRequests": 1}
     await scene.outbound_policy("MeshCircuitBreaker", "convert", {"connectionLimits": limits})
@@ -416,17 +416,14 @@ async def caller_without_a_proxy(scene: Scene) -> Steps:
 
 
 @outage
-async def tls_versions_do_not_match(scene: Scene) -> Steps:
-    outbound = scene.outbound("keys")
-    await scene.instance("keys-1", Protocol.TCP)
-    await scene.instance("signer-1", outbound=[outbound])
-    scene.client(Flow(outbound["port"], Protocol.TCP))
+async def tls_to_a_server_without_tls(scene: Scene) -> Steps:
+    instance = await scene.outside("keys", is_direct=True)
     yield []
-    for service, version in (("signer", "TLS12"), ("keys", "TLS13")):
-        versions = {"tlsVersion": {"min": version, "max": version}}
-        await scene.inbound_policy("MeshTLS", service, rules=[{"default": versions}])
-    yield [Expected("tls-mismatch", "keys", change="created of-keys")]
-    await scene.delete("MeshTLS", "of-keys")
+    await scene.external(
+        "keys", instance.address, is_direct=True, tls={"enabled": True, "verification": {"mode": "SkipAll"}}
+    )
+    yield [Expected("tls-mismatch", "keys", change="updated keys")]
+    await scene.external("keys", instance.address, is_direct=True)
 
 
 # --- zones, and the world outside ------------------------------------------------------------------

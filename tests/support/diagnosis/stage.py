@@ -39,7 +39,8 @@ Json = dict[str, Any]
 WEST, EAST = "west", "east"
 SERVICE, WORKLOAD = "kuma.io/service", "kuma.io/workload"
 INBOUND_PORT, APPLICATION_PORT = 8080, 8081
-CALLS_PER_S = 3
+CALLS_PER_S = 2
+PATIENCE_S = 30.0
 START_S = 180.0
 _EXCLUSIVE = {"meshServices": {"mode": "Exclusive"}}
 MESHES: Mapping[str, Json] = {
@@ -127,7 +128,14 @@ class Flow:
     outcomes: deque[bool] = field(default_factory=lambda: deque(maxlen=4 * CALLS_PER_S))
 
     async def call(self) -> bool:
-        return (await clients.send(self.protocol, self._connect, self.host)).status == 200
+        if self.protocol is Protocol.GRPC:
+            return (await clients.send(self.protocol, self._connect, self.host)).status == 200
+        # Without a library, because all clients share the process of the control planes. A TCP server reads one line.
+        request, loop = f"GET / HTTP/1.1\r\nHost: {self.host}\r\n\r\n".encode(), asyncio.get_running_loop()
+        with contextlib.suppress(OSError), await self._connect() as connection:
+            await loop.sock_sendall(connection, request if self.protocol is Protocol.HTTP else b"hello\n")
+            return b"200 " in (await asyncio.wait_for(loop.sock_recv(connection, 4096), PATIENCE_S))[:13]
+        return False
 
     async def _connect(self) -> socket.socket:
         connection = socket.socket()
@@ -185,13 +193,21 @@ class Stage:
         await until("each zone has a CA", zones_have_cas, START_S)
         await self.trust_zones()
 
+    def kill_proxies(self) -> None:
+        """Kill all Envoys at once, so that none keeps the machine busy while the others are stopped."""
+        for proxy in (each for zone in self.zones.values() for each in zone.proxies.values()):
+            if proxy.process is not None and proxy.process.returncode is None:
+                proxy.process.kill()
+
     async def trust_zones(self) -> None:
         assert await command(self.top.api, "trust-zones", "--mesh=identity", "--yes") == 0
 
     async def start_callers(self) -> None:
         """Start `web` wherever an outage has asked for an outbound."""
-        for number, ((zone, mesh), outbounds) in enumerate(self.outbounds.items(), 1):
-            await Scene(self, zone, mesh).instance(f"web-{number}", outbound=outbounds)
+        places = enumerate(self.outbounds.items(), 1)
+        await asyncio.gather(
+            *(Scene(self, *place).instance(f"web-{n}", outbound=each) for n, (place, each) in places)
+        )
 
 
 @dataclass
@@ -308,10 +324,10 @@ class Scene:
         self.flows.append(flow)
         return flow
 
-    async def external(self, name: str, address: str, *, is_direct: bool) -> None:
+    async def external(self, name: str, address: str, *, is_direct: bool, **more: Any) -> None:
         """Declare an external service."""
         match = {"type": "HostnameGenerator", "port": 80, "protocol": "http"}
-        spec = {"match": match, "endpoints": [{"address": address, "port": APPLICATION_PORT}]}
+        spec = {"match": match, "endpoints": [{"address": address, "port": APPLICATION_PORT}], **more}
         await self.write(
             "MeshExternalService", name, spec, {"raftmesh.io/direct": "true"} if is_direct else None
         )

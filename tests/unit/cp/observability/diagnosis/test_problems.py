@@ -48,7 +48,9 @@ def problems(
     stored = {(each["type"], each["name"]): each for each in (MESH, *running, *documents)}
     view = view_of(list(stored.values()), "east")
     topology = topology_of(view, "east")
-    reporting = {tuple(key): Reporting(NOW, NOW + 12) for key in topology.proxies if key.name != silent}
+    reporting = {
+        tuple(key): Reporting(NOW, NOW + 15, interval_s=5) for key in topology.proxies if key.name != silent
+    }
     noted = [
         Noted(
             Change(1, NOON, "updated", kind, "default", name, "alice", True),
