@@ -359,6 +359,8 @@ def _denied(symptom: Symptom) -> Finding:
             detail += f"; {named(policy)} names {typo}{did_you_mean(typo, [caller])}"
             covers.add(policy.key)
     suspects = evidence.of_policies([PERMISSION], symptom.servers or symptom.callers)
+    if denying := [each.key for each in policies if symptom.failure.policy in (each.name, each.display_name)]:
+        suspects = of_resources(*denying)
     return Finding(
         symptom.problem("permission-denied", "is denying calls", detail), suspects, True, covers=covers
     )

@@ -23,14 +23,13 @@ from cp.observability.traffic.edges import TAGGED, Edge, Source, Target
 from mesh.health.diagnostic import diagnostic
 from mesh.health.services import service_name as name_of_resource
 from mesh.kinds.proxies.dataplane_networking import Outbound
-from mesh.policy.matching.destination import resolve_backend
+from mesh.policy.matching.destination import may_be_tag, resolve_backend
 from mesh.policy.matching.proxy import item_of
 from mesh.proxies.external_access import stand_in
 from mesh.proxies.layout import destinations_of, ports_of
 from mesh.reader import Reader
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import DISPLAY_NAME, MESH, Resource
-from xds.envoy.resources.backends import may_be_tag
 from xds.model.routes import CATCH_ALL
 
 Json = Mapping[str, Any]
@@ -147,8 +146,8 @@ def _resolve(evidence: Evidence, dataplane: Resource, outbound: Outbound) -> tup
     if ref is None:
         name = outbound.service
         exists = evidence.services(mesh, name) or stand_in(evidence.view, mesh, zone, name)
-        exists = exists or evidence.view.lookup("dataplane_by_service", mesh, name)
-        fault = "" if exists else f"there is no service {name}{evidence.did_you_mean(mesh, name)}"
+        is_tag = evidence.view.lookup("dataplane_by_service", mesh, name)
+        fault = "" if exists or is_tag else f"there is no service {name}{evidence.did_you_mean(mesh, name)}"
         return Target(TAGGED, mesh, name, zone=zone), fault
     name, services = (
         ref.name or (ref.labels or {}).get(DISPLAY_NAME, ""),

@@ -308,9 +308,13 @@ def _began_with(evidence: Evidence, finding: Finding) -> Noted | None:
         else finding.since - evidence.lag_s - finding.delay_s
     )
     latest = finding.by + evidence.lag_s if finding.by and not finding.is_counted else finding.by or math.inf
-    recent = evidence.newest_changes(earliest)
-    suspected = (each for each in recent if each.time_s <= latest and finding.suspects(each))
-    return next(suspected, None)
+    later = None
+    for noted in filter(finding.suspects, evidence.newest_changes(earliest)):
+        if noted.time_s <= latest:
+            return noted
+        later = noted
+    # A policy that causes failures may be younger than others on the same edge.
+    return later if finding.is_configured and later and KINDS[later.change.type].is_policy else None
 
 
 def _worst(calls: list[FailingCall]) -> tuple[FailingCall, ...]:

@@ -38,11 +38,21 @@ def of_proxy(client: Client, kind: str, mesh: str, name: str) -> list[CheckResul
         )
         remedy = "start `raftmesh dp run`; its log shows whether the address, CA or token is wrong"
         return [*results, CheckResult(where, "connection", "error", f"{state}; {remedy}")]
+    if _is_starting(client, path) and not any(each.status == "error" for each in results):
+        results.append(
+            CheckResult(where, "start", "error", "Envoy has not accepted its listeners yet; use --wait")
+        )
     versions = f"runner {proxy['version']}, Envoy {proxy['envoyVersion']}"
     results.append(CheckResult(where, "connection", "ok", f"connected since {proxy['since']}; {versions}"))
     if proxy["certificateExpires"] and not any(each.name.startswith("certificate") for each in results):
         results.append(CheckResult(where, "certificate", "ok", f"valid until {proxy['certificateExpires']}"))
     return results
+
+
+def _is_starting(client: Client, path: str) -> bool:
+    overview = client.call("GET", f"{path}/_overview", missing_ok=True).body
+    insight = next((each for field, each in overview.items() if field.endswith("Insight")), None) or {}
+    return any(each.get("state") == "starting" for each in insight.get("subscriptions", ())[-1:])
 
 
 def _token(client: Client, where: str, proxy: tuple[str, str, str]) -> Iterator[CheckResult]:

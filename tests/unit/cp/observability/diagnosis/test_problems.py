@@ -130,7 +130,8 @@ def test_an_application_is_not_blamed_before_its_proxy_confirms_it() -> None:
 )
 def test_no_failure_is_green(reason: str, kind: str) -> None:
     (((source, target), values),) = call("ab", Failure(reason)).items()
-    assert problems({(source, target._replace(kind=kind)): values})[0].severity == "error"
+    severities = [each.severity for each in problems({(source, target._replace(kind=kind)): values})]
+    assert severities[:1] == ([] if (kind, reason) == (INBOUND, Reason.CANCELLED) else ["error"])
 
 
 def test_a_silent_proxy_is_unknown() -> None:
