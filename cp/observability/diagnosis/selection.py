@@ -56,7 +56,8 @@ class Selection(NamedTuple):
     def _has(self, problem: Diagnostic) -> bool:
         is_made = [each.caller in self.callers for each in problem.calls]
         is_received = [each.service in self.services for each in problem.calls]
-        if problem.type == "Mesh" and not (self.instance and problem.instances):
+        is_of_all = problem.type == "Mesh" or (problem.type, problem.code) == ("Zone", "traffic-unknown")
+        if is_of_all and not (self.instance and problem.instances):
             return bool(self.services)
         if self.is_call:
             is_of_destination = problem.service in self.services and not problem.calls

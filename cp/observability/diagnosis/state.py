@@ -264,17 +264,25 @@ def _is_effect(effect: Diagnostic, cause: Diagnostic) -> bool:
 
 
 def silence(evidence: Evidence) -> Iterator[Diagnostic]:
-    """Yield, for each mesh and zone, the connected proxies whose failures would not be seen."""
+    """Yield, for each mesh and zone, the connected proxies whose failures would not be seen; on Global, also
+    the zones.
+    """
     traffic = evidence.traffic
-    unknown_zones = getattr(traffic, "unknown_zones", {})
+    used = {each.zone for each in evidence.topology.proxies.values() if each.status != "offline"}
+    for zone in sorted(used & traffic.unknown_zones.keys()):
+        message, remedy = "does not report its traffic to Global", "check the calls in that zone itself"
+        problem = diagnostic(
+            "traffic-unknown", ("Zone", "", zone, zone), message, traffic.unknown_zones[zone]
+        )
+        yield replace(problem, remedy=remedy)
     unseen: dict[tuple[str, str, str], list[str]] = defaultdict(list)
     for key, proxy in evidence.topology.proxies.items():
         resource = evidence.resource(proxy)
         if proxy.status == "offline" or proxy.role not in ("sidecar", "gateway"):
             continue
-        if proxy.zone in unknown_zones:
-            why = "about whose traffic their zone says nothing"
-        elif traffic.is_silent(key):
+        if proxy.zone in traffic.unknown_zones:
+            continue
+        if traffic.is_silent(key):
             is_new = (
                 key not in traffic.reporting and traffic.now - resource.created_ms / 1000 < FIRST_REPORT_S
             )

@@ -47,7 +47,7 @@ async def test_a_token_that_nobody_renews(
             re.M,
         )
         assert ("token-expiring" in (await cli("doctor", api=api)).out) == (status == "warning")
-        assert ("token-expiring" in (await api.get("/topology")).text) == (status == "warning")
+        assert ("token-expiring" in (await api.get("/problems")).text) == (status == "warning")
         name = 'token_expiration_timestamp_seconds{mesh="default",type="Dataplane"}'
         assert metric((await api.get("/metrics")).text, name) == now_s + days * DAY_S + 3600
 
