@@ -110,12 +110,10 @@ async def test_a_denial_in_another_zone_is_foreseen_and_then_explained(zones: Tw
     async def is_diagnosed() -> bool:
         await traffic(zones, zones.top, bool)
         problems = (await zones.top.call("GET", "/problems"))["items"]
-        print(
-            causes := [(each["code"], each.get("calls")) for each in problems if each["severity"] == "error"]
-        )
+        causes = [(each["code"], each.get("calls")) for each in problems if each["severity"] == "error"]
         return any("denied" in code and calls and calls[0]["caller"] == "web" for code, calls in causes)
 
-    await until("Global's problems name the denial", is_diagnosed, 15)
+    await until("Global's problems name the denial", is_diagnosed, DEADLINE_S)
 
 
 async def test_a_zone_without_counts_is_unknown_and_its_calls_are_seen_by_their_destination(
