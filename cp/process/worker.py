@@ -365,7 +365,7 @@ class Worker:
             self.number,
             issuer.issued,
             traffic=None if self.traffic.unavailable else self.traffic.collector,
-            more_methods=lambda *checks: TapStreams(*checks, self.taps).methods(),
+            more_methods=lambda admit, watch: TapStreams(admit, watch, self.taps).methods(),
         )
         server = self.config.dp_server
         opened = self.open_port(server.interface, server.port, "dpServer.port")

@@ -102,8 +102,6 @@ class Proxies:
         self._health = HealthChecks(hds, store, live) if hds.enabled else None
         listening = ListeningObserver(lambda: live.view, self._registrar.listens)
         self._stats_interval_s = traffic.stats_interval_s if traffic is not None else lambda: 0.0
-        reports = stat_reports.StatReports(self._admission.admit_call, traffic, FIRST_REQUEST_TIMEOUT_S)
-        more = more_methods(self._admission.admit_call, self._tokens.watching)
         self._ads = AdsServer(
             source,
             self._stream_admission(limiter),
@@ -112,7 +110,7 @@ class Proxies:
             drain_rate=streams.drain_per_second,
             health=self._health,
             loads=traffic,
-            methods={stat_reports.METHOD: reports.serve, **more},
+            methods=self._methods(traffic, more_methods),
         )
         self._server: DpServer | None = None
 
@@ -126,6 +124,10 @@ class Proxies:
             streams_per_token=self._config.xds_server.streams.per_token,
             watch_token=self._tokens.watching,
         )
+
+    def _methods(self, traffic: TrafficSink | None, more: MoreMethods) -> Mapping[str, Method]:
+        reports = stat_reports.StatReports(self._admission.admit_call, traffic, FIRST_REQUEST_TIMEOUT_S)
+        return {stat_reports.METHOD: reports.serve, **more(self._admission.admit_call, self._tokens.watching)}
 
     def _publish(self, metrics: Metrics, limiter: RateLimiter) -> None:
         metrics.gauge("xds_streams_waiting", "Streams that wait for admission.", lambda: len(limiter))

@@ -36,9 +36,9 @@ DROPPED_S = 10.0
 @click.option("--status", default="", help="only these statuses: 503, 5xx or 400-599; 0 is no response")
 @click.option("--method", default="", help="only this method")
 @click.option("--path", default="", help="only paths with this prefix")
-@click.option("--rate", type=click.IntRange(1, 100), default=20, help="at most so many requests per second")
+@click.option("--rate", type=click.IntRange(1, 100), default=20, help="at most this many requests per second")
 @click.option("--duration", "duration_s", type=DURATION, default="5m", help="end after this time, at most 1h")
-@click.option("-n", "--count", type=click.IntRange(0), default=0, help="end after so many requests")
+@click.option("-n", "--count", type=click.IntRange(0), default=0, help="end after this many requests")
 @output_option(("table", "jsonl"), "jsonl: one JSON object for each request")
 @connection_options
 def tap(
