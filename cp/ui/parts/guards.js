@@ -44,7 +44,7 @@ function item(guard) {
     ]
     : joined(resources.slice(0, SHOWN).map((each) => [each.type, " ", resourceLink(each)]));
   const watching = state === "watching" && [
-    h("progress", { max: durationSeconds, value: watchedSeconds, "aria-label": "Time watched" }),
+    h("progress", { max: durationSeconds, value: Math.max(watchedSeconds, 1), "aria-label": "Time watched" }),
     muted(`${duration(watchedSeconds)} of ${duration(durationSeconds)}`),
     may("WRITE") && button(abort, "Abort and undo"),
   ];

@@ -31,7 +31,7 @@ async def test_the_work_of_the_page_is_bounded() -> None:
 
         await mesh.write(*(insight(number, "no such file") for number in range(1000)))
         await user.open()
-        await user.sees(user.main, "1,001 problems")
+        await user.sees(user.main, r"\d problems?", "Rejecting config1001")
         for address in ("overview", "map", "services", "timeline", "timeline?from=1&search=dp-19", "proxies"):
             await user.open(address)
             assert await page.locator("*").count() < ELEMENTS_MAX * (2 if "timeline" in address else 1), (

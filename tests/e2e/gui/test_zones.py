@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
+from playwright.async_api import expect
 
 from dp.ports import free_ports
 from raftmesh.cli.processes.demo import first_response
@@ -16,7 +18,7 @@ from tests.support.gui.chromium import chromium
 from tests.support.gui.visitor import MARKS, visit
 
 pytestmark = [*MARKS, pytest.mark.envoy]
-FLOWING = r"[\d.]+/s, p95 "
+FLOWING = re.compile(r"^web calls backend: [\d.]+/s, p95 ")
 
 
 async def test_global_and_the_serving_zone_show_the_calls_between_zones(
@@ -33,15 +35,17 @@ async def test_global_and_the_serving_zone_show_the_calls_between_zones(
         async with Traffic(mesh.url, workers=1, pause_s=0.05), chromium() as browser:
             async with visit(browser, mesh.issuer().api) as user:
                 await user.open()
-                await user.sees_on_map("web calls backend", FLOWING, "ok")
+                await expect(user.map.get_by_label(FLOWING)).to_contain_class("ok")
                 await user.sees_on_map("ingress of zone zone-2", "1 of 1 connected", "ok")
                 await user.sees(user.main, "No problems detected")
                 await user.open("map")
                 await user.sees("Calls", "web → backendzone-1 → zone-2")
+                await expect(user.map.locator(".call.warning")).to_have_count(0)  # of the first requests
                 await user.screenshot("zones", 660)
             async with visit(browser, mesh.zones[1].cluster.replicas[0].api) as user:
                 await user.open()
-                await user.sees_on_map("other zones calls backend", r"\d", "ok")
+                await user.sees(user.card("Map"), "other zones|web")
+                await expect(user.map.locator(".call.ok")).to_have_count(1)
                 await user.sees(user.main, r"Requests[1-9]")
     finally:
         await mesh.stop()

@@ -1,7 +1,7 @@
 """A worker with 2,000 proxies of 200 services, their traffic, and a history of 100,000 events.
 
 No Envoy runs, and the log is in memory: the proxies are what the page can know of them, their resources, insights and
-load reports. As in a real log, most events are insights.
+traffic reports. As in a real log, most events are insights.
 """
 
 from __future__ import annotations
@@ -23,6 +23,9 @@ from cp.runtime.view.history import History
 from mesh.documents.codec import rfc3339
 from raftstore.port import Member, Status
 from raftstore.types import Txn
+from xds.config_source import NodeInfo
+from xds.server.stat_reports import Report
+from xds.types import STAT_SCOPE
 
 PROXIES, SERVICES, EVENTS = 2_000, 200, 100_000
 _DAY_MS = 86_400_000
@@ -92,13 +95,13 @@ class LargeMesh:
         await self.store.submit(Txn(transaction_of(*documents).writes, actor="operator"))
 
     def report_traffic(self) -> None:
-        """Count one load report of each proxy. The next is not due for an hour."""
+        """Count one report of each proxy. The next is not due for two minutes."""
         collector = self.worker.traffic.collector
         collector.reporters.clear()
         for number in range(PROXIES):
-            counts = dict.fromkeys(callees(number), 30) | {"localhost:8080": 90}
-            loads = ((cluster, "", count, count, 0, 0) for cluster, count in counts.items())
-            collector.count_loads(("Dataplane", "default", f"dp-{number}"), 30.0, 3600.0, loads)
+            names = (f"{STAT_SCOPE}.rq.k.out;;{to};,,;;200;-;-;1;via_upstream" for to in callees(number))
+            report = Report(counters=[(name.encode(), 120) for name in names])
+            collector.receive(NodeInfo(f"default.dp-{number}"), 120.0, report)
 
 
 @contextlib.asynccontextmanager
