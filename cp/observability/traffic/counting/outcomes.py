@@ -137,6 +137,10 @@ def of_handshake(logged: Logged, details: str) -> Reason | None:
     """Return why a listener rejected a connection; None if it did not, or the client only went away."""
     if "NR" in logged.flags:
         return Reason.NO_LISTENER
+    if (
+        "tls_error|" in details
+    ):  # the TLS inspector found plain text, which a permissive listener goes on to serve
+        return None
     return next((reason for text, reason in _AS_SERVER if text in details), None)
 
 
