@@ -16,7 +16,9 @@ export function graphOf(mesh, seen, { focus, budget, isOpen }) {
   const used = new Set(seen.map(pair));
   const all = [...seen, ...declaredCalls(mesh).filter((call) => !used.has(pair(call)))];
   const calls = all.filter(({ from, to }) => !focus || focus(from) || focus(to));
-  const ends = [...calls.flatMap(({ from, to }) => [from, to]), ...mesh.services.filter(focus ?? (() => true))];
+  const inZones = new Set(mesh.services.filter((each) => each.zone).map((each) => each.name));
+  const own = mesh.services.filter((each) => each.role !== "multizone" || !inZones.has(each.name));
+  const ends = [...calls.flatMap(({ from, to }) => [from, to]), ...own.filter(focus ?? (() => true))];
   const services = [...new Map(ends.map((each) => [each.id, each])).values()].sort((a, b) => compareText(a.id, b.id));
   const zoneProxies = focus ? [] : mesh.proxies.filter((proxy) => !proxy.mesh);
   const whole = { id: "", items: byZone(services, zoneProxies, services.length > budget ? budget : Infinity) };

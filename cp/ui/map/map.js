@@ -138,7 +138,7 @@ function splits(calls) {
       return destination ? [...requested, direct].map((each) => ({ ...each, call })) : [];
     })
   );
-  const keyOf = ({ call, destination: { name, namespace } }) => `${call.from.id} ${name} ${namespace}`;
+  const keyOf = (part) => `${part.call.from.id} ${part.destination.name} ${part.destination.namespace}`;
   const found = new Map();
   for (const same of Map.groupBy(parts.filter(({ rate }) => rate > ROUNDING), keyOf).values()) {
     if (same.every((each) => each.isDirect)) continue;

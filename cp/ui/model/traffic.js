@@ -31,7 +31,7 @@ export function trafficOf(mesh, params = {}) {
   );
   const notes = error ? [`Traffic is not available. ${error.message}`] : (data?.warnings ?? []);
   const inbounds = data?.inbounds.filter((each) => each.mesh === mesh.name) ?? [];
-  const calls = callsOf(mesh, data?.edges ?? []);
+  const calls = withoutPlaceholders(callsOf(mesh, data?.edges ?? []));
   const outside = callsFromOutside(mesh, calls, inbounds, data?.zoneProxies ?? []);
   return { calls: [...calls, ...outside], inbounds, data, notes, isKnown: Boolean(data ?? error) };
 }
@@ -67,6 +67,13 @@ function joined(mesh, edges) {
     const { from, to } = group[0];
     return { id, from, to, problems: mesh.problemsOfCall({ from, to }), ...total(group) };
   });
+}
+
+/** A call to a multi-zone service is shown at the zones that respond, unless it has requests that reach none. */
+function withoutPlaceholders(calls) {
+  const key = ({ from, to }) => `${from.id} ${to.name}`;
+  const placed = new Set(calls.filter(({ to }) => to.role !== "multizone").map(key));
+  return calls.filter((call) => call.to.role !== "multizone" || call.rate > 0 || !placed.has(key(call)));
 }
 
 /** What services received although no caller here reported it: through a zone ingress, or from other clients. */
@@ -115,6 +122,7 @@ function finder(mesh) {
     const id = `${isForeign ? `${end.mesh}/` : ""}${name}@${end.zone ?? ""}`;
     const named = isForeign ? null : known.get(name);
     if (known.has(id) || (named && !(named.zone && end.zone))) return known.get(id) ?? named;
+    if (end.kind === "MeshMultiZoneService" && known.has(`${name}@`)) return known.get(`${name}@`); // no zone responded
     const problems = mesh.problemsOf({ type: "Service", mesh: end.mesh ?? mesh.name, name });
     return madeUp({
       id,

@@ -40,7 +40,7 @@ async def test_global_and_the_serving_zone_show_the_calls_between_zones(
                 await user.sees(user.main, "No problems detected")
                 await user.open("map")
                 await user.sees("Calls", "web → backendzone-1 → zone-2")
-                await expect(user.map.locator(".call.warning")).to_have_count(0)  # of the first requests
+                await user.sees(user.main, "2 services, 1 call")  # once the failures of the start are past
                 await user.screenshot("zones", 660)
             async with visit(browser, mesh.zones[1].cluster.replicas[0].api) as user:
                 await user.open()
