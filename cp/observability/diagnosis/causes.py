@@ -43,6 +43,12 @@ _DEFAULT_TIMEOUT = "15s"  # Envoy's
 RECENT_POLICY_S = 300.0
 HEALTH_CHECK_S = 60.0  # until a new health check has failed often enough
 
+# The causes that follow from the destination and the failure alone, and so are the same for all callers.
+OF_DESTINATION = frozenset({
+    "application-unreachable", "application-resets", "application-errors", "grpc-errors", "wrong-protocol",
+    "instance-unreachable", "no-healthy-endpoint",
+})  # fmt: skip
+
 
 @dataclass
 class Symptom:
@@ -338,7 +344,7 @@ def _no_route(symptom: Symptom) -> Finding:
 
 def _denied(symptom: Symptom) -> Finding:
     evidence, mesh = symptom.evidence, symptom.target.mesh
-    if denies_everything(mesh, evidence.view):
+    if evidence.once(("denied", mesh), lambda: denies_everything(mesh, evidence.view)):
         return Finding(diagnostic("traffic-denied", ("Mesh", mesh, mesh, ""), "denies all requests"))
     policies = evidence.policies(PERMISSION, symptom.servers)
     caller = (

@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from cp.observability.diagnosis.changes import Noted
 from cp.observability.traffic.edges import TAGGED, Edge, Source, Target, Values
@@ -28,6 +28,7 @@ from mesh.view import View
 CALLS_EXPLAINED_MAX, CHANGES_READ_MAX = 200, 200_000
 
 Suspects = Callable[[Noted], bool]
+_T = TypeVar("_T")
 
 
 def nothing(noted: Noted) -> bool:
@@ -87,7 +88,7 @@ class Finding:
     def add_calls(self, effect: Finding) -> None:
         """Add the calls of an effect to those of this cause."""
         for call, rates in effect.calls.items():
-            known = self.calls.setdefault(call, Rates())
+            known = self.calls.get(call) or self.calls.setdefault(call, Rates())
             known.total = max(known.total, rates.total)
             known.failed += rates.failed
             known.retried += rates.retried
@@ -126,6 +127,14 @@ class Evidence:
     changes: Sequence[Noted] = ()
     _changes_read: int = 0
     _sections: dict[object, list[dict[str, Any]]] = field(default_factory=dict)
+    _known: dict[object, Any] = field(default_factory=dict)
+
+    def once(self, key: object, compute: Callable[[], _T]) -> _T:
+        """Return a result that many failing calls need, and compute it only for the first."""
+        if key not in self._known:
+            self._known[key] = compute()
+        known: _T = self._known[key]
+        return known
 
     def newest_changes(self, after: float = 0.0) -> Iterator[Noted]:
         """Yield the changes since a time, the newest first."""
@@ -173,9 +182,12 @@ class Evidence:
         keys = (ResourceKey("Dataplane", service.mesh, name) for name in service.proxies) if service else ()
         return [self.topology.proxies[key] for key in keys]
 
-    def dataplanes(self, service: ServiceSummary | None) -> list[Resource]:
+    def dataplanes(self, service: ServiceSummary | None) -> Sequence[Resource]:
         """Return the Dataplanes of a service that this control plane knows."""
-        return [self.resource(each) for each in self.instances(service)]
+        key = service and (service.mesh, *service.proxies)
+        return self.once(
+            ("dataplanes", key), lambda: [self.resource(each) for each in self.instances(service)]
+        )
 
     def resource(self, proxy: ProxySummary) -> Resource:
         return self.topology.sources[ResourceKey(proxy.type, proxy.mesh, proxy.name)][0]
@@ -186,7 +198,11 @@ class Evidence:
 
     def zone_proxies(self, role: str, mesh: str, zone: str) -> list[ProxySummary]:
         """Return the ingresses or egresses of a zone that serve a mesh. Those of the mesh take precedence."""
-        proxies = [each for each in self.topology.proxies.values() if (each.role, each.zone) == (role, zone)]
+        everywhere = self.topology.proxies.values()
+        proxies = self.once(
+            ("role", role, zone),
+            lambda: [each for each in everywhere if (each.role, each.zone) == (role, zone)],
+        )
         return [each for each in proxies if each.mesh == mesh] or [each for each in proxies if not each.mesh]
 
     def did_you_mean(self, mesh: str, name: str) -> str:
@@ -195,7 +211,9 @@ class Evidence:
 
     def policies(self, kind: str, dataplanes: Sequence[Resource]) -> list[Resource]:
         """Return the policies of a kind that select the first of some Dataplanes, the most important first."""
-        items = matched(self.view, dataplanes[0], kind).policies if dataplanes else ()
+        if not dataplanes:
+            return []
+        items = self.once((kind, dataplanes[0].key), lambda: matched(self.view, dataplanes[0], kind).policies)
         return [policy for item in reversed(items) if (policy := self.view.get(*item.meta.key))]
 
     def setting(self, kind: str, path: str, source: Source, target: Target) -> Setting | None:

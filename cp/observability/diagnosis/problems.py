@@ -14,12 +14,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from msgspec.structs import replace
 
 from cp.observability.diagnosis import state
-from cp.observability.diagnosis.causes import Symptom, cause_of
+from cp.observability.diagnosis.causes import OF_DESTINATION, Symptom, cause_of
 from cp.observability.diagnosis.changes import Noted
 from cp.observability.diagnosis.destinations import dead_ends
 from cp.observability.diagnosis.evidence import Call, Evidence, Finding, Rates, any_of, nothing, service_name
 from cp.observability.traffic.coverage import format_names
-from cp.observability.traffic.edges import INBOUND, Edge, Values, timestamp
+from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Edge, Values, timestamp
 from cp.observability.traffic.failures import Failure, Reason
 from cp.observability.traffic.summary import Summary
 from mesh.health.diagnostic import Diagnostic, FailingCall, Severity, by_urgency
@@ -37,6 +37,8 @@ SLOW_MS, SLOW_FACTOR, SLOW_QUANTILES = 500.0, 5.0, {0.1: 5, 0.75: 40}
 # A service's failures are put down to those of its own calls, if these are at least this share of them.
 EXPLAINED_SHARE = 0.5
 CALLS_MAX, INSTANCES_MAX, DETAILS_MAX, FAILURES_PER_EDGE_MAX = 20, 10, 3, 20
+# Of the findings that are merged into one, this many different ones say which changes are suspected.
+SUSPECTS_MAX = 50
 # What an application does when a call of its own fails or takes long.
 _PASSED_ON = ("application-errors", "grpc-errors", "application-resets", "slow-application", "calls-failing")
 
@@ -87,6 +89,7 @@ def _of_edge(
         return  # all callers have since reported calls, and no failure
     shares = [(each, Rates(total, rate, 0.0)) for each, rate in values.failures[:FAILURES_PER_EDGE_MAX]]
     shares += [(each, Rates(total, 0.0, rate)) for each, rate in values.retried[:FAILURES_PER_EDGE_MAX]]
+    call = _call(edge)
     for failure, rates in shares:
         if edge[1].kind == INBOUND and not failure.instance:
             names = (
@@ -99,8 +102,8 @@ def _of_edge(
             edge[1].kind == INBOUND or rates.failed < total * CANCELLED_SHARE
         )
         if only in ("", failure.reason) and not is_usual:
-            finding = cause_of(Symptom(evidence, *edge, values, failure))
-            finding.calls[_call(edge)] = rates
+            finding = _cause(evidence, edge, values, failure)
+            finding.calls[call] = rates
             finding.since, finding.by = values.errors_since, values.errors_by or values.last_error
             # Calls that never succeeded say nothing about when their cause began.
             finding.is_configured |= values.first_seen >= values.errors_since
@@ -109,6 +112,18 @@ def _of_edge(
                     finding.problem, severity="warning"
                 )  # so far, it may be a port scan
             yield finding
+
+
+def _cause(evidence: Evidence, edge: Edge, values: Values, failure: Failure) -> Finding:
+    """As `cause_of`, which runs only for the first caller if the cause is the same for all."""
+    source, target = edge
+    known = evidence.once("causes", dict[object, Finding])
+    if (cause := known.get(key := (source.mesh, target, failure))) is None:
+        cause = cause_of(Symptom(evidence, source, target, values, failure))
+        if cause.problem.code not in OF_DESTINATION or target.kind in (PASSTHROUGH, UNROUTED):
+            return cause
+        known[key] = cause
+    return Finding(cause.problem, cause.suspects, cause.is_configured, cause.is_inferred)
 
 
 def _slow_calls(evidence: Evidence) -> Iterator[Finding]:
@@ -151,25 +166,25 @@ def _call(edge: Edge) -> Call:
 
 def _merged(findings: Iterable[Finding]) -> list[Finding]:
     """Merge the findings with the same code and subject; the first one provides the message."""
-    by_cause: dict[object, Finding] = {}
-    details: dict[object, dict[str, None]] = defaultdict(dict)
+    by_cause: dict[object, list[Finding]] = defaultdict(list)
     for finding in findings:
         problem = finding.problem
         is_of_calls = finding.calls or problem.code in ("no-healthy-endpoint", "traffic-denied")
         key = (
             (problem.code, problem.type, problem.mesh, problem.name, problem.zone) if is_of_calls else problem
         )
-        details[key] |= dict.fromkeys(filter(None, [problem.detail]))
-        if (first := by_cause.setdefault(key, finding)) is not finding:
+        by_cause[key].append(finding)
+    for group in (each for each in by_cause.values() if len(each) > 1):
+        first = group[0]
+        for finding in group[1:]:
             first.absorb(finding)
-            first.suspects, first.covers = (
-                any_of(first.suspects, finding.suspects),
-                first.covers | finding.covers,
-            )
-            instances = tuple(sorted({*first.problem.instances, *problem.instances}))
-            detail = "; ".join(list(details[key])[:DETAILS_MAX])
-            first.problem = replace(first.problem, instances=instances, detail=detail)
-    return list(by_cause.values())
+        suspects = [*dict.fromkeys(each.suspects for each in group)]
+        details = [*dict.fromkeys(each.problem.detail for each in group if each.problem.detail)]
+        instances = tuple(sorted({name for each in group for name in each.problem.instances}))
+        first.suspects = any_of(*suspects[:SUSPECTS_MAX])
+        first.covers = {key for each in group for key in each.covers}
+        first.problem = replace(first.problem, instances=instances, detail="; ".join(details[:DETAILS_MAX]))
+    return [group[0] for group in by_cause.values()]
 
 
 def _fold_chains(evidence: Evidence, findings: list[Finding]) -> list[Finding]:

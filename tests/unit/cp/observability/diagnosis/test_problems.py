@@ -183,3 +183,13 @@ def test_each_cause_of_failing_calls_is_documented() -> None:
         code for code, (severity, _) in CODES.items() if severity != "warning" and f'"{code}"' in sources
     ]
     assert [code for code in errors if f"`{code}`" not in page] == []
+
+
+def test_a_cause_with_thousands_of_callers_is_one_problem() -> None:
+    edges = {
+        (Source("default", f"caller-{number}"), target): values
+        for number in range(2000)
+        for (_, target), values in call("ac", Failure(Reason.RATE_LIMITED, 429)).items()
+    }
+    found = problems(edges, changes=((BEGAN, "Dataplane", "a-1"),))
+    assert brief(found) == ["error rate-limited c"]
