@@ -46,14 +46,21 @@ HOUR_S = 3600.0
 WINDOW_S, WINDOW_MIN_S = 30.0, 6.0
 # How long the counts of all workers, and the latencies of the last hour, serve all who ask.
 FRESH_S, USUAL_FRESH_S = 1.0, 10.0
+FRESH_S_MAX = 15.0
+LARGE_FRESH_S, LARGE_USUAL_FRESH_S = 5.0, 300.0  # in a large zone, where they take seconds
 CHANGES_MAX = 10_000
 
 
 class Problems(NamedTuple):
-    """listed: all problems. of_state: those that the log alone shows, before any was merged with another."""
+    """listed: all problems. of_state: those that the log alone shows, before any was merged with another.
+
+    failing, calls: the number of edges with errors, and of all edges with calls.
+    """
 
     listed: Sequence[Diagnostic] = ()
     of_state: Sequence[Diagnostic] = ()
+    failing: int = 0
+    calls: int = 0
 
 
 class Diagnostician:
@@ -70,10 +77,17 @@ class Diagnostician:
         self._traffic_until = self._usual_until = 0.0
         self._view: View | None = None
         self._problems = Problems()
+        self._begun = self._newest = (
+            0  # the numbers of the computation that began last, and of that of the list
+        )
 
     async def now(self) -> Problems:
         """Return the problems of the newest view."""
+        begun_before = self._begun
         async with self._computing:
+            if self._newest > begun_before:  # so all who have waited for one list share the next
+                return self._problems
+            self._begun += 1
             is_due = time.monotonic() >= self._traffic_until
             if is_due:
                 await self._ask_workers()
@@ -87,10 +101,12 @@ class Diagnostician:
                 self._changes += await asyncio.to_thread(_changes_in, commits)
                 arguments = view, topology, expiring, self._traffic, self._usual, tuple(self._changes)
                 self._problems, self._view = await asyncio.to_thread(self._diagnose, *arguments), view
+            self._newest = self._begun
             return self._problems
 
     async def _ask_workers(self) -> None:
         traffic, began = self._context.traffic, time.monotonic()
+        is_large = traffic.collector.is_large()
         self._traffic = await traffic.summary(Query(traffic.clock() - HOUR_S, window_s=self._window_s))
         if began >= self._usual_until:
             self._usual = {}
@@ -98,9 +114,10 @@ class Diagnostician:
                 self._usual = (
                     await traffic.summary(Query(traffic.clock() - self._window_s, window_s=HOUR_S))
                 ).edges
-                self._usual_until = time.monotonic() + USUAL_FRESH_S
-        # However many ask, a worker spends at most a third of its time on this.
-        self._traffic_until = time.monotonic() + max(FRESH_S, 2 * (time.monotonic() - began))
+                self._usual_until = time.monotonic() + (LARGE_USUAL_FRESH_S if is_large else USUAL_FRESH_S)
+        # However many ask, a worker spends at most a third of its time on this, unless it is overloaded.
+        rest_s = max(LARGE_FRESH_S if is_large else FRESH_S, 2 * (time.monotonic() - began))
+        self._traffic_until = time.monotonic() + min(rest_s, FRESH_S_MAX)
 
     def _diagnose(
         self,
@@ -113,7 +130,8 @@ class Diagnostician:
     ) -> Problems:
         of_state = diagnose_state(self._context, view, topology, time.time_ns() // 1_000_000, expiring)
         evidence = Evidence(view, topology, own_zone(self._context), traffic, self._window_s, usual, changes)
-        return Problems(diagnose(evidence, of_state), of_state)
+        errors = [each.error_rate for each in traffic.edges.values() if each.rate]
+        return Problems(diagnose(evidence, of_state), of_state, sum(map(bool, errors)), len(errors))
 
 
 def _changes_in(commits: Iterable[tuple[View, Entry]]) -> list[Noted]:

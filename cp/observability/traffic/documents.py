@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from functools import lru_cache
 from typing import Any
 
 from cp.observability.traffic.edges import (
@@ -15,7 +16,7 @@ from cp.observability.traffic.edges import (
     edge_document,
     timestamp,
 )
-from cp.observability.traffic.failures import describe, grpc_name
+from cp.observability.traffic.failures import Failure, describe, grpc_name
 from cp.observability.traffic.limits import PROXIES_LISTED_MAX, SHARES_MAX, SPAN_GAP_S, STEP_S, STEPS
 from cp.observability.traffic.summary import Summary
 from mesh.documents.json_form import rfc3339
@@ -128,14 +129,15 @@ def _parts(values: Values, *fields: str) -> Json:
 
 def failure_documents(shares: Shares) -> list[Json]:
     """The most frequent failures, each with the facts that are known."""
-    documents = []
-    for failure, rate in shares[:SHARES_MAX]:
-        facts = failure._asdict()
-        facts["grpcStatus"] = (status := facts.pop("grpc_status")) and grpc_name(status)
-        facts["seenBy"] = facts.pop("seen_by")
-        known = {name: value for name, value in facts.items() if value}
-        documents.append(known | {"message": describe(failure), "rate": round(rate, 4)})
-    return documents
+    return [_facts(failure) | {"rate": round(rate, 4)} for failure, rate in shares[:SHARES_MAX]]
+
+
+@lru_cache(maxsize=10_000)  # many callers have the same failures
+def _facts(failure: Failure) -> Json:
+    facts = failure._asdict()
+    facts["grpcStatus"] = (status := facts.pop("grpc_status")) and grpc_name(status)
+    facts["seenBy"] = facts.pop("seen_by")
+    return {name: value for name, value in facts.items() if value} | {"message": describe(failure)}
 
 
 def _times(values: Values) -> Json:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Iterable, Iterator
-from itertools import zip_longest
+from itertools import starmap, zip_longest
+from operator import add, itemgetter
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
@@ -62,6 +63,7 @@ Shares = list[tuple[Failure, float]]
 """Failures, each with its rate per second."""
 
 _Shared = TypeVar("_Shared", Failure, Target)
+_FIRST, _RATE = itemgetter(0), itemgetter(1)
 
 ProxyKey = tuple[str, str, str]
 """The kind, mesh and name of a Dataplane, ZoneIngress or ZoneEgress."""
@@ -122,35 +124,41 @@ class Values(msgspec.Struct, array_like=True, gc=False):
         """Add what another worker knows, or another edge. `other` is neither changed nor shared."""
         self.first_seen = min(self.first_seen, other.first_seen)
         self.last_seen = max(self.last_seen, other.last_seen)
-        self.last_error = max(self.last_error, other.last_error)
         self.rate += other.rate
         self.error_rate += other.error_rate
         self.retried_rate += other.retried_rate
         self.latency_us += other.latency_us
         self.timed += other.timed
         self.active += other.active
+        if other.last_error:
+            self.last_error = max(self.last_error, other.last_error)
         if other.errors_since:
             self.errors_since = min(self.errors_since or other.errors_since, other.errors_since)
         if other.errors_by:
             self.errors_by = min(self.errors_by or other.errors_by, other.errors_by)
-        for mine, theirs in ((self.statuses, other.statuses), (self.grpc, other.grpc)):
-            for name, rate in theirs.items():
-                mine[name] = mine.get(name, 0.0) + rate
+        for name, rate in other.statuses.items():
+            self.statuses[name] = self.statuses.get(name, 0.0) + rate
+        for name, rate in other.grpc.items():
+            self.grpc[name] = self.grpc.get(name, 0.0) + rate
         if other.buckets:
-            self.buckets = [a + b for a, b in zip_longest(self.buckets, other.buckets, fillvalue=0.0)]
-        for shares, more in zip(self._shares(), other._shares(), strict=True):
-            if more:
-                shares[:] = added_up([*shares, *more])
-        for parts, others in zip(self._parts(), other._parts(), strict=True):
-            for name, part in others.items():
-                parts.setdefault(name, Values(part.first_seen, part.last_seen)).add(part)
-        self.serves += [each for each in other.serves if each not in self.serves]
-        self.identities = [
-            *self.identities,
-            *(each for each in other.identities if each not in self.identities),
-        ]
+            self.buckets = [*starmap(add, zip_longest(self.buckets, other.buckets, fillvalue=0.0))]
+        if other.failures or other.retried or other.attempts or other.suspects:
+            for shares, more in zip(self._shares(), other._shares(), strict=True):
+                if more:
+                    shares[:] = added_up(shares + more)
+        if other.versions or other.instances or other.callers:
+            for parts, others in zip(self._parts(), other._parts(), strict=True):
+                for name, part in others.items():
+                    if name not in parts:
+                        parts[name] = Values(part.first_seen, part.last_seen)
+                    parts[name].add(part)
+        if other.serves != self.serves:
+            self.serves += [each for each in other.serves if each not in self.serves]
+        if other.identities != self.identities:
+            more_identities = [each for each in other.identities if each not in self.identities]
+            self.identities = self.identities + more_identities
         if other.requested:
-            self.requested = added_up([*self.requested, *other.requested])
+            self.requested = added_up(self.requested + other.requested)
 
     def percentile_ms(self, share: float) -> float | None:
         """Return the latency below which a share (0.95) of the requests lie, interpolated; None without latencies."""
@@ -195,7 +203,9 @@ def added_up(shares: Iterable[tuple[_Shared, float]]) -> list[tuple[_Shared, flo
     rates: dict[_Shared, float] = {}
     for failure, rate in shares:
         rates[failure] = rates.get(failure, 0.0) + rate
-    return sorted(rates.items(), key=lambda share: (-share[1], share[0]))
+    if len(rates) < 2:
+        return list(rates.items())
+    return sorted(sorted(rates.items(), key=_FIRST), key=_RATE, reverse=True)  # equal rates keep their order
 
 
 class Reporting(msgspec.Struct, array_like=True, gc=False):
@@ -234,6 +244,7 @@ class Query(msgspec.Struct, frozen=True):
     window_s: of the rates; 0 for the newest report of each proxy, None for no rates. at: its end; None for now,
     until which the newest report of each proxy then holds.
     series: asks for the time series of these edges instead, from step `first_step`.
+    slot: the time of asking, in units of SHARED_S; 0 if the asker is of a build that does not ask again (ADR 94).
     """
 
     seen_after: float = 0.0
@@ -243,6 +254,7 @@ class Query(msgspec.Struct, frozen=True):
     at: float | None = None
     series: tuple[Edge, ...] = ()
     first_step: int = 0
+    slot: int = 0
 
     def is_of_service(self, source: Source, target: Target) -> bool:
         """Return whether an edge has the service at one of its ends; True if the query names none."""

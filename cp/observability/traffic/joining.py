@@ -127,6 +127,8 @@ def _placed(failure: Failure, attempt: Failure) -> Failure:
 
 def _spread(rate: float, shares: Shares) -> Shares:
     """Divide a rate in the proportions of some shares."""
+    if len(shares) == 1 and shares[0][1]:
+        return [(shares[0][0], rate)]
     total = sum(share for _, share in shares)
     return [(failure, rate * share / total) for failure, share in shares] if total else []
 
@@ -137,6 +139,7 @@ class _Join:
     def __init__(self, ends: Sequence[_End], identities: Sequence[str], version: str) -> None:
         self._ends = ends
         self._identities = identities
+        self._alike: dict[tuple[int, int], Shares] = {}  # the causes with a status and a gRPC status
         self._causes = [
             (cause, rate)
             for end in ends
@@ -178,7 +181,9 @@ class _Join:
 
     def _causes_of(self, failure: Failure) -> Shares:
         if failure.reason in _RESPONSES and failure.status:
-            causes = [each for each in self._causes if each[0][1:3] == failure[1:3]]
+            if (statuses := failure[1:3]) not in self._alike:
+                self._alike[statuses] = [each for each in self._causes if each[0][1:3] == statuses]
+            causes = self._alike[statuses]
         elif failure.reason in _CLOSED:
             causes = [each for each in self._causes if not each[0].status]
         else:

@@ -56,6 +56,16 @@ NAME_CHARS_MAX = 1_000
 SAVE_S = 300.0
 SAVE_NEW_S = 10.0
 
+# A worker with this many edges, plus series in the newest reports, is large: a response would block it for 50 ms.
+LARGE_SIZE = 10_000
+# For how long a large worker's responses and summaries serve all who ask the same. Less than REPORT_LATE_S, or their
+# proxies would look silent.
+SHARED_S = 5.0
+# How long a query waits for large workers, and how many of their responses are being computed, and are kept.
+RESPONSE_S = 30.0
+RESPONSES_PENDING_MAX, RESPONSES_MAX = 4, 32
+SUMMARIES_SHARED_MAX = 8
+
 # Edges with a time series in one answer: 120 numbers each.
 SERIES_MAX = 1_000
 PROXIES_LISTED_MAX = 100

@@ -298,9 +298,9 @@ class NamesCache:
         return ""
 
     def _cached(self, key: tuple[object, ...], compute: Callable[..., Any]) -> Any:
-        if key not in self._known:
-            self._known[key] = compute(Names(self._view(), self._zone))
-        return self._known[key]
+        if (known := self._known.get(key)) is None:  # read once: another thread may clear the cache
+            known = self._known[key] = compute(Names(self._view(), self._zone))
+        return known
 
 
 def _changed_names(names: Names, own_mesh: str) -> Iterator[tuple[str, str]]:

@@ -2,21 +2,27 @@
 
 Each worker saves the calls that it knows in DATA_DIR/traffic/, and reads all files there when it starts. The first
 worker of each replica also copies the calls of all others, so they outlive the loss of a replica.
+
+A large worker computes its responses in a thread, one at a time, and says "pending" until they are ready; the asker
+then asks again. So they neither block the event loop, nor have to fit into the time that the store allows a query.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import logging
 import os
 import threading
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
 from itertools import chain
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from cp.observability.traffic import limits
 from cp.observability.traffic.counting.collector import Collector
@@ -34,6 +40,19 @@ log = logging.getLogger(__name__)
 DISABLED = "proxies report no traffic, because traffic.enabled is false"
 # Each query holds the responses of all workers in memory; further ones wait.
 _QUERIES_AT_ONCE = 4
+_PENDING = b"pending"
+_ASK_AGAIN_S = 0.2
+
+_Responses = Mapping[str, Sequence[bytes]]
+
+
+@dataclasses.dataclass
+class _Shared:
+    """The newest summary for one query. until: by the monotonic clock."""
+
+    lock: asyncio.Lock = dataclasses.field(default_factory=asyncio.Lock)
+    summary: Summary | None = None
+    until: float = 0.0
 
 
 class Traffic:
@@ -62,6 +81,9 @@ class Traffic:
         self._file = Path(config.raft.data_dir) / "traffic" / f"worker-{number}.calls"
         self._writing = threading.Lock()
         self._asking = asyncio.Semaphore(_QUERIES_AT_ONCE)
+        self._shared: dict[tuple[Query, float | None], _Shared] = {}
+        self._thread = ThreadPoolExecutor(1, "traffic")
+        self._responses: dict[Query, tuple[float, Future[bytes]]] = {}  # each with the time of its query
 
     def start(self, background: BackgroundTasks) -> None:
         """Read the saved calls, and begin to save."""
@@ -83,28 +105,73 @@ class Traffic:
         """Return the response for all workers of all replicas; those that do not answer are named in its warnings.
 
         within_s: unless all have answered by then, return only what this worker knows.
+        In a large zone, readers share the present rates for SHARED_S, so they must not change the values of edges.
         """
         if self.unavailable:
             return Summary(query.seen_after, self.clock(), warnings=[self.unavailable])
+        if query.at is not None or query.series or not self.collector.is_large():
+            return await self._summarise(query, within_s)
+        self._expire()
+        key = replace(query, seen_after=round((self.clock() - query.seen_after) / limits.SHARED_S)), within_s
+        shared = self._shared.get(key) or _Shared()
+        if len(self._shared) < limits.SUMMARIES_SHARED_MAX:
+            self._shared[key] = shared
+        async with shared.lock:
+            if shared.summary is None or time.monotonic() >= shared.until:
+                shared.summary = await self._summarise(query, within_s)
+                shared.until = time.monotonic() + limits.SHARED_S
+            return dataclasses.replace(shared.summary, warnings=[*shared.summary.warnings])
+
+    async def _summarise(self, query: Query, within_s: float | None) -> Summary:
         async with self._asking:
             if self.of_zones is not None:
                 return await self.of_zones(query, within_s)
+            began, warnings = self.clock(), []
             try:
                 async with asyncio.timeout(within_s):
-                    responses, warnings = await self._ask(query), []
+                    responses = await self._ask(query, self._ask_all)
             except TimeoutError:
-                responses, warnings = self._own(query), ["not all replicas responded in time"]
+                warnings = ["not all replicas responded in time"]
             except StoreError as error:
-                responses, warnings = self._own(query), [f"other replicas were not asked: {error}"]
-            summary = await asyncio.to_thread(summarise, query, responses, self.clock())
+                warnings = [f"other replicas were not asked: {error}"]
+            if warnings:
+                responses = await self._ask(query, self._ask_own)
+            # Large workers respond with the moment at which they were asked, however long that takes.
+            now = began if self.collector.is_large() else self.clock()
+            summary = await asyncio.to_thread(summarise, query, responses, now)
         summary.warnings += warnings
         return summary
 
-    def respond(self, query: bytes) -> bytes:
-        """This worker's encoded Part for an encoded Query. Raises msgspec.DecodeError."""
-        part = self.collector.respond(msgspec.msgpack.decode(query, type=Query))
+    def respond(self, encoded: bytes) -> bytes:
+        """This worker's encoded Part for an encoded Query, or that it is pending. Raises msgspec.DecodeError."""
+        query = msgspec.msgpack.decode(encoded, type=Query)
+        key = replace(query, seen_after=query.seen_after // limits.SHARED_S)
+        if key not in self._responses:
+            if not (query.slot and self.collector.is_large()):
+                return self._part(self.collector, query)
+            self._expire()
+            if sum(not each.done() for _, each in self._responses.values()) >= limits.RESPONSES_PENDING_MAX:
+                return _PENDING
+            snapshot = self.collector.snapshot()
+            self._responses[key] = time.monotonic(), self._thread.submit(self._part, snapshot, query)
+        _, response = self._responses[key]
+        return response.result() if response.done() else _PENDING
+
+    def _part(self, collector: Collector, query: Query) -> bytes:
+        part = collector.respond(query)
         part.workers, part.has_restarted = self._config.workers, self._has_restarted
         return encode_part(part)
+
+    def _expire(self) -> None:
+        """Forget the summaries and responses for which nobody waits any more."""
+        now = time.monotonic()
+        self._shared = {
+            key: each for key, each in self._shared.items() if each.lock.locked() or now < each.until
+        }
+        for newer, (key, (asked, response)) in enumerate(reversed([*self._responses.items()])):
+            is_old = now - asked > limits.SHARED_S + limits.RESPONSE_S or newer >= limits.RESPONSES_MAX
+            if is_old and (response.done() or response.cancel()):
+                del self._responses[key]
 
     async def save(self) -> None:
         """Write the calls to this worker's file. A failure is logged, and the former file stays."""
@@ -120,19 +187,35 @@ class Traffic:
     async def copy_calls(self) -> None:
         """Learn the calls that the other workers know, as far as they answer."""
         with contextlib.suppress(StoreError):
-            responses = await self._ask(Query(self.clock() - limits.CALLS_KEPT_S))
+            responses = await self._ask(Query(self.clock() - limits.CALLS_KEPT_S), self._ask_all)
             for data in chain(*responses.values()):
                 with contextlib.suppress(ValueError):
                     self.collector.table.merge(decode_part(data))
                 await asyncio.sleep(0)
 
-    async def _ask(self, query: Query) -> Mapping[str, Sequence[bytes]]:
-        if self._workers is None:
-            return self._own(query)
-        return await self._workers.query_workers(msgspec.msgpack.encode(query))
+    async def _ask(self, query: Query, ask: Callable[[bytes], Awaitable[_Responses]]) -> _Responses:
+        """Ask until no replica is pending, for at most RESPONSE_S."""
+        encoded = msgspec.msgpack.encode(replace(query, slot=int(self.clock() // limits.SHARED_S)))
+        deadline = time.monotonic() + limits.RESPONSE_S
+        complete: dict[str, Sequence[bytes]] = {}
+        # A large worker can be too busy even to say that it is pending. Its own replica is known to be alive.
+        pending = {self._config.raft.node_id} if self.collector.is_large() else set()
+        while True:
+            responses = await ask(encoded)
+            for replica, parts in responses.items():
+                if _PENDING in parts:
+                    pending.add(replica)
+                elif len(parts) > len(complete.get(replica, ())):
+                    complete[replica] = parts
+            if pending <= complete.keys() or time.monotonic() >= deadline:
+                return {**responses, **complete}
+            await asyncio.sleep(_ASK_AGAIN_S)
 
-    def _own(self, query: Query) -> Mapping[str, Sequence[bytes]]:
-        return {self._config.raft.node_id: [self.respond(msgspec.msgpack.encode(query))]}
+    async def _ask_all(self, query: bytes) -> _Responses:
+        return await (self._ask_own(query) if self._workers is None else self._workers.query_workers(query))
+
+    async def _ask_own(self, query: bytes) -> _Responses:
+        return {self._config.raft.node_id: [self.respond(query)]}
 
     async def _maintain(self) -> None:
         table, loop = self.collector.table, asyncio.get_running_loop()
@@ -140,6 +223,7 @@ class Traffic:
         while True:
             await asyncio.sleep(limits.SAVE_NEW_S)
             self.collector.expire()
+            self._expire()
             if loop.time() >= due:
                 due = loop.time() + limits.SAVE_S
                 if self._number == 0 and self._workers is not None:

@@ -141,8 +141,10 @@ def summarise(query: Query, answers: Mapping[str, Sequence[bytes]], now: float) 
             values.shorten_window(end - query.window_s, end)
     if query.window_s is not None:
         join_zone(summary.edges)
-    if query.service:
-        summary.edges = {edge: values for edge, values in summary.edges.items() if query.is_of_service(*edge)}
+    # In order, which makes each reader's sorting cheap.
+    summary.edges = {
+        edge: summary.edges[edge] for edge in sorted(summary.edges) if query.is_of_service(*edge)
+    }
     if summary.dropped_at > query.seen_after:
         summary.warnings.append(
             f"calls until {timestamp(summary.dropped_at)} may be missing: a worker keeps at most {limits.EDGES_MAX} "

@@ -21,6 +21,8 @@ OF_LINKS = ("zone-disconnected", "zone-not-synchronised")
 SERIES_MAX = 200  # the most urgent ones
 # The pause after a diagnosis is PAUSE_FACTOR times as long as it took, within these bounds.
 PAUSE_MIN_S, PAUSE_MAX_S, PAUSE_FACTOR = 3.0, 15.0, 30.0
+# Once most edges fail, and at least this many, the alerts are firing and each diagnosis takes seconds. It then rests.
+OUTAGE_EDGES, OUTAGE_PAUSE_S = 1_000, 60.0
 # Nothing is computed if nobody has read the metrics for this long, and a list of this age is not published.
 READ_WITHIN_S, STALE_S = 600.0, 120.0
 
@@ -37,11 +39,13 @@ class ProblemMetrics(Collector):
     async def run(self) -> None:
         """Keep the list current while this replica is in charge of it, until cancelled."""
         while True:
-            began = time.monotonic()
+            began, pause_max_s = time.monotonic(), PAUSE_MAX_S
             if self._is_in_charge() and began - self._read_at < READ_WITHIN_S:
-                self._problems = (await self._context.state(Diagnostician, self._context).now()).listed
-                self._computed_at = time.monotonic()
-            await asyncio.sleep(min(max(PAUSE_FACTOR * (time.monotonic() - began), PAUSE_MIN_S), PAUSE_MAX_S))
+                problems = await self._context.state(Diagnostician, self._context).now()
+                self._problems, self._computed_at = problems.listed, time.monotonic()
+                if problems.failing >= max(OUTAGE_EDGES, problems.calls / 2):
+                    pause_max_s = OUTAGE_PAUSE_S
+            await asyncio.sleep(min(max(PAUSE_FACTOR * (time.monotonic() - began), PAUSE_MIN_S), pause_max_s))
 
     def _is_in_charge(self) -> bool:
         """The leader is. Calls can fail without a quorum too; then it is the first replica that this one reaches."""

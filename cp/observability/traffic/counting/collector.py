@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import random
 import time
 from collections import Counter
@@ -75,7 +76,7 @@ class Reporter:
         self.allowance = min(self.allowance + max(now - previous, 0) * limits.WORK_PER_S, limits.WORK_AT_ONCE)
         self.interval_s, self.due = seconds, now + seconds + limits.REPORT_LATE_S
         if now - previous < 1.5 * seconds + limits.SPAN_GAP_S and first < now:
-            self.spans[-1] = first, now
+            self.spans = [*self.spans[:-1], (first, now)]  # snapshots share the list
             return (previous if now - previous > seconds / 2 else now - seconds), 0
         self.spans = [
             *(each for each in self.spans[1 - limits.SPANS_MAX :] if each[1] < now),
@@ -95,10 +96,10 @@ class Reporter:
         )
         if (sample := self.sample) is not None:
             for series, count in zip(sample.series, sample.counts, strict=True):
-                if series.key.outcome.counts and series.key.target.kind != INBOUND:
+                if series.total is not None and series.total.counts and series.key.target.kind != INBOUND:
                     rate = (count & LANE) / (sample.end - sample.start)
                     heard.rate += rate
-                    heard.error_rate += rate if series.key.outcome.shares == FAILURES else 0.0
+                    heard.error_rate += rate if series.failing else 0.0
         return heard
 
 
@@ -338,6 +339,18 @@ class Collector:
         """Return the proxies whose next report is not overdue."""
         now = self.clock()
         return [each for each in self.reporters.values() if now < each.due]
+
+    def is_large(self) -> bool:
+        """Return whether `respond` takes too long for the event loop."""
+        series = sum(len(each.sample.series) for each in self.reporters.values() if each.sample is not None)
+        return len(self.table) + series >= limits.LARGE_SIZE
+
+    def snapshot(self) -> Collector:
+        """Return a copy of this moment, whose `respond` may run in another thread."""
+        collector, now = copy.copy(self), self.clock()
+        collector.clock, collector.table = lambda: now, self.table.snapshot(now)
+        collector.reporters = {key: copy.copy(each) for key, each in self.reporters.items()}
+        return collector
 
     def respond(self, query: Query) -> Part:
         """Return this worker's part of the response."""

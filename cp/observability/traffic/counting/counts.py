@@ -9,6 +9,7 @@ counted as idle, it would make every rate drop towards the present. So readers m
 
 from __future__ import annotations
 
+import copy
 import zlib
 from array import array
 from collections import deque
@@ -31,14 +32,24 @@ _WHOLE = 1 << 26  # the weight of a report that is wholly within a window
 
 
 class Series:
-    """One object for each Key, so that it is hashed by its identity. row: of its edge in the table."""
+    """One object for each Key, so that it is hashed by its identity. It has what loops over all series need.
 
-    __slots__ = ("__weakref__", "failing", "key", "row")
+    Attributes:
+        row: Of its edge in the table.
+        failing: FAILURES or ATTEMPTS if it counts these, else "".
+        total: As which outcome it counts in the totals of its edge; None if it does not.
+    """
+
+    __slots__ = ("__weakref__", "failing", "key", "row", "total")
 
     def __init__(self, key: Key, row: int) -> None:
         self.key = key
         self.row = row
-        self.failing = (row, key.outcome.shares) if key.outcome.shares in (FAILURES, ATTEMPTS) else None
+        outcome = key.outcome
+        self.failing = outcome.shares if outcome.shares in (FAILURES, ATTEMPTS) else ""
+        self.total = None
+        if key.part is None and outcome.shares != ATTEMPTS:
+            self.total = outcome if outcome.failure is None else outcome.without_facts()
 
 
 Sums = dict[Series, int]
@@ -70,8 +81,9 @@ class Sample(NamedTuple):
 
     def add_to(self, sums: Sums, weight: int) -> None:
         get = sums.get
-        for series, count in zip(self.series, self.counts, strict=True):
-            sums[series] = get(series, 0) + (count if weight == 1 else count * weight)
+        counts = self.counts if weight == 1 else map(weight.__mul__, self.counts)
+        for series, count in zip(self.series, counts, strict=True):
+            sums[series] = get(series, 0) + count
 
 
 class _Minute(NamedTuple):
@@ -114,6 +126,12 @@ class Counts:
         }
         recent_from = self._recent_from()
         self._recent = deque(each for each in self._recent if recent_from <= each.end <= now)
+
+    def snapshot(self) -> Counts:
+        """Return a copy, only for reading, that later reports do not change."""
+        counts = copy.copy(self)
+        counts.open, counts._recent, counts._minutes = {}, self._recent.copy(), self._minutes.copy()
+        return counts
 
     def between(self, start: float, end: float, holding: Iterable[Sample] = ()) -> tuple[Sums, float]:
         """Return the counts between two times, and the factor that makes them rates.
@@ -176,9 +194,8 @@ def _by_row(sums: Sums, factor: float) -> tuple[Sequence[float], Sequence[float]
     size = max((series.row for series in sums), default=-1) + 1
     rates, errors = array("f", bytes(4 * size)), array("f", bytes(4 * size))
     for series, count in sums.items():
-        key = series.key
-        if key.part is None and key.outcome.counts:
+        if series.total is not None and series.total.counts:
             rates[series.row] += (count & LANE) * factor
-            if key.outcome.shares == FAILURES:
+            if series.failing:
                 errors[series.row] += (count & LANE) * factor
     return rates, errors

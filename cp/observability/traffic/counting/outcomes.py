@@ -79,6 +79,11 @@ class Outcome(NamedTuple):
     shares: str = ""
     retried: int = 0
 
+    def without_facts(self) -> Outcome:
+        """Return it with only the reason of its failure, and at most one retry."""
+        failure = self.failure and Failure(self.failure.reason, seen_by=self.failure.seen_by)
+        return Outcome(self.counts, self.status, self.grpc, failure, self.shares, min(self.retried, 1))
+
 
 class Logged(NamedTuple):
     """What Envoy logged. grpc: None if it is no gRPC call. details: in lower case, with "_" for spaces."""

@@ -47,15 +47,8 @@ class Key(NamedTuple):
 
     def without_facts(self) -> Key:
         """Return the series that takes the counts if there is no room for this one."""
-        failure = self.outcome.failure
-        plain = self.outcome._replace(failure=failure and Failure(failure.reason, seen_by=failure.seen_by))
-        return Key(
-            self.source,
-            self.target,
-            plain._replace(retried=min(plain.retried, 1)),
-            "",
-            self.part and (self.part[0], ""),
-        )
+        part = self.part and (self.part[0], "")
+        return Key(self.source, self.target, self.outcome.without_facts(), "", part)
 
 
 class Reader(NamedTuple):

@@ -6,6 +6,7 @@ reported, merge by minimum, maximum and union: so they can be copied between wor
 
 from __future__ import annotations
 
+import copy
 from array import array
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
@@ -22,7 +23,7 @@ from cp.observability.traffic.counting.counts import (
     newest_rates,
     unpack_latencies,
 )
-from cp.observability.traffic.counting.outcomes import ATTEMPTS, FAILURES, Outcome
+from cp.observability.traffic.counting.outcomes import FAILURES, Outcome
 from cp.observability.traffic.counting.series import Key
 from cp.observability.traffic.edges import (
     INBOUND,
@@ -103,14 +104,15 @@ class Table:
         start, end, last = sample.start, sample.end, self._last
         if source is not None:
             self._observe(source, [(start, end)])
-        for row in {series.row for series in chain(active, sample.series)}:
-            last[row] = end
-        for row, shares in {series.failing for series in sample.series if series.failing}:
-            self._last_error[row] = end
-            if shares == FAILURES:
-                if start - self._errors_until[row] > limits.ERROR_GAP_S:
-                    self._errors_since[row], self._errors_by[row] = start, end
-                self._errors_until[row] = end
+        for series in chain(active, sample.series):
+            last[series.row] = end
+        for series in sample.series:
+            if series.failing:
+                self._last_error[row := series.row] = end
+                if series.failing == FAILURES:
+                    if start - self._errors_until[row] > limits.ERROR_GAP_S:
+                        self._errors_since[row], self._errors_by[row] = start, end
+                    self._errors_until[row] = end
         self._counts.add(sample)
 
     def totals(self) -> Totals:
@@ -148,6 +150,16 @@ class Table:
             self._targets.pop(target, None)
             if not self._rows[source]:
                 del self._rows[source]
+
+    def snapshot(self, now: float) -> Table:
+        """Return a copy that later reports do not change, only for `respond` at this time."""
+        self._counts.expire(now)
+        table = copy.copy(self)
+        table._counts, table._observed = self._counts.snapshot(), self._observed.copy()
+        table._rows = {source: rows.copy() for source, rows in self._rows.items()}
+        table._first, table._last, table._last_error = self._first[:], self._last[:], self._last_error[:]
+        table._errors_since, table._errors_by = self._errors_since[:], self._errors_by[:]
+        return table
 
     def respond(
         self, query: Query, newest: Sequence[Sample], active: Iterable[tuple[Series, int]], now: float
@@ -241,36 +253,42 @@ class Table:
 def _fill(by_row: dict[int, Values], sums: Sums, factor: float) -> None:
     """Add counts to the values of their rows. factor: makes them rates."""
     latencies: dict[int, tuple[Values, int]] = {}
-    failing: dict[int, Values] = {}
+    crowded: dict[int, Values] = {}
     for series, count in sums.items():
         if (edge := by_row.get(series.row)) is None:
             continue
-        key, rate = series.key, (count & LANE) * factor
-        outcome, part = key.outcome, key.part or (("versions", key.version) if key.version else None)
-        wanted = [] if key.part else [edge]
+        _, _, outcome, version, part, requested = series.key
+        rate = (count & LANE) * factor
+        wanted: tuple[Values, ...] = (edge,)
         if part is not None:
-            parts: dict[str, Values] = getattr(edge, part[0])
-            wanted.append(
-                parts.get(part[1]) or parts.setdefault(part[1], Values(edge.first_seen, edge.last_seen))
-            )
-        if key.requested is not None:
-            edge.requested = added_up([*edge.requested, (key.requested, rate)])
+            wanted = (_share(edge, getattr(edge, part[0]), part[1]),)
+        elif version:
+            wanted = edge, _share(edge, edge.versions, version)
+        if requested is not None:
+            edge.requested = added_up([*edge.requested, (requested, rate)])
         for values in wanted:
             if outcome.counts:
                 _count(values, outcome, rate)
             if outcome.failure is not None:
-                getattr(values, outcome.shares).append((outcome.failure, rate))
-                failing[id(values)] = values
+                shares = getattr(values, outcome.shares)
+                shares.append((outcome.failure, rate))
+                if len(shares) > limits.SHARES_MAX:
+                    crowded[id(values)] = values
             if count > LANE:
-                latencies[id(values)] = values, latencies.get(id(values), (values, 0))[1] + count
+                known = latencies.get(id(values))
+                latencies[id(values)] = values, count if known is None else known[1] + count
     for values, count in latencies.values():
         sum_us, buckets = unpack_latencies(count)
         values.buckets = [each * factor for each in buckets]
         values.latency_us, values.timed = sum_us * factor, sum(buckets) * factor
-    for values in failing.values():
+    for values in crowded.values():
         values.failures, values.attempts, values.suspects = map(
             _limited, (values.failures, values.attempts, values.suspects)
         )
+
+
+def _share(edge: Values, shares: dict[str, Values], name: str) -> Values:
+    return shares.get(name) or shares.setdefault(name, Values(edge.first_seen, edge.last_seen))
 
 
 def _count(values: Values, outcome: Outcome, rate: float) -> None:
@@ -301,7 +319,6 @@ def _limited(shares: Shares) -> Shares:
 
 def _add_totals(totals: Totals, sums: Sums) -> None:
     for series, count in sums.items():
-        key = series.key
-        if key.part is None and key.outcome.shares != ATTEMPTS:
-            outcome = key.outcome if key.outcome.failure is None else key.without_facts().outcome
-            (totals.get(series.row) or totals.setdefault(series.row, Counter()))[outcome] += count
+        if series.total is not None:
+            counts = totals.get(series.row) or totals.setdefault(series.row, Counter())
+            counts[series.total] = counts.get(series.total, 0) + count

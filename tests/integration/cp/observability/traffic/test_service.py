@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
-from collections.abc import AsyncIterator
+import threading
+from collections.abc import AsyncIterator, Iterator
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
 
+from cp.observability.traffic import limits
 from cp.observability.traffic.edges import Query
 from cp.observability.traffic.service import Traffic
 from cp.runtime.background_tasks import BackgroundTasks
@@ -77,6 +80,66 @@ async def test_each_worker_answers_for_all_and_names_who_is_missing(cluster: Clu
         assert ([round(values.rate, 3) for values in found.edges.values()], found.warnings) == ([4], [])
     replicas.running["n2"].queries.workers.pop()
     assert "1 of 2 workers of replica n2 did not" in (await workers[0].summary(NOW)).warnings[0]
+
+
+@pytest.fixture
+def large(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One edge makes a worker large, and what it shares does not expire during a test."""
+    monkeypatch.setattr(limits, "LARGE_SIZE", 1)
+    monkeypatch.setattr(limits, "SHARED_S", 3600.0)
+
+
+@contextlib.contextmanager
+def busy(traffic: Traffic) -> Iterator[None]:
+    """Occupy the thread that computes a worker's responses."""
+    done = threading.Event()
+    traffic._thread.submit(done.wait)
+    try:
+        yield
+    finally:
+        done.set()
+
+
+@pytest.mark.usefixtures("large")
+async def test_a_large_worker_is_waited_for_and_responds_with_the_moment_of_the_query(
+    cluster: Cluster,
+) -> None:
+    _, workers = cluster
+    for each in workers[1:]:
+        report(each)
+    with busy(workers[3]):
+        asking = asyncio.ensure_future(workers[0].summary(NOW))
+        await eventually(lambda: all(each._responses for each in workers[1:]), "all workers are asked")
+        workers[3].collector.connect("default.job").report(30, iter([load(API, 30)]))
+        assert not asking.done()
+    found = await asking
+    assert ([round(values.rate, 3) for values in found.edges.values()], found.warnings) == ([3], [])
+
+
+@pytest.mark.usefixtures("large")
+async def test_an_overloaded_worker_is_named_and_its_queries_do_not_pile_up(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "RESPONSE_S", 0.0)
+    report(traffic := worker(tmp_path))
+    with busy(traffic):
+        for window_s in range(20):
+            assert "did not respond" in (await traffic.summary(Query(window_s=window_s))).warnings[0]
+        assert len(traffic._responses) == limits.RESPONSES_PENDING_MAX
+
+
+@pytest.mark.usefixtures("large")
+async def test_readers_of_a_large_zone_share_a_summary_but_not_their_rights(tmp_path: Path) -> None:
+    report(traffic := worker(tmp_path))
+    one, other = await asyncio.gather(
+        *(traffic.summary(Query(START - age_s, window_s=0)) for age_s in (60, 61))
+    )
+    (edge,) = one.edges
+    assert one.edges[edge] is other.edges[edge]
+    one.keep_meshes(lambda _: False)
+    one.warnings.append("only for this reader")
+    later = await traffic.summary(Query(START - 60, window_s=0))
+    assert (one.edges, list(later.edges), later.warnings) == ({}, [edge], [])
 
 
 async def test_queries_leave_the_frames_of_forwarded_writes_alone(cluster: Cluster) -> None:
