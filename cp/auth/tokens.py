@@ -20,7 +20,7 @@ import uuid
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
-from typing import Any
+from typing import Any, NamedTuple
 
 import jwt
 from cryptography.hazmat.primitives import serialization
@@ -247,6 +247,20 @@ def user_claims(name: str, groups: Sequence[str]) -> dict[str, Any]:
 # --- verifying ----------------------------------------------------------------------------
 
 
+class _Signed(NamedTuple):
+    """A token whose signature was found to be that of the key `pem`."""
+
+    kid: str
+    pem: bytes
+    claims: dict[str, Any]
+
+
+# Each report of a proxy has its token. Only parsing and the signature are remembered: whether the key still exists, the
+# times and the revocations are checked each time. Nobody without a signed token can add an entry.
+_SIGNED: dict[str, _Signed] = {}
+_SIGNED_MAX, _SIGNED_CHARS_MAX = 5_000, 2_048
+
+
 def token_in(headers: Mapping[str, str]) -> str:
     """Return the token in the metadata of a gRPC call, with or without `Bearer`; "" if there is none."""
     return headers.get("authorization", "").removeprefix("Bearer ").strip()
@@ -254,6 +268,8 @@ def token_in(headers: Mapping[str, str]) -> str:
 
 def unverified_claims(token: str) -> dict[str, Any]:
     """Return what a token claims, whoever signed it; {} if it is no token."""
+    if (known := _SIGNED.get(token)) is not None:
+        return dict(known.claims)
     try:
         return jwt.decode(token, options={"verify_signature": False})
     except (jwt.PyJWTError, ValueError):
@@ -262,7 +278,8 @@ def unverified_claims(token: str) -> dict[str, Any]:
 
 def key_id(token: str) -> str:
     """Return the id of the key that a token claims to be signed with. Raises jwt.PyJWTError."""
-    return str(jwt.get_unverified_header(token).get("kid", "0"))
+    known = _SIGNED.get(token)
+    return known.kid if known is not None else str(jwt.get_unverified_header(token).get("kid", "0"))
 
 
 def verify(
@@ -321,11 +338,22 @@ def _other_type(token: str, keys: Keys) -> str:
 
 def _signed_claims(token: str, pems: Sequence[bytes]) -> dict[str, Any]:
     """The claims, if one of the keys signed the token. Raises jwt.PyJWTError and ValueError."""
-    options: Any = {"verify_exp": False, "verify_nbf": False, "verify_iat": False, "verify_aud": False}
+    if (known := _SIGNED.get(token)) is not None and known.pem in pems:
+        return known.claims
     for pem in pems[:-1]:
         with contextlib.suppress(jwt.InvalidSignatureError):
-            return jwt.decode(token, read_public_key(pem), algorithms=[ALGORITHM], options=options)
-    return jwt.decode(token, read_public_key(pems[-1]), algorithms=[ALGORITHM], options=options)
+            return _check_signature(token, pem)
+    return _check_signature(token, pems[-1])
+
+
+def _check_signature(token: str, pem: bytes) -> dict[str, Any]:
+    options: Any = {"verify_exp": False, "verify_nbf": False, "verify_iat": False, "verify_aud": False}
+    claims = jwt.decode(token, read_public_key(pem), algorithms=[ALGORITHM], options=options)
+    if len(token) <= _SIGNED_CHARS_MAX:
+        if len(_SIGNED) >= _SIGNED_MAX:
+            _SIGNED.clear()
+        _SIGNED[token] = _Signed(key_id(token), pem, claims)
+    return claims
 
 
 def time_for(token: str, bounds: tuple[float, float]) -> float:

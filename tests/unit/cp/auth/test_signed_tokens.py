@@ -1,0 +1,24 @@
+"""A token whose signature is remembered is held to all that a new one is."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+
+from chaos.stored_resources import view_of
+from cp.auth.tokens import USER, InvalidToken, new_key, sign, user_claims, verify
+
+
+def test_a_known_token_still_needs_its_key_and_its_time() -> None:
+    key, claims = new_key(), user_claims("ada", ["ops"])
+    check = partial(verify, view_of([], "east"), USER, sign(key, "1", claims, 1000, 60))
+    check(1000, {"1": key})["Name"] = "changed by its reader"
+    assert check(1000, {"1": key})["Name"] == "ada"
+    for now_s, keys, why in (
+        (2000, {"1": key}, "expired"),
+        (1000, {}, "no signing key"),
+        (1000, {"1": new_key()}, "not valid"),
+    ):
+        with pytest.raises(InvalidToken, match=why):
+            check(now_s, keys)
