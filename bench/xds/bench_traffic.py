@@ -2,7 +2,8 @@
 
 The replicas are real, with TLS and tokens. The proxies are gRPC clients, each with a connection and a health stream.
 Each calls 20 services and is called by 20. In the outage no application accepts connections, and each request is tried
-at all instances of its service. Envoy's part is in traffic_envoy.py.
+at all instances of its service. The budget includes the diagnosis that the leader repeats while its metrics are read.
+Envoy's part is in traffic_envoy.py.
 """
 
 from __future__ import annotations
@@ -12,19 +13,23 @@ import contextlib
 import random
 import resource
 import time
+from collections import Counter
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+import aiohttp
 import grpc
 import uvloop
+import yaml
 
 from bench.harness import Report, cpu_s, scratch_directory
 from bench.xds import traffic_reports as reports
 from bench.xds.traffic_envoy import measure_envoy
 from chaos.tagged_demo import Cluster
-from cp.observability.traffic.limits import INTERVAL_S
+from cp.observability.traffic.counting.collector import default_interval_s
+from cp.process.telemetry.problems import OUTAGE_PAUSE_S
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Replica
@@ -128,37 +133,67 @@ async def _cores(cluster: Cluster, seconds: float) -> float:
     return (_cpu_s(cluster) - before) / (time.monotonic() - started)
 
 
+async def _read_metrics(cluster: Cluster) -> None:
+    """Read the metrics once, after which the leader repeats its diagnosis for ten minutes."""
+    async with aiohttp.ClientSession(raise_for_status=True) as session:
+        for replica in cluster.replicas:
+            port = yaml.safe_load(replica.config_path.read_text())["diagnostics"]["serverPort"]
+            async with session.get(f"http://127.0.0.1:{port}/metrics") as response:
+                await response.read()
+
+
+async def _get(report: Report, cluster: Cluster, api: Api, path: str, name: str, busy: float) -> Any:
+    """Report the cost of one request. busy: the cores that the replicas take without it."""
+    before_s, started = _cpu_s(cluster), time.monotonic()
+    answer = await api.get(cluster.replicas[0].api, path)
+    took_s = time.monotonic() - started
+    report.figure(f"time of GET {path} in {name}", took_s, "s")
+    report.figure("CPU of all replicas for it", _cpu_s(cluster) - before_s - busy * took_s, "s")
+    return answer
+
+
+async def _ask(report: Report, cluster: Cluster, api: Api, name: str, busy: float) -> None:
+    answer = await _get(report, cluster, api, "/traffic?window=30s", name, busy)
+    failing = sum(
+        any(each["reason"] == "application-refused" for each in edge["failures"]) for edge in answer["edges"]
+    )
+    report.note(
+        f"{answer['proxies']} proxies, {len(answer['edges'])} edges, {failing} refused by applications"
+    )
+    for warning in answer["warnings"]:
+        report.note(warning)
+    problems = (await _get(report, cluster, api, "/problems", name, busy))["items"]
+    report.note(
+        f"problems with failing calls: {dict(Counter(each['code'] for each in problems if each.get('calls')))}"
+    )
+
+
 async def _measure(report: Report, cluster: Cluster, api: Api, proxies: Sequence[Proxy]) -> None:
-    interval_s, services = 2.0 if report.quick else INTERVAL_S, len(proxies) // PER_SERVICE
+    interval_s = 2.0 if report.quick else default_interval_s(len(proxies))
     await asyncio.sleep(interval_s)  # for the work that follows the new Dataplanes
     idle, without_mb = await _cores(cluster, 2 * interval_s), _memory_mb(cluster)
     report.figure("CPU of all replicas without reports", idle, "cores")
     for name, is_outage in (("normal traffic", False), ("a total outage", True)):
         for number, proxy in enumerate(proxies):
-            proxy.report = reports.encode_report(simulated_report(number, services, is_outage=is_outage))
+            simulated = simulated_report(number, len(proxies) // PER_SERVICE, is_outage=is_outage)
+            proxy.report = reports.encode_report(simulated)
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(each.keep_reporting(interval_s)) for each in proxies]
             first = await _cores(cluster, interval_s)
-            busy, before_s = await _cores(cluster, 2 * interval_s), _cpu_s(cluster)
-            report.figure(f"CPU for reports of {name}", busy - idle, "cores", CORES_MAX, "the budget")
-            started = time.monotonic()
-            answer = await api.get(cluster.replicas[0].api, f"/traffic?window={2 * interval_s:g}s")
-            query_s = _cpu_s(cluster) - before_s - busy * (time.monotonic() - started)
+            report.figure(
+                f"CPU in the first interval of {name}, which has only new series", first - idle, "cores"
+            )
+            if not is_outage:
+                alone = await _cores(cluster, 2 * interval_s)
+                report.figure(f"CPU for reports of {name} alone", alone - idle, "cores")
+                await _read_metrics(cluster)
+            busy = await _cores(cluster, 2 * interval_s if report.quick else OUTAGE_PAUSE_S + 5)
+            report.figure(
+                f"CPU for reports and diagnosis of {name}", busy - idle, "cores", CORES_MAX, "the budget"
+            )
+            await _ask(report, cluster, api, name, busy)
             for task in tasks:
                 task.cancel()
-        failing = sum(
-            any(each["reason"] == "application-refused" for each in edge["failures"])
-            for edge in answer["edges"]
-        )
-        report.note(
-            f"{name}: {answer['proxies']} proxies, {len(answer['edges'])} edges, {failing} refused by applications"
-        )
-        for warning in answer["warnings"]:
-            report.note(warning)
-        report.figure(
-            f"CPU in the first interval of {name}, which has only new series", first - idle, "cores"
-        )
-        report.figure(f"CPU of all replicas for GET /traffic in {name}", query_s * 1000, "ms")
         report.figure(f"memory of a replica for {name}", _memory_mb(cluster) - without_mb, "MB")
 
 

@@ -46,6 +46,13 @@ _SEEN, _SUCCEEDED = Outcome(counts=False), Outcome()
 _FAILED = Outcome(failure=Failure(Reason.UNKNOWN.value), shares=FAILURES)
 
 
+def default_interval_s(proxies: int) -> float:
+    """Return how often a proxy sends statistics if it starts in a zone of this many."""
+    if proxies < limits.SMALL_ZONE_PROXIES:
+        return limits.SMALL_ZONE_INTERVAL_S
+    return limits.INTERVAL_S if proxies < limits.LARGE_ZONE_PROXIES else limits.LARGE_ZONE_INTERVAL_S
+
+
 class Reporter:
     """What is known of one proxy. It is silent after `due`.
 
@@ -157,10 +164,7 @@ class Collector:
         view = self._view()
         if not Feature.TRAFFIC_STATS.is_enabled(view):
             return 0.0
-        is_small = view.count("Dataplane") < limits.SMALL_ZONE_PROXIES
-        return self._config.traffic.report_interval or (
-            limits.SMALL_ZONE_INTERVAL_S if is_small else limits.INTERVAL_S
-        )
+        return self._config.traffic.report_interval or default_interval_s(view.count("Dataplane"))
 
     def accepts(self, node: NodeInfo) -> bool:
         """Return False if a proxy reports too often."""

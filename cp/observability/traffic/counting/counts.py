@@ -26,7 +26,7 @@ from cp.observability.traffic.limits import RECENT_S, STEP_S, STEPS
 LANE = (1 << 64) - 1
 COUNT_MAX = (1 << 32) - 1
 _BUCKETS = len(LATENCY_BOUNDS_MS) + 1
-_BEYOND = ~sum(COUNT_MAX << 64 * lane for lane in range(_BUCKETS))
+_BEYOND = sum((LANE - COUNT_MAX) << 64 * lane for lane in range(_BUCKETS))
 _SUM_US_MAX = float(1 << 60)
 _WHOLE = 1 << 26  # the weight of a report that is wholly within a window
 
@@ -57,7 +57,7 @@ Sums = dict[Series, int]
 
 def pack_histogram(sum_us: float, counts: bytes) -> int:
     """Return the count of a histogram as OTLP has it; 0 if it has other buckets, or impossible numbers."""
-    buckets = int.from_bytes(counts, "little") if len(counts) == 8 * _BUCKETS else 0
+    buckets = int.from_bytes(counts.rstrip(b"\0"), "little") if len(counts) == 8 * _BUCKETS else 0
     if not buckets or buckets & _BEYOND or not 0 <= sum_us < _SUM_US_MAX:
         return 0
     return buckets % LANE | int(sum_us) << 64 | buckets << 192
