@@ -19,14 +19,13 @@ from cp.guards.versions import LABEL, Ref, Versions, own_labels
 from mesh.admission.labels import ControlPlane, check_delete
 from mesh.documents.codec import to_document
 from mesh.records.guards import Content
+from mesh.registry import policies_with
 from mesh.resource import EFFECT, Resource, ResourceKey
 from mesh.view import View
 
 Json = dict[str, Any]
 HTTP, TCP = "MeshHTTPRoute", "MeshTCPRoute"
 _EVERY_PATH = {"path": {"type": "PathPrefix", "value": "/"}}
-# These configure the cluster of a MeshService, which the MeshServices of its versions do not share.
-_OF_CLUSTERS = ("MeshCircuitBreaker", "MeshHealthCheck", "MeshLoadBalancingStrategy")
 
 
 @dataclass(frozen=True)
@@ -71,7 +70,9 @@ def _backend_names(routes: Sequence[Content]) -> Iterator[str]:
 
 
 def _lost_policies(view: View, versions: Versions) -> Iterator[str]:
-    policies = (each for kind in _OF_CLUSTERS for each in view.list(kind, versions.mesh))
+    """The MeshServices of the versions do not share the cluster of the service."""
+    kinds = policies_with(lambda kind: kind.configures_clusters)
+    policies = (each for kind in kinds for each in view.list(kind, versions.mesh))
     for policy in policies if versions.key and versions.has_resources else ():
         if any(versions.is_service(to["targetRef"]) for to in to_document(policy)["spec"].get("to") or ()):
             yield (

@@ -251,6 +251,7 @@ class PolicyKind(Kind[SpecT], Generic[SpecT, ConfigT]):
     by_caller: its `rules` have `matches`, which select clients.
     is_route: it routes traffic, and other policies may refer to it.
     decides_paths: like a route, it decides whether calls arrive, so writes of it are checked against calls (ADR 98).
+    configures_clusters: its `to` applies to the cluster of a destination, so not to calls that a route sends elsewhere.
     routes_inherit: its config for a route inherits unset fields from the config for the destination.
     has_otel_backends: its `backends` may refer to a MeshOpenTelemetryBackend.
     protocols: for each setting of an entry that depends on the protocol, the protocols to which it applies.
@@ -271,6 +272,7 @@ class PolicyKind(Kind[SpecT], Generic[SpecT, ConfigT]):
     by_caller: bool = False
     is_route: bool = False
     decides_paths: bool = False
+    configures_clusters: bool = False
     routes_inherit: bool = False
     has_otel_backends: bool = False
     protocols: Mapping[str, frozenset[str]] = field(default_factory=dict)

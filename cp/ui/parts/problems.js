@@ -88,7 +88,7 @@ function origin(change) {
   ];
   const event = ["joined", "left"].includes(action)
     ? [subject, ` ${action}`]
-    : [h("strong", actor.replace(/^mesh-system:/, "") || "somebody"), ` ${action} `, subject];
+    : [h("strong", actor.replace(/^mesh-system:/, "") || "an unknown user"), ` ${action} `, subject];
   const undo = undoable && may("WRITE") && linkButton(href("change", { undo: index, at: null }), "Undo");
   return h("p.evidence", h("span", "Began after ", event, " ", muted(ago(time))), undo);
 }

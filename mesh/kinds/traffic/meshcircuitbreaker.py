@@ -206,6 +206,7 @@ KIND = PolicyKind(
     path="meshcircuitbreakers",
     spec_type=MeshCircuitBreaker,
     config_type=PolicyConfig,
+    configures_clusters=True,
     arg="meshcircuitbreaker",
     singular="Mesh Circuit Breaker",
     plural="Mesh Circuit Breakers",

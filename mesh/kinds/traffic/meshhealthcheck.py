@@ -159,6 +159,7 @@ KIND = PolicyKind(
     path="meshhealthchecks",
     spec_type=MeshHealthCheck,
     config_type=PolicyConfig,
+    configures_clusters=True,
     arg="meshhealthcheck",
     singular="Mesh Health Check",
     plural="Mesh Health Checks",

@@ -342,6 +342,7 @@ KIND = PolicyKind(
     path="meshloadbalancingstrategies",
     spec_type=MeshLoadBalancingStrategy,
     config_type=PolicyConfig,
+    configures_clusters=True,
     arg="meshloadbalancingstrategy",
     arg_aliases=("meshloadbalancingstrategies",),
     singular="Mesh Load Balancing Strategy",

@@ -14,8 +14,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import cache
 from typing import Any
 
-import yaml
-
+from mesh.formats import yaml_loader
 from mesh.redaction import HIDDEN, redacted_document, without_keys
 
 # Fields of resources, settings and Envoy whose text is hidden, and those below which all text is.
@@ -113,10 +112,8 @@ class Scrubber:
 
     def _hide_patch(self, value: Any) -> str:
         """A patch may be YAML in a text. Its values are remembered, and not the names of its fields."""
-        with contextlib.suppress(yaml.YAMLError, ValueError, RecursionError):
-            events = yaml.parse(value, yaml.CSafeLoader) if isinstance(value, str) else ()
-            if not any(isinstance(each, yaml.AliasEvent) for each in events):
-                value = yaml.load(value, yaml.CSafeLoader) if isinstance(value, str) else value
+        with contextlib.suppress(yaml_loader.YamlError):
+            value = yaml_loader.load(value) if isinstance(value, str) else value
         self._secrets.update(
             each for each in _texts(value) if not (each.isupper() and _COMMON.fullmatch(each))
         )
