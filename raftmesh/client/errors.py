@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from mesh.errors import closest as closest
-
 
 class Error(Exception):
     """The base of all errors of the client. `status` is the API's HTTP status, or 0 without a response."""

@@ -17,7 +17,7 @@ WITHOUT_JSON = {
     "nothing": ("dp wait",),
     "a script or rules": ("completion", "install transparent-proxy", "uninstall transparent-proxy"),
     "PEM, as kumactl does": ("generate signing-key", "generate public-key", "generate tls-certificate"),
-    "JSON lines": ("log dump", "watch"),
+    "JSON lines": ("log dump", "tap", "watch"),
     "documents": ("export",),
     "an editor": ("edit",),
 }
