@@ -14,6 +14,7 @@ registered are left to these proxies, which register them again: nobody would re
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from itertools import groupby
 from typing import NamedTuple
 
 from cp.proxies.lifecycle.presence import registered_version
@@ -24,7 +25,7 @@ from mesh.proxies.types import TYPE_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from raftstore.types import Commit, Op
+from raftstore.types import Commit, Event, Op
 
 _ONLY_BY_KIND = (*TYPE_OF_KIND, "Secret", "GlobalSecret")
 
@@ -65,9 +66,30 @@ def to_restore(then: View, now: View, commits: Sequence[Commit], selection: Sele
     return _writes(then, now, keys)
 
 
+def transactions_of(commit: Commit) -> list[Commit]:
+    """Return the events of a commit by transaction, in order. Transactions that arrive together share an index."""
+    runs = groupby(commit.events, lambda event: (event.request_id, event.actor, event.cause))
+    return [Commit(commit.index, tuple(events)) for _, events in runs]
+
+
+def is_automatic(event: Event) -> bool:
+    """Return whether the transaction that begins with this event is the control plane's own, or a proxy's."""
+    return event.actor == ACTOR or (
+        event.actor.startswith("proxy ") and event.key.kind.removesuffix("Insight") in TYPE_OF_KIND
+    )
+
+
+def by_users(commit: Commit) -> list[Commit]:
+    """Return the transactions of a commit that are not automatic."""
+    return [each for each in transactions_of(commit) if not is_automatic(each.events[0])]
+
+
 def to_undo(then: View, now: View, commit: Commit) -> list[ResourceKey]:
-    """As `to_restore`, for the resources of one commit, of whatever kind. then: the view before it."""
-    keys = (ResourceKey(*event.key) for event in commit.events)
+    """As `to_restore`, for the resources of one commit, of whatever kind. then: the view before it.
+
+    Automatic transactions that share the index with a user's are left alone.
+    """
+    keys = (ResourceKey(*event.key) for each in by_users(commit) or [commit] for event in each.events)
     return _writes(then, now, [key for key in keys if now.get(*key) or not _registered(then, key)])
 
 

@@ -16,7 +16,7 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.consistency import moment, read_number, view_at, view_for
 from cp.api.requests.kinds import allowed_for, sees_keys
-from cp.api.resources.restoration import Selection, differs, in_transition, to_restore, to_undo
+from cp.api.resources.restoration import Selection, by_users, differs, in_transition, to_restore, to_undo
 from cp.api.routing import route
 from cp.api.schemas import ANYTHING, MOMENT, NUMBER, READ, SELECTION, TEXT, array, obj, query
 from cp.auth.rights import Right
@@ -84,11 +84,11 @@ async def _undo(request: web.Request, context: Context, now: View) -> Found:
     then = history.at(index - 1)
     keys = to_undo(then, now, entries[0].commit)
     later = [key for key in keys if differs(entries[0].view.get(*key), now.get(*key))]
-    return (
-        then,
-        keys,
-        [f"{key.kind} {key.name} was changed again later; that change is also undone" for key in later],
-    )
+    warnings = [f"{key.kind} {key.name} was changed again later; that change is also undone" for key in later]
+    if len(together := by_users(entries[0].commit)) > 1:
+        actors = ", ".join(sorted({each.events[0].actor for each in together}))
+        warnings.append(f"{len(together)} transactions (by {actors}) share index {index}; all are undone")
+    return then, keys, warnings
 
 
 async def _restore(request: web.Request, context: Context, now: View) -> Found:

@@ -19,7 +19,7 @@ from cp.api.requests.kinds import may_see
 from cp.api.requests.parameters import flag
 from cp.api.resources.history import filter_of
 from cp.api.resources.lists import page_of
-from cp.api.resources.restoration import in_transition
+from cp.api.resources.restoration import by_users, in_transition, is_automatic, transactions_of
 from cp.api.routing import Json, route
 from cp.api.schemas import (
     ANYTHING,
@@ -41,7 +41,6 @@ from cp.runtime.provenance import ACTOR
 from cp.runtime.view.history import Entry
 from cp.write.field_diff import field_changes
 from mesh.documents.codec import rfc3339, to_document
-from mesh.proxies.types import TYPE_OF_KIND
 from mesh.records import GUARD
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
@@ -87,16 +86,20 @@ async def list_commits(request: web.Request, context: Context) -> Json:
     scanned = 0
     while entries:
         commit = entries.pop().commit
-        if not commit.events or (not with_automatic and _is_automatic(commit.events[0])):
-            continue
-        if events := [each for each in commit.events if each.key.kind in _SHOWN and wanted(each)]:
-            if len(items) == size:
-                return {"items": items, "older": commit.index}
+        listed = [
+            (transaction, events)
+            for transaction in reversed(transactions_of(commit))
+            if (with_automatic or not is_automatic(transaction.events[0]))
+            and (events := [each for each in transaction.events if each.key.kind in _SHOWN and wanted(each)])
+        ]
+        if listed and len(items) >= size:
+            return {"items": items, "older": commit.index}
+        for transaction, events in listed:
             item = _commit(request, context, events, entries[-1].view if entries else base)
+            item |= _guard(view, transaction)
             # The control plane would write again what it wrote.
-            item |= _guard(view, commit)
             items.append(item | {"undoable": item["actor"] != ACTOR and not in_transition(commit)})
-        scanned += len(commit.events) + 100 * bool(events)  # a listed commit costs as much as 100 events
+        scanned += len(commit.events) + 100 * len(listed)  # a listed commit costs as much as 100 events
         if scanned > HISTORY_SLICE:
             scanned = 0
             await asyncio.sleep(0)
@@ -191,13 +194,6 @@ def _filter(request: web.Request) -> Callable[[Event], bool]:
     )
 
 
-def _is_automatic(event: Event) -> bool:
-    """Whether the commit that begins with this event is the control plane's own, or a proxy's."""
-    return event.actor == ACTOR or (
-        event.actor.startswith("proxy ") and event.key.kind.removesuffix("Insight") in TYPE_OF_KIND
-    )
-
-
 def _outcome(existed: bool, exists: bool) -> str:
     return "deleted" if not exists else "updated" if existed else "created"
 
@@ -205,9 +201,8 @@ def _outcome(existed: bool, exists: bool) -> str:
 def _counts(entries: Sequence[Entry], first: int, last: int) -> Json:
     changes, total = [0] * HISTORY_BUCKETS, 0
     for entry in entries:
-        events = entry.commit.events
-        total += len(events)
-        if events and not _is_automatic(events[0]) and any(event.key.kind in _SHOWN for event in events):
+        total += len(entry.commit.events)
+        if any(event.key.kind in _SHOWN for each in by_users(entry.commit) for event in each.events):
             changes[(entry.commit.index - first) * (HISTORY_BUCKETS - 1) // max(last - first, 1)] += 1
     return {"events": total, "changes": changes}
 

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import time
+
 import msgspec
 
 from chaos.stored_resources import transaction_of
+from cp.runtime.provenance import ACTOR
 from mesh.kinds.security.transition import RECORD, Side, Transition
+from raftstore.codec import encode_txn, join_batch
 from tests.support.cp.worker import Api
 from tests.support.identity.documents import MTLS, identity, mesh, secret
 from tests.support.mesh.health.documents import Json, insight, timeout
@@ -93,3 +97,22 @@ async def test_a_secret_stays_hidden_from_a_user_without_the_right(open_api: Api
         assert (await open_api.get(f"/history/rollback?{query}", headers=stranger)).status == 403
     assert "Secret" in (await open_api.get(f"/_inventory?at={written}")).text
     assert "Secret" not in (await open_api.get(f"/_inventory?at={written}", headers=stranger)).text
+
+
+async def test_transactions_that_share_an_index_keep_their_authors(api: Api) -> None:
+    await api.mesh()
+    txns = [
+        msgspec.structs.replace(transaction_of(timeout(name, "1s")), actor=actor, request_id=name)
+        for name, actor in {"own": ACTOR, "a": "ana", "b": "ben"}.items()
+    ]
+    store, now_ms = api.store, int(time.time() * 1000)
+    applied = store.machine.apply(
+        store.state.index + 1, 1, join_batch(now_ms, [encode_txn(each) for each in txns])
+    )
+    store.events.publish(applied.index, applied.events, store.state, now_ms)
+    items = (await api.get(f"/history/commits?automatic=false&size=1&at={applied.index}")).json["items"]
+    shown = [(each["actor"], [result["name"] for result in each["results"]]) for each in items]
+    assert shown == [("ben", ["b"]), ("ana", ["a"])]
+    undo = (await api.get(f"/history/rollback?undo={applied.index}")).json
+    assert [each["name"] for each in undo["operations"]] == ["a", "b"]
+    assert undo["warnings"] == [f"2 transactions (by ana, ben) share index {applied.index}; all are undone"]
