@@ -14,6 +14,7 @@ import contextlib
 import dataclasses
 import logging
 import os
+import sys
 import threading
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -41,7 +42,10 @@ DISABLED = "proxies report no traffic, because traffic.enabled is false"
 # Each query holds the responses of all workers in memory; further ones wait.
 _QUERIES_AT_ONCE = 4
 _PENDING = b"pending"
-_ASK_AGAIN_S = 0.2
+_ASK_AGAIN_S, _STORE_ERRORS_MAX = 0.2, 3
+# While a thread computes, the event loop waits this long for the GIL after each system call. With Python's 5 ms, the
+# reports of a large zone alone would take all its time.
+_SWITCH_INTERVAL_S = 0.0005
 
 _Responses = Mapping[str, Sequence[bytes]]
 
@@ -194,14 +198,21 @@ class Traffic:
                 await asyncio.sleep(0)
 
     async def _ask(self, query: Query, ask: Callable[[bytes], Awaitable[_Responses]]) -> _Responses:
-        """Ask until no replica is pending, for at most RESPONSE_S."""
+        """Ask until no replica is pending, for at most RESPONSE_S. Raises StoreError."""
         encoded = msgspec.msgpack.encode(replace(query, slot=int(self.clock() // limits.SHARED_S)))
         deadline = time.monotonic() + limits.RESPONSE_S
         complete: dict[str, Sequence[bytes]] = {}
         # A large worker can be too busy even to say that it is pending. Its own replica is known to be alive.
         pending = {self._config.raft.node_id} if self.collector.is_large() else set()
+        errors = 0
         while True:
-            responses = await ask(encoded)
+            try:
+                responses = await ask(encoded)
+            except StoreError:  # also when this worker was too busy to read the store's response in time
+                errors += 1
+                if not pending or errors >= _STORE_ERRORS_MAX:
+                    raise
+                continue
             for replica, parts in responses.items():
                 if _PENDING in parts:
                     pending.add(replica)
@@ -222,6 +233,8 @@ class Traffic:
         due, saved = loop.time(), table.added
         while True:
             await asyncio.sleep(limits.SAVE_NEW_S)
+            if self.collector.is_large():
+                sys.setswitchinterval(_SWITCH_INTERVAL_S)
             self.collector.expire()
             self._expire()
             if loop.time() >= due:

@@ -17,6 +17,7 @@ from cp.observability.traffic.edges import Query
 from cp.observability.traffic.service import Traffic
 from cp.runtime.background_tasks import BackgroundTasks
 from cp.runtime.settings.schema import Config, Raft
+from raftstore.errors import Unavailable
 from raftstore.service.client import SocketStore
 from raftstore.service.server import Service
 from tests.support.cp.observability.traffic.zone import API, START, Zone, load
@@ -140,6 +141,27 @@ async def test_readers_of_a_large_zone_share_a_summary_but_not_their_rights(tmp_
     one.warnings.append("only for this reader")
     later = await traffic.summary(Query(START - 60, window_s=0))
     assert (one.edges, list(later.edges), later.warnings) == ({}, [edge], [])
+
+
+@pytest.mark.usefixtures("large")
+@pytest.mark.parametrize(("errors", "rate"), [(1, 4), (100, 1)])
+async def test_a_large_worker_asks_again_when_its_store_is_late(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, errors: int, rate: int
+) -> None:
+    _, workers = cluster
+    for each in workers:
+        report(each)
+    ask, failures = workers[0]._ask_all, [Unavailable("late")] * errors
+
+    async def late(query: bytes) -> object:
+        if failures:
+            raise failures.pop()
+        return await ask(query)
+
+    monkeypatch.setattr(workers[0], "_ask_all", late)
+    found = await workers[0].summary(NOW)
+    assert [round(values.rate, 3) for values in found.edges.values()] == [rate]
+    assert bool(found.warnings) == (rate == 1)
 
 
 async def test_queries_leave_the_frames_of_forwarded_writes_alone(cluster: Cluster) -> None:
