@@ -46,10 +46,10 @@ HEALTH_REQUEST = "envoy.service.health.v3.HealthCheckRequestOrEndpointHealthResp
 
 
 class Proxy:
-    """report: what it sends in each interval, if anything."""
+    """report: what it sends in each interval, if anything. failed: how many of them were not accepted."""
 
     def __init__(self, number: int, services: int, cluster: Cluster, token: str) -> None:
-        self.report = b""
+        self.report, self.failed = b"", 0
         self._number, self._services = number, services
         self._headers = (("authorization", token),)
         self.channel: Any = grpc.aio.secure_channel(
@@ -71,7 +71,10 @@ class Proxy:
         export, due = self.channel.unary_unary(METHOD), time.monotonic() + random.uniform(0, interval_s)
         while True:
             await asyncio.sleep(due - time.monotonic())
-            await export(self.report, metadata=(*self._headers, *named))
+            try:
+                await export(self.report, metadata=(*self._headers, *named))
+            except grpc.aio.AioRpcError:  # Envoy goes on, too
+                self.failed += 1
             due += interval_s
 
 
@@ -195,6 +198,7 @@ async def _measure(report: Report, cluster: Cluster, api: Api, proxies: Sequence
             for task in tasks:
                 task.cancel()
         report.figure(f"memory of a replica for {name}", _memory_mb(cluster) - without_mb, "MB")
+        report.note(f"{sum(each.failed for each in proxies)} reports have failed so far")
 
 
 async def _run(report: Report, directory: Path) -> None:
