@@ -28,6 +28,9 @@ POLICY_ROLE = "kuma.io/policy-role"
 EFFECT = "kuma.io/effect"
 WORKLOAD = "kuma.io/workload"
 MANAGED_BY = "kuma.io/managed-by"
+LEAVING = "kuma.io/deletion-grace-period-started-at"
+"""Since when (Unix seconds) a generated resource has had no proxies. For users: replicas' clocks may differ by days,
+so each new leader waits for the whole grace period, by a monotonic clock."""
 SERVING = (
     "raftmesh.io/serving"  # "false" on a ZoneIngress or MeshZoneAddress behind which no proxy takes traffic
 )

@@ -42,16 +42,12 @@ from mesh.kinds.proxies.zoneproxy import ZoneServices
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.proxies.serving import LABELLED_KINDS, is_serving, serving_labels
 from mesh.proxies.silence import LAST_RESORT, silence_labels
-from mesh.resource import DISPLAY_NAME, MANAGED_BY, ORIGIN, WORKLOAD, ZONE, Resource, ResourceKey
+from mesh.resource import DISPLAY_NAME, LEAVING, MANAGED_BY, ORIGIN, WORKLOAD, ZONE, Resource, ResourceKey
 from mesh.view import Changes, View
 from raftstore.types import Delete, Guard, Key, Put, Write
 from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.turns import Breakers, Turns
 from xds.model.inputs.facts import vips_of
-
-LEAVING = "kuma.io/deletion-grace-period-started-at"
-"""Since when (Unix seconds) a generated resource has had no proxies. For users: replicas' clocks may differ by days,
-so each new leader waits for the whole grace period, by a monotonic clock."""
 
 MANAGERS = {"MeshService": services.MANAGER, "Workload": WORKLOAD_MANAGER}
 KINDS = (*SELECTORS, "Workload", "ZoneServices", *LABELLED_KINDS)

@@ -70,7 +70,7 @@ def summarise(proxy: Resource, insight: Resource | None, own_zone: str) -> Proxy
     """Return the row of a proxy. own_zone: for proxies that name no zone."""
     stream = _current_stream(insight)
     is_connected = bool(stream.connect_time and not stream.disconnect_time)
-    rejections = _rejections(stream.status) if stream.status and is_connected else ()
+    rejections = rejections_of(stream.status) if stream.status and is_connected else ()
     version = stream.version or Version()
     certificate = getattr(insight and insight.spec, "mtls", None) or MtlsInsight()
     refused = ClosedPorts(ports=stream.refused_ports)
@@ -107,8 +107,11 @@ def _current_stream(insight: Resource | None) -> DiscoverySubscription:
     return candidates[-1] if candidates else DiscoverySubscription()
 
 
-def _rejections(status: DiscoverySubscriptionStatus) -> tuple[RejectedResource, ...]:
-    """Kuma only counts responses. That proves a present rejection if none of a type was ever accepted."""
+def rejections_of(status: DiscoverySubscriptionStatus) -> tuple[RejectedResource, ...]:
+    """Return what a proxy rejects on a stream.
+
+    Kuma only counts responses. That proves a present rejection if none of a type was ever accepted.
+    """
     counted = {"Cluster": status.cds, "Endpoints": status.eds, "Listener": status.lds, "Routes": status.rds}
     return status.rejections or tuple(
         RejectedResource(name, "(all responses)", message="see the control plane's log for Envoy's error")

@@ -433,7 +433,7 @@ def _timeout(symptom: Symptom) -> Finding:
     )
     if setting is None:
         message = f"does not respond within the timeout of {_DEFAULT_TIMEOUT}"
-        return Finding(symptom.problem("slow-application", message, ""), symptom.of_servers)
+        return Finding(symptom.problem("slow-application", message, "", of_instance=True), symptom.of_servers)
     limit_s, age_s = parse_s(setting.value), symptom.values.errors_since - setting.policy.modified_ms / 1000
     usual = symptom.evidence.usual.get((symptom.source, symptom.target))
     was_faster = usual is not None and (usual.percentile_ms(0.1) or limit_s * 1000) < limit_s * 500
@@ -444,12 +444,12 @@ def _timeout(symptom: Symptom) -> Finding:
             symptom.problem("timeout-too-short", message, ""), of_resources(setting.policy.key), True
         )
     message = f"does not respond within the timeout of {setting.value} of {named(setting.policy)}"
-    return Finding(symptom.problem("slow-application", message, ""), symptom.of_servers)
+    return Finding(symptom.problem("slow-application", message, "", of_instance=True), symptom.of_servers)
 
 
 def _cancelled(symptom: Symptom) -> Finding:
     message = "does not respond before its callers give up"
-    return Finding(symptom.problem("slow-application", message, ""), symptom.of_servers)
+    return Finding(symptom.problem("slow-application", message, "", of_instance=True), symptom.of_servers)
 
 
 def _policy(code: str, message: str, kind: str, path: str = "") -> Callable[[Symptom], Finding]:

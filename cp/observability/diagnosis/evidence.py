@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, NamedTuple, TypeVar
 
-from cp.observability.diagnosis.changes import Noted
+from cp.observability.diagnosis.changes import Noted, causes_among
 from cp.observability.traffic.edges import TAGGED, Edge, Source, Target, Values
 from cp.observability.traffic.summary import Summary
 from mesh.health.diagnostic import Diagnostic
@@ -138,11 +138,16 @@ class Evidence:
 
     def newest_changes(self, after: float = 0.0) -> Iterator[Noted]:
         """Yield the changes since a time, the newest first."""
-        for noted in reversed(self.changes):
+        for noted in self.once("changes", lambda: causes_among(self.changes)):
             self._changes_read += 1
             if noted.time_s < after or self._changes_read > CHANGES_READ_MAX:
                 return
             yield noted
+
+    @cached_property
+    def rejecting_since(self) -> Mapping[ResourceKey, float]:
+        """When each proxy last began to reject a resource, if the changes reach back that far."""
+        return {each.key: each.time_s for each in self.changes if each.mark == "rejects"}
 
     @cached_property
     def lag_s(self) -> float:

@@ -21,12 +21,16 @@ from cp.observability.diagnosis.evidence import (
 from cp.observability.traffic.coverage import format_names
 from mesh.health.diagnostic import Diagnostic, diagnostic
 from mesh.health.proxies import ProxySummary
+from mesh.proxies.serving import said_goodbye
 from mesh.registry import POLICY_KINDS
-from mesh.resource import ResourceKey
+from mesh.resource import LEAVING, ResourceKey
 
 # A new proxy has no users yet, and gets this long for its first report.
 FIRST_REPORT_S = 30.0
 START_S = 60.0  # for an Envoy to accept its listeners
+# For so long after its stream has ended, with a goodbye and without, a proxy is a problem only if calls fail.
+STOPPED_S, MOVE_S = 30.0, 3.0
+REJECTION_S = 120.0  # from a change until the log shows that Envoy rejects it
 _DOWN = ("proxy-offline", "inbound-not-ready")
 _UNREACHED = ("instance-unreachable", "calls-failing", "application-unreachable")
 _TLS = ("certificate-rejected", "tls-mismatch", "clients-turned-away", "calls-failing")
@@ -81,14 +85,29 @@ def findings(evidence: Evidence, problems: Iterable[Diagnostic]) -> Iterator[Fin
             problem = replace(problem, service=resource.display_name if resource else problem.name)
         if problem.code == "no-proxies" and evidence.zone not in ("", problem.zone):
             continue  # its own zone reports it; here it matters only if it is called
+        if problem.code == "no-proxies" and _is_retired(evidence, problem):
+            continue
         if problem.code == "no-healthy-endpoint":
             yield _without_endpoints(evidence, problem)
         elif problem.code in ("traffic-denied", "zone-not-trusted"):
             yield _of_mesh(evidence, problem)
+        elif problem.code == "proxy-offline" and proxy is not None and _has_just_left(evidence, proxy):
+            yield Finding(replace(problem, severity="error"), suspects, is_configured=True)  # if calls fail
         else:
             yield Finding(problem, suspects, is_configured=True, is_counted=False)
     yield from _ingresses_down(evidence)
     yield from _not_starting(evidence, services)
+
+
+def _is_retired(evidence: Evidence, problem: Diagnostic) -> bool:
+    """Whether a generated MeshService only waits for its deletion, and no proxy has an outbound to it."""
+    proxies = evidence.topology.proxies.values()
+    wanted = evidence.once("wanted", lambda: {(each.mesh, name) for each in proxies for name in each.calls})
+    services = (each for each in evidence.services(problem.mesh, problem.name) if each.zone == problem.zone)
+    resources = (evidence.view.get(each.type, each.mesh, each.resource) for each in services if each.type)
+    return (problem.mesh, problem.name) not in wanted and any(
+        each is not None and LEAVING in each.labels for each in resources
+    )
 
 
 def _not_starting(evidence: Evidence, services: Mapping[tuple[str, str], str]) -> Iterator[Finding]:
@@ -118,7 +137,9 @@ def _of_proxy(evidence: Evidence, code: str, proxy: ProxySummary) -> Suspects:
         return of_resources(resource.key) if code in _DOWN else nothing
     # Envoy rejects what it was sent last. Its own reaction, that it takes no traffic, is no cause.
     policies = evidence.of_policies(POLICY_KINDS, [resource] if resource.kind == "Dataplane" else [])
-    return any_of(policies, lambda noted: noted.key == resource.key and noted.change.action != "left")
+    fits = any_of(policies, lambda noted: noted.key == resource.key and noted.change.action != "left")
+    began_s = evidence.rejecting_since.get(resource.key, 0.0)
+    return lambda noted: began_s - REJECTION_S <= noted.time_s <= began_s and fits(noted)
 
 
 def _without_endpoints(evidence: Evidence, problem: Diagnostic) -> Finding:
@@ -137,7 +158,26 @@ def _without_endpoints(evidence: Evidence, problem: Diagnostic) -> Finding:
         of_resources(*(evidence.resource(each).key for each in instances)),
         of_service(problem.mesh, problem.name, "left"),
     )
-    return Finding(problem, suspects, is_configured=True, is_counted=False)
+    is_stopped = bool(instances) and all(_has_just_left(evidence, each) for each in instances)
+    return Finding(problem, suspects, is_configured=True, is_counted=is_stopped)
+
+
+def _has_just_left(evidence: Evidence, proxy: ProxySummary) -> bool:
+    """Whether a sidecar is about to be removed or restarted after an orderly stop, or to reach another replica."""
+    insight = evidence.topology.sources[ResourceKey(proxy.type, proxy.mesh, proxy.name)][1]
+    if (proxy.role, proxy.status) != ("sidecar", "offline") or insight is None:
+        return False
+    if any(each.silent for each in insight.spec.subscriptions[-1:]):
+        return False
+    age_s = evidence.traffic.now - _since_s(proxy)
+    return abs(age_s) < (STOPPED_S if said_goodbye(insight) else MOVE_S)
+
+
+def _since_s(proxy: ProxySummary) -> float:
+    """When a proxy connected or disconnected; 0 if that is not known."""
+    with contextlib.suppress(ValueError):  # the insights of other zones are not validated
+        return datetime.fromisoformat(proxy.since).timestamp()
+    return 0.0
 
 
 def _of_mesh(evidence: Evidence, problem: Diagnostic) -> Finding:
@@ -253,7 +293,8 @@ def _is_effect(effect: Diagnostic, cause: Diagnostic) -> bool:
             "calls-failing",
         )
     if cause.code == "proxy-offline":
-        return effect.code in _UNREACHED[:2] and set(effect.instances) <= set(cause.instances)
+        is_frozen = effect.code == "slow-application" and bool(effect.instances)
+        return (is_frozen or effect.code in _UNREACHED[:2]) and set(effect.instances) <= set(cause.instances)
     if cause.code == "slow-application" and cause.severity == "warning":
         return False  # the limit is what makes calls fail
     is_same_zone = effect.zone == cause.zone or _EFFECTS.get(cause.code) is _TLS
@@ -283,10 +324,7 @@ def silence(evidence: Evidence) -> Iterator[Diagnostic]:
         if proxy.zone in traffic.unknown_zones:
             continue
         if traffic.is_silent(key):
-            is_new = (
-                key not in traffic.reporting and traffic.now - resource.created_ms / 1000 < FIRST_REPORT_S
-            )
-            why = "" if is_new else "that do not report their traffic"
+            why = "" if _is_new(evidence, key) else "that do not report their traffic"
         elif not traffic.reporting[key].detailed:
             why = "that only send load reports, which lack most failures"
         else:
@@ -297,5 +335,15 @@ def silence(evidence: Evidence) -> Iterator[Diagnostic]:
     for (mesh, zone, why), names in sorted(unseen.items()):
         message, detail = f"has proxies {why}: {format_names(names)}", "; ".join(traffic.warnings[:3])
         yield diagnostic(
-            "traffic-unknown", ("Mesh", mesh, mesh, zone), message, detail, "", tuple(sorted(names)[:10])
+            "traffic-unknown", ("Mesh", mesh, mesh, zone), message, detail, "", tuple(sorted(names))
         )
+
+
+def _is_new(evidence: Evidence, key: ResourceKey) -> bool:
+    """Whether a proxy was created, or started again after a goodbye, a moment ago, and has not reported since."""
+    resource, insight = evidence.topology.sources[key]
+    started_s, known = resource.created_ms / 1000, evidence.traffic.reporting.get(key)
+    before = insight.spec.subscriptions[-2:-1] if insight is not None else ()
+    if any(each.state in ("draining", "goodbye") for each in before):
+        started_s = _since_s(evidence.topology.proxies[key])
+    return evidence.traffic.now - started_s < FIRST_REPORT_S and (known is None or known.heard_at < started_s)

@@ -185,7 +185,8 @@ class _Join:
                 self._alike[statuses] = [each for each in self._causes if each[0][1:3] == statuses]
             causes = self._alike[statuses]
         elif failure.reason in _CLOSED:
-            causes = [each for each in self._causes if not each[0].status]
+            begun = failure.status if failure.status < 500 and not failure.grpc_status else 0  # a response
+            causes = [each for each in self._causes if each[0].status in (0, begun)]
         else:
             return []
         if failure.instance and not failure.via:

@@ -14,7 +14,7 @@ from raftmesh.cli.tables import age
 from raftmesh.client.client import Client
 
 Json = Mapping[str, Any]
-CALLS_SHOWN_MAX, PASSING_CALLS_SHOWN_MAX = 5, 20
+CALLS_SHOWN_MAX, PASSING_CALLS_SHOWN_MAX, INSTANCES_SHOWN_MAX = 5, 20, 10
 _TOO_OLD = Diagnostic(
     "unknown", "traffic-unknown", "Replica", "", "", "", "is too old to diagnose calls", "", "upgrade it"
 )
@@ -60,7 +60,8 @@ def rows_of(diagnosis: Diagnosis) -> list[CheckResult]:
 def _lines(problem: Diagnostic, now: str) -> Iterator[str]:
     yield f"{headline(problem)}."
     if unnamed := [name for name in problem.instances if name not in headline(problem)]:
-        yield f"Instances: {', '.join(unnamed)}."
+        more = f" and {len(unnamed) - INSTANCES_SHOWN_MAX} more" if len(unnamed) > INSTANCES_SHOWN_MAX else ""
+        yield f"Instances: {', '.join(unnamed[:INSTANCES_SHOWN_MAX])}{more}."
     if calls := problem.calls:
         more = f"; and {len(calls) - CALLS_SHOWN_MAX} more" if len(calls) > CALLS_SHOWN_MAX else ""
         yield f"Calls: {'; '.join(map(_call, calls[:CALLS_SHOWN_MAX]))}{more}."

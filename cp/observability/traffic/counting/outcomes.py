@@ -164,6 +164,8 @@ def _of_proxy(logged: Logged) -> Reason | None:
     if details == "via_upstream":  # flags may be left from earlier attempts
         return None
     reason = next((reason for flag, reason in _BY_FLAG if flag in logged.flags), None)
+    if reason == Reason.PROTOCOL_ERROR and 0 < logged.status < 500 and logged.grpc is None:
+        return Reason.CONNECTION_CLOSED  # in the middle of a response
     if reason in (Reason.CONNECTION_FAILED, Reason.CONNECTION_CLOSED):
         return next((precise for text, precise in _AS_CLIENT if text in details), reason)
     return reason

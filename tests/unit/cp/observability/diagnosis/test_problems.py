@@ -2,21 +2,35 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from chaos.stored_resources import view_of
-from cp.observability.diagnosis.changes import Noted
+from cp.observability.diagnosis.changes import Noted, causes_among, changes_in
 from cp.observability.diagnosis.evidence import Evidence
 from cp.observability.diagnosis.problems import diagnose
 from cp.observability.traffic.edges import INBOUND, TAGGED, Edge, Reporting, Source, Target, Values
 from cp.observability.traffic.failures import DESTINATION, Failure, Reason
 from cp.observability.traffic.summary import Summary
+from cp.runtime.view.history import Entry
+from mesh.documents.codec import rfc3339
 from mesh.health.diagnosis import diagnose_topology
 from mesh.health.diagnostic import CODES, Change, Diagnostic
 from mesh.health.topology import topology_of
-from tests.support.mesh.health.documents import MESH, NOON, Json, insight, proxy
+from mesh.resource import LEAVING
+from tests.support.mesh.health.documents import (
+    MESH,
+    NOON,
+    REJECTED,
+    Json,
+    insight,
+    mesh_service,
+    proxy,
+    timeout,
+)
 from tests.support.paths import ROOT
 
 NOW, BEGAN = 2e9, 2e9 - 100
@@ -40,8 +54,12 @@ def problems(
     *documents: Json,
     silent: str = "",
     changes: tuple[tuple[float, str, str], ...] = (),
+    rejected_at: float = 0,
 ) -> list[Diagnostic]:
-    """Those of a mesh with a connected instance of each service. changes: the time, kind and name of each update."""
+    """Those of a mesh with a connected instance of each service. changes: the time, kind and name of each update.
+
+    silent: the beginning of the names of the proxies that do not report. rejected_at: when a-1 began to reject.
+    """
     running = [
         each for name in SERVICES for each in (proxy(f"{name}-1", **{name: "Ready"}), insight(f"{name}-1"))
     ]
@@ -49,7 +67,9 @@ def problems(
     view = view_of(list(stored.values()), "east")
     topology = topology_of(view, "east")
     reporting = {
-        tuple(key): Reporting(NOW, NOW + 15, interval_s=5) for key in topology.proxies if key.name != silent
+        tuple(key): Reporting(NOW, NOW + 15, interval_s=5)
+        for key in topology.proxies
+        if not (silent and key.name.startswith(silent))
     }
     noted = [
         Noted(
@@ -59,6 +79,9 @@ def problems(
         )
         for time_s, kind, name in changes
     ]
+    if rejected_at:
+        began = Change(1, NOON, "updated", "Dataplane", "default", "a-1", "", False)
+        noted = sorted([*noted, Noted(began, rejected_at, (), "rejects")], key=lambda each: each.time_s)
     evidence = Evidence(
         view, topology, "east", Summary(0, NOW, edges=edges, reporting=reporting), 30, {}, noted
     )
@@ -193,3 +216,86 @@ def test_a_cause_with_thousands_of_callers_is_one_problem() -> None:
     }
     found = problems(edges, changes=((BEGAN, "Dataplane", "a-1"),))
     assert brief(found) == ["error rate-limited c"]
+
+
+def test_all_silent_proxies_are_listed() -> None:
+    names = [f"b-{number}" for number in range(1, 13)]
+    more = [each for name in names for each in (proxy(name, b="Ready"), insight(name))]
+    (problem,) = problems({}, *more, silent="b-")
+    assert set(problem.instances) == set(names)
+
+
+@pytest.mark.parametrize(("rejected_at", "name"), [(BEGAN + 1, "a-1"), (0, None)])
+def test_a_rejection_is_not_put_down_to_a_later_change(rejected_at: float, name: str | None) -> None:
+    changes = (BEGAN, "Dataplane", "a-1"), (BEGAN + 20, "MeshTimeout", "later")
+    documents = insight("a-1", status=REJECTED), timeout("later", "1s")
+    (problem,) = problems({}, *documents, changes=changes, rejected_at=rejected_at)
+    assert (problem.code, problem.change and problem.change.name) == ("configuration-rejected", name)
+
+
+def ago(seconds: float) -> str:
+    return rfc3339(int((NOW - seconds) * 1000))
+
+
+@pytest.mark.parametrize("others", [(), (proxy("b-2", b="Ready"), insight("b-2"))])
+def test_an_orderly_stop_is_a_problem_only_if_calls_fail_or_it_lasts(others: tuple[Json, ...]) -> None:
+    stopped = insight("b-1", disconnectTime=ago(5), state="goodbye")
+    assert problems({}, stopped, *others) == []
+    refused = call("ab", Failure(Reason.CONNECTION_REFUSED, instance="b-1"))
+    assert [each.severity for each in problems(refused, stopped, *others)] == ["error"]
+    assert problems({}, insight("b-1", disconnectTime=ago(40), state="goodbye"), *others)
+    assert problems({}, insight("b-1", disconnectTime=ago(5)), *others)
+    assert not problems({}, insight("b-1", disconnectTime=ago(1)), *others)  # it moves to another replica
+
+
+@pytest.mark.parametrize(("age_s", "expected"), [(3, []), (40, ["unknown traffic-unknown default"])])
+def test_a_restarted_proxy_has_time_for_its_first_report(age_s: float, expected: list[str]) -> None:
+    restarted = insight("b-1", disconnectTime=ago(50), state="goodbye")
+    restarted["subscriptions"].append({"id": "2", "connectTime": ago(age_s)})
+    assert brief(problems({}, restarted, silent="b-1")) == expected
+
+
+def test_a_retired_service_is_no_problem_unless_it_is_wanted() -> None:
+    retired, caller = mesh_service("x") | {"labels": {LEAVING: "1"}}, proxy("a-1", a="Ready")
+    assert problems({}, retired) == []
+    assert brief(problems({}, mesh_service("x"))) == ["warning no-proxies x"]
+    caller["networking"]["outbound"] = [
+        {"port": 1, "backendRef": {"kind": "MeshService", "name": "x", "port": 80}}
+    ]
+    assert brief(problems({}, retired, caller)) == ["warning no-proxies x"]
+
+
+def test_timeouts_at_a_frozen_instance_name_it() -> None:
+    edges, other = (
+        call("ab", Failure(Reason.TIMEOUT, instance="b-1"), 5),
+        (proxy("b-2", b="Ready"), insight("b-2")),
+    )
+    assert [(each.code, each.instances) for each in problems(edges, *other)] == [
+        ("slow-application", ("b-1",))
+    ]
+    assert brief(problems(edges, *other, insight("b-1", disconnectTime=ago(20)))) == [
+        "error proxy-offline b-1"
+    ]
+
+
+@pytest.mark.parametrize(("run_id", "actions"), [("same", []), ("other", ["joined", "left"])])
+def test_a_reconnection_is_no_change_and_no_new_rejection(run_id: str, actions: list[str]) -> None:
+    first = {"id": "1", "connectTime": NOON, "runId": "same"}
+    second = {"id": "2", "connectTime": NOON, "runId": run_id}
+    ended = first | {"status": REJECTED, "disconnectTime": NOON}
+    states = (
+        [first],
+        [first | {"status": REJECTED}],
+        [ended],
+        [ended, second],
+        [ended, second | {"status": REJECTED}],
+    )
+    views = [
+        view_of([MESH, proxy("a-1", a="Ready"), insight("a-1") | {"subscriptions": each}], "east")
+        for each in states
+    ]
+    event = SimpleNamespace(key=("DataplaneInsight", "default", "a-1"), actor="")
+    commit: Any = SimpleNamespace(index=1, events=[event])
+    noted = [each for old, new in pairwise(views) for each in changes_in(old, Entry(commit, new, 0, 0))]
+    assert [each.mark for each in noted].count("rejects") == 1
+    assert [each.change.action for each in causes_among(noted)] == actions

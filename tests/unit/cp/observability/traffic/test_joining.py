@@ -178,3 +178,12 @@ def test_the_reason_follows_from_flags_and_details(flags: str, details: str, rea
 def test_a_client_that_leaves_before_the_handshake_is_no_failure() -> None:
     logged = Logged.parse("0", "-", "-", "0", "TLS_error:|33554536:system library:Connection reset by peer")
     assert of_handshake(logged, logged.details) is None
+
+
+def test_a_response_that_breaks_off_is_put_down_to_the_application() -> None:
+    zone = Zone()
+    details = "upstream_reset_after_response_started{protocol_error}"
+    broken = received(port(zone, "api"), 15, peer=WEB, status=200, flags="UPE", details=details)
+    details = "upstream_reset_after_response_started{remote_reset}"
+    zone.count(web=sent(API, 15, status=200, flags="UR", details=details), api=broken)
+    assert reasons(calls(zone)["web api"]) == {"application-closed": 15}
