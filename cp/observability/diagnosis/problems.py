@@ -36,6 +36,8 @@ CANCELLED_SHARE = 0.25
 SLOW_MS, SLOW_FACTOR, SLOW_QUANTILES = 500.0, 5.0, {0.1: 5, 0.75: 40}
 # A service's failures are put down to those of its own calls, if these are at least this share of them.
 EXPLAINED_SHARE = 0.5
+# Failures that retries hide have no known beginning. A change is named for them only while it is this recent.
+UNTIMED_S = 900.0
 CALLS_MAX, INSTANCES_MAX, DETAILS_MAX, FAILURES_PER_EDGE_MAX = 20, 10, 3, 20
 # Of the findings that are merged into one, this many different ones say which changes are suspected.
 SUSPECTS_MAX = 50
@@ -106,7 +108,7 @@ def _of_edge(
             finding.calls[call] = rates
             finding.since, finding.by = values.errors_since, values.errors_by or values.last_error
             # Calls that never succeeded say nothing about when their cause began.
-            finding.is_configured |= values.first_seen >= values.errors_since
+            finding.is_configured |= values.first_seen >= values.errors_since > 0
             if failure.reason == Reason.CALLER_WITHOUT_MTLS and values.last_error <= values.errors_by:
                 finding.problem = replace(
                     finding.problem, severity="warning"
@@ -314,7 +316,7 @@ def _is_settling(evidence: Evidence, finding: Finding) -> bool:
 
 
 def _began_with(evidence: Evidence, finding: Finding) -> Noted | None:
-    """The last suspected change before the failures. If they have no time, or a setting causes them, of any age."""
+    """The last suspected change before the failures. If a setting causes them, it may be of any age."""
     if finding.suspects is nothing:
         return None
     earliest = (
@@ -322,6 +324,8 @@ def _began_with(evidence: Evidence, finding: Finding) -> Noted | None:
         if finding.is_configured or not finding.since
         else finding.since - evidence.lag_s - finding.delay_s
     )
+    if finding.is_counted and not (finding.is_configured or finding.since):
+        earliest = evidence.traffic.now - UNTIMED_S
     latest = finding.by + evidence.lag_s if finding.by and not finding.is_counted else finding.by or math.inf
     later = None
     for noted in filter(finding.suspects, evidence.newest_changes(earliest)):

@@ -299,3 +299,10 @@ def test_a_reconnection_is_no_change_and_no_new_rejection(run_id: str, actions: 
     noted = [each for old, new in pairwise(views) for each in changes_in(old, Entry(commit, new, 0, 0))]
     assert [each.mark for each in noted].count("rejects") == 1
     assert [each.change.action for each in causes_among(noted)] == actions
+
+
+@pytest.mark.parametrize(("age_s", "is_named"), [(60, True), (86_400, False)])
+def test_retried_failures_are_not_put_down_to_an_old_change(age_s: float, *, is_named: bool) -> None:
+    edges = call("bc", REFUSED, 0, 5, errors_since=0, errors_by=0)
+    (problem,) = problems(edges, changes=((NOW - age_s, "Dataplane", "c-1"),))
+    assert (problem.change is not None) == is_named
