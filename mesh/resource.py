@@ -28,6 +28,7 @@ POLICY_ROLE = "kuma.io/policy-role"
 EFFECT = "kuma.io/effect"
 WORKLOAD = "kuma.io/workload"
 MANAGED_BY = "kuma.io/managed-by"
+CANARY = "raftmesh.io/canary"  # on what a canary creates
 LEAVING = "kuma.io/deletion-grace-period-started-at"
 """Since when (Unix seconds) a generated resource has had no proxies. For users: replicas' clocks may differ by days,
 so each new leader waits for the whole grace period, by a monotonic clock."""

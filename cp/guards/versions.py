@@ -21,13 +21,13 @@ from mesh.kinds.services.meshservice import MeshService, Selector
 from mesh.limits import SERVICE_NAME_CHARS_MAX
 from mesh.proxies.selection import dataplanes_of
 from mesh.records.guards import Content
-from mesh.resource import DISPLAY_NAME, ORIGIN, SERVICE_TAG, Resource, ResourceKey
+from mesh.resource import CANARY, DISPLAY_NAME, ORIGIN, SERVICE_TAG, Resource, ResourceKey
 from mesh.view import View
 from xds.envoy.resources.backends import service_exists, service_protocol
 from xds.model.inputs.facts import is_http
 
 TITLE = "Could not start a canary"
-LABEL = "raftmesh.io/canary"
+LABEL = CANARY
 """On what a canary creates: the name of its service."""
 Ref = dict[str, Any]
 Role = Literal["whole", "old", "new", ""]

@@ -23,7 +23,7 @@ from mesh.health.diagnostic import Diagnostic, diagnostic
 from mesh.health.proxies import ProxySummary
 from mesh.proxies.serving import said_goodbye
 from mesh.registry import POLICY_KINDS
-from mesh.resource import LEAVING, ResourceKey
+from mesh.resource import CANARY, LEAVING, ResourceKey
 
 # A new proxy has no users yet, and gets this long for its first report.
 FIRST_REPORT_S = 30.0
@@ -91,7 +91,7 @@ def findings(evidence: Evidence, problems: Iterable[Diagnostic]) -> Iterator[Fin
             yield _without_endpoints(evidence, problem)
         elif problem.code in ("traffic-denied", "zone-not-trusted"):
             yield _of_mesh(evidence, problem)
-        elif problem.code == "proxy-offline" and proxy is not None and _has_just_left(evidence, proxy):
+        elif problem.code in _DOWN and proxy is not None and _has_just_left(evidence, proxy):
             yield Finding(replace(problem, severity="error"), suspects, is_configured=True)  # if calls fail
         else:
             yield Finding(problem, suspects, is_configured=True, is_counted=False)
@@ -100,13 +100,13 @@ def findings(evidence: Evidence, problems: Iterable[Diagnostic]) -> Iterator[Fin
 
 
 def _is_retired(evidence: Evidence, problem: Diagnostic) -> bool:
-    """Whether a generated MeshService only waits for its deletion, and no proxy has an outbound to it."""
+    """Whether a MeshService only waits for its deletion or is left from a canary, and no outbound names it."""
     proxies = evidence.topology.proxies.values()
     wanted = evidence.once("wanted", lambda: {(each.mesh, name) for each in proxies for name in each.calls})
     services = (each for each in evidence.services(problem.mesh, problem.name) if each.zone == problem.zone)
     resources = (evidence.view.get(each.type, each.mesh, each.resource) for each in services if each.type)
     return (problem.mesh, problem.name) not in wanted and any(
-        each is not None and LEAVING in each.labels for each in resources
+        each is not None and (LEAVING in each.labels or CANARY in each.labels) for each in resources
     )
 
 
@@ -165,8 +165,10 @@ def _without_endpoints(evidence: Evidence, problem: Diagnostic) -> Finding:
 def _has_just_left(evidence: Evidence, proxy: ProxySummary) -> bool:
     """Whether a sidecar is about to be removed or restarted after an orderly stop, or to reach another replica."""
     insight = evidence.topology.sources[ResourceKey(proxy.type, proxy.mesh, proxy.name)][1]
-    if (proxy.role, proxy.status) != ("sidecar", "offline") or insight is None:
+    if proxy.role != "sidecar" or insight is None:
         return False
+    if proxy.status != "offline":
+        return said_goodbye(insight)  # it drains
     if any(each.silent for each in insight.spec.subscriptions[-1:]):
         return False
     age_s = evidence.traffic.now - _since_s(proxy)

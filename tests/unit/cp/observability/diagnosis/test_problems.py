@@ -20,7 +20,7 @@ from mesh.documents.codec import rfc3339
 from mesh.health.diagnosis import diagnose_topology
 from mesh.health.diagnostic import CODES, Change, Diagnostic
 from mesh.health.topology import topology_of
-from mesh.resource import LEAVING
+from mesh.resource import CANARY, LEAVING
 from tests.support.mesh.health.documents import (
     MESH,
     NOON,
@@ -241,6 +241,7 @@ def ago(seconds: float) -> str:
 def test_an_orderly_stop_is_a_problem_only_if_calls_fail_or_it_lasts(others: tuple[Json, ...]) -> None:
     stopped = insight("b-1", disconnectTime=ago(5), state="goodbye")
     assert problems({}, stopped, *others) == []
+    assert problems({}, proxy("b-1", b="NotReady"), insight("b-1", state="goodbye"), *others) == []
     refused = call("ab", Failure(Reason.CONNECTION_REFUSED, instance="b-1"))
     assert [each.severity for each in problems(refused, stopped, *others)] == ["error"]
     assert problems({}, insight("b-1", disconnectTime=ago(40), state="goodbye"), *others)
@@ -257,7 +258,7 @@ def test_a_restarted_proxy_has_time_for_its_first_report(age_s: float, expected:
 
 def test_a_retired_service_is_no_problem_unless_it_is_wanted() -> None:
     retired, caller = mesh_service("x") | {"labels": {LEAVING: "1"}}, proxy("a-1", a="Ready")
-    assert problems({}, retired) == []
+    assert problems({}, retired) == problems({}, retired | {"labels": {CANARY: "x"}}) == []
     assert brief(problems({}, mesh_service("x"))) == ["warning no-proxies x"]
     caller["networking"]["outbound"] = [
         {"port": 1, "backendRef": {"kind": "MeshService", "name": "x", "port": 80}}
