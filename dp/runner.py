@@ -25,6 +25,7 @@ from dp.envoy import log_file
 from dp.envoy.admin import Admin, admin_address, parse_bootstrap
 from dp.envoy.draining import GOODBYE_S, Goodbye, drain, drain_inbounds, no_goodbye
 from dp.envoy.launcher import Launcher, Process
+from dp.envoy.process import forbid_core_dump
 from dp.envoy.refusal import watch_refusals
 from dp.errors import BootstrapRefused, Busy, EnvoyFailed
 from dp.http.server import serve_http, tcp_socket
@@ -198,6 +199,7 @@ async def supervise(
         try:
             await race(exited, stopping)
             if not exited.done():
+                forbid_core_dump(envoy.pid)
                 await drain(admin, exited, stopping.result(), goodbye)
                 return
             pause_s = policy.exited(time.monotonic())

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
 import re
+import resource
 import signal
 import subprocess
 import sys
@@ -95,6 +97,12 @@ def dying_with_parent() -> Callable[[], None]:
     pr_set_pdeathsig = 1
     prctl = ctypes.CDLL(None).prctl
     return lambda: prctl(pr_set_pdeathsig, signal.SIGTERM)
+
+
+def forbid_core_dump(pid: int) -> None:
+    """Call this before Envoy is stopped. Envoy 1.40 can crash as it exits, and a dump would hold its private keys."""
+    with contextlib.suppress(OSError):
+        resource.prlimit(pid, resource.RLIMIT_CORE, (0, 0))
 
 
 class Envoy:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import resource
 from pathlib import Path
 
 import pytest
@@ -66,6 +67,30 @@ async def test_an_envoy_starts_serves_and_drains(tmp_path: Path) -> None:
         stopping.set_result(5.0)
         await running
     assert not await admin.is_live()
+
+
+@pytest.mark.envoy
+async def test_an_envoy_that_is_stopped_can_write_no_core_dump(tmp_path: Path) -> None:
+    config = write_bootstrap(tmp_path, bootstrap(tmp_path))
+    admin = Admin(admin_address(bootstrap(tmp_path)))
+    stopping: asyncio.Future[float] = asyncio.get_running_loop().create_future()
+    envoy = await Envoy.start(command_line(find_envoy(""), config, OPTIONS))
+    limits = [resource.prlimit(envoy.pid, resource.RLIMIT_CORE)]
+
+    async def start() -> Envoy:
+        return envoy
+
+    async def goodbye(timeout_s: float) -> bool:
+        limits.append(resource.prlimit(envoy.pid, resource.RLIMIT_CORE))
+        return False
+
+    running = asyncio.create_task(supervise(start, admin, stopping, goodbye=goodbye))
+    async with asyncio.timeout(60):
+        while not await admin.is_live():
+            await asyncio.sleep(0)
+        stopping.set_result(1.0)
+        await running
+    assert limits == [resource.getrlimit(resource.RLIMIT_CORE), (0, 0)]
 
 
 @pytest.mark.envoy
