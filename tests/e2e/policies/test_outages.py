@@ -272,7 +272,7 @@ async def check_doctor(catalogue: Catalogue, cli: Cli) -> list[Any]:
 
 
 async def check_page(catalogue: Catalogue) -> None:
-    """The overview of the mesh `default` in west shows its problems, and no others."""
+    """The overview in west shows the problems of all its meshes, and no others."""
     async with chromium.chromium() as browser:
         page = await browser.new_page()
         await page.goto(f"{catalogue.stage.zones[WEST].api}/gui#/?mesh=default")
@@ -281,7 +281,7 @@ async def check_page(catalogue: Catalogue) -> None:
             wanted = {
                 (each["code"], each.get("service", ""))
                 for zone, each in await catalogue.problems()
-                if zone == WEST and each["mesh"] in ("default", "")
+                if zone == WEST
             }
             rows = page.locator("ul.problems > li[data-code]")
             shown = await rows.evaluate_all(

@@ -159,7 +159,11 @@ async def a_subset_without_instances(world: World) -> None:
     assert status == 0 and "would find no endpoint" in written and "the values of version are v2" in written
     await world.statuses_become(service=503, tag=503)
     assert "Unresolved (v1)" in (await world.cli("get", "policies"))[1]
-    assert "which has no instances" in (await world.cli("doctor"))[1]
+
+    async def is_diagnosed() -> bool:
+        return "has no instance with version=v1" in (await world.cli("doctor"))[1]
+
+    await until("doctor names the subset", is_diagnosed, STEP_S)
     assert await world.request("DELETE", "/meshes/default/meshhttproutes/split") == (200, {})
     await world.statuses_become(service=200, tag=200)
 

@@ -165,11 +165,11 @@ async def test_health_and_traffic_share_a_connection_and_leave_a_failed_replica(
 
     async def both_are_at(replicas: list[Replica]) -> bool:
         counts[:] = [await active(admin, each) for each in replicas]
-        # The health stream counts as a success, too.
-        return sum(each[1] for each in counts) == 1 and any(each[1] and each[2] > 1 for each in counts)
+        # The streams of health and of tap stay open, and count as successes, too.
+        return sum(each[1] for each in counts) == 2 and any(each[1] == 2 and each[2] > 2 for each in counts)
 
     await until("health and traffic are reported", partial(both_are_at, cluster.replicas))
-    assert sorted(each[:2] for each in counts) == [(0, 0), (0, 0), (1, 1)]
+    assert sorted(each[:2] for each in counts) == [(0, 0), (0, 0), (1, 2)]
     failed = cluster.replicas[counts.index(max(counts))]
     others = [each for each in cluster.replicas if each is not failed]
 
