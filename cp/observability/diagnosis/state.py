@@ -94,18 +94,30 @@ def findings(evidence: Evidence, problems: Iterable[Diagnostic]) -> Iterator[Fin
         elif problem.code in _DOWN and proxy is not None and _has_just_left(evidence, proxy):
             yield Finding(replace(problem, severity="error"), suspects, is_configured=True)  # if calls fail
         else:
-            yield Finding(problem, suspects, is_configured=True, is_counted=False)
+            is_counted = problem.code == "no-egress" and _may_be_for_other_zones(evidence, problem)
+            yield Finding(problem, suspects, is_configured=True, is_counted=is_counted)
     yield from _ingresses_down(evidence)
     yield from _not_starting(evidence, services)
 
 
-def _is_retired(evidence: Evidence, problem: Diagnostic) -> bool:
-    """Whether a MeshService only waits for its deletion or is left from a canary, and no outbound names it."""
+def _is_named_by_outbound(evidence: Evidence, mesh: str, service: str) -> bool:
     proxies = evidence.topology.proxies.values()
     wanted = evidence.once("wanted", lambda: {(each.mesh, name) for each in proxies for name in each.calls})
+    return (mesh, service) in wanted
+
+
+def _may_be_for_other_zones(evidence: Evidence, problem: Diagnostic) -> bool:
+    """Whether an external service is from Global, which sends it to all zones, and no outbound here names it."""
+    resource = evidence.view.get(problem.type, problem.mesh, problem.name)
+    is_copy = bool(evidence.zone) and resource is not None and resource.origin == "global"
+    return is_copy and not _is_named_by_outbound(evidence, problem.mesh, problem.service)
+
+
+def _is_retired(evidence: Evidence, problem: Diagnostic) -> bool:
+    """Whether a MeshService only waits for its deletion or is left from a canary, and no outbound names it."""
     services = (each for each in evidence.services(problem.mesh, problem.name) if each.zone == problem.zone)
     resources = (evidence.view.get(each.type, each.mesh, each.resource) for each in services if each.type)
-    return (problem.mesh, problem.name) not in wanted and any(
+    return not _is_named_by_outbound(evidence, problem.mesh, problem.name) and any(
         each is not None and (LEAVING in each.labels or CANARY in each.labels) for each in resources
     )
 
@@ -299,7 +311,7 @@ def _is_effect(effect: Diagnostic, cause: Diagnostic) -> bool:
         return (is_frozen or effect.code in _UNREACHED[:2]) and set(effect.instances) <= set(cause.instances)
     if cause.code == "slow-application" and cause.severity == "warning":
         return False  # the limit is what makes calls fail
-    is_same_zone = effect.zone == cause.zone or _EFFECTS.get(cause.code) is _TLS
+    is_same_zone = cause.zone in (effect.zone, "") or _EFFECTS.get(cause.code) is _TLS
     return is_same_zone and effect.code in _EFFECTS.get(cause.code, ())
 
 

@@ -17,7 +17,7 @@ from cp.observability.traffic.failures import DESTINATION, Failure, Reason
 from cp.observability.traffic.summary import Summary
 from cp.runtime.view.history import Entry
 from mesh.documents.codec import rfc3339
-from mesh.health.diagnosis import diagnose_topology
+from mesh.health.diagnosis import diagnose_topology, unreachable_external_services
 from mesh.health.diagnostic import CODES, Change, Diagnostic
 from mesh.health.topology import topology_of
 from mesh.resource import CANARY, LEAVING
@@ -85,7 +85,7 @@ def problems(
     evidence = Evidence(
         view, topology, "east", Summary(0, NOW, edges=edges, reporting=reporting), 30, {}, noted
     )
-    return diagnose(evidence, diagnose_topology(topology, NOW))
+    return diagnose(evidence, [*diagnose_topology(topology, NOW), *unreachable_external_services(view)])
 
 
 def brief(found: list[Diagnostic]) -> list[str]:
@@ -307,3 +307,24 @@ def test_retried_failures_are_not_put_down_to_an_old_change(age_s: float, *, is_
     edges = call("bc", REFUSED, 0, 5, errors_since=0, errors_by=0)
     (problem,) = problems(edges, changes=((NOW - age_s, "Dataplane", "c-1"),))
     assert (problem.change is not None) == is_named
+
+
+@pytest.mark.parametrize(
+    ("origin", "callers", "expected"),
+    [("zone", "", ["error no-egress x"]), ("global", "", []), ("global", "a", ["error no-egress x"])],
+)
+def test_an_external_service_from_global_needs_an_egress_only_where_it_is_called(
+    origin: str, callers: str, expected: list[str]
+) -> None:
+    spec = {
+        "match": {"type": "HostnameGenerator", "port": 80},
+        "endpoints": [{"address": "192.0.2.1", "port": 80}],
+    }
+    external = {"type": "MeshExternalService", "mesh": "default", "name": "x", "spec": spec}
+    mtls = {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}
+    (failing,) = call("ax", Failure(Reason.UNKNOWN)).values()
+    edges = {
+        (Source("default", name), Target("MeshExternalService", "default", "x")): failing for name in callers
+    }
+    found = problems(edges, MESH | {"mtls": mtls}, external | {"labels": {"kuma.io/origin": origin}})
+    assert brief(found) == expected
