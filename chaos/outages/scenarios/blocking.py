@@ -166,7 +166,8 @@ async def blocking_resource(rig: Rig) -> str:
     )
     await asyncio.gather(rig.traffic(web, "web", web), rig.traffic(tenant, "shop", tenant))
     began = time.monotonic()
-    await cluster.put(poison := _timeout("loop"))
+    poison = _timeout("loop")
+    await cluster.call("PUT", f"{path_of(poison)}?check=0s", poison)  # the response would wait for the stall
     await _takes_change(rig, cluster, web, "/first")
     changed_s = time.monotonic() - began
     await _is_named(rig, cluster, poison)

@@ -18,12 +18,14 @@ MESH = {"type": "Mesh", "name": "m", "skipCreatingInitialPolicies": ["*"]}
 
 
 @contextlib.asynccontextmanager
-async def losing_responses(api: Api) -> AsyncIterator[str]:
-    """The address of a relay that passes writes on to the API, and closes the connection when the response comes."""
+async def losing_responses(api: Api, start: bytes = b"") -> AsyncIterator[str]:
+    """The address of a relay that passes requests on to the API, and closes the connection when the response comes.
+    It responds with 404 to those that do not begin with `start`."""
 
     async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer):
-            if (head := await reader.readuntil(b"\r\n\r\n")).startswith(b"GET /login/local"):
+            head = await reader.readuntil(b"\r\n\r\n")
+            if head.startswith(b"GET /login/local") or not head.startswith(start):
                 writer.write(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n")
                 return
             size = head.lower().partition(b"content-length: ")[2].partition(b"\r")[0]
@@ -50,7 +52,7 @@ async def test_a_transaction_is_sent_again_with_a_warning_and_applied_once(
 
 async def test_a_deletion_that_was_applied_is_not_reported_as_not_found(open_api: Api, cli: Cli) -> None:
     await open_api.mesh("m")
-    async with losing_responses(open_api) as lossy:
+    async with losing_responses(open_api, b"DELETE ") as lossy:
         ran = await cli("delete", "mesh", "m", "--cp-address", lossy, api=open_api)
     assert (await open_api.get("/meshes/m")).status == 404
     assert ran.status == 1 and "Error: the write may or may not have been applied" in ran.err

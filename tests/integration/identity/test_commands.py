@@ -22,6 +22,7 @@ from tests.support.identity.harness import apply, carry_out, command
 from tests.support.policies.harness import World
 
 Output = pytest.CaptureFixture[str]
+SERVICES = {"meshServices": {"mode": "Everywhere"}}
 
 
 def as_file(world: World, document: Document) -> str:
@@ -39,7 +40,7 @@ async def test_plans_write_nothing(world: World, capsys: Output) -> None:
         "spiffe://default/web -> spiffe://default.default.mesh.local/workload/web" in capsys.readouterr().out
     )
     await asyncio.to_thread(
-        main, ["plan", as_file(world, mesh()), "--no-config", f"--cp-address={world.api}"]
+        main, ["plan", as_file(world, mesh(**SERVICES)), "--no-config", f"--cp-address={world.api}"]
     )
     assert "2 proxies would have no identity:\n    default/api: plain text" in capsys.readouterr().out
     assert not world.worker.live.view.list("MeshIdentity") and backend(world) == "ca-1"
@@ -58,12 +59,12 @@ async def test_a_paused_transition_is_shown_and_checked_again(world: World, caps
 
 async def test_a_step_that_somebody_undid_is_repeated(world: World) -> None:
     await carry_out(world.api, "rotate-ca", "--until=issue", *as_flags(root(), world.directory))
-    await apply(world, mesh(**MTLS))
+    await apply(world, mesh(**MTLS, **SERVICES))
     await carry_out(world.api, "rotate-ca", "--until=issue")
     assert backend(world) == "ca-2"
     await carry_out(world.api, "rotate-ca")
     with pytest.raises(AssertionError, match="Changing CA"):
-        await apply(world, mesh(**MTLS))
+        await apply(world, mesh(**MTLS, **SERVICES))
 
 
 async def test_to_another_trust_domain(world: World, capsys: Output) -> None:

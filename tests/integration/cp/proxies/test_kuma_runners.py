@@ -26,12 +26,14 @@ from cp.auth import tokens
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.paths import FIXTURES
 from xds import proto
+from xds.model.inputs.client import SCOPED_STATS_FEATURE, STATS_FEATURE
 from xds.server.ads_server import DELTA_METHOD, HEALTH_METHOD, HEALTH_SERVICE, SERVICE
 from xds.types import LISTENER
 
 RECORDINGS = sorted((FIXTURES / "runners").glob("*.json"))
 PEM = tokens.new_key()
 IMPLIED = {"feature-delta-grpc", "feature-unified-resource-naming", "feature-embedded-dns"}
+COUNTING = {STATS_FEATURE, SCOPED_STATS_FEATURE}
 STORED = {
     "type": "Dataplane",
     "mesh": "default",
@@ -116,7 +118,7 @@ async def test_a_runner_of_kuma_is_served(api: Api, tmp_path: Path, path: Path) 
     ((method, first),) = recorded["first"].items()
     features = set(first["node"]["metadata"]["features"])
     is_3 = recorded["bootstrap"]["version"]["kumaDp"]["version"].startswith("3.")
-    assert set(config["node"]["metadata"]["features"]) == features | (IMPLIED if is_3 else set())
+    assert set(config["node"]["metadata"]["features"]) == features | COUNTING | (IMPLIED if is_3 else set())
     assert config["dynamicResources"]["adsConfig"]["apiType"] == (
         "DELTA_GRPC" if method == DELTA_METHOD else "GRPC"
     )
