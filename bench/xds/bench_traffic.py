@@ -22,7 +22,6 @@ from typing import Any
 import aiohttp
 import grpc
 import uvloop
-import yaml
 
 from bench.harness import Report, cpu_s, scratch_directory
 from bench.xds import traffic_reports as reports
@@ -31,6 +30,7 @@ from chaos.tagged_demo import Cluster
 from cp.observability.traffic.counting.collector import default_interval_s
 from cp.process.telemetry.problems import OUTAGE_PAUSE_S
 from dp.ports import free_ports
+from mesh.formats import yaml_loader
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Replica
 from raftmesh.demo.scenario import until
@@ -140,7 +140,7 @@ async def _read_metrics(cluster: Cluster) -> None:
     """Read the metrics once, after which the leader repeats its diagnosis for ten minutes."""
     async with aiohttp.ClientSession(raise_for_status=True) as session:
         for replica in cluster.replicas:
-            port = yaml.safe_load(replica.config_path.read_text())["diagnostics"]["serverPort"]
+            port = yaml_loader.load(replica.config_path.read_text())["diagnostics"]["serverPort"]
             async with session.get(f"http://127.0.0.1:{port}/metrics") as response:
                 await response.read()
 
