@@ -65,7 +65,7 @@ demo-script: $(VENV)/.run ## the same, unattended, then with two zones; exits wi
 # The three tiers of tests (CONTRIBUTING.md). The last line of `test` and `test-rest` prints the duration of each stage.
 TIERS := tests/e2e tests/integration tests/unit
 STAGES := check unit integration test-demo test-sim
-REST := docs test-slow judges conformance test-slow-processes test-chaos test-outages test-crossings test-wheel test-compose sim
+REST := docs test-slow judges conformance test-slow-processes test-chaos test-outages test-crossings test-wheel test-compose sim test-kubernetes
 
 # The simulation only needs CPU time, so it runs in the background from test-slow-processes on, with low priority. Its
 # printed duration is what remains after the other stages. $(call run_stages,stages)
@@ -208,6 +208,18 @@ test-diagnosis: setup ## as root, stage the catalogue of outages with the defaul
 test-crossings: setup ## as root, test all pairs of features with real Envoys: [ARGS="--only policy=MeshRetry"]
 	@$(call where_possible,$@,$(BIN)/python -m tests.crossings $(ARGS))
 
+# The programs of Kubernetes (docs/kubernetes-rig.md). If they cannot be installed, the tests are skipped.
+KUBE_TOOLS ?= $(abspath .venv-kubernetes)
+ON_KUBERNETES = export KUBE_TOOLS=$(KUBE_TOOLS); [ $$(id -u) != 0 ] || tests/support/kubernetes/cluster.sh tools /tmp;
+
+.PHONY: test-kubernetes
+test-kubernetes: setup
+	@$(ON_KUBERNETES) $(BIN)/python -m pytest tests/kubernetes -rs -m 'not long' $(ARGS)
+
+.PHONY: kubernetes
+kubernetes: setup ## as root, run all tests on a real Kubernetes cluster, also the long ones: [ARGS="-k rolling"]
+	@$(ON_KUBERNETES) $(BIN)/python -m pytest tests/kubernetes -rs $(ARGS)
+
 .PHONY: test-compose
 test-compose: setup
 	@$(call where_possible,$@,PYTHON=$(BIN)/python HOWTO=yes TOPOLOGY=mesh FAULT="$(COMPOSE_IN_TEST)" compose/test.sh)
@@ -262,4 +274,4 @@ bench-compare: setup ## print ratios to a former build: BASE=commit [NAME=peers|
 
 .PHONY: clean
 clean: ## delete everything that make created
-	rm -rf $(VENV) $(VENV)-newest $(VENV)-docs build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis run bench/results
+	rm -rf $(VENV) $(VENV)-newest $(VENV)-docs .venv-kubernetes build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis run bench/results

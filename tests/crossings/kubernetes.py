@@ -22,7 +22,8 @@ from tests.crossings.dimensions import Line
 from tests.crossings.parties import Party
 from tests.crossings.services import EAST, PORT, SECTION, ZONE, Json, Target, namespace_of
 from tests.support.kubernetes import kuma
-from tests.support.kubernetes.cluster import BUSYBOX, POLL_S, Kubernetes, Pod
+from tests.support.kubernetes.cluster import BUSYBOX, POLL_S, Kubernetes
+from tests.support.kubernetes.pods import Pod
 
 ACCOUNT = "clerk"  # the service account of all pods
 _MESH = "kuma.io/mesh"
@@ -59,7 +60,8 @@ class KubernetesZone:
     """All methods raise CommandFailed and RigFailed."""
 
     def __init__(self, name: str, line: Line, node: Machine) -> None:
-        self.name, self.line, self.cluster = name, line, Kubernetes(node)
+        self.name, self.line, self.node = name, line, node
+        self.cluster = Kubernetes(node.directory, node)
 
     async def start(self, programs: kuma.Programs, global_: Cluster) -> None:
         """Start the cluster and its control plane; in 2.14 also the ingress for all meshes."""
@@ -100,7 +102,7 @@ class KubernetesZone:
     async def ingress(self) -> Party:
         """The ZoneIngress."""
         pod = await self.cluster.pod(kuma.SYSTEM_NAMESPACE, "app=kuma-ingress")
-        return PodParty(pod.name, PodHost(pod, self.cluster.node), root=pod.root("ingress"))
+        return PodParty(pod.name, PodHost(pod, self.node), root=pod.root("ingress"))
 
     async def ingress_of(self, mesh: str) -> Party:
         """Start the ingress of one mesh, which is a Dataplane."""
@@ -141,7 +143,7 @@ class KubernetesZone:
             pod,
         )
         running = await self.cluster.pod(namespace_of(mesh), f"app={name}")
-        return PodParty(name, PodHost(running, self.cluster.node), root=running.root("kuma-sidecar"))
+        return PodParty(name, PodHost(running, self.node), root=running.root("kuma-sidecar"))
 
 
 def _object(kind: str, name: str, mesh: str, spec: Json | None, version: str = "v1") -> Json:

@@ -1,98 +1,139 @@
-"""The cluster of cluster.sh, and its pods."""
+"""The cluster of cluster.sh."""
 
 from __future__ import annotations
 
-import contextlib
 import json
 import os
+import secrets
+import ssl
 import tempfile
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
+
+import aiohttp
 
 from chaos.commands import CommandFailed, missing, run
 from chaos.outages.machines import Machine
 from chaos.trials import RigFailed, until
-
-Json = dict[str, Any]
+from tests.support.kubernetes.pods import Json, Pod, is_ready, session_in
 
 SCRIPT = str(Path(__file__).with_name("cluster.sh"))
 BUSYBOX = "rig.test/busybox:1"
-START_S, POLL_S = 300.0, 1.0
+START_S, POLL_S = 300.0, 0.5
 _OF_DEBIAN = ("containerd", "ctr", "runc", "busybox", "iptables", "openssl", "sysctl")
 
 
 def unavailable() -> str:
     """Why this machine cannot run a cluster, or ""."""
+    if os.geteuid():
+        return "a cluster needs root"
     if "KUBE_TOOLS" not in os.environ:
-        return "KUBE_TOOLS is not set"
+        return "KUBE_TOOLS is not set; see docs/kubernetes-rig.md"
+    if not Path(os.environ["KUBE_TOOLS"], "bin/kubelet").exists():
+        return f"Kubernetes is not installed in {os.environ['KUBE_TOOLS']}; see docs/kubernetes-rig.md"
     if absent := missing(_OF_DEBIAN):
         return f"these programs are missing: {', '.join(absent)}"
-    return "a cluster needs root" if os.geteuid() else ""
-
-
-@dataclass(frozen=True)
-class Pod:
-    """A ready pod. pids: by the name of each running container, one of its processes as the test sees it."""
-
-    name: str
-    address: str
-    pids: Mapping[str, int]
-
-    @property
-    def network(self) -> str:
-        """The file of its network namespace."""
-        return f"/proc/{min(self.pids.values())}/ns/net"
-
-    def root(self, container: str) -> Path:
-        """The root directory of a container."""
-        return Path(f"/proc/{self.pids[container]}/root")
+    return ""
 
 
 class Kubernetes:
-    """A cluster whose node is a machine of a rig. Pods reach the other machines, with the node's address.
+    """A cluster of one node. All methods raise CommandFailed; those that wait, RigFailed.
 
-    pod_range: the addresses of its pods. All methods raise CommandFailed; those that wait, RigFailed.
+    node: a machine of a rig; pods reach the other machines, with the node's address. Without it, the cluster has a
+    network of its own. api_only: there is no kubelet and no scheduler, so no pod ever runs.
+    address: of the node. pod_range: the addresses of the pods. namespaces: those that `namespace` has created.
     """
 
-    def __init__(self, node: Machine) -> None:
-        self.node, self.pod_range = node, f"10.244.{node.number}.0/24"
-        self._environ = {
-            "NODE_NETWORK": node.network.path(node.number),
-            "NODE_IP": node.address,
-            "PODS": self.pod_range,
-        }
+    def __init__(self, directory: Path, node: Machine | None = None, *, api_only: bool = False) -> None:
+        self.directory, self.api_only = directory, api_only
+        self.address = node.address if node else "192.0.2.1"
+        self.pod_range = f"10.244.{node.number if node else 0}.0/24"
+        self.kubeconfig = directory / "state/admin.kubeconfig"
+        self.namespaces: list[str] = []
+        self._environ = {"NODE_IP": self.address, "PODS": self.pod_range}
+        if node:
+            self._environ["NODE_NETWORK"] = node.network.path(node.number)
+
+    @property
+    def network(self) -> str:
+        """The file of the node's network namespace."""
+        return f"/proc/{(self.directory / 'state/first.pid').read_text().strip()}/ns/net"
 
     async def _script(self, verb: str, *arguments: str, **environ: str) -> str:
-        command = (SCRIPT, verb, str(self.node.directory), *arguments)
+        command = (SCRIPT, verb, str(self.directory), *arguments)
         return await run(*command, environ=self._environ | environ, timeout_s=START_S)
 
     async def start(self) -> None:
         """Start what does not run, and wait until the node takes pods."""
-        await self._script("up")
+        await self._script("up", *(["--api-only"] if self.api_only else []))
+
+    async def stop(self, component: str) -> None:
+        """Kill one component, such as "kube-apiserver" or "etcd"; `start` starts it again."""
+        await self._script("stop", component)
 
     async def aclose(self) -> None:
-        """End all processes. The logs stay in the directory of the node."""
+        """End all processes. The logs stay in `log` of the directory."""
         await self._script("down")
 
-    async def image(self, name: str, files: Mapping[str, str], entrypoint: Sequence[str] = ()) -> None:
-        """Import an image of busybox, files and their libraries. files: sources, by their path in the image."""
+    async def image(
+        self,
+        name: str,
+        files: Mapping[str, str],
+        entrypoint: Sequence[str] = (),
+        base: str = "",
+        user: str = "",
+    ) -> None:
+        """Import an image of files and their libraries, on top of busybox or the image `base`.
+
+        files: sources, by their path in the image.
+        """
         items = (f"{source}={target}" for target, source in files.items())
-        await self._script("image", name, *items, ENTRYPOINT=json.dumps(list(entrypoint)))
+        await self._script(
+            "image", name, *items, ENTRYPOINT=json.dumps(list(entrypoint)), FROM=base, RUN_AS=user
+        )
+
+    def has_image(self, name: str) -> bool:
+        """Whether `image` has imported it."""
+        return (self.directory / "state/images" / name.replace("/", "_")).exists()
+
+    async def run(self, *command: str) -> str:
+        """The output of a command on the node, with the administrator's KUBECONFIG."""
+        return await self._script("run", *command)
 
     async def kubectl(self, *arguments: str) -> str:
         """The output of kubectl, as the administrator."""
-        return await self._script("run", "kubectl", *arguments)
+        return await self.run("kubectl", *arguments)
+
+    async def helm(self, *arguments: str) -> str:
+        """The output of helm, as the administrator."""
+        return await self.run("helm", *arguments)
+
+    async def get(self, kind: str, name: str = "", namespace: str = "") -> Json:
+        """An object, or without a name a list with "items"."""
+        arguments = ("get", kind, *filter(None, [name]), f"--namespace={namespace}", "-ojson")
+        found: Json = json.loads(await self.kubectl(*arguments))
+        return found
+
+    def api(self) -> aiohttp.ClientSession:
+        """A client of the API server at `api_url`, as the administrator. It costs far less than kubectl."""
+        keys = self.directory / "state/pki"
+        context = ssl.create_default_context(cafile=keys / "ca.crt")
+        context.load_cert_chain(keys / "admin.crt", keys / "admin.key")
+        return session_in(self.network, ssl=context)
+
+    @property
+    def api_url(self) -> str:
+        return f"https://{self.address}:6443"
 
     async def apply(self, *objects: Mapping[str, Any], namespace: str = "") -> None:
         """Create or change objects, in this order. namespace: of all of them, also of those that name none."""
-        with tempfile.NamedTemporaryFile("w", dir=self.node.directory, suffix=".json") as file:
+        with tempfile.NamedTemporaryFile("w", dir=self.directory, suffix=".json") as file:
             json.dump({"apiVersion": "v1", "kind": "List", "items": objects}, file)
             file.flush()
-            await self.kubectl(
-                "apply", "--server-side", "--validate=strict", f"--namespace={namespace}", "-f", file.name
-            )
+            options = ("--server-side", "--force-conflicts", "--validate=strict", f"--namespace={namespace}")
+            await self.kubectl("apply", *options, "-f", file.name)
 
     async def apply_when_ready(self, *objects: Mapping[str, Any]) -> None:
         """The same, repeated until it succeeds: a webhook or a namespace takes a moment to become ready."""
@@ -108,33 +149,51 @@ class Kubernetes:
             return True
 
         try:
-            await until("the API server accepts the objects", is_applied, START_S / 3, POLL_S)
+            await until("the API server accepts the objects", is_applied, START_S / 3, 2 * POLL_S)
         except RigFailed as error:
             raise RigFailed(f"{error}: {last}") from None
 
+    async def namespace(self, prefix: str, labels: Mapping[str, str] | None = None) -> str:
+        """Create a namespace that takes pods, and return its name, which no other has had."""
+        name = f"{prefix}-{secrets.token_hex(2)}"
+        metadata = {"name": name, "labels": dict(labels or {})}
+        await self.apply(
+            {"apiVersion": "v1", "kind": "Namespace", "metadata": metadata},
+            {
+                "apiVersion": "v1",
+                "kind": "ServiceAccount",
+                "metadata": {"name": "default", "namespace": name},
+            },
+        )
+        self.namespaces.append(name)
+        return name
+
+    async def delete_namespaces(self) -> None:
+        """Delete those of `namespace`, without waiting until they are gone."""
+        if names := self.namespaces:
+            self.namespaces = []
+            await self.kubectl("delete", "namespaces", "--wait=false", "--ignore-not-found", *names)
+
     async def pod(self, namespace: str, selector: str) -> Pod:
         """Wait for a ready pod. selector: of labels, such as "app=web"."""
+        return (await self.pods(namespace, selector, 1))[0]
 
-        async def ready() -> Json | None:
-            listed = json.loads(await self.kubectl("get", "pods", "-n", namespace, "-l", selector, "-ojson"))
-            return next(filter(_is_ready, listed["items"]), None)
+    async def pods(
+        self, namespace: str, selector: str, count: int, within_s: float = START_S / 2
+    ) -> list[Pod]:
+        """Wait until at least `count` pods are ready, and return all that are, by name."""
+        url = f"{self.api_url}/api/v1/namespaces/{namespace}/pods?labelSelector={quote(selector)}"
+        async with self.api() as api:
 
-        found = await until(f"a pod with {selector} in {namespace} is ready", ready, START_S, POLL_S)
-        status = found["status"]
-        containers = (*status.get("initContainerStatuses", ()), *status["containerStatuses"])
-        pids = {each["name"]: _pid(each["containerID"]) for each in containers if "running" in each["state"]}
-        return Pod(found["metadata"]["name"], status["podIP"], pids)
+            async def ready() -> list[Json] | None:
+                async with api.get(url, raise_for_status=True) as response:
+                    found = list(filter(is_ready, (await response.json())["items"]))
+                return found if len(found) >= count else None
 
-
-def _is_ready(pod: Json) -> bool:
-    conditions = pod["status"].get("conditions", ())
-    return any(each["type"] == "Ready" and each["status"] == "True" for each in conditions)
-
-
-def _pid(container_id: str) -> int:
-    """The oldest process in the cgroup of a container."""
-    for pid in sorted(int(each.name) for each in Path("/proc").glob("[0-9]*")):
-        with contextlib.suppress(OSError):  # it has ended
-            if container_id.removeprefix("containerd://") in Path(f"/proc/{pid}/cgroup").read_text():
-                return pid
-    raise RigFailed(f"the container {container_id} has no process")
+            try:
+                what = f"{count} pods with {selector} in {namespace} are ready"
+                return list(map(Pod.of, await until(what, ready, within_s, POLL_S)))
+            except RigFailed as error:
+                raise RigFailed(
+                    f"{error}\n{await self.kubectl('get', 'pods,events', '-n', namespace)}"
+                ) from None

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-import platform
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Any, NamedTuple
 
 import yaml
@@ -15,15 +13,10 @@ from chaos.commands import run
 from chaos.trials import merged
 from dp.envoy.process import find_envoy
 from tests.support.kubernetes.cluster import Kubernetes
+from tests.support.kubernetes.images import iptables
 
 SYSTEM_NAMESPACE = "kuma-system"
 _PROXY_UID = 5678
-_IPTABLES = [
-    f"/usr/sbin/{family}tables{variant}{tool}"
-    for family in ("ip", "ip6")
-    for variant in ("", "-nft")
-    for tool in ("", "-save", "-restore")
-]
 _VALUES = {
     "global": {"image": {"registry": "rig.test"}},
     "controlPlane": {
@@ -46,7 +39,7 @@ async def install(cluster: Kubernetes, programs: Programs, values: Mapping[str, 
 
     Raises CommandFailed and RigFailed.
     """
-    values_file = cluster.node.directory / "values.json"
+    values_file = cluster.directory / "values.json"
     values_file.write_text(json.dumps(merged(_VALUES, values)))
     options = ("--no-config", "--version=1", "--without-kubernetes-connection", f"--values={values_file}")
     manifests, _ = await asyncio.gather(
@@ -57,14 +50,12 @@ async def install(cluster: Kubernetes, programs: Programs, values: Mapping[str, 
 
 
 async def _import_images(cluster: Kubernetes, programs: Programs) -> None:
-    users = cluster.node.directory / "passwd"
+    users = cluster.directory / "passwd"
     users.write_text(f"root:x:0:0::/:/bin/sh\nkuma-dp:x:{_PROXY_UID}:{_PROXY_UID}::/tmp:/bin/sh\n")
-    extensions = str(Path("/usr/lib", f"{platform.machine()}-linux-gnu", "xtables"))
-    redirection = {each: each for each in (*_IPTABLES, extensions)}
     images = {
         "kuma-cp": {"/usr/bin/kuma-cp": programs.kuma_cp},
         "kuma-dp": {"/usr/bin/kuma-dp": programs.kuma_dp, "/usr/bin/envoy": str(find_envoy(""))},
-        "kuma-init": {"/usr/bin/kumactl": programs.kumactl, **redirection},
+        "kuma-init": {"/usr/bin/kumactl": programs.kumactl, **iptables()},
     }
     for name, files in images.items():
         await cluster.image(f"rig.test/{name}:1", files | {"/etc/passwd": str(users)}, [next(iter(files))])
