@@ -46,6 +46,8 @@ FEATURES = (
 # The runner renews its token, and Envoy's next stream has the new one.
 RENEWAL_FEATURE = "feature-token-renewal"
 DNS_FEATURE = "feature-embedded-dns"
+# The address of the control planes is that of a load balancer, such as a Service of Kubernetes.
+BALANCED_FEATURE = "feature-load-balanced-control-plane"
 # Only if the host redirects its traffic: Kuma's control plane would take that for granted.
 REDIRECTION_FEATURE = "feature-transparent-proxy-in-dataplane-metadata"
 
@@ -140,6 +142,8 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
         request["dataplaneConfig"] = redirection_of(options)
     if options.cache_dir is not None or can_read_token(envoy_version):
         request["features"].append(RENEWAL_FEATURE)
+    if options.in_pod:
+        request["features"].append(BALANCED_FEATURE)
     if options.otel:
         request["features"].append(otel.FEATURE)
         request["otelEnv"] = otel.inventory(options.otel)
@@ -157,8 +161,8 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
         }
     if options.resource is not None:
         request["dataplaneResource"] = json.dumps(options.resource)
-    if options.ca_cert is not None:
-        request["caCert"] = options.ca_cert.decode()
+    if (ca_cert := options.current_ca()) is not None:
+        request["caCert"] = ca_cert.decode()
     if options.heap_bytes_max:
         request["resources"] = {"maxHeapSizeBytes": options.heap_bytes_max}
     features = dict.fromkeys(request["features"], True) | dict(options.features)
@@ -188,8 +192,8 @@ def tls_context(options: Options) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
-    elif options.ca_cert is not None:
-        context = ssl.create_default_context(cadata=options.ca_cert.decode())
+    elif (ca_cert := options.current_ca()) is not None:
+        context = ssl.create_default_context(cadata=ca_cert.decode())
     else:
         context = ssl.create_default_context()
     context.minimum_version = ssl.TLSVersion.TLSv1_2
@@ -240,13 +244,17 @@ async def _from_any(
     context = tls_context(options)
     while True:
         errors: dict[str, Exception] = {}
+        context = tls_context(options) if options.ca_file else context
         for address in options.cp_addresses:
             try:
                 return await ask(context, address)
             except (Failed, _Retry, _WrongPort) as error:
                 errors[address] = error
         reasons = [f"{address}: {each or type(each).__name__}" for address, each in errors.items()]
-        if all(isinstance(each.__cause__, ssl.SSLCertVerificationError) for each in errors.values()):
+        is_unverified = all(
+            isinstance(each.__cause__, ssl.SSLCertVerificationError) for each in errors.values()
+        )
+        if is_unverified and not options.ca_file:  # which may be about to change
             raise BadInput(_unverified(errors, options))
         if all(isinstance(each, _WrongPort) or _speaks_no_tls(each) for each in errors.values()):
             raise BadInput(
@@ -368,6 +376,8 @@ async def _request(context: ssl.SSLContext, address: str, options: Options, envo
         raise _TokenRefused(f"{options.proxy_type} {options.name!r}: the token was refused: {text[:1000]}")
     if response.status in _FINAL:
         raise BootstrapRefused(f"{address}: the bootstrap was refused with status {response.status}: {text}")
+    if response.status == 404 and options.in_pod:
+        raise _Unknown("the control plane has not seen this pod with its address yet")
     if response.status == 404:
         raise _Unknown(
             f"{options.proxy_type} {options.name!r}: does not exist in mesh {options.mesh!r} yet; create it, "

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import os
 import re
+import ssl
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
@@ -27,6 +30,8 @@ TOKEN_FILE_BYTES_MAX = 64 << 10
 # Of a ZoneIngress that names none; Kuma's documentation promises it.
 INGRESS_PORT = 10001
 DNS_PORT = 15053
+# In a pod: below a volume of the sidecar alone.
+POD_WORK_DIR = "/var/lib/raftmesh/dp"
 _TOKEN = re.compile(r"[!-~][ -~]*")
 _VARIABLE = re.compile(r"\{\{\s*([A-Za-z_][\w.-]*)\s*\}\}")
 
@@ -51,6 +56,8 @@ class Options:
     ipv6: whether the host has it; None to find out. system_ca_path: "" for that of the distribution.
     heap_bytes_max: the memory at which Envoy sheds load, 0 for no limit.
     readiness_port: None for the usual one, or a free one if that is taken; 0 for none.
+    in_pod: whether this is a container of a Kubernetes pod (dp/pod.py). ca_file: there, a file that takes the place of
+    `ca_cert` while it has certificates. probes: the only paths that the probe proxy serves; None for all.
     """
 
     cp_addresses: tuple[str, ...]
@@ -97,6 +104,9 @@ class Options:
     heap_bytes_max: int = 0
     otel: Variables = field(default_factory=dict)
     dynamic_metadata: Mapping[str, str] = field(default_factory=dict)
+    in_pod: bool = False
+    ca_file: str = ""
+    probes: Sequence[str] | None = None
 
     @property
     def current_token_path(self) -> Path:
@@ -115,6 +125,24 @@ class Options:
             return token_in_file(str(self.current_token_path), "")
         except BadInput:
             return self.token
+
+    def current_ca(self) -> bytes | None:
+        """Return the certificates (PEM) with which to verify the control planes now; None for those of the system."""
+        with contextlib.suppress(BadInput):
+            if self.ca_file and _has_certificates(
+                pem := read_limited(self.ca_file, TOKEN_FILE_BYTES_MAX, "")
+            ):
+                return pem
+        return self.ca_cert
+
+
+@lru_cache(maxsize=1)
+def _has_certificates(pem: bytes) -> bool:
+    try:
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=pem.decode("ascii"))
+    except (ValueError, ssl.SSLError):
+        return False
+    return True
 
 
 def is_token(text: str) -> bool:

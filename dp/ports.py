@@ -92,3 +92,8 @@ def has_ipv6() -> bool:
     except OSError:
         return False
     return any(name != "lo" for name in interfaces)
+
+
+def any_address() -> str:
+    """Return the address at which a socket accepts connections of all families that this host has."""
+    return "::" if has_ipv6() else "0.0.0.0"

@@ -12,10 +12,11 @@ from __future__ import annotations
 import socket
 import ssl
 import struct
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from typing import Final
+from urllib.parse import unquote
 
 from dp.http.client import Address, Failed, pass_address, request
 from dp.http.messages import Request, ServerResponse
@@ -25,6 +26,7 @@ TIMEOUT_S_MAX: Final = 60.0
 HEALTHY: Final = ServerResponse(200, "HEALTHY\n")
 UNHEALTHY: Final = ServerResponse(503, "UNHEALTHY\n")
 UNKNOWN: Final = ServerResponse(503, "UNKNOWN\n")
+UNDECLARED: Final = ServerResponse(403, "the pod declares no such probe\n")
 _SETTINGS: Final = "x-kuma-probes-"
 # Of the connection to this proxy, not of the request.
 _OWN_HEADERS: Final = frozenset(
@@ -34,12 +36,18 @@ _OWN_HEADERS: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class ProbeProxy:
-    """host: the proxy's own address, at which the application listens."""
+    """host: the proxy's own address, at which the application listens.
+
+    declared: the only paths to serve, with their queries, since these requests bypass mTLS; None for all.
+    """
 
     host: str
+    declared: Sequence[str] | None = None
 
     def respond(self, asked: Request) -> ServerResponse:
         """Return the state of the application that a path names."""
+        if self.declared is not None and _normal(asked.path) not in map(_normal, self.declared):
+            return UNDECLARED
         kind, _, rest = asked.path.removeprefix("/").partition("/")
         text, is_http = (rest, False) if kind in ("tcp", "grpc") else (kind, True)
         if not text.isdecimal() or not 1 <= int(text[:6]) <= 65535:
@@ -82,6 +90,12 @@ class ProbeProxy:
         except Failed:
             return UNHEALTHY
         return HEALTHY if 200 <= response.status < 400 else ServerResponse(response.status, UNHEALTHY.body)
+
+
+def _normal(path: str) -> tuple[str, str]:
+    """The path and the query, however a client escapes them."""
+    path, _, query = path.partition("#")[0].partition("?")
+    return unquote(path), unquote(query)
 
 
 def _timeout_s(settings: Mapping[str, str]) -> float:

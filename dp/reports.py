@@ -185,9 +185,11 @@ class Reports:
     async def _ask(self, address: str, report: Mapping[str, Any]) -> Recorded | NotRecorded:
         try:
             headers = {"Authorization": self._options.current_token()}
-            response = await post_json(self._context, address, PATH, report, headers)
+            context = tls_context(self._options) if self._options.ca_file else self._context
+            response = await post_json(context, address, PATH, report, headers)
         except (Failed, RunnerError) as error:
-            return NotRecorded(f"{address}: {error}", may_succeed=False)
+            # Behind a Service, the next connection may reach another replica.
+            return NotRecorded(f"{address}: {error}", may_succeed=self._options.in_pod)
         if response.status == 200:
             with contextlib.suppress(ValueError, KeyError, TypeError):
                 document = json.loads(response.body)

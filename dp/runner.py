@@ -32,6 +32,8 @@ from dp.http.server import serve_http, tcp_socket
 from dp.logs import files as access_log_files
 from dp.logs.streams import forward_output
 from dp.options import Options
+from dp.pod import Hooks, TrustedCa
+from dp.ports import any_address
 from dp.readiness import Readiness
 from dp.redirection import Redirection
 from dp.reports import Reports
@@ -98,7 +100,8 @@ async def _serve(options: Options, signals: Signals) -> None:
         redirection = await stack.enter_async_context(Redirection(options, directory, readiness))
         if probed is not None:
             log.info("readiness: http://127.0.0.1:%d/ready", port)
-            stack.enter_context(serve_http(probed, readiness.respond))
+            hooks = Hooks(readiness, signals.draining.is_set, options.drain_time_s)
+            stack.enter_context(serve_http(probed, hooks.respond if options.in_pod else readiness.respond))
         cache = None
         if options.cache_dir is not None:
             from dp.cache import relay, store
@@ -118,6 +121,10 @@ async def _serve(options: Options, signals: Signals) -> None:
         address, config = admin_address(bootstrap.config), parse_bootstrap(bootstrap.config)
         if cache is not None:
             config = await stack.enter_async_context(relay.run_relay(cache, bootstrap, options))
+        elif options.ca_file:
+            trusted = TrustedCa(options)
+            config = trusted.attach(config)
+            stack.callback(asyncio.ensure_future(trusted.follow()).cancel)
         async with services(options, directory, bootstrap, address, redirection):
             readiness.envoy = address
             stopping.add_done_callback(lambda _: setattr(readiness, "is_stopping", True))
@@ -145,6 +152,8 @@ async def _run_envoy(
         asyncio.ensure_future(log_file.bound(log_path)),
         asyncio.ensure_future(_drain_when_told(admin, signals.draining, goodbye)),
     ]
+    if options.in_pod:
+        beside.append(asyncio.ensure_future(log_file.show(log_file.Tail(log_path))))
     try:
         await supervise(start, admin, signals.stopping, options.access_log_bytes, goodbye)
         if refused.done():
@@ -168,6 +177,8 @@ def _probed_socket(options: Options) -> socket.socket | None:
     wanted = options.readiness_port
     if wanted == 0:
         return None
+    if options.in_pod:
+        return tcp_socket(any_address(), wanted or READINESS_PORT, "--readiness-port")
     try:
         return tcp_socket("127.0.0.1", wanted or READINESS_PORT, "--readiness-port")
     except Busy:

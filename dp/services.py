@@ -27,6 +27,7 @@ from dp.http.server import serve_http, tcp_socket, unix_socket
 from dp.logs.collectors import Collectors
 from dp.logs.pipe import read_entries
 from dp.options import Options
+from dp.ports import any_address
 from dp.redirection import Redirection
 
 if TYPE_CHECKING:
@@ -96,12 +97,10 @@ class _WhenNeeded:
 
 
 def _probe_proxy(options: Options, host: str) -> contextlib.AbstractContextManager[None]:
-    from dp.ports import has_ipv6
     from dp.probes import ProbeProxy
 
-    address = "::" if has_ipv6() else "0.0.0.0"
-    listening = tcp_socket(address, options.probe_port, "--application-probe-proxy-port")
-    return serve_http(listening, ProbeProxy(host or "127.0.0.1").respond)
+    listening = tcp_socket(any_address(), options.probe_port, "--application-probe-proxy-port")
+    return serve_http(listening, ProbeProxy(host or "127.0.0.1", options.probes).respond)
 
 
 def _socket(directory: Path, stem: str) -> str:

@@ -62,6 +62,19 @@ def locked_dir(path: Path, option: str) -> Iterator[Path]:
         yield path
 
 
+def runner_process(path: Path) -> int:
+    """Return the process ID of the runner that has this work directory. Raises BadInput if there is none."""
+    with contextlib.suppress(OSError, ValueError), open(path / LOCK) as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            if (process := int(lock.read())) > 0:
+                return process
+    raise BadInput(
+        f"--work-dir {path}: no `raftmesh dp run` of this user has this directory; specify its own"
+    )
+
+
 def _check_ours(path: Path, status: os.stat_result, option: str) -> None:
     if not stat.S_ISDIR(status.st_mode):
         raise BadInput(f"{option} {path}: is not a directory; remove it, or use another one")

@@ -62,6 +62,8 @@ class Credential:
     def remedy(self) -> str:
         """What to do about a refused token."""
         options = self._options
+        if options.in_pod:
+            return "check the pod's service account, or recreate the pod"
         if options.join_token_file:
             return f"replace {options.join_token_file} with a new token from `raftmesh generate join-token`"
         kind = "dataplane" if options.proxy_type == SIDECAR else "zone"
@@ -107,7 +109,8 @@ class Credential:
         while True:
             try:
                 await self._wait(wait_s)
-                wait_s = await self._attempt() if self._state.token else UNSUPPORTED_S_MAX
+                is_renewable = self._state.token and not self._options.in_pod  # there, the kubelet renews it
+                wait_s = await self._attempt() if is_renewable else UNSUPPORTED_S_MAX
             except Exception:
                 log.exception("token: internal error while renewing it; retrying")
                 await asyncio.sleep(wait_s := self._backoff.failed())

@@ -33,6 +33,7 @@ class NameService:
         self.server = DnsServer(Upstream(self._name_servers))
         self._path = directory / NAMES_FILE
         self._started_s = time.monotonic()
+        self._has_received = False
         self._sockets = KeptSockets()
         self._has_ipv6 = _has_ipv6()
         self._listening: set[tuple[str, int]] = set()
@@ -79,7 +80,9 @@ class NameService:
     def awaited(self) -> str:
         """Return what the proxy lacks to be ready; "" if nothing."""
         is_early = time.monotonic() < self._started_s + NAMES_S
-        return "the names of the mesh" if is_early and not len(self.server.table) else ""
+        return (
+            "the names of the mesh" if is_early and not (self._has_received or len(self.server.table)) else ""
+        )
 
     def missed_server(self, installed: Installed) -> str:
         """Return the message if resolv.conf names a server whose queries the rules do not redirect; else ""."""
@@ -96,7 +99,7 @@ class NameService:
     def receive(self, body: bytes) -> None:
         """Take the document with the names, and keep it for the next start. Raises ValueError for an invalid one."""
         server = self.server
-        server.table = read(body)
+        server.table, self._has_received = read(body), True
         if not any(server.counts.ready.counts):
             server.counts.ready.add(time.monotonic() - self._started_s)
         log.info("DNS: serving %d mesh names", len(server.table))

@@ -108,15 +108,30 @@ def arrivals(statistics: str, listeners: str) -> int:
 
     statistics, listeners: in Envoy's text formats.
     """
+    return sum(_for_callers(statistics, listeners).values())
+
+
+def open_requests(statistics: str, listeners: str) -> int:
+    """Return the number of HTTP requests in progress at the listeners of `arrivals`."""
+    prefixes = (
+        name.partition(".http.")[2].rpartition(".")[0] for name in _for_callers(statistics, listeners)
+    )
+    gauges = {f"http.{prefix}.downstream_rq_active" for prefix in prefixes}
+    pairs = (line.rpartition(":") for line in statistics.splitlines())
+    return sum(int(value) for name, _, value in pairs if name in gauges)
+
+
+def _for_callers(statistics: str, listeners: str) -> dict[str, int]:
+    """The statistics of the listeners for other proxies and clients, by name."""
     pairs = (line.partition("::") for line in listeners.splitlines())
     outbound = {address.replace(":", "_") for name, _, address in pairs if name.startswith(_NOT_FOR_CALLERS)}
-    total = 0
+    values = {}
     for line in statistics.splitlines():
-        name, separator, value = line.rpartition(":")
+        name, _, value = line.rpartition(":")
         match = _OF_ADDRESS.match(name)
-        if separator and not _OWN.match(name) and not (match and match[1] in outbound):
-            total += int(value)
-    return total
+        if name.startswith("listener.") and not _OWN.match(name) and not (match and match[1] in outbound):
+            values[name] = int(value)
+    return values
 
 
 async def drain_inbounds(admin: Admin) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import sys
 from pathlib import Path
 
 log = logging.getLogger("raftmesh.dp")
@@ -65,6 +66,13 @@ class Tail:
             return self._path.stat().st_size
         except OSError:
             return 0
+
+
+async def show(tail: Tail) -> None:
+    """Copy the new lines to standard error until cancelled: the log of a container is only what it prints."""
+    while True:
+        await asyncio.sleep(FLUSH_MS / 1000)
+        sys.stderr.write(tail.read())
 
 
 def last_lines(path: Path) -> str:

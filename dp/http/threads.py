@@ -7,6 +7,7 @@ import logging
 import socket
 import threading
 import time
+from collections import Counter
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from socketserver import ThreadingMixIn
 from typing import Any
@@ -16,7 +17,9 @@ from dp.http.messages import Handler, Request, ServerResponse
 log = logging.getLogger("raftmesh.dp")
 
 IDLE_S = 30.0
+# Of one address, so that no single client can keep out the probes of an orchestrator; and of all.
 CLIENTS_MAX = 32
+ALL_CLIENTS_MAX = 256
 # Until files may be free again.
 SCARCE_S = 0.5
 
@@ -31,7 +34,8 @@ class _Server(ThreadingMixIn, HTTPServer):
         super().__init__(("", 0), handler, bind_and_activate=False)
         self.socket.close()
         self.socket = listening
-        self._free = threading.Semaphore(CLIENTS_MAX)
+        self._clients: Counter[str] = Counter()
+        self._counting = threading.Lock()
 
     def accept(self) -> None:
         """Take clients until the socket is shut down. Unlike `serve_forever`, it does not wake up twice a second."""
@@ -48,19 +52,28 @@ class _Server(ThreadingMixIn, HTTPServer):
             self.process_request(connection, address)
 
     def process_request(self, request: Any, client_address: Any) -> None:
-        if not self._free.acquire(blocking=False):
-            self.shutdown_request(request)
-            return
+        host = _host(client_address)
+        with self._counting:
+            if self._clients[host] >= CLIENTS_MAX or self._clients.total() >= ALL_CLIENTS_MAX:
+                self.shutdown_request(request)
+                return
+            self._clients[host] += 1
         super().process_request(request, client_address)
 
     def process_request_thread(self, request: Any, client_address: Any) -> None:
         try:
             super().process_request_thread(request, client_address)
         finally:
-            self._free.release()
+            with self._counting:
+                self._clients -= Counter([_host(client_address)])
 
     def handle_error(self, request: Any, client_address: Any) -> None:
         log.debug("a client failed", exc_info=True)
+
+
+def _host(client_address: Any) -> str:
+    """The IP address of a client; "" on a Unix socket."""
+    return str(client_address[0]) if isinstance(client_address, tuple) else ""
 
 
 def serve(listening: socket.socket, handle: Handler) -> None:

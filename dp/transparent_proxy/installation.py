@@ -7,11 +7,13 @@ given, and a connection from outside is tried after the rules are installed.
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import ipaddress
 import logging
 import pwd
 import re
 import socket
+import struct
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -27,9 +29,7 @@ from dp.transparent_proxy.programs import (
     CannotInstall,
     Filter,
     Iptables,
-    call,
     choose_filter,
-    find,
     find_filters,
     install_with_retries,
 )
@@ -52,6 +52,7 @@ _PUBLISHED_LATER: Final = (
 )
 _OWN_RESOLVER: Final = "%s names a DNS server of this host, so queries to other servers are not redirected"
 PORTS_SHOWN: Final = 20
+_SIOCSIFADDR: Final = 0x8916  # netdevice(7)
 _CAPTURED: Final = (
     "these ports now lead to the proxy, although other rules forward them: %s; specify the ports that should stay "
     "published with --exclude-inbound-ports"
@@ -147,8 +148,13 @@ def rules_as_text(settings: Settings, uid: int, *, hardened: bool = False) -> di
     }
 
 
-def install(settings: Settings, uid: int, tests: Sequence[Callable[[], None]]) -> None:
+def install(
+    settings: Settings, uid: int, tests: Sequence[Callable[[], None]], *, in_pod: bool = False
+) -> None:
     """Replace our rules by new ones. If one raises an error, or a test, the host has no rules of ours afterwards.
+
+    in_pod: nobody can be locked out, and nobody reads warnings. So earlier rules stay after an error, and it is an
+    error if a routable IPv6 address cannot be redirected.
 
     Raises BadInput, CannotInstall.
     """
@@ -160,14 +166,15 @@ def install(settings: Settings, uid: int, tests: Sequence[Callable[[], None]]) -
             try:
                 used[family] = _install(settings, uid, servers, family)
             except CannotInstall as error:
-                if family == "ipv4":
+                if family == "ipv4" or (in_pod and _has_global_ipv6()):
                     raise
                 log.warning("IPv6 is not redirected: %s", error)
         _remove(settings, unless=used)
         for test in tests:
             test()
     except BaseException:
-        uninstall(settings)
+        if not in_pod:
+            uninstall(settings)
         raise
     record.write(_record(settings, uid, has_ipv6="ipv6" in used))
     _warn_of_forwarding(settings)
@@ -217,8 +224,7 @@ def _asked(settings: Settings) -> list[str] | None:
 
 def _check_firewalld(settings: Settings) -> None:
     rules = firewalld.active_rules(filters(settings, "ipv6"))
-    has_global_address = any(line.split()[3] == "00" and not line.endswith(" lo") for line in _addresses_v6())
-    if has_global_address and "ipv6" in FAMILIES[settings.ip_family_mode]:
+    if _has_global_ipv6() and "ipv6" in FAMILIES[settings.ip_family_mode]:
         firewalld.check_ipv6(rules)
     if rules and settings.redirect.inbound.enabled:
         log.warning("firewalld leaves redirected ports to the proxy; exclude those that it must keep closed")
@@ -291,10 +297,22 @@ def _add_pass_address() -> None:
     """IPv4 has all of 127.0.0.0/8 on the loopback interface, IPv6 one address."""
     if not any(not line.startswith("0" * 31 + "1 ") for line in _addresses_v6()):
         raise CannotInstall("this host has no IPv6 address")
-    ip = find("ip")
-    if ip is None:
-        raise CannotInstall("the command `ip` is missing; install the package iproute2")
-    call([ip, "-6", "address", "replace", PASS["ipv6"], "dev", "lo"])
+    address = ipaddress.IPv6Interface(PASS["ipv6"])
+    request = struct.pack("16sIi", address.packed, address.network.prefixlen, socket.if_nametoindex("lo"))
+    try:
+        with (
+            socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as any_socket,
+            contextlib.suppress(FileExistsError),
+        ):
+            fcntl.ioctl(any_socket, _SIOCSIFADDR, request)
+    except OSError as error:
+        raise CannotInstall(
+            f"{address} cannot be added to the loopback interface: {error.strerror}"
+        ) from None
+
+
+def _has_global_ipv6() -> bool:
+    return any(line.split()[3] == "00" and not line.endswith(" lo") for line in _addresses_v6())
 
 
 def _addresses_v6() -> list[str]:

@@ -18,6 +18,7 @@ from typing import Any
 
 import yaml
 
+from dp.control_plane import BALANCED_FEATURE
 from dp.envoy.reconnection import add_retry_policy
 from dp.envoy.stats_tags import FASTER
 from dp.envoy.token_file import TAP, token_filters
@@ -108,6 +109,8 @@ class Parameters:
     def reports_cluster(self) -> str:
         """For the reports of health and traffic. In the ADS cluster, each would go to the next control plane, on a
         connection of its own."""
+        if BALANCED_FEATURE in self.features:
+            return REPORTS_CLUSTER
         reports = self.load_reports or self.stats_interval_s
         return REPORTS_CLUSTER if reports and len(self.addresses) > 1 else self.ads_cluster
 
@@ -392,6 +395,10 @@ def _control_planes(p: Parameters, name: str) -> dict[str, Any]:
     cluster = _cluster(p, name, "STATIC" if numeric else "STRICT_DNS", addresses, http2)
     if name in (REPORTS_CLUSTER, TAP):
         cluster |= _one_at_a_time(p, name, addresses)
+    elif BALANCED_FEATURE in p.features:
+        # A load balancer chooses for each connection. On the old one, a replica that ends a stream would get the next.
+        (options,) = cluster["typedExtensionProtocolOptions"].values()
+        options["commonHttpProtocolOptions"] = {"maxRequestsPerConnection": 1}
     if p.fail_over and not numeric:
         # Envoy prefers IPv6, and would resolve "localhost" to ::1 even if nothing listens there.
         cluster["dnsLookupFamily"] = "V4_PREFERRED"

@@ -58,6 +58,7 @@ cp run --config /etc/raftmesh/config.yaml  # a replica of a cluster
 dp run -d web-1.yaml --dataplane-token-file token --ca-cert-file ca.pem --cp-address https://cp-1:5678  # a proxy
 dp install web --port 8080 --token-file token --ca-cert-file ca.pem --cp-address https://cp-1:5678  # under systemd
 dp wait --timeout 1m  # before an application that needs its proxy
+dp drain --work-dir /run/web-proxy  # before the application stops
 dp version  # of the runner, without a control plane
 install systemd  # units for a replica, for proxies, and for daily backups
 install man  # then: man raftmesh-doctor

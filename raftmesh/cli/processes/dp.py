@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import signal
 import sys
 from collections.abc import Mapping
 from dataclasses import replace
@@ -19,6 +20,7 @@ from dp.errors import BadInput, Unwritable
 from dp.options import (
     DATAPLANE_FILE_BYTES_MAX,
     DNS_PORT,
+    POD_WORK_DIR,
     TOKEN_FILE_BYTES_MAX,
     Options,
     check_addresses,
@@ -29,12 +31,14 @@ from dp.options import (
 )
 from dp.otel.environment import Variables, variables_in
 from dp.runner import run
+from dp.transparent_proxy import record
 from dp.versions import installed_version
+from dp.workdir import runner_process
 from mesh.proxies.types import SIDECAR
 from raftmesh.cli.command import group
 from raftmesh.cli.kuma.recorded import KUMA_DP, entries_of
 from raftmesh.cli.output import is_terminal, show
-from raftmesh.cli.parameters import output_option, pass_flags
+from raftmesh.cli.parameters import FILE, output_option, pass_flags
 from raftmesh.cli.processes import dp_host
 from raftmesh.cli.processes.dp_flags import VARIABLES, RunFlags
 from raftmesh.cli.processes.dp_logging import LogFlags, start_logging
@@ -43,6 +47,8 @@ from raftmesh.cli.processes.dp_variables import read_variables, with_variables
 log = logging.getLogger("raftmesh.dp")
 DEFAULT_CP_ADDRESS = "https://localhost:5678"
 DRAIN_TIME_S = 30.0
+# The application of a pod waits for its sidecar, which waits until the control plane has seen the pod.
+POD_BACKOFF_MAX_S = 1.0
 
 
 @group()
@@ -92,7 +98,7 @@ def _with_redirection(options: Options, flags: RunFlags) -> Options:
         given_dns_port=flags.dns_port,
         redirection_variables=variables,
     )
-    if not flags.transparent_proxy and not paths:
+    if not (flags.transparent_proxy or paths or (flags.pod and record.read())):
         return options
     from dp.transparent_proxy.settings import merge_settings, read_file
 
@@ -132,7 +138,7 @@ def options_from(flags: RunFlags) -> Options:
         text = content.decode(errors="replace")
     if text:
         resource = load_resource(text, parse_variables(flags.dataplane_var), flags.proxy_type)
-    name = resource["name"] if resource else flags.name
+    name = resource["name"] if resource else flags.name or _pod_name(flags)
     mesh = resource.get("mesh", "") if resource else flags.mesh
     mesh = mesh or ("default" if flags.proxy_type == SIDECAR else "")
     if not name:
@@ -140,7 +146,7 @@ def options_from(flags: RunFlags) -> Options:
     token = _token(flags)
     variables = read_variables()
     ca_cert = variables.control_plane_ca_cert.encode() or None
-    if flags.ca_cert_file:
+    if flags.ca_cert_file and not (flags.pod and ca_cert):  # a pod may get the file later
         ca_cert = read_limited(flags.ca_cert_file, TOKEN_FILE_BYTES_MAX, "--ca-cert-file")
     options = Options(
         cp_addresses=check_addresses(
@@ -178,7 +184,24 @@ def options_from(flags: RunFlags) -> Options:
         metrics_cert_path=flags.metrics_cert_path,
         metrics_key_path=flags.metrics_key_path,
     )
-    return _with_redirection(options, flags)
+    return _with_redirection(_for_pod(options, flags), flags)
+
+
+def _pod_name(flags: RunFlags) -> str:
+    if not flags.pod:
+        return ""
+    name, namespace = os.environ.get("POD_NAME"), os.environ.get("POD_NAMESPACE")
+    if not name or not namespace:
+        raise BadInput(
+            "--pod: needs the variables POD_NAME and POD_NAMESPACE; set them with the downward API"
+        )
+    return f"{name}.{namespace}"
+
+
+def _for_pod(options: Options, flags: RunFlags) -> Options:
+    if not flags.pod:
+        return options
+    return replace(options, in_pod=True, ca_file=flags.ca_cert_file, backoff_max_s=POD_BACKOFF_MAX_S)
 
 
 def _token(flags: RunFlags) -> str:
@@ -192,7 +215,7 @@ def _token(flags: RunFlags) -> str:
     if not path:
         return flags.dataplane_token
     content = read_limited(path, TOKEN_FILE_BYTES_MAX, "--dataplane-token-file")
-    if Path(path).stat().st_mode & 0o044:
+    if Path(path).stat().st_mode & 0o044 and not flags.pod:  # whose volume no other container mounts
         log.warning(
             "--dataplane-token-file: other users can read the proxy's token; run `chmod 600 %s`", path
         )
@@ -219,13 +242,28 @@ def run_proxy(flags: RunFlags, log_flags: LogFlags) -> None:
         raise Unwritable(f"{error}; the disk may be full, or --work-dir unusable") from None
 
 
+@dp.command("drain")
+@click.option(
+    "--work-dir",
+    type=FILE,
+    default=POD_WORK_DIR,
+    envvar=["RAFTMESH_DATAPLANE_RUNTIME_WORK_DIR", "KUMA_DATAPLANE_RUNTIME_WORK_DIR"],
+    help=f"that of the proxy (default: {POD_WORK_DIR}, as in a pod)",
+)
+def drain(work_dir: str) -> None:
+    """Take a proxy out of the endpoints; its application can still call others."""
+    os.kill(runner_process(Path(work_dir)), signal.SIGUSR2)
+
+
 dp.add_command(dp_host.install)
 dp.add_command(dp_host.uninstall)
 dp.add_command(dp_host.wait)
 
 
 def _work_dir(flags: RunFlags, mesh: str, name: str) -> Path:
-    return Path(flags.work_dir).absolute() if flags.work_dir else default_work_dir(mesh, name)
+    if flags.work_dir or flags.pod:
+        return Path(flags.work_dir or POD_WORK_DIR).absolute()
+    return default_work_dir(mesh, name)
 
 
 def _access_log_dir(flags: RunFlags, work_dir: Path) -> str:

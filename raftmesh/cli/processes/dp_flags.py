@@ -109,6 +109,13 @@ class RunFlags:
         help="listen on the virtual IPs of destinations, without redirection; `ipam` must take them from 127.0.0.0/8",
         **_BOOLEAN,
     )
+    pod: bool = _flag(
+        "--pod",
+        variables="DATAPLANE_RUNTIME_POD",
+        default="false",
+        help="run in a Kubernetes pod, with the name $POD_NAME.$POD_NAMESPACE; the injector sets this",
+        **_BOOLEAN,
+    )
 
     # Envoy
     binary_path: str = _flag(
@@ -120,6 +127,7 @@ class RunFlags:
     access_log_dir: str = flag(
         "--access-log-dir",
         type=FILE,
+        envvar="RAFTMESH_ACCESS_LOG_DIR",
         default=lambda: os.environ.get("LOGS_DIRECTORY", "").partition(":")[0],
         help="the directory in which policies may write logs (default: systemd's LogsDirectory, else none)",
     )
@@ -139,6 +147,7 @@ class RunFlags:
     )
     admin_port: int | None = _port_flag(
         "--admin-port",
+        variables="DATAPLANE_RUNTIME_ADMIN_PORT",
         help="the port at which control planes reach Envoy's admin API (mutual TLS); 0: none (default: a free port)",
     )
     drain_time_s: float | None = _flag(

@@ -13,14 +13,18 @@ from dp.options import Options
 from mesh.formats.settings import Loader, Schema, SettingsError
 
 SPIRE_SOCKET = "/tmp/spire-agent/public/api.sock"
+# Of the memory of a container: for the runner, and for Envoy beside its heap.
+RESERVED_BYTES = 96 << 20
 
 
 class RunnerVariables(Struct, frozen=True, rename="upper"):
     """Each field is a variable, without the prefix RAFTMESH_ or KUMA_. None leaves the choice to the runner."""
 
+    application_probes: str = ""
     control_plane_ca_cert: str = ""
     control_plane_retry_backoff: Annotated[float, Meta(extra={"duration": True})] = 0.0
     control_plane_url: str = ""
+    dataplane_resources_container_memory_bytes: Annotated[int, Meta(ge=0, le=10**18 - 1)] = 0
     dataplane_resources_max_memory_bytes: Annotated[int, Meta(ge=0, le=10**18 - 1)] = 0
     dataplane_runtime_dynamic_system_ca_path: str = ""
     dataplane_runtime_ipv6_enabled: bool | None = None
@@ -57,6 +61,7 @@ def with_variables(options: Options) -> Options:
     ca_path = variables.dataplane_runtime_dynamic_system_ca_path
     if ca_path and not os.path.isfile(ca_path):
         raise BadInput(f"KUMA_DATAPLANE_RUNTIME_DYNAMIC_SYSTEM_CA_PATH: {ca_path} is not a file")
+    container_bytes = variables.dataplane_resources_container_memory_bytes
     return replace(
         options,
         features={
@@ -68,6 +73,10 @@ def with_variables(options: Options) -> Options:
         spire_socket=options.spire_socket
         or (SPIRE_SOCKET if variables.dataplane_runtime_spire_supported else ""),
         system_ca_path=ca_path and os.path.abspath(ca_path),
-        heap_bytes_max=variables.dataplane_resources_max_memory_bytes,
+        heap_bytes_max=variables.dataplane_resources_max_memory_bytes
+        or max(container_bytes - RESERVED_BYTES, container_bytes // 2),
+        probes=variables.application_probes.split()
+        if options.in_pod or variables.application_probes
+        else None,
         backoff_max_s=max(variables.control_plane_retry_backoff, 0.0) or options.backoff_max_s,
     )

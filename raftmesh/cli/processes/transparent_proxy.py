@@ -181,9 +181,11 @@ def uninstall_group() -> None:
     """Stop redirecting this host's traffic to its proxy."""
 
 
-def settings_from(paths: Sequence[str], given: Mapping[str, Any], environ: Mapping[str, str]) -> Settings:
-    """Merge the settings of files, variables and flags. given: the values of FLAGS. Raises BadInput."""
-    documents: list[dict[str, Any]] = []
+def settings_from(
+    paths: Sequence[str], given: Mapping[str, Any], environ: Mapping[str, str], base: str = ""
+) -> Settings:
+    """Merge the settings of `base` (YAML), files, variables and flags. given: the values of FLAGS. Raises BadInput."""
+    documents = [read_file(base, "--pod")] if base else []
     for path in paths:
         text = (
             sys.stdin.read(FILE_BYTES_MAX)
@@ -216,17 +218,43 @@ def _start_logging(settings: Settings) -> None:
     "--require-proxy", is_flag=True, help="fail, and change nothing, unless the proxy accepts connections"
 )
 @click.option("--if-changed", is_flag=True, help="do nothing if these settings are already installed")
-def install_redirection(paths: Sequence[str], require_proxy: bool, if_changed: bool, **given: Any) -> None:
+@click.option(
+    "--pod",
+    metavar="YAML",
+    default="",
+    help="run in a Kubernetes pod, with these settings before all others; the injector sets this",
+)
+@click.option(
+    "--probe-port",
+    "probe_ports",
+    type=click.IntRange(1, 65535),
+    multiple=True,
+    metavar="PORT",
+    help="a port of the runner that is not redirected, in addition to the excluded ones",
+)
+def install_redirection(
+    paths: Sequence[str],
+    require_proxy: bool,
+    if_changed: bool,
+    pod: str,
+    probe_ports: Sequence[int],
+    **given: Any,
+) -> None:
     """Redirect this host's traffic to its proxy."""
-    run_install(settings_from(paths, given, os.environ), require_proxy=require_proxy, if_changed=if_changed)
+    settings = settings_from(paths, given, os.environ, pod)
+    inbound = settings.redirect.inbound
+    inbound.exclude_ports = list(dict.fromkeys([*inbound.exclude_ports, *probe_ports]))
+    run_install(settings, require_proxy=require_proxy, if_changed=if_changed, in_pod=bool(pod))
 
 
-def run_install(settings: Settings, *, require_proxy: bool = False, if_changed: bool = False) -> None:
+def run_install(
+    settings: Settings, *, require_proxy: bool = False, if_changed: bool = False, in_pod: bool = False
+) -> None:
     """Install the rules, or print them. Raises RunnerError."""
     _start_logging(settings)
     uid = user_id(settings.kuma_dp_user)
-    ports = ssh_ports(os.environ.get("SSH_CONNECTION", ""))
-    settings = without_missing_tcp(without_dns_loop(with_open_ssh(settings, ports)))
+    ports = [] if in_pod else ssh_ports(os.environ.get("SSH_CONNECTION", ""))
+    settings = without_missing_tcp(without_dns_loop(settings if in_pod else with_open_ssh(settings, ports)))
     if settings.dry_run:
         for family, text in rules_as_text(settings, uid, hardened=True).items():
             print(f"### {family.replace('ip', 'IP')} ###\n\n{text}")
@@ -235,10 +263,10 @@ def run_install(settings: Settings, *, require_proxy: bool = False, if_changed: 
     if if_changed and is_installed(settings, uid):
         print("these rules are already installed")
         return
-    tests: Sequence[Callable[[], None]] = list(ssh_tests(ports))
+    tests: Sequence[Callable[[], None]] = [] if in_pod else list(ssh_tests(ports))
     if require_proxy:
         proxy_listens(settings, uid)
-    install(settings, uid, tests)
+    install(settings, uid, tests, in_pod=in_pod)
     if settings.store_firewalld:
         _store_firewalld(settings, uid)
     excluded = ", ".join(map(str, settings.redirect.inbound.exclude_ports))

@@ -253,6 +253,26 @@ async def is_closing(proxy: Proxy) -> bool:
     return (await proxy.get()).headers.get("Connection") == "close"
 
 
+@pytest.mark.slow
+async def test_in_a_pod_the_hook_waits_for_callers_and_their_open_requests(proxy: Proxy) -> None:
+    async def ask(path: str) -> Response:
+        return await request_async(Address(port=proxy.probes), "GET", path, timeout_s=PATIENCE_S)
+
+    runner = await proxy.run("--pod")
+    asking = await proxy.slow_request()
+    assert (await ask("/drained?timeout=2")).text == "requests still arrive, or are open\n"
+    assert not await is_closing(proxy), "anybody can call the hook, so it must not drain"
+
+    waiting = asyncio.create_task(ask("/drained"))
+    command = (sys.executable, "-m", "raftmesh.cli", "dp", "drain", "--work-dir", str(proxy.directory))
+    assert await (await asyncio.create_subprocess_exec(*command)).wait() == 0
+    await until(lambda: is_closing(proxy), runner)
+    assert (await ask("/live")).status == 200
+    proxy.application.released.set()
+    assert ((await asking).status, (await waiting).text) == (200, "drained\n")
+    assert (await proxy.get()).status == 200
+
+
 async def test_envoy_goes_on_when_its_runner_is_killed(proxy: Proxy) -> None:
     runner = await proxy.run("--keep-envoy")
     pid, asking = proxy.envoy(), await proxy.slow_request()

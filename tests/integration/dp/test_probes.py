@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import socket
 from collections.abc import Iterator
 from typing import Any
@@ -12,6 +13,7 @@ import pytest
 
 from dp.http.messages import Request, ServerResponse
 from dp.http.server import serve_http, tcp_socket
+from dp.http.threads import CLIENTS_MAX
 from dp.probes import ProbeProxy
 
 PROXY = ProbeProxy("127.0.0.1")
@@ -78,3 +80,23 @@ async def test_grpc() -> None:
     ]
     await server.stop(0)
     assert found == [(200, "HEALTHY\n"), (503, "UNHEALTHY\n"), (503, "UNHEALTHY\n")]
+
+
+def test_in_a_pod_only_the_declared_probes_bypass_mtls(application: int) -> None:
+    proxy = ProbeProxy("127.0.0.1", [f"/{application}/200%20ok?full=1"])
+    headers = {"x-kuma-probes-host": "shop.test"}
+    assert proxy.respond(Request(f"/{application}/200%20%6Fk?full=1", headers)).status == 200
+    for path in (f"/{application}/200", f"/{application}/200%20ok?full=2", f"/tcp/{application}"):
+        assert proxy.respond(Request(path, headers)).status == 403
+
+
+def test_idle_connections_of_one_client_do_not_keep_out_another(application: int) -> None:
+    with contextlib.ExitStack() as stack:
+        for _ in range(CLIENTS_MAX + 1):
+            last = stack.enter_context(
+                socket.create_connection(("127.0.0.1", application), 30, ("127.0.0.9", 0))
+            )
+        assert last.recv(1) == b""
+        assert (
+            PROXY.respond(Request(f"/{application}/200", {"x-kuma-probes-host": "shop.test"})).status == 200
+        )

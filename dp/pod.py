@@ -1,0 +1,136 @@
+"""What a runner does in addition as the sidecar of a Kubernetes pod (ADR 111).
+
+    GET /ready    as on a host, but at the pod's address
+    GET /live     whether a restart of the container could help
+    GET /drained  returns when the callers have left; the preStop hook of the application's containers
+
+Anybody in the cluster can send these requests, so none of them changes anything.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import copy
+import json
+import logging
+import re
+import time
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+from urllib.parse import parse_qs
+
+from dp.envoy.draining import DRAIN_POLL_S, QUIET_S, arrivals, open_requests
+from dp.errors import Unwritable
+from dp.http.client import Address, Failed, request
+from dp.http.messages import Request, ServerResponse
+from dp.options import Options
+from dp.readiness import Readiness
+from dp.workdir import write_private
+
+log = logging.getLogger("raftmesh.dp")
+
+ADMIN_TIMEOUT_S: Final = 2.0
+# The kubelet also calls the hook before it restarts a single container. Then no drain begins, and the callers stay.
+UNANNOUNCED_S_MAX: Final = 5.0
+CA_CHECK_S: Final = 2.0
+_TRAFFIC: Final = (
+    r"/stats?filter=^(listener\..*\.downstream_(cx_total|rq_completed)|http\..*\.downstream_rq_active)$"
+)
+_VALIDATION: Final = "cp_validation_ctx"
+_SECRET_TYPE: Final = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret"
+
+
+class Hooks:
+    """Responds to the kubelet. is_draining: whether the sidecar was told that the pod terminates."""
+
+    def __init__(self, readiness: Readiness, is_draining: Callable[[], bool], drain_time_s: float) -> None:
+        self._readiness, self._is_draining, self._drain_time_s = readiness, is_draining, drain_time_s
+
+    def respond(self, asked: Request) -> ServerResponse:
+        """Return the response for one of the three paths. `/drained` blocks, for at most `?timeout=SECONDS`."""
+        path, _, query = asked.path.partition("?")
+        envoy = self._readiness.envoy
+        if path == "/live":
+            return _liveness(envoy)
+        if path != "/drained":
+            return self._readiness.respond(asked)
+        text = parse_qs(query).get("timeout", [""])[0]
+        timeout_s = float(text) if re.fullmatch(r"[0-9]{1,6}(\.[0-9]{1,3})?", text) else self._drain_time_s
+        with contextlib.suppress(Failed):
+            if envoy is not None and not self._callers_leave(envoy, min(timeout_s, self._drain_time_s)):
+                return ServerResponse(200, "requests still arrive, or are open\n")
+        return ServerResponse(200, "drained\n")
+
+    def _callers_leave(self, envoy: Address, timeout_s: float) -> bool:
+        """Wait until nothing has arrived for QUIET_S and no request is open. False at the timeout. Raises Failed."""
+        listeners = request(envoy, "GET", "/listeners", timeout_s=ADMIN_TIMEOUT_S).text
+        started = quiet_since = time.monotonic()
+        before = None
+        while True:
+            statistics = request(envoy, "GET", _TRAFFIC, timeout_s=ADMIN_TIMEOUT_S).text
+            now, count = time.monotonic(), arrivals(statistics, listeners)
+            if count != before:
+                before, quiet_since = count, now
+            if now >= quiet_since + QUIET_S and not open_requests(statistics, listeners):
+                return True
+            if now >= started + (timeout_s if self._is_draining() else min(timeout_s, UNANNOUNCED_S_MAX)):
+                return False
+            time.sleep(DRAIN_POLL_S)
+
+
+def _liveness(envoy: Address | None) -> ServerResponse:
+    """Only an Envoy that hangs is worth a restart: one that the control plane refuses may still serve requests."""
+    try:
+        if envoy is not None:
+            request(envoy, "GET", "/ready", timeout_s=ADMIN_TIMEOUT_S)
+    except Failed:
+        return ServerResponse(503, "Envoy does not respond\n")
+    return ServerResponse(200, "LIVE\n")
+
+
+class TrustedCa:
+    """Lets Envoy verify the control planes with the CA that the pod has now, instead of the one at its start."""
+
+    def __init__(self, options: Options) -> None:
+        self._options = options
+        self._path = options.work_dir / "control-plane-ca.json"
+        self._secret: dict[str, Any] = {}
+        self._written: bytes | None = None
+
+    def attach(self, bootstrap: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Return the bootstrap that takes the CA from a file that Envoy watches, and write it. Raises Unwritable."""
+        edited = copy.deepcopy(dict(bootstrap))
+        static = edited.get("staticResources", {})
+        secret = next((each for each in static.get("secrets", ()) if each["name"] == _VALIDATION), None)
+        if secret is None or self._options.current_ca() is None:
+            return bootstrap
+        static["secrets"].remove(secret)
+        for cluster in static.get("clusters", ()):
+            context = cluster.get("transportSocket", {}).get("typedConfig", {}).get("commonTlsContext", {})
+            reference = context.get("validationContextSdsSecretConfig", {})
+            if reference.get("name") == _VALIDATION:
+                reference["sdsConfig"] = {"pathConfigSource": {"path": str(self._path)}}
+        self._secret = secret
+        self._write()
+        return edited
+
+    async def follow(self) -> None:
+        """Write each new CA for Envoy, until cancelled."""
+        while self._secret:
+            await asyncio.sleep(CA_CHECK_S)
+            try:
+                if self._write():
+                    log.info("control plane: its CA in %s has changed", self._options.ca_file)
+            except Unwritable as error:
+                log.error("%s", error)
+
+    def _write(self) -> bool:
+        pem = self._options.current_ca()
+        if pem is None or pem == self._written:
+            return False
+        context = self._secret["validationContext"] | {"trustedCa": {"inlineString": pem.decode()}}
+        resource = {"@type": _SECRET_TYPE, "name": _VALIDATION, "validationContext": context}
+        write_private(self._path, json.dumps({"resources": [resource]}).encode())
+        self._written = pem
+        return True
