@@ -72,6 +72,7 @@ nav:
   - Operating:
     - operations.md
     - zones.md
+    - kubernetes.md
     - observability.md
     - traffic.md
     - troubleshooting.md

@@ -9,6 +9,7 @@ empty mesh. Then the controllers start. Services stop in reverse order.
 from __future__ import annotations
 
 import asyncio
+import importlib
 import logging
 import socket
 import ssl
@@ -84,7 +85,7 @@ log = logging.getLogger(__name__)
 # How long the garbage collector pauses for the first view, at most: the store may be away.
 LOADING_S = 20.0
 # Each module of these packages may declare a CONTROLLER (cp/runtime/reconciliation/controller.py).
-CONTROLLER_PACKAGES = (
+CONTROLLER_PACKAGES: tuple[str, ...] = (
     "cp.controllers",
     "cp.enrollment",
     "cp.guards",
@@ -98,6 +99,8 @@ CONTROLLER_PACKAGES = (
     "cp.write",
     "cp.zones",
 )
+# This module has further COMPONENTS and CONTROLLER_PACKAGES. Other control planes do not pay for importing it.
+KUBERNETES = "kube.components"
 
 
 class Worker:
@@ -197,8 +200,17 @@ class Worker:
 
     def components(self) -> list[Component]:
         """Return the components and controllers of this worker, in the order in which they start."""
-        declared = (*COMPONENTS, *map(_component_of, discover(CONTROLLER_PACKAGES)))
+        components, packages = COMPONENTS, CONTROLLER_PACKAGES
+        if self.config.on_kubernetes:
+            kube, at = importlib.import_module(KUBERNETES), COMPONENTS.index(_JOIN_CLUSTER)
+            components = (*components[:at], *kube.COMPONENTS, *components[at:])
+            packages += kube.CONTROLLER_PACKAGES
+        declared = (*components, *map(_component_of, discover(packages)))
         return [component for component in declared if component.runs_in(self)]
+
+    def on_stop(self, stop: Callable[[], Awaitable[object]]) -> None:
+        """Await `stop()` when the worker stops, before the components that started earlier do."""
+        self._stops.append(stop)
 
     async def stop(self) -> None:
         """Stop accepting connections, finish requests in flight, then close the feed."""
@@ -452,7 +464,8 @@ class Component(NamedTuple):
         return is_placed and self.mode in ("any", worker.config.mode) and bool(self.enabled(worker))
 
 
-COMPONENTS = (
+_JOIN_CLUSTER = Component(Worker._join_cluster)  # waits for a quorum
+COMPONENTS: tuple[Component, ...] = (
     Component(Worker._load_view),
     Component(Worker._collect_traffic, "zone", enabled=lambda worker: not worker.traffic.unavailable),
     Component(Worker._export_telemetry),
@@ -460,7 +473,7 @@ COMPONENTS = (
     Component(Worker._serve_api),
     Component(Worker._serve_diagnostics, runs_on=Placement.FIRST_WORKER),
     Component(Worker._check_view, enabled=lambda worker: worker.config.diagnostics.view_check_interval),
-    Component(Worker._join_cluster),
+    _JOIN_CLUSTER,
     Component(Worker._compare_clocks),
     Component(Worker._publish_problems, runs_on=Placement.FIRST_WORKER),
     Component(Worker._log_warnings, runs_on=Placement.FIRST_WORKER),

@@ -139,6 +139,13 @@ class Environment:
     services: list[object] = field(default_factory=list)
     number: int = 0
 
+    def get(self, service: type[T]) -> T:
+        """Return the worker's instance of a class, such as ResourceWriter. Raises LookupError if it has none."""
+        for offered in self.services:
+            if isinstance(offered, service):
+                return offered
+        raise LookupError(f"this worker has no {service.__name__}")
+
 
 class Context:
     """One run of a controller: its access to the worker and to its own queue.
@@ -151,7 +158,7 @@ class Context:
         self.leadership, self.worker_number = environment.leadership, environment.number
         self.started_at = asyncio.get_running_loop().time()
         self._controller = controller
-        self._services = environment.services
+        self._environment = environment
         self._state: object = None
         self._cleanup = ExitStack()
         reconciler: Reconciler[object] = Reconciler(
@@ -161,10 +168,10 @@ class Context:
 
     def get(self, service: type[T]) -> T:
         """Return the worker's instance of a class, such as ResourceWriter. Raises LookupError if it has none."""
-        for offered in self._services:
-            if isinstance(offered, service):
-                return offered
-        raise LookupError(f"controller {self._controller.name}: this worker has no {service.__name__}")
+        try:
+            return self._environment.get(service)
+        except LookupError as error:
+            raise LookupError(f"controller {self._controller.name}: {error}") from None
 
     def enqueue(self, key: object = None, at: float = 0.0) -> None:
         """Reconcile a key soon, or at a time of the event loop: for events from other sources than the view."""

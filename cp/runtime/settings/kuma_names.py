@@ -11,7 +11,6 @@ from collections.abc import Mapping
 _LIMITS = "raftmesh's own limits are in apiServer.limits and dpServer.limits"
 _EVENTS = "raftmesh is event-driven and does not poll"
 _LOG = "resources are stored in raftmesh's replicated log"
-_KUBERNETES = "raftmesh runs in Universal mode"
 _OTHER_SERVERS = "TLS is configured in general, apiServer.https and dpServer"
 MISSING = "raftmesh does not have this setting"
 
@@ -77,14 +76,23 @@ WITHOUT_EFFECT: Mapping[str, str] = {
     "multizone.zone.kds.responseBackoff": "a message is acknowledged when its changes are in the log",
     "policies": "all policies are always enabled",
     "reports": "raftmesh sends no reports",
-    "runtime.kubernetes": _KUBERNETES,
+    "runtime.kubernetes.admissionServer": MISSING,
+    "runtime.kubernetes.clientConfig": "raftmesh limits the rate of its writes to the API server itself",
+    "runtime.kubernetes.controllersConcurrency": _EVENTS,
+    "runtime.kubernetes.disallowMultipleMeshesPerNamespace": MISSING,
+    "runtime.kubernetes.injector": MISSING,
+    "runtime.kubernetes.leaderElection": "Raft elects the leader",
+    "runtime.kubernetes.marshalingCacheExpirationTime": "all reads are served from memory, without a cache",
+    "runtime.kubernetes.nodeTaintController": "raftmesh has no CNI plugin",
+    "runtime.kubernetes.skipMeshOwnerReference": "raftmesh sets no owner references",
+    "runtime.kubernetes.supportGatewaySecretsInAllNamespaces": "Secrets are read in the system namespace only",
+    "runtime.kubernetes.workloadLabels": MISSING,
     "runtime.universal.meshServiceGenerationInterval": _EVENTS,
     "runtime.universal.spire": MISSING,
     "runtime.universal.vipRefreshInterval": _EVENTS,
     "runtime.universal.workload": _EVENTS,
     "runtime.universal.zoneIngressUpdateInterval": _EVENTS,
     "store.cache": "all reads are served from memory, without a cache",
-    "store.kubernetes": _LOG,
     "store.postgres": _LOG,
     "store.type": _LOG,
     "store.upsert": "the replicated log resolves conflicting writes",

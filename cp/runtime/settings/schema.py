@@ -14,30 +14,10 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
-Port = Annotated[int, Meta(ge=0, le=65535, description="a port; 0 picks a free one")]
-Count = Annotated[int, Meta(ge=1)]
-Duration = Annotated[float, Meta(ge=0, extra={"duration": True})]
-Secret = Annotated[str, Meta(extra={"secret": True})]
-
-
-class Section(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
-    """Base of all sections: camelCase on the outside, as in Kuma's file.
-
-    Docstrings are the text of docs/reference/settings.md: first about the section, then `name: meaning.` for each
-    setting. These hold wherever a section does not say otherwise.
-
-    enabled: whether it is served. interface: the address to listen on. port, server_port, grpc_port: the port to
-    listen on; 0 picks a free one. tls_enabled: whether the port uses TLS. tls_cert_file: the server's certificate
-    (PEM); "" for that of `general`, else of `raft.tlsDir`, else a self-signed one. tls_key_file: its key (PEM).
-    tls_min_version: the oldest accepted version of TLS; "" as in `general`. tls_max_version: the newest; "" as in
-    `general`. tls_cipher_suites: those of TLS 1.2, by their IANA names; empty as in `general`.
-    """
-
+from cp.runtime.settings.kubernetes import Kubernetes, KubernetesStore
+from cp.runtime.settings.section import Count, Duration, Port, Secret, Section, TlsVersion
 
 # --- general ------------------------------------------------------------------------------
-
-
-TlsVersion = Literal["", "TLSv1_2", "TLSv1_3"]
 
 
 class General(Section, frozen=True):
@@ -148,6 +128,7 @@ class StoreSettings(Section, frozen=True):
     """unsafe_delete: allow deleting a Mesh that has Dataplanes, or a Zone that is connected."""
 
     unsafe_delete: bool = False
+    kubernetes: KubernetesStore = KubernetesStore()
 
 
 # --- HTTP API -----------------------------------------------------------------------------
@@ -523,6 +504,7 @@ class Universal(Section, frozen=True):
 
 class Runtime(Section, frozen=True):
     universal: Universal = Universal()
+    kubernetes: Kubernetes = Kubernetes()
 
 
 class MeshServiceSettings(Section, frozen=True):
@@ -707,12 +689,12 @@ class Raft(Section, frozen=True):
 
 
 class Config(Section, frozen=True):
-    """mode: a zone, which serves proxies, or the global control plane of zones. environment: only for the settings
-    files of Kuma. workers: processes that serve the API and proxies. external_authorities: the CAs outside that
-    Meshes may use (docs/external-authorities.md)."""
+    """mode: a zone, which serves proxies, or the global control plane of zones. environment: with `kubernetes`,
+    resources also come from a cluster (docs/kubernetes.md). workers: processes that serve the API and proxies.
+    external_authorities: the CAs outside that Meshes may use (docs/external-authorities.md)."""
 
     mode: Literal["zone", "global"] = "zone"
-    environment: Literal["universal"] = "universal"
+    environment: Literal["universal", "kubernetes"] = "universal"
     workers: Annotated[int, Meta(ge=1, le=64)] = 1
     general: General = General()
     log: Log = Log()
@@ -737,6 +719,16 @@ class Config(Section, frozen=True):
     # Secret, since the arguments of a command may be.
     external_authorities: Annotated[tuple[AuthoritySettings, ...], Meta(extra={"secret": True})] = ()
     encryption: Encryption = Encryption()
+
+    @property
+    def on_kubernetes(self) -> bool:
+        """Whether resources also come from a Kubernetes cluster."""
+        return self.environment == "kubernetes"
+
+    @property
+    def system_namespace(self) -> str:
+        """The Kubernetes namespace of the control plane."""
+        return self.store.kubernetes.system_namespace
 
     @property
     def embedded(self) -> bool:

@@ -12,10 +12,11 @@ import pytest
 
 from cp.process.worker import CONTROLLER_PACKAGES
 from cp.runtime.reconciliation.controller import discover
+from kube import components
 from mesh.registry import POLICY_KINDS
 from tests.support.paths import ROOT
 
-PACKAGES = ("mesh", "raftstore", "xds", "kds", "dp", "cp", "raftmesh", "chaos")
+PACKAGES = ("mesh", "raftstore", "xds", "kds", "dp", "cp", "kube", "raftmesh", "chaos")
 
 
 def modules() -> list[Path]:
@@ -118,7 +119,18 @@ def test_the_worker_finds_every_controller() -> None:
     declarations = sum(
         len(re.findall(r"^\S.*= Controller\(", path.read_text(), re.MULTILINE)) for path in modules()
     )
-    assert len({controller.name for controller in discover(CONTROLLER_PACKAGES)}) == declarations
+    packages = (*CONTROLLER_PACKAGES, *components.CONTROLLER_PACKAGES)
+    assert len({controller.name for controller in discover(packages)}) == declarations
+
+
+@pytest.mark.slow
+def test_a_control_plane_without_kubernetes_imports_nothing_of_it() -> None:
+    program = (
+        "import sys, raftmesh.cli; from cp.process import worker; list(worker.discover(worker.CONTROLLER_PACKAGES));"
+        "print(sorted({name.split('.')[0] for name in sys.modules} & {'kube', 'lightkube', 'httpx2'}))"
+    )
+    assert subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True) == "[]\n"
+    assert _modules_with(r"(?m)^\s*(from|import) (lightkube|httpx2)", *PACKAGES) == {"kube/api/client.py"}
 
 
 # A module that subscribes to the view itself, and why it is no controller.

@@ -41,6 +41,7 @@ FOLDERS = (
     "dp",
     "findings",
     "kds",
+    "kube",
     "mesh",
     "raftstore",
     "requirements",

@@ -14,7 +14,7 @@ import pytest
 
 from tests.support.paths import ROOT
 
-PACKAGES = ("mesh", "raftstore", "xds", "kds", "dp", "cp", "raftmesh", "chaos", "bench")
+PACKAGES = ("mesh", "raftstore", "xds", "kds", "dp", "cp", "kube", "raftmesh", "chaos", "bench")
 MODULES_MAX = 15
 FUNCTION_LINES_MAX = 65
 

@@ -1,0 +1,36 @@
+"""The settings that take effect with `environment: kubernetes`. Names are Kuma's if Kuma has the setting."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta
+
+from cp.runtime.settings.section import Section
+
+ObjectName = Annotated[
+    str,
+    Meta(
+        pattern=r"^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$",
+        description="a name of at most 63 lower-case letters, digits and hyphens",
+    ),
+]
+
+
+class KubernetesStore(Section, frozen=True):
+    """system_namespace: has the Secrets of meshes, and the policies that apply to all namespaces."""
+
+    system_namespace: ObjectName = "kuma-system"
+
+
+class Kubernetes(Section, frozen=True):
+    """For `environment: kubernetes` (docs/kubernetes.md).
+
+    kubeconfig: the file with the address of the API server and the credentials; "" for the service account of the pod,
+    else $KUBECONFIG. namespaces: the only ones to watch, besides the system namespace; empty for all.
+    control_plane_service_name: of the Service in the system namespace at which proxies reach the control plane.
+    """
+
+    kubeconfig: str = ""
+    namespaces: tuple[ObjectName, ...] = ()
+    control_plane_service_name: ObjectName = "kuma-control-plane"

@@ -1,0 +1,1 @@
+"""The API server: its objects, requests, watches and Events."""

@@ -1,0 +1,206 @@
+"""The last known state of the objects of one watch. No I/O.
+
+A watch has one scope for each namespace that is listed separately, or the single scope "" for all of them. Objects only
+leave the cache when the API server says that they are gone; a failure changes nothing but `problems`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Hashable, Iterable, Mapping
+from typing import Generic, Literal, NamedTuple
+
+from kube.api.objects import Ref, T, Watch
+
+log = logging.getLogger(__name__)
+
+ALL_NAMESPACES = ""
+Cause = Literal["unreachable", "forbidden", "absent"]
+
+
+class Failure(NamedTuple):
+    """Why a scope is not followed at the moment. message: what the API server, or the connection, reported."""
+
+    cause: Cause
+    message: str
+
+
+class Objects(Generic[T]):
+    """See the module.
+
+    Attributes:
+        problems: By scope, while it is not followed.
+        unreadable: Objects that exist but cannot be decoded, with the reason. Their last readable state is kept.
+        revision: The `resourceVersion` of the last change; 0 if that is not a number.
+        listed_revisions: By scope, that of its last list.
+        is_listing: Listeners are being told the result of a list: an absent object was not seen being deleted.
+    """
+
+    def __init__(self, watch: Watch[T], scopes: Iterable[str] = (ALL_NAMESPACES,)) -> None:
+        self.watch = watch
+        self.scopes = frozenset(scopes)
+        self.problems: dict[str, Failure] = {}
+        self.unreadable: dict[Ref, str] = {}
+        self.revision = 0
+        self.listed_revisions: dict[str, int] = {}
+        self.is_listing = False
+        self._listed: set[str] = set()
+        self._is_complete = asyncio.Event()
+        self._objects: dict[str, dict[str, T]] = {}
+        self._uids: dict[Ref, str] = {}
+        self._index: dict[tuple[str, str, Hashable], set[str]] = {}
+        self._listeners: list[Callable[[Ref, T | None, T | None], object]] = []
+        self._state_listeners: list[Callable[[], object]] = []
+
+    def __len__(self) -> int:
+        return len(self._uids)
+
+    def get(self, namespace: str, name: str) -> T | None:
+        """Return an object. namespace: "" for kinds of the cluster."""
+        objects = self._objects.get(namespace)
+        return None if objects is None else objects.get(name)
+
+    def uid(self, ref: Ref) -> str:
+        """Return the uid of an object; "" if it is absent."""
+        return self._uids.get(ref, "")
+
+    def refs(self) -> list[Ref]:
+        """Return the identities of all objects."""
+        return list(self._uids)
+
+    def values(self, namespace: str | None = None) -> list[T]:
+        """Return the objects of a namespace, or of all, sorted by namespace and name."""
+        namespaces = sorted(self._objects) if namespace is None else (namespace,)
+        return [
+            objects[name]
+            for each in namespaces
+            if (objects := self._objects.get(each))
+            for name in sorted(objects)
+        ]
+
+    def lookup(self, namespace: str, index: str, value: Hashable) -> list[T]:
+        """Return the objects of a namespace that an index has under a value, sorted by name."""
+        names = self._index.get((namespace, index, value), ())
+        return [self._objects[namespace][name] for name in sorted(names)]
+
+    def index_entries(self, kept: T | None) -> set[tuple[str, Hashable]]:
+        """Return the (index, value) pairs under which an object is found."""
+        indexes = self.watch.indexes.items() if kept is not None else ()
+        return {(index, value) for index, values in indexes if kept is not None for value in values(kept)}
+
+    def scope_of(self, namespace: str) -> str | None:
+        """Return the scope that covers a namespace; None if it is not watched."""
+        return (
+            ALL_NAMESPACES
+            if ALL_NAMESPACES in self.scopes
+            else namespace
+            if namespace in self.scopes
+            else None
+        )
+
+    def is_listed(self, namespace: str | None = None) -> bool:
+        """Return whether an object that is not here was absent when the API server was last heard.
+
+        Without a namespace, this must hold for all. A namespace that is not watched, and a kind without a CRD, count as
+        empty.
+        """
+        if namespace is None:
+            return self._is_complete.is_set()
+        return (scope := self.scope_of(namespace)) is None or scope in self._listed
+
+    async def listed(self) -> None:
+        """Wait until all scopes have been listed."""
+        await self._is_complete.wait()
+
+    def subscribe(self, listener: Callable[[Ref, T | None, T | None], object]) -> Callable[[], None]:
+        """Call `listener(ref, old, new)` after each change. Returns a function that ends the subscription."""
+        self._listeners.append(listener)
+        return lambda: self._listeners.remove(listener)
+
+    def subscribe_to_state(self, listener: Callable[[], object]) -> Callable[[], None]:
+        """Call `listener` after each list, and when `problems` or `unreadable` change. Returns the same."""
+        self._state_listeners.append(listener)
+        return lambda: self._state_listeners.remove(listener)
+
+    # --- what the API server reports ---------------------------------------------------------
+
+    def put(self, ref: Ref, uid: str, new: T | None) -> None:
+        """Note the state of an object; None if it is gone."""
+        if self.unreadable and self.unreadable.pop(ref, None) is not None:
+            self._notify_state()
+        old = self.get(*ref)
+        if old == new and (new is None or self._uids[ref] == uid):
+            return
+        if self.watch.indexes:
+            self._reindex(ref, self.index_entries(old), self.index_entries(new))
+        if new is None:
+            del self._uids[ref], self._objects[ref.namespace][ref.name]
+            if not self._objects[ref.namespace]:
+                del self._objects[ref.namespace]
+        else:
+            self._uids[ref] = uid
+            self._objects.setdefault(ref.namespace, {})[ref.name] = new
+        for listener in tuple(self._listeners):
+            try:
+                listener(ref, old, new)
+            except Exception:  # one broken listener must not stop the others
+                log.exception("a subscriber of %s failed", self.watch.kind.full_name)
+
+    def put_unreadable(self, ref: Ref, reason: str) -> None:
+        """Note that an object exists, but cannot be decoded."""
+        self.unreadable[ref] = reason
+        self._notify_state()
+
+    def replace(
+        self,
+        scope: str,
+        listed: Mapping[Ref, tuple[str, T]],
+        unreadable: Mapping[Ref, str] = {},
+        revision: int = 0,
+    ) -> None:
+        """Note the complete list of a scope. listed: the uid and the state of each object."""
+        known = (ref for ref in (*self._uids, *self.unreadable) if scope in (ALL_NAMESPACES, ref.namespace))
+        gone = [ref for ref in known if ref not in listed and ref not in unreadable]
+        self.revision = self.listed_revisions[scope] = revision
+        self.is_listing = True
+        try:
+            for ref, (uid, kept) in listed.items():
+                self.put(ref, uid, kept)
+            for ref in gone:
+                self.put(ref, "", None)
+        finally:
+            self.is_listing = False
+        self.unreadable.update(unreadable)
+        self._note_listed(scope)
+        self._notify_state()
+
+    def set_problem(self, scope: str, failure: Failure | None) -> None:
+        """Note why a scope is not followed; None if it is again."""
+        if self.problems.get(scope) == failure:
+            return
+        if failure is None:
+            del self.problems[scope]
+        else:
+            self.problems[scope] = failure
+            if failure.cause == "absent":
+                self._note_listed(scope)
+        self._notify_state()
+
+    def _note_listed(self, scope: str) -> None:
+        self._listed.add(scope)
+        if self._listed >= self.scopes:
+            self._is_complete.set()
+
+    def _notify_state(self) -> None:
+        for listener in tuple(self._state_listeners):
+            listener()
+
+    def _reindex(self, ref: Ref, old: set[tuple[str, Hashable]], new: set[tuple[str, Hashable]]) -> None:
+        for entry in old - new:
+            names = self._index[key := (ref.namespace, *entry)]
+            names.discard(ref.name)
+            if not names:
+                del self._index[key]
+        for entry in new - old:
+            self._index.setdefault((ref.namespace, *entry), set()).add(ref.name)

@@ -1,0 +1,122 @@
+"""One worker's access to Kubernetes: requests, shared watches and Events."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from cp.runtime.background_tasks import BackgroundTasks
+from kube.api.cache import ALL_NAMESPACES, Failure, Objects
+from kube.api.client import Api, ApiFailure
+from kube.api.events import Events
+from kube.api.objects import T, Watch
+from kube.api.reflector import Reflector, revision_of
+from mesh.tasks.concurrency import run_all
+
+log = logging.getLogger(__name__)
+
+PROBE_INTERVAL_S = 5.0
+PROBE_TIMEOUT_S = 10.0
+
+
+@dataclass
+class _Shared:
+    objects: Objects[Any]
+    reflectors: list[Reflector[Any]]
+    unused: asyncio.Event
+    users: int = 0
+
+
+class Cluster:
+    """See the module. `run` must be running. namespaces: those to watch; none means all."""
+
+    def __init__(self, api: Api, system_namespace: str, namespaces: Iterable[str] = ()) -> None:
+        self.api = api
+        self.events = Events(api)
+        self._system_namespace = system_namespace
+        self._scopes = {system_namespace, *listed} if (listed := set(namespaces)) else {ALL_NAMESPACES}
+        self._shared: dict[Watch[Any], _Shared] = {}
+        self._tasks = BackgroundTasks()
+
+    def watch(self, watch: Watch[T]) -> tuple[Objects[T], Callable[[], None]]:
+        """Return the objects of a watch, which starts with its first user, and a function to call once when done."""
+        shared = self._shared.get(watch) or self._start(watch)
+        shared.users += 1
+
+        def release() -> None:
+            shared.users -= 1
+            if not shared.users:
+                del self._shared[watch]
+                shared.unused.set()
+
+        return shared.objects, release
+
+    def watched(self) -> Iterator[Objects[Any]]:
+        """Yield the objects of all watches that have users."""
+        return (shared.objects for shared in self._shared.values())
+
+    def reflectors(self) -> list[Reflector[Any]]:
+        """Return those of all watches that have users."""
+        return [reflector for shared in self._shared.values() for reflector in shared.reflectors]
+
+    async def run(self) -> None:
+        """Write Events, and check that the watches can be trusted, until cancelled; then close everything."""
+        try:
+            await run_all(self.events.run(), self._probe_regularly())
+        except asyncio.CancelledError:
+            await self._tasks.stop()
+            await self.api.close()
+            raise
+
+    def _start(self, watch: Watch[Any]) -> _Shared:
+        in_namespaces = {self._system_namespace} if watch.system_only else self._scopes
+        objects = Objects(watch, in_namespaces if watch.kind.namespaced else {ALL_NAMESPACES})
+        reflectors = [Reflector(self.api, objects, scope) for scope in sorted(objects.scopes)]
+        shared = self._shared[watch] = _Shared(objects, reflectors, asyncio.Event())
+        name = f"watch of {watch.kind.full_name}"
+
+        async def follow() -> None:
+            tasks = BackgroundTasks()
+            try:
+                for reflector in reflectors:
+                    tasks.keep(name, reflector.run)
+                await shared.unused.wait()
+            finally:
+                await tasks.stop()
+
+        self._tasks.start(name, follow())
+        return shared
+
+    async def _probe_regularly(self) -> None:
+        """A watch is as silent if nothing happens as if the API server hangs, has lost etcd, or was restored."""
+        failures = 0
+        while True:
+            await asyncio.sleep(PROBE_INTERVAL_S)
+            watching = [reflector for reflector in self.reflectors() if reflector.version]
+            # Without selectors, the API server reads a single object.
+            probed = min(watching, key=lambda each: bool(each.query), default=None)
+            failure, is_certain = await self._probe(probed) if probed else (None, False)
+            failures = 0 if failure is None else failures + 1
+            if failure is not None and (is_certain or failures > 1):
+                for reflector in watching:
+                    reflector.interrupt(failure)
+
+    async def _probe(self, reflector: Reflector[Any]) -> tuple[Failure | None, bool]:
+        """Return why the watches cannot be trusted, if so, and whether a second probe is needless."""
+        reached = revision_of(reflector.version)
+        try:
+            page = await self.api.page(reflector.path, reflector.query | {"limit": "1"}, PROBE_TIMEOUT_S)
+        except ApiFailure as error:
+            if error.code in (403, 404):  # concerns only this kind
+                reflector.interrupt(Failure("forbidden" if error.code == 403 else "absent", str(error)))
+                return None, False
+            return Failure("forbidden" if error.code == 401 else "unreachable", str(error)), False
+        if (present := revision_of(page.metadata.version)) < reached:
+            log.warning(
+                "the API server has gone back from revision %d to %d; listing again", reached, present
+            )
+            return Failure("unreachable", "it has gone back to an earlier revision, as after a restore"), True
+        return None, False

@@ -1,0 +1,41 @@
+"""What a control plane runs on Kubernetes. The worker loads this module by name, and only there.
+
+COMPONENTS start on every replica, once the view is loaded: before a quorum is awaited, and before proxies are served.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from cp.process.worker import Component, Worker
+from cp.runtime.settings.ports import Unusable
+from kube.api.client import Api, ApiFailure
+from kube.api.cluster import Cluster
+from kube.source.translation import Translator
+
+# Each module of these packages may declare a CONTROLLER (cp/runtime/reconciliation/controller.py).
+CONTROLLER_PACKAGES: tuple[str, ...] = (
+    "kube.source",
+)  # fmt: skip
+
+# At most one for each kind of the API server (kube/source/translation.py).
+TRANSLATORS: tuple[Translator[Any], ...] = (
+)  # fmt: skip
+
+
+def _connect(worker: Worker) -> None:
+    """Offer the Cluster to components and controllers. The API server need not be reachable."""
+    config, settings = worker.config, worker.config.runtime.kubernetes
+    try:
+        api = Api.connect(settings.kubeconfig)
+    except ApiFailure as error:
+        remedy = "run in a pod, name a kubeconfig file, or set environment to universal"
+        raise Unusable(f"runtime.kubernetes.kubeconfig: {error}; {remedy}") from error
+    cluster = Cluster(api, config.system_namespace, settings.namespaces)
+    worker.environment.services.append(cluster)
+    worker.background.keep("Kubernetes", cluster.run)
+
+
+COMPONENTS: tuple[Component, ...] = (
+    Component(_connect),
+)  # fmt: skip
