@@ -17,8 +17,38 @@ from pathlib import Path
 import pytest
 
 from chaos.processes.namespaces import entered
-from tests.support.kubernetes import images
+from tests.support.kubernetes import chart, images
 from tests.support.kubernetes.cluster import Kubernetes, unavailable
+
+_INSTALLED = "state/installed"  # a file of the cluster: "nothing", "zone" or "unknown"
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Run the tests that share the zone before those that remove it, so that it is installed once."""
+
+    def turn(item: pytest.Item) -> int:
+        if not item.path.is_relative_to(Path(__file__).parent):
+            return 0
+        return (
+            2
+            if "cluster" in getattr(item, "fixturenames", ())
+            else int(bool(item.get_closest_marker("last")))
+        )
+
+    items.sort(key=turn)
+
+
+def _prepare(cluster: Kubernetes, wanted: str) -> None:
+    file = cluster.directory / _INSTALLED
+    installed = file.read_text() if file.exists() else "nothing"
+    if installed == wanted:
+        return
+    file.write_text("unknown")
+    if installed != "nothing":
+        asyncio.run(chart.remove(cluster))
+    if wanted == "zone":
+        asyncio.run(chart.install(cluster, chart.values_of_the_guide(cluster)))
+    file.write_text(wanted)
 
 
 @contextlib.contextmanager
@@ -67,6 +97,18 @@ def api_server(_api_server: Kubernetes) -> Iterator[Kubernetes]:
 
 @pytest.fixture
 def cluster(_cluster: Kubernetes) -> Iterator[Kubernetes]:
-    """A whole cluster, with the images of `images`."""
+    """A whole cluster, with the images of `images`, and no control plane. The test may leave one behind."""
+    _prepare(_cluster, "nothing")
+    (_cluster.directory / _INSTALLED).write_text("unknown")
+    with _on_the_node(_cluster) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def zone(_cluster: Kubernetes, request: pytest.FixtureRequest) -> Iterator[Kubernetes]:
+    """The same with three replicas of the zone `east`. They are shared: only a test marked `last` may spoil them."""
+    _prepare(_cluster, "zone")
+    if request.node.get_closest_marker("last"):
+        (_cluster.directory / _INSTALLED).write_text("unknown")
     with _on_the_node(_cluster) as cluster:
         yield cluster

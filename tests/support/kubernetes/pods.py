@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
+import signal
 import socket
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -27,7 +29,7 @@ REQUEST_S = 10.0
 
 @dataclass(frozen=True)
 class Pod:
-    """A ready pod. pids: by the name of each running container, one of its processes as the test sees it."""
+    """A ready pod. pids: by the name of each running container, its first process as the test sees it."""
 
     name: str
     address: str
@@ -49,6 +51,11 @@ class Pod:
     def root(self, container: str) -> Path:
         """The root directory of a container."""
         return Path(f"/proc/{self.pids[container]}/root")
+
+    def kill(self) -> None:
+        """kill -9 for its containers, as if their node had failed."""
+        for pid in self.pids.values():
+            os.kill(pid, signal.SIGKILL)
 
     def session(self, *, keep_alive: bool = True) -> aiohttp.ClientSession:
         """A client that resolves names and connects as the pod's application does. It never retries."""
@@ -132,9 +139,10 @@ def _socket_in(network: str, kind: int) -> socket.socket:
 
 
 def _pid(container_id: str) -> int:
-    """The oldest process in the cgroup of a container."""
-    for pid in sorted(int(each.name) for each in Path("/proc").glob("[0-9]*")):
+    """The first process of a container."""
+    for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):  # it has ended
-            if container_id.removeprefix("containerd://") in Path(f"/proc/{pid}/cgroup").read_text():
-                return pid
+            is_inside = container_id.removeprefix("containerd://") in (process / "cgroup").read_text()
+            if is_inside and "\t1\nNSpgid:" in (process / "status").read_text():
+                return int(process.name)
     raise RigFailed(f"the container {container_id} has no process")

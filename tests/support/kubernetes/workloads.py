@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from chaos.trials import until
+from tests.support.kubernetes.cluster import POLL_S, START_S, Kubernetes
 from tests.support.kubernetes.images import APP, APP_PORT
 from tests.support.kubernetes.pods import Json
 
+KUMA_API = "kuma.io/v1alpha1"
 INJECTED = {"kuma.io/sidecar-injection": "enabled"}
 """The labels of a namespace whose pods get sidecars."""
 
@@ -40,3 +43,38 @@ def application(
         },
         {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": dict(metadata), "spec": deployment},
     ]
+
+
+async def roll_out(cluster: Kubernetes, name: str, namespace: str, replicas: int, version: str) -> None:
+    """Update an `application`, and wait until its earlier pods are gone. Raises CommandFailed and RigFailed."""
+    await cluster.apply(*application(name, namespace, replicas, version))
+    await cluster.pods(namespace, f"app={name},version={version}", replicas)
+    url = f"{cluster.api_url}/api/v1/namespaces/{namespace}/pods"
+    async with cluster.api() as api:
+
+        async def are_gone() -> bool:
+            async with api.get(url, params={"labelSelector": f"app={name},version!={version}"}) as response:
+                return not (await response.json())["items"]
+
+        await until(f"the earlier pods of {name} are gone", are_gone, START_S / 2, POLL_S)
+
+
+def mesh_without_retries(name: str, mode: str = "Exclusive") -> list[Json]:
+    """A Mesh with strict mTLS and no initial policies, and a permission for all. mode: of its MeshServices."""
+    mtls = {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}
+    spec = {"skipCreatingInitialPolicies": ["*"], "meshServices": {"mode": mode}, "mtls": mtls}
+    return [
+        {"apiVersion": KUMA_API, "kind": "Mesh", "metadata": {"name": name}, "spec": spec},
+        permission(f"all-of-{name}", "kuma-system", name, "Allow"),
+    ]
+
+
+def permission(name: str, namespace: str, mesh: str, action: str) -> Json:
+    """A MeshTrafficPermission for all clients. action: "Allow" or "Deny"."""
+    labels = {"kuma.io/mesh": mesh, "kuma.io/origin": "zone"}
+    return {
+        "apiVersion": KUMA_API,
+        "kind": "MeshTrafficPermission",
+        "metadata": {"name": name, "namespace": namespace, "labels": labels},
+        "spec": {"from": [{"targetRef": {"kind": "Mesh"}, "default": {"action": action}}]},
+    }

@@ -1,0 +1,53 @@
+"""Installs raftmesh in a cluster, by its Helm chart. All functions raise CommandFailed and RigFailed."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from chaos.trials import merged
+from tests.support.kubernetes.cluster import Kubernetes
+from tests.support.paths import ROOT
+
+CHART = str(ROOT / "deploy/raftmesh")
+REGISTRY, TAG = "rig.test", "1"
+SYSTEM_NAMESPACE, RELEASE, ZONE = "kuma-system", "raftmesh", "east"
+CONTROL_PLANE = "raftmesh-control-plane"
+REPLICAS = f"app={CONTROL_PLANE}"
+"""The selector of the replicas' pods."""
+
+
+def values_of_the_guide(cluster: Kubernetes) -> dict[str, Any]:
+    """Those of docs/howto/kubernetes.md, so that the guide finds the installation that tests share."""
+    return {"controlPlane": {"zone": ZONE, "tls": {"hostNames": [cluster.address]}}}
+
+
+async def install(cluster: Kubernetes, values: Mapping[str, Any], namespace: str = SYSTEM_NAMESPACE) -> None:
+    """Install or upgrade the release, and wait until all its pods are ready."""
+    file = cluster.directory / "values.json"
+    file.write_text(json.dumps(merged({"global": {"image": {"registry": REGISTRY, "tag": TAG}}}, values)))
+    options = (f"--namespace={namespace}", "--create-namespace", f"--values={file}", "--wait", "--timeout=4m")
+    await cluster.helm("upgrade", "--install", RELEASE, CHART, *options)
+
+
+async def remove(cluster: Kubernetes) -> None:
+    """Remove all that raftmesh or Kuma have in the cluster, also volumes, keys, and the namespaces with sidecars."""
+    await cluster.kubectl("delete", "mutatingwebhookconfigurations,validatingwebhookconfigurations", "--all")
+    meshed = await cluster.kubectl("get", "namespaces", "--selector=kuma.io/sidecar-injection", "-oname")
+    for namespace in {SYSTEM_NAMESPACE, *(each.removeprefix("namespace/") for each in meshed.split())}:
+        # Their sidecars would drain for half a minute.
+        await cluster.kubectl("delete", "deployments,statefulsets,jobs", "--all", "-n", namespace)
+        await cluster.kubectl("delete", "pods", "--all", "-n", namespace, "--grace-period=1", "--wait=false")
+    names = await cluster.kubectl("get", "crds,clusterroles,clusterrolebindings", "-oname")
+    ours = [each for each in names.split() if "kuma" in each or "raftmesh" in each]
+    doomed = dict.fromkeys([f"namespace/{SYSTEM_NAMESPACE}", *meshed.split(), *ours])
+    await cluster.kubectl("delete", "--ignore-not-found", "--wait=false", *doomed)
+    await cluster.kubectl("delete", "--ignore-not-found", f"namespace/{SYSTEM_NAMESPACE}")
+    await cluster.start()  # replaces the volumes that were used
+
+
+async def raftmesh(cluster: Kubernetes, *arguments: str, replica: int = 0) -> str:
+    """The output of a command in the pod of a replica, where it is the administrator."""
+    pod = f"{CONTROL_PLANE}-{replica}"
+    return await cluster.kubectl("exec", "-n", SYSTEM_NAMESPACE, pod, "--", "raftmesh", *arguments)
