@@ -19,6 +19,7 @@ from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
 from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.naming import copy_name
+from mesh.proxies.pods import is_headless_inbound, is_of_headless, is_pod, workload_name
 from mesh.records import FAILURE
 from mesh.records.record import RECORD_KIND
 from mesh.registry import KINDS, POLICY_KINDS, ROUTE_KINDS
@@ -76,6 +77,22 @@ def inbound_addresses(dataplane: Resource[Dataplane]) -> Iterable[Parts]:
     for inbound in networking.inbound:
         address = networking.reached_at(inbound)
         yield dataplane.mesh, address, str(inbound.port)
+
+
+def _by_workload(dataplane: Resource) -> Iterable[Parts]:
+    if workload := workload_name(dataplane.labels):
+        yield dataplane.mesh, workload
+
+
+def _by_headless_address(resource: Resource) -> Iterable[Parts]:
+    """The addresses of pods to which headless Services lead, and "" for all of them."""
+    addresses = []
+    if MESH_SERVICE.owns(resource):
+        if is_of_headless(resource.labels) and resource.status is not None:
+            addresses = [vip.ip for vip in resource.status.vips if vip.ip]
+    elif is_pod(resource) and any(map(is_headless_inbound, resource.spec.tag_sets)):
+        addresses = [resource.spec.networking.address]
+    return [(resource.mesh, each) for each in ("", *addresses)] if addresses else ()
 
 
 def _silent(insight: Resource) -> Iterable[Parts]:
@@ -200,6 +217,10 @@ INDEXES: Mapping[str, Index] = MappingProxyType(
             Index("dataplane_by_service_shard", ("mesh", "shard"), _DATAPLANE, _by_service_shard),
             Index("dataplane_by_outbound_tag", ("mesh", "tag", "value"), _DATAPLANE, _by_outbound_tag),
             Index("dataplane_by_address", ("mesh", "address", "port"), _DATAPLANE, inbound_addresses),
+            Index("dataplane_by_workload", ("mesh", "name"), _DATAPLANE, _by_workload),
+            Index(
+                "by_headless_address", ("mesh", "address"), _DATAPLANE | {"MeshService"}, _by_headless_address
+            ),
             Index("silent_insight", ("kind", "mesh", "name"), _INSIGHTS, _silent),
             Index("by_label", ("kind", "mesh", "label", "value"), _LABELLED, _by_label),
             Index("by_display_name", ("kind", "mesh", "name"), _NAMED, _by_display_name),

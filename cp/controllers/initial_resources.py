@@ -74,7 +74,7 @@ def initial_documents(config: Config) -> Iterator[dict[str, Any]]:
         mode = "Disabled" if defaults.compatibility == "3.0" else defaults.mesh_services_mode
         yield to_document(default_mesh(mode=mode))
     if not defaults.skip_hostname_generators:
-        for generator in hostname_generators(config.mode):
+        for generator in hostname_generators(config.mode, on_kubernetes=config.on_kubernetes):
             yield to_document(generator) | {"labels": {ORIGIN: config.mode}}
 
 

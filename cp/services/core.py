@@ -40,9 +40,20 @@ from mesh.kinds.observability.insights import ZONE_INGRESS_INSIGHT
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.zoneproxy import ZoneServices
 from mesh.kinds.services.meshservice import MESH_SERVICE
+from mesh.proxies import pods
 from mesh.proxies.serving import LABELLED_KINDS, is_serving, serving_labels
 from mesh.proxies.silence import LAST_RESORT, silence_labels
-from mesh.resource import DISPLAY_NAME, LEAVING, MANAGED_BY, ORIGIN, WORKLOAD, ZONE, Resource, ResourceKey
+from mesh.resource import (
+    DISPLAY_NAME,
+    ENV,
+    K8S_NAMESPACE,
+    LEAVING,
+    MANAGED_BY,
+    ORIGIN,
+    ZONE,
+    Resource,
+    ResourceKey,
+)
 from mesh.view import Changes, View
 from raftstore.types import Delete, Guard, Key, Put, Write
 from xds.engine import DerivationFailed, Engine, Query
@@ -90,8 +101,8 @@ class Generators:
         for dataplane in DATAPLANE.list(view):
             for service in dataplane.spec.services:
                 self._look_at(ResourceKey("MeshService", dataplane.mesh, service))
-            if WORKLOAD in dataplane.labels:
-                self._look_at_workload(dataplane.mesh, dataplane.labels[WORKLOAD])
+            if workload := pods.workload_name(dataplane.labels):
+                self._look_at_workload(dataplane.mesh, workload)
 
     def __len__(self) -> int:
         """Number of generated resources."""
@@ -121,8 +132,8 @@ class Generators:
             match index_key:
                 case "dataplane_by_service", str(mesh), str(service):
                     self._look_at(ResourceKey("MeshService", mesh, service))
-                case "by_label", "Dataplane", str(mesh), label, str(value) if label == WORKLOAD:
-                    self._look_at_workload(mesh, value)
+                case "dataplane_by_workload", str(mesh), str(workload):
+                    self._look_at_workload(mesh, workload)
 
     def resume(self) -> None:
         """Queue the meshes that have work; also after one was halted."""
@@ -231,6 +242,8 @@ class Generators:
                 return None
             if key.kind == "MeshService" and not self._of(key.mesh).engine.get(services.generates, key.mesh):
                 return Delete(Key(*key))  # the user switched them off: no proxy is about to return
+            if stored.labels.get(MANAGED_BY) == pods.MANAGER:
+                return Delete(Key(*key))  # the last pod of a workload is gone, not just disconnected
             return self._leave(stored, now_s, clock_s)
         self._leaving.pop(key, None)
         if stored is not None and (stored.labels, stored.spec, stored.status) == (
@@ -247,7 +260,7 @@ class Generators:
         return Put(Key(*key), encode_value(wanted))
 
     def _has_dataplanes(self, mesh: str, service: str) -> bool:
-        by_label = self._view.lookup("by_label", "Dataplane", mesh, WORKLOAD, service)
+        by_label = self._view.lookup("dataplane_by_workload", mesh, service)
         return bool(by_label or self._view.lookup("dataplane_by_service", mesh, service))
 
     def _leave(self, stored: Resource, now_s: int, clock_s: float) -> Write | None:
@@ -283,8 +296,9 @@ class Generators:
         if resource is None or stored is None or key.kind not in SELECTORS:
             return resource
         status = self._of(key.mesh).engine.get(found_of, *key)
-        address = self._addresses.claim(key, next(iter(vips_of(stored)), None))
-        self._has_address[key] = address
+        address = next(iter(vips_of(stored)), None)
+        if address is None or not pods.is_of_service(stored.labels):  # Kubernetes gives it to a Service
+            address = self._has_address[key] = self._addresses.claim(key, address)
         is_local = self._is_local(stored)
         if key.kind == "MeshService" and is_local and not self._is_ours(stored):
             resource = replace(resource, spec=observe_service(resource.spec, status.proxies))
@@ -339,14 +353,16 @@ class Generators:
         return insight is not None and epoch_of(insight.version) < epoch_of(self._view.index)
 
     def _generated(self, key: ResourceKey, stored: Resource | None) -> Resource | None:
-        resource = stored or Resource(*key, labels={MANAGED_BY: MANAGERS.get(key.kind, "")})
+        resource = stored or Resource(*key, labels=_first_labels(key))
         if key.kind == "MeshService":  # policies and clients select it by this label
             resource = replace(resource, labels={**resource.labels, DISPLAY_NAME: key.name})
         if key.kind == "MeshService":
             spec = self._of(key.mesh).engine.get(services.wanted_service, key.mesh, key.name)
             if spec is None:
                 return None
-            resource = replace(resource, spec=spec)
+            resource = replace(
+                resource, spec=services.without_pods(spec) if self._config.on_kubernetes else spec
+            )
         elif key.kind == "Workload":
             status = self._of(key.mesh).engine.get(wanted_workload, key.mesh, key.name)
             if status is None:
@@ -360,10 +376,20 @@ class Generators:
 
     def _is_ours(self, stored: Resource) -> bool:
         """Whether the generators of this zone created it."""
-        return stored.labels.get(MANAGED_BY) == MANAGERS.get(stored.kind) and self._is_local(stored)
+        manager = stored.labels.get(MANAGED_BY)
+        is_of_pods = stored.kind == "Workload" and manager == pods.MANAGER
+        return (is_of_pods or manager == MANAGERS.get(stored.kind)) and self._is_local(stored)
 
     def _is_local(self, stored: Resource) -> bool:
         return stored.zone in ("", self._config.multizone.zone.name)
+
+
+def _first_labels(key: ResourceKey) -> dict[str, str]:
+    """The labels of a new resource. Only the workloads of pods have a dot in their names, before the namespace."""
+    name, _, namespace = key.name.rpartition(".")
+    if key.kind == "Workload" and name:
+        return {MANAGED_BY: pods.MANAGER, DISPLAY_NAME: name, K8S_NAMESPACE: namespace, ENV: pods.KUBERNETES}
+    return {MANAGED_BY: MANAGERS.get(key.kind, "")}
 
 
 def _pause_s(stored: Resource | None, wanted: Resource) -> float:

@@ -11,9 +11,10 @@ from mesh.kinds.proxies.dataplane_networking import Inbound
 from mesh.kinds.services.others import WorkloadProxies, WorkloadStatus
 from mesh.proxies.coverage import has_mesh_ca
 from mesh.proxies.identity import services_of
+from mesh.proxies.pods import is_pod
 from mesh.proxies.serving import takes_traffic
 from mesh.proxies.silence import is_silent
-from mesh.resource import SERVICE_TAG, WORKLOAD, Resource
+from mesh.resource import SERVICE_TAG, Resource
 from mesh.work import spend
 from xds.engine import Context, derivation
 from xds.model.identity.spiffe import spiffe_ids_of
@@ -74,7 +75,8 @@ def one_behind(ctx: Context, mesh: str, name: str, selector: Selector, ports: Po
     tagged = [gateway] if gateway is not None else inbounds
     services = {(each.tags or {}).get(SERVICE_TAG, "") for each in tagged} - {""}
     spiffe_ids = spiffe_ids_of(ctx, mesh, name, dataplane.zone)
-    if spiffe_ids and not services and has_mesh_ca(ctx, mesh):  # it may still have a certificate of that CA
+    # With a SPIFFE ID, it may still have a certificate of that CA.
+    if (spiffe_ids or is_pod(dataplane)) and not services and has_mesh_ca(ctx, mesh):
         services = set(services_of(dataplane))
     online = is_online(ctx, mesh, name)
     return Behind(
@@ -114,8 +116,10 @@ def _is_selected(dataplane: Resource[Dataplane], selector: Selector) -> bool:
 
 @derivation
 def wanted_workload(ctx: Context, mesh: str, name: str) -> WorkloadStatus | None:
-    """Return the status of the Workload of a label's value; None if no Dataplane has this label."""
-    if not ctx.lookup("by_label", "Dataplane", mesh, WORKLOAD, name):
+    """Return the status of the Workload with a stored name; None if it has no Dataplane."""
+    keys = ctx.lookup("dataplane_by_workload", mesh, name)
+    if not keys:
         return None
-    count = proxies_behind(ctx, mesh, Selector(labels=((WORKLOAD, name),))).counts
+    counts = [each.counts for key in keys if (each := one_behind(ctx, mesh, key.name, Selector(), ()))]
+    count = Count(*map(sum, zip(*counts, strict=True)))
     return WorkloadStatus(dataplane_proxies=WorkloadProxies(**count._asdict()))

@@ -22,7 +22,7 @@ from mesh.kinds.services.meshservice import MESH_SERVICE, Identity, MeshService,
 from mesh.proxies.coverage import has_mesh_ca
 from mesh.proxies.serving import takes_traffic
 from mesh.proxies.silence import is_silent
-from mesh.resource import SERVICE_TAG, WORKLOAD, Resource
+from mesh.resource import ENV, SERVICE_TAG, WORKLOAD, Resource
 from mesh.work import spend
 from xds.engine import Context, derivation
 from xds.model.identity.spiffe import spiffe_ids_of
@@ -52,7 +52,7 @@ def wanted_service(ctx: Context, mesh: str, service: str) -> MeshService | None:
     if not any(found) or _belongs_to_workload(ctx, mesh, service):
         selector = Selector(dataplane_labels=LabelSelector(match_labels={WORKLOAD: service}))
         identities = identities if has_mesh_ca(ctx, mesh) else []
-        labelled = ctx.lookup("by_label", "Dataplane", mesh, WORKLOAD, service)
+        labelled = ctx.lookup("dataplane_by_workload", mesh, service)
         found = [offer(ctx, key.name, mesh, "") or offer(ctx, key.name, mesh, service) for key in labelled]
     offers = [each for each in found if each is not None]
     if not offers:
@@ -64,6 +64,14 @@ def wanted_service(ctx: Context, mesh: str, service: str) -> MeshService | None:
         ports=_ports_of(offers),
         identities=(*(Identity(type="SpiffeID", value=value) for value in spiffe_ids), *identities) or None,
     )
+
+
+def without_pods(service: MeshService) -> MeshService:
+    """Return a generated service for a zone on Kubernetes, where a pod of any namespace may have its workload label."""
+    if service.selector.dataplane_labels is None:
+        return service
+    labels = {**(service.selector.dataplane_labels.match_labels or {}), ENV: "universal"}
+    return replace(service, selector=Selector(dataplane_labels=LabelSelector(match_labels=labels)))
 
 
 def _ports_of(offers: list[Offer]) -> tuple[Port, ...]:
@@ -80,7 +88,7 @@ def _ports_of(offers: list[Offer]) -> tuple[Port, ...]:
 def _belongs_to_workload(ctx: Context, mesh: str, service: str) -> bool:
     if not selects_workload(ctx, mesh, service):
         return False
-    labelled = [key.name for key in ctx.lookup("by_label", "Dataplane", mesh, WORKLOAD, service)]
+    labelled = [key.name for key in ctx.lookup("dataplane_by_workload", mesh, service)]
     has_tagged = any(offer(ctx, name, mesh, service) for name in labelled)
     return not has_tagged or any(offer(ctx, name, mesh, "") for name in labelled)
 

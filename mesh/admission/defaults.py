@@ -118,9 +118,9 @@ def default_access() -> list[Resource]:
     return [decode(role), decode(binding), ADMINISTRATORS_BOUND.resource(True)]
 
 
-def hostname_generators(mode: Mode) -> list[Resource]:
+def hostname_generators(mode: Mode, *, on_kubernetes: bool = False) -> list[Resource]:
     """Return the initial hostname generators: on Global for the services of zones, in a zone for its own."""
-    return list(_on_global() if mode == "global" else _on_zone())
+    return list(_on_global() if mode == "global" else _on_zone(on_kubernetes))
 
 
 def _on_global() -> Iterator[Resource]:
@@ -164,7 +164,7 @@ def _on_global() -> Iterator[Resource]:
     )
 
 
-def _on_zone() -> Iterator[Resource]:
+def _on_zone(on_kubernetes: bool) -> Iterator[Resource]:
     own = {"kuma.io/origin": "zone"}
     yield _generator(
         "local-mesh-external-service", "{{ .DisplayName }}.extsvc.mesh.local", "meshExternalService", own
@@ -173,7 +173,8 @@ def _on_zone() -> Iterator[Resource]:
         "local-universal-mesh-service",
         "{{ .DisplayName }}.svc.mesh.local",
         "meshService",
-        own,
+        # The name has no namespace, so the Services of all namespaces would compete for it.
+        own | {"kuma.io/env": "universal"} if on_kubernetes else own,
     )
 
 

@@ -12,12 +12,13 @@ from mesh.formats import go_templates
 from mesh.formats.go_templates import TemplateError
 from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
 from mesh.kinds.security.meshidentity import MESH_IDENTITY, MeshIdentity, MeshIdentityStatus, is_trust_domain
+from mesh.proxies.pods import KUBERNETES, SERVICE_ACCOUNT, workload_service
 from mesh.reader import Reader
-from mesh.resource import SERVICE_TAG, WORKLOAD, ZONE_TAG, Resource
+from mesh.resource import ENV, SERVICE_TAG, WORKLOAD, ZONE_TAG, Resource
 
 TRUST_DOMAIN = "{{ .Mesh }}.{{ .Zone }}.mesh.local"
 PATH = "/workload/{{ .Workload }}"
-SERVICE_ACCOUNT = "k8s.kuma.io/service-account"
+POD_PATH = "/ns/{{ .Namespace }}/sa/{{ .ServiceAccount }}"
 # SPIFFE-ID.md, 2.2 and 2.3.
 _PATH = re.compile(r"(/(?!\.\.?(/|$))[a-zA-Z0-9._-]+)+")
 ID_CHARS_MAX = 2048
@@ -83,8 +84,9 @@ def trust_domain(identity: Resource[MeshIdentity, MeshIdentityStatus], zone: str
 
 def spiffe_id(identity: Resource[MeshIdentity], dataplane: Resource, zone: str) -> str:
     """Return the SPIFFE ID that an identity gives to a proxy. Raises TemplateError."""
-    template = identity.spec.spiffe_id.path if identity.spec.spiffe_id else None
     labels = dataplane.labels
+    default = POD_PATH if labels.get(ENV) == KUBERNETES and dataplane.namespace else PATH
+    template = (identity.spec.spiffe_id.path if identity.spec.spiffe_id else None) or default
     fields = {
         "TrustDomain": trust_domain(identity, zone),
         "Mesh": dataplane.mesh,
@@ -94,10 +96,10 @@ def spiffe_id(identity: Resource[MeshIdentity], dataplane: Resource, zone: str) 
         "Workload": labels.get(WORKLOAD, ""),
         "Service": next(iter(services_of(dataplane)), ""),
     }
-    path = go_templates.parse(template or PATH).render(fields, labels)
+    path = go_templates.parse(template).render(fields, labels)
     uri = f"spiffe://{fields['TrustDomain']}{path}"
     if len(uri) > ID_CHARS_MAX or not _PATH.fullmatch(path):
-        lacks_label = WORKLOAD not in labels and ".Workload" in (template or PATH)
+        lacks_label = WORKLOAD not in labels and ".Workload" in template
         remedy = f"give the Dataplane the label {WORKLOAD}" if lacks_label else "change spec.spiffeID.path"
         raise TemplateError(f"{path[:300]!r} is not the path of a SPIFFE ID; {remedy}")
     return uri
@@ -113,13 +115,13 @@ def valid_id(identity: Resource, dataplane: Resource, zone: str) -> str:
 
 def services_of(dataplane: Resource[Dataplane]) -> tuple[str, ...]:
     """Return the names of a proxy in a certificate of `Mesh.mtls`: its services, sorted; without any, its workload."""
-    return dataplane.spec.services or tuple({dataplane.labels.get(WORKLOAD, "")} - {""})
+    return dataplane.spec.services or tuple({workload_service(dataplane.labels)} - {""})
 
 
 def caller_name(dataplane: Resource[Dataplane]) -> str:
     """The name of a proxy in logs, spans and graphs of calls: its first service, else its workload, else its own."""
     first = next((tags.get(SERVICE_TAG) for tags in dataplane.spec.tag_sets), "")
-    return first or dataplane.labels.get(WORKLOAD) or dataplane.display_name
+    return first or workload_service(dataplane.labels) or dataplane.display_name
 
 
 def zone_of_proxy(proxy: Resource) -> str:

@@ -19,11 +19,12 @@ from typing import Literal, NamedTuple
 
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.services.meshservice import MESH_SERVICE
+from mesh.proxies.pods import workload_service
 from mesh.proxies.serving import NONE_CLOSED, closed_ports_in
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.reader import Reader
 from mesh.registry import ROUTE_KINDS
-from mesh.resource import DISPLAY_NAME, SERVICE_TAG, WORKLOAD, Resource, ResourceKey
+from mesh.resource import DISPLAY_NAME, SERVICE_TAG, Resource, ResourceKey
 
 SILENT = "raftmesh.io/silent"
 """The control plane sets it on a silent ZoneIngress, and on a MeshService that only silent proxies serve."""
@@ -103,7 +104,7 @@ def _groups(proxy: Resource) -> set[str]:
 
 
 def _group(proxy: Resource, service: str | None) -> str:
-    return service or proxy.labels.get(WORKLOAD, "")
+    return service or workload_service(proxy.labels)
 
 
 # --- many at once --------------------------------------------------------------------------

@@ -16,7 +16,7 @@ from mesh.records.guards import Guard, GuardPlan
 from mesh.records.links import Allowed, GlobalLink, Holder, LinkStatus, Position, Takeover
 from mesh.records.permissions import Permissions
 from mesh.records.record import Record
-from mesh.records.values import Epoch, Failure, JoinedName, JoinTokenUses
+from mesh.records.values import Epoch, Failure, JoinedName, JoinTokenUses, ServiceAccountKeys
 
 # --- the cluster -------------------------------------------------------------------------------
 # The version that all replicas support (mesh/features.py).
@@ -51,6 +51,12 @@ MTLS_STEP = Record("mtls-rollout.", int, unreadable=0)
 MTLS_SKIPPED = Record("mtls-skipped.", str)
 # By mesh: its version changes with each proxy that newly needs an issuer (cp/write/lost_identities.py).
 IDENTITY_ARRIVALS = Record("identity-arrivals-", str)
+
+# --- Kubernetes --------------------------------------------------------------------------------
+# By SERVICE.NAMESPACE: the address at which pods call its ports where services are known by tags.
+CLUSTER_IP = Record("cluster-ip.", str)
+# The public keys of the cluster, for the time in which its API server is away (cp/auth/pod_tokens.py).
+SERVICE_ACCOUNT_KEYS = Record("service-account-keys", ServiceAccountKeys, unreadable=None, cached=1)
 
 # --- both ends of a link between a zone and Global -----------------------------------------------
 # The identity of this cluster's log, to which the positions of its peers refer.

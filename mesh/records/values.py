@@ -44,6 +44,13 @@ class JoinedName(msgspec.Struct, frozen=True):
     issued_s: int
 
 
+class ServiceAccountKeys(msgspec.Struct, frozen=True):
+    """What verifies the tokens of pods. keys: public JSON web keys by their id. audiences: of the API server."""
+
+    keys: dict[str, str]
+    audiences: tuple[str, ...]
+
+
 class Failure(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"):
     """What is wrong with one version of a resource.
 

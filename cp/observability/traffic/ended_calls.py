@@ -16,9 +16,10 @@ from cp.observability.traffic.summary import Summary
 from mesh.health.status.population import shape_of
 from mesh.indexes import target_term
 from mesh.proxies.identity import caller_name
+from mesh.proxies.pods import workload_of_service
 from mesh.proxies.selection import dataplanes_of
 from mesh.registry import POLICY_KINDS
-from mesh.resource import WORKLOAD, Resource, ResourceKey
+from mesh.resource import Resource, ResourceKey
 from mesh.view import Change, View
 from xds.envoy.explain.paths import DENIED, GATEWAY, NO_ENDPOINTS, Caller, Upstream
 
@@ -96,7 +97,7 @@ def _names_in(view: View, resource: Resource) -> Iterator[str]:
 def _instances(view: View, mesh: str, name: str) -> Iterator[Resource]:
     """The Dataplanes that have a name as callers, or serve a MeshService of that name."""
     keys = view.lookup("dataplane_by_service", mesh, name) or view.lookup(
-        "by_label", "Dataplane", mesh, WORKLOAD, name
+        "dataplane_by_workload", mesh, workload_of_service(name)
     )
     yield from filter(None, (view.get(*key) for key in (*keys, ("Dataplane", mesh, name))))
     if not keys and (service := view.get("MeshService", mesh, name)) is not None:

@@ -18,6 +18,7 @@ from mesh.kinds.base import required
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.naming import fnv1a64, service_id
+from mesh.proxies.pods import workload_name
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, SERVICE_TAG, WORKLOAD, ZONE_TAG, Resource
 from mesh.view import View
 from xds.envoy.explain.paths import Caller, Server
@@ -179,8 +180,9 @@ def _selector(server: Server, view: View) -> tuple[str, Json]:
     if facts.service:
         return _name(facts.service), {"kind": "MeshSubset", "tags": {SERVICE_TAG: facts.service}}
     workload = dataplane.labels.get(WORKLOAD)
-    which: Json = {"labels": {WORKLOAD: workload}} if workload else {"name": dataplane.name}
-    name = _name(f"{workload or dataplane.name}.{facts.section}")
+    namespace = {K8S_NAMESPACE: dataplane.namespace} if dataplane.namespace else {}
+    which: Json = {"labels": {WORKLOAD: workload, **namespace}} if workload else {"name": dataplane.name}
+    name = _name(f"{workload_name(dataplane.labels) or dataplane.name}.{facts.section}")
     return name, {"kind": "Dataplane", **which, "sectionName": facts.section}
 
 

@@ -12,6 +12,7 @@ replica stops between the end of a proxy and its removal: the other replicas, an
 | there is an insight without a Dataplane | the insight is deleted |
 
 What a user wrote is deleted only after the clean-up age. That age also ends the hold of many, never that of the last.
+The proxy of a pod is deleted only with its pod.
 
 Marking a running proxy as silent is harmless, so it needs no proof: callers still use it if they need it, and a worker
 whose open stream is closed in the log opens it there again (cp/proxies/lifecycle/served_proxies.py).
@@ -44,6 +45,7 @@ from cp.proxies.lifecycle.presence import (
 from cp.proxies.lifecycle.served_proxies import disconnect_writes
 from cp.runtime.reconciliation.reconciler import Result, Writes
 from mesh.proxies.credential import credential_in
+from mesh.proxies.pods import is_pod
 from mesh.proxies.serving import said_goodbye
 from mesh.proxies.silence import TOGETHER_MS, Hold, silent_proxies
 from mesh.proxies.types import INSIGHT_OF_KIND
@@ -189,8 +191,10 @@ class Departures:
             at = since + ORPHAN_S
         elif last is not None and not said_goodbye(insight) and not _is_revoked(proxy, insight, view):
             if last.silent:
-                return self._expiry(proxy, insight, seen, view, now)
+                return None if is_pod(proxy) else self._expiry(proxy, insight, seen, view, now)
             return self._silence(key, insight, since + self._delays.deregistration_s / 2, now)
+        elif is_pod(proxy):
+            return None
         elif belongs_to_proxy(proxy, insight):
             at = since + self._delays.deregistration_s
         else:

@@ -21,6 +21,7 @@ from mesh.view import View
 ON_DISK = [
     "address-of.",
     "administrators-bound",
+    "cluster-ip.",
     "cluster-version",
     "enrollment-name-",
     "enrollment-uses-",
@@ -31,6 +32,7 @@ ON_DISK = [
     "mtls-skipped.",
     "restore-epoch.",
     "server-certificate-",
+    "service-account-keys",
     "zone-link-allowed-deletions.",
     "zone-link-confirmed.",
     "zone-link-global",

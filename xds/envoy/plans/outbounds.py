@@ -18,6 +18,8 @@ from xds.envoy.resources.backends import Item, Profile
 from xds.envoy.resources.cross_mesh import MESH_TAG, cross_mesh_destinations, cross_mesh_items
 from xds.envoy.resources.destinations import (
     all_destinations,
+    cluster_ip_destinations,
+    instance_destinations,
     outbound_items,
     service_destinations,
     service_items,
@@ -28,7 +30,8 @@ from xds.model.identity import tls
 from xds.model.inputs.client import Client
 from xds.model.inputs.dataplanes import DataplaneFacts, OutboundFacts, TransparentProxy
 from xds.model.inputs.facts import MeshFacts, Pairs, destination
-from xds.model.inputs.names import NOTHING, Reach
+from xds.model.inputs.kubernetes import Reach, has_pods, is_headless_address
+from xds.model.inputs.names import NOTHING
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.inputs.policy_sets import PolicySet, faults_exist
 from xds.model.telemetry import TelemetrySource
@@ -121,6 +124,13 @@ def outbound_groups(
         yield all_destinations.query(profile, proxying.ipv6)
     elif reach.resources:
         yield some_destinations.query(profile, reach.resources, proxying.ipv6)
+    if binds or not has_pods(ctx, facts.mesh):  # the addresses of Kubernetes are not those of this host
+        return
+    if not settings.exclusive:
+        yield cluster_ip_destinations.query(profile, reach, proxying.ipv6)
+    if is_headless_address(ctx, facts.mesh, ""):
+        own = facts.address if is_headless_address(ctx, facts.mesh, facts.address) else ""
+        yield instance_destinations.query(profile, reach, proxying.ipv6, own)
 
 
 @derivation

@@ -351,4 +351,6 @@ def _names(
     encrypts = security is not None and not security.spiffe and not settings.sends_plain
     declared = tuple(sorted({found.address for found in facts.outbounds}))
     zone = facts.zone or client.zone
-    return Names(facts.mesh, zone, reach, encrypts and reach != NOTHING, declared, proxying.ipv6)
+    return Names(
+        facts.mesh, zone, reach, encrypts and reach != NOTHING, declared, proxying.ipv6, facts.is_pod
+    )

@@ -7,6 +7,7 @@ profiles with equal content share them, too.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import product
 from typing import Any
 
 from msgspec.structs import replace
@@ -16,6 +17,7 @@ from mesh.kinds.observability import meshaccesslog, meshtrace
 from mesh.policy.merging.merge import hash_matches
 from mesh.policy.metadata import with_section
 from mesh.proxies.external_access import stand_in
+from mesh.proxies.pods import INSTANCE_TAG, is_of_service
 from mesh.registry import POLICY_KINDS
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, derivation
@@ -31,8 +33,9 @@ from xds.envoy.resources.backends import (
 )
 from xds.envoy.resources.outbound import outbound_listener, outbound_routes
 from xds.model import routes
-from xds.model.inputs import policy_config, policy_sets, vips
+from xds.model.inputs import kubernetes, policy_config, policy_sets, vips
 from xds.model.inputs.facts import Pairs, destination, destinations, is_http
+from xds.model.inputs.kubernetes import Reach
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.outbound import Outbound
 from xds.model.telemetry import TelemetrySource
@@ -60,7 +63,9 @@ def _at_vips(
     ctx: Context, profile: Profile, kind: str, name: str, ipv6: bool, only: int = 0
 ) -> Iterator[Item]:
     facts = destination(ctx, kind, profile.mesh, name)
-    if facts is None:
+    if facts is None or kubernetes.is_instance(facts):
+        return
+    if profile.bind and is_of_service(dict(facts.labels)):  # no host can listen on a cluster IP
         return
     for port in facts.ports:
         for vip in facts.vips:
@@ -88,6 +93,54 @@ def service_destinations(ctx: Context, profile: Profile, wanted: tuple[str, ...]
         for service, address in vips.service_vips(ctx, profile.mesh, profile.zone)
         if not wanted or service in wanted
         for item in service_items(ctx, profile, ((SERVICE_TAG, service),), address, vips.PORT)
+    )
+
+
+@derivation
+def cluster_ip_destinations(ctx: Context, profile: Profile, reach: Reach, ipv6: bool) -> tuple[Item, ...]:
+    """Listeners on the cluster IPs of services known by tags, unless that of a MeshService has the address."""
+    items: list[Item] = []
+    for service, address, port, _ in kubernetes.tagged_cluster_ips(ctx, profile.mesh, profile.zone):
+        if (reach.services is not None and service not in reach.services) or (":" in address and not ipv6):
+            continue
+        name = ".".join(service.split("_")[:2])
+        facts = destination(ctx, "MeshService", profile.mesh, name)
+        is_taken = facts is not None and address in facts.vips and facts.port(port) is not None
+        if not is_taken or not kubernetes.reaches(reach, name, port):
+            items += service_items(ctx, profile, ((SERVICE_TAG, service),), address, port)
+    return tuple(items)
+
+
+@derivation
+def instance_destinations(
+    ctx: Context, profile: Profile, reach: Reach, ipv6: bool, own: str
+) -> tuple[Item, ...]:
+    """Listeners on the addresses of the pods of headless Services.
+
+    Envoy refuses a second listener on an address, so there is none on `own`, which the proxy's inbounds have, and only
+    one if several Services have a pod.
+    """
+    by_address: dict[tuple[str, int], tuple[Item, ...]] = {}
+    for name in kubernetes.mesh_service_instances(ctx, profile.mesh):
+        facts = destination(ctx, "MeshService", profile.mesh, name)
+        for port in facts.ports if facts is not None else ():
+            # Without a proxy in between, clients connect to the target port.
+            numbers = (port.target, port.number) if isinstance(port.target, int) else (port.number,)
+            for address, number in product(facts.vips if facts is not None else (), dict.fromkeys(numbers)):
+                if (address, number) not in by_address and kubernetes.reaches(reach, name, port.number):
+                    named = profile if number == port.number else replace(profile, unified=False)
+                    by_address[address, number] = outbound_items(
+                        ctx, named, "MeshService", name, port.number, address, number
+                    )
+    for service, address, number, instance in kubernetes.tagged_instances(ctx, profile.mesh):
+        if (address, number) not in by_address and (reach.services is None or service in reach.services):
+            tags = ((INSTANCE_TAG, instance), (SERVICE_TAG, service))
+            by_address[address, number] = service_items(ctx, profile, tags, address, number)
+    return tuple(
+        item
+        for (address, _), items in by_address.items()
+        if address != own and (ipv6 or ":" not in address)
+        for item in items
     )
 
 

@@ -28,7 +28,7 @@ from mesh.policy.merging.subset import Subset, subset_of
 from mesh.policy.values import MESH, Entry, Item, TargetRef, target_of
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.proxies.identity import services_of, trust_domain
-from mesh.resource import WORKLOAD
+from mesh.proxies.pods import workload_of_service
 from xds.engine import Context, derivation
 from xds.model.identity.server_identities import identities_of
 from xds.model.identity.spiffe import spiffe_ids_of, trusts
@@ -240,7 +240,7 @@ def _candidates(ctx: Context, mesh: str, zone: str, matcher: Mapping[str, str]) 
 def _of_service(ctx: Context, mesh: str, zone: str, service: str) -> Aliases:
     proxies = (
         *ctx.lookup("dataplane_by_service", mesh, service),
-        *ctx.lookup("by_label", "Dataplane", mesh, WORKLOAD, service),
+        *ctx.lookup("dataplane_by_workload", mesh, workload_of_service(service)),
     )
     services = ctx.lookup("by_display_name", "MeshService", mesh, service)
     return _aliases(ctx, mesh, zone, (key.name for key in proxies), (key.name for key in services))

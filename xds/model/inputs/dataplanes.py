@@ -17,9 +17,10 @@ from mesh.kinds.proxies.dataplane_networking import (
 from mesh.naming import kri_of
 from mesh.proxies.host_addresses import at_ips
 from mesh.proxies.identity import caller_name, zone_of_proxy
+from mesh.proxies.pods import POD_UID, workload_service
 from mesh.proxies.serving import ClosedPorts, closed_ports_in
 from mesh.proxies.types import INSIGHT_OF_KIND
-from mesh.resource import SERVICE_TAG, WORKLOAD
+from mesh.resource import SERVICE_TAG
 from xds.engine import Context, derivation
 from xds.model.inputs.client import Redirect
 from xds.model.inputs.facts import Pairs, pairs, protocol_of
@@ -129,6 +130,10 @@ class DataplaneFacts:
         return replace(self, redirection=bound)
 
     @property
+    def is_pod(self) -> bool:
+        return any(name == POD_UID for name, _ in self.labels)
+
+    @property
     def is_zone_proxy(self) -> bool:
         """Whether it only connects zones, without an application beside it."""
         return bool(self.listeners) and not self.inbounds
@@ -145,7 +150,7 @@ class DataplaneFacts:
         """All its services, sorted and without duplicates; its workload if it names none in tags."""
         gateway = [dict(self.gateway_tags).get(SERVICE_TAG, "")]
         services = {*gateway, *(inbound.service for inbound in self.inbounds)} - {""}
-        return tuple(sorted(services or {dict(self.labels).get(WORKLOAD, "")} - {""}))
+        return tuple(sorted(services or {workload_service(dict(self.labels))} - {""}))
 
     @property
     def tags(self) -> Pairs:

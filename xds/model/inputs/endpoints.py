@@ -15,9 +15,10 @@ from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.services.meshservice import MESH_MULTI_ZONE_SERVICE, MESH_SERVICE
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.proxies.identity import services_of
+from mesh.proxies.pods import POD_UID
 from mesh.proxies.silence import is_silent
 from mesh.reader import Reader
-from mesh.resource import DISPLAY_NAME, SERVICE_TAG, ZONE_TAG
+from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, SERVICE_TAG, ZONE_TAG
 from mesh.work import spend
 from xds.encode import endpoint_rest, merged_frame, socket_endpoint_frame
 from xds.engine import Context, derivation
@@ -70,10 +71,10 @@ def dataplane_endpoints(ctx: Context, mesh: str, name: str, selector: Selector) 
     facts = dataplane_facts(ctx, mesh, name)
     if facts is None or not _has_labels(selector.labels, facts.labels):
         return ()
-    labels = tuple((key, value) for key, value in facts.labels if key != DISPLAY_NAME)
+    labels = tuple((key, value) for key, value in facts.labels if key not in (DISPLAY_NAME, POD_UID))
     silent = is_silent(ctx, "Dataplane", mesh, name)
     taken = _taken_ports(ctx, mesh, name) if silent else ()
-    endpoints = []
+    endpoints: list[Endpoint] = []
     spend(len(facts.inbounds))
     for inbound in facts.inbounds:
         if inbound.port in taken or not selector.takes(inbound):
@@ -81,6 +82,8 @@ def dataplane_endpoints(ctx: Context, mesh: str, name: str, selector: Selector) 
         if inbound.port not in closed_ports(ctx, "Dataplane", mesh, name):
             tags = tuple(pair for pair in inbound.tags if pair[0] != SERVICE_TAG)
             address, port = inbound.advertised, inbound.port
+            if facts.is_pod and any(each.port == port for each in endpoints):
+                continue  # two Services have this port, which does not double its share of requests
             frame = socket_endpoint_frame(address, port, endpoint_rest(tags, labels, selector.weight))
             endpoints.append(Endpoint(dict(tags).get(ZONE_TAG, ""), frame, tags, address, port, silent))
     return tuple(endpoints)
@@ -150,14 +153,18 @@ def candidates(ctx: Reader, mesh: str, selector: Selector) -> Sequence[str]:
     if SERVICE_TAG in tags:
         keys = ctx.lookup("dataplane_by_service", mesh, tags[SERVICE_TAG])
     elif tags:
-        tag, value = selector.tags[0]
+        tag, value = min(selector.tags, key=_is_common)
         keys = ctx.lookup("dataplane_by_tag", mesh, tag, value)
     elif selector.labels:
-        label, value = selector.labels[0]
+        label, value = min(selector.labels, key=_is_common)
         keys = ctx.lookup("by_label", "Dataplane", mesh, label, value)
     else:
         keys = ()
     return [key.name for key in keys]
+
+
+def _is_common(pair: tuple[str, str]) -> bool:
+    return pair[0] in (K8S_NAMESPACE, ENV)
 
 
 # --- destinations ---------------------------------------------------------------------------------

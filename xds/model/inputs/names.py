@@ -11,18 +11,8 @@ from typing import NamedTuple
 
 from xds.engine import Context, derivation
 from xds.model.inputs.facts import destination, destinations
+from xds.model.inputs.kubernetes import Reach, cluster_names, has_pods
 from xds.model.inputs.vips import cross_mesh_vips, hostnames, service_of, service_vips
-
-
-class Reach(NamedTuple):
-    """The destinations of a proxy.
-
-    services: those that are known by tags, None for all. resources: (kind, stored name, port or 0), None for all.
-    """
-
-    services: tuple[str, ...] | None = None
-    resources: tuple[tuple[str, str, int], ...] | None = None
-
 
 NOTHING = Reach((), ())
 
@@ -31,7 +21,7 @@ class Names(NamedTuple):
     """Whose host names a proxy in a zone resolves.
 
     other_meshes: also those of listeners of other meshes. declared: addresses of outbounds that its Dataplane lists.
-    ipv6: whether IPv6 traffic of its host is redirected, too.
+    ipv6: whether IPv6 traffic of its host is redirected, too. is_pod: its cluster's name server knows the Services.
     """
 
     mesh: str
@@ -40,6 +30,7 @@ class Names(NamedTuple):
     other_meshes: bool
     declared: tuple[str, ...]
     ipv6: bool
+    is_pod: bool = False
 
 
 @derivation
@@ -77,6 +68,9 @@ def _known(ctx: Context, names: Names) -> Iterator[tuple[str, tuple[str, ...], b
         service = service_of(ctx, facts, zone)
         for name in (*facts.hostnames, *(hostnames(service) if service else ())):
             yield name, facts.vips, reached
+    if not names.is_pod and has_pods(ctx, mesh):
+        for name, addresses in cluster_names(ctx, mesh, zone, names.reach).items():
+            yield name, addresses, True
 
 
 def _with_ipv6(addresses: Iterable[str]) -> tuple[str, ...]:

@@ -1,0 +1,132 @@
+"""The addresses and names that Kubernetes gives to Services, at which proxies reach them, too (ADR 112).
+
+A pod's resolver asks the cluster's name server, and its application connects to a cluster IP, or for a headless Service
+to the address of a pod. A virtual machine has no such name server, so its proxy answers with the same addresses.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.naming import parse_service_tag
+from mesh.proxies.pods import INSTANCE_TAG, SERVICE_NAME, is_headless_inbound, is_of_headless, is_of_service
+from mesh.records import CLUSTER_IP
+from mesh.resource import ENV
+from xds.engine import Context, derivation
+from xds.model.inputs.facts import Destination, destination, destinations, mesh_facts
+from xds.model.inputs.vips import service_vips
+
+DOMAIN = "svc.cluster.local"
+_POD_NAME = "statefulset.kubernetes.io/pod-name"
+
+
+class Reach(NamedTuple):
+    """The destinations of a proxy.
+
+    services: those that are known by tags, None for all. resources: (kind, stored name, port or 0), None for all.
+    """
+
+    services: tuple[str, ...] | None = None
+    resources: tuple[tuple[str, str, int], ...] | None = None
+
+
+class Tagged(NamedTuple):
+    """Where applications call a service that is known by tags. instance: the pod with that address, if it is one."""
+
+    service: str
+    address: str
+    port: int
+    instance: str = ""
+
+
+@derivation
+def has_pods(ctx: Context, mesh: str) -> bool:
+    """Return whether a mesh has proxies on Kubernetes."""
+    return bool(ctx.lookup("by_label", "Dataplane", mesh, ENV, "kubernetes"))
+
+
+@derivation
+def is_headless_address(ctx: Context, mesh: str, address: str) -> bool:
+    """Return whether a headless Service leads to an address; with "", whether the mesh has any such address."""
+    return bool(ctx.lookup("by_headless_address", mesh, address))
+
+
+def is_instance(facts: Destination) -> bool:
+    """Return whether a destination is one pod of a headless Service, whose address it has."""
+    return facts.kind == "MeshService" and is_of_headless(dict(facts.labels))
+
+
+@derivation
+def tagged_cluster_ips(ctx: Context, mesh: str, zone: str) -> tuple[Tagged, ...]:
+    """Return the cluster IPs of the services that are known by tags."""
+    found = (_cluster_ip(ctx, service) for service, _ in service_vips(ctx, mesh, zone))
+    return tuple(each for each in found if each is not None)
+
+
+@derivation
+def _cluster_ip(ctx: Context, service: str) -> Tagged | None:
+    name, namespace, port = parse_service_tag(service) or ("", "", 0)
+    address = CLUSTER_IP.get(ctx, f"{name}.{namespace}") if port else None
+    return Tagged(service, address, port) if address else None
+
+
+@derivation
+def tagged_instances(ctx: Context, mesh: str) -> tuple[Tagged, ...]:
+    """Return the pods of the headless services that are known by tags."""
+    settings = mesh_facts(ctx, mesh)
+    if settings is None or settings.exclusive:
+        return ()
+    keys = (key for key in ctx.lookup("by_headless_address", mesh, "") if key.kind == "Dataplane")
+    return tuple(each for key in keys for each in _instances(ctx, mesh, key.name))
+
+
+@derivation
+def _instances(ctx: Context, mesh: str, name: str) -> tuple[Tagged, ...]:
+    dataplane = DATAPLANE.get(ctx, mesh, name)
+    networking = dataplane.spec.networking if dataplane is not None else None
+    if networking is None:
+        return ()
+    return tuple(
+        Tagged(each.service, networking.address, each.port, each.tags[INSTANCE_TAG])
+        for each in networking.inbound
+        if each.tags and is_headless_inbound(each.tags) and each.state != "Ignored"
+    )
+
+
+@derivation
+def mesh_service_instances(ctx: Context, mesh: str) -> tuple[str, ...]:
+    """Return the stored names of the MeshServices that are pods of headless Services."""
+    return tuple(key.name for key in ctx.lookup("by_headless_address", mesh, "") if key.kind == "MeshService")
+
+
+def reaches(reach: Reach, name: str, port: int = 0) -> bool:
+    """Return whether a proxy reaches a MeshService at a port, or at any."""
+    return reach.resources is None or any(
+        (kind, each) == ("MeshService", name) and (not port or only in (0, port))
+        for kind, each, only in reach.resources
+    )
+
+
+def cluster_names(ctx: Context, mesh: str, zone: str, reach: Reach) -> dict[str, tuple[str, ...]]:
+    """Return the addresses of the Services that a proxy reaches, by the names that they have in the cluster."""
+    found: dict[str, dict[str, None]] = {}
+    for service, pod, address in _addresses(ctx, mesh, zone, reach):
+        for name in (service, f"{pod}.{service}") if pod else (service,):
+            found.setdefault(f"{name}.{DOMAIN}", {})[address] = None
+    return {name: tuple(addresses) for name, addresses in found.items()}
+
+
+def _addresses(ctx: Context, mesh: str, zone: str, reach: Reach) -> Iterator[tuple[str, str, str]]:
+    """(SERVICE.NAMESPACE, the name of a pod or "", address)."""
+    if reach.services != ():
+        for each in (*tagged_cluster_ips(ctx, mesh, zone), *tagged_instances(ctx, mesh)):
+            parts = parse_service_tag(each.service)
+            if parts is not None and (reach.services is None or each.service in reach.services):
+                yield f"{parts[0]}.{parts[1]}", each.instance, each.address
+    for kind, name in destinations(ctx, mesh):
+        facts = destination(ctx, kind, mesh, name) if kind == "MeshService" and reaches(reach, name) else None
+        if facts is not None and is_of_service(labels := dict(facts.labels)):
+            pod = labels.get(_POD_NAME, "") if is_instance(facts) else ""
+            yield from ((f"{labels.get(SERVICE_NAME)}.{facts.namespace}", pod, vip) for vip in facts.vips)
