@@ -24,6 +24,7 @@ from cp.api.context import Context
 from cp.auth.access import Access
 from cp.auth.login.local_admin import LocalAdmin
 from cp.auth.open_access import grants, log_level, summary
+from cp.auth.pod_tokens import PodTokens
 from cp.auth.token_keys import verifier
 from cp.auth.token_watch import TokenWatch
 from cp.controllers.config_audit import Auditor
@@ -378,6 +379,7 @@ class Worker:
             issuer.issued,
             traffic=None if self.traffic.unavailable else self.traffic.collector,
             more_methods=lambda admit, watch: TapStreams(admit, watch, self.taps).methods(),
+            pods=self.environment.get(PodTokens) if self.config.on_kubernetes else None,
         )
         server = self.config.dp_server
         opened = self.open_port(server.interface, server.port, "dpServer.port")

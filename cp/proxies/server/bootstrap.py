@@ -55,6 +55,8 @@ from xds.server.addresses import plain_address
 
 PORT_MAX = 65535
 CP_ADDRESSES_MAX = 64
+# By the gRPC status of a refusal. Runners try again after 404 and 503.
+HTTP_STATUS = {"UNAUTHENTICATED": 401, "NOT_FOUND": 404, "UNAVAILABLE": 503}
 # Runners of older releases expect a port.
 ADMIN_SOCKET_SINCE = (2, 14)
 # By version of Envoy. An older one does not start with the sink in its bootstrap.
@@ -220,7 +222,7 @@ class Bootstrap:
             return sent
         if not request.name:
             raise BootstrapError(422, "name: cannot be empty")
-        await self._admit(request, proxy_type, f"{mesh}.{request.name}", None)
+        await self._admit(request, proxy_type, f"{mesh}.{request.name}", None, source)
         resource = self._find(kind, mesh, request.name)
         if resource is None or resource.spec.networking is None:
             raise BootstrapError(404)
@@ -247,7 +249,7 @@ class Bootstrap:
             headers = {"authorization": request.dataplane_token or ""}
             await self._admission.admit(NodeInfo(node_id, metadata=metadata, address=source), headers)
         except StreamRefused as refused:
-            status = 401 if refused.code == "UNAUTHENTICATED" else 422
+            status = HTTP_STATUS.get(refused.code, 422)
             raise BootstrapError(status, refused.detail) from refused
 
     # --- how the proxy finds and trusts the control plane ---------------------------------------

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from cp.limits import INDEX_WAIT_S
 from cp.proxies.lifecycle.node_identity import key_of
 from cp.proxies.lifecycle.presence import insight_key, newest, newest_replaced
-from cp.proxies.server.bootstrap import read_body
+from cp.proxies.server.bootstrap import HTTP_STATUS, read_body
 from cp.proxies.server.bootstrap_request import BootstrapError
 from cp.runtime.provenance import ACTOR, request_id
 from cp.runtime.view.live import LiveView
@@ -32,6 +32,7 @@ from raftstore.errors import StoreError
 from raftstore.port import Store
 from raftstore.types import Txn
 from xds.config_source import Authenticator, NodeInfo, StreamRefused
+from xds.server.addresses import plain_address
 from xds.server.stream_admission import Bucket
 
 TIMEOUT_S = 5.0
@@ -71,7 +72,9 @@ class RunnerReports:
         try:
             report = msgspec.json.decode(await read_body(request), type=Report)
             node = NodeInfo(
-                f"{report.mesh}.{report.name}", metadata={"dataplane.proxyType": report.proxy_type}
+                f"{report.mesh}.{report.name}",
+                metadata={"dataplane.proxyType": report.proxy_type},
+                address=plain_address(request.remote) if request.remote else "",
             )
             await self._authentication.admit(
                 node, {"authorization": request.headers.get("Authorization", "")}
@@ -83,7 +86,7 @@ class RunnerReports:
         except BootstrapError as error:
             return web.Response(status=error.status, text=error.text)
         except StreamRefused as refused:
-            return web.Response(status=401 if refused.code == "UNAUTHENTICATED" else 422, text=refused.detail)
+            return web.Response(status=HTTP_STATUS.get(refused.code, 422), text=refused.detail)
         except (StoreError, TimeoutError) as error:
             return web.Response(status=503, text=str(error) or "the report was not recorded in time; retry")
         return web.json_response({"state": stream.state or "", "refusedPorts": stream.refused_ports})

@@ -9,6 +9,7 @@ from typing import Protocol
 
 from aiohttp import web
 
+from cp.auth.pod_tokens import PodTokens
 from cp.auth.token_watch import TokenWatch
 from cp.net.listener import DpServer
 from cp.pki.certificates.server_tls import server_context, server_files, trust_anchors
@@ -21,7 +22,7 @@ from cp.proxies.server.balance import Balancer, send_away_while_cut_off
 from cp.proxies.server.bootstrap import Bootstrap, Settings
 from cp.proxies.server.enrollment import Enroller
 from cp.proxies.server.runner_reports import RunnerReports
-from cp.proxies.server.stream_authorization import TokenAdmission
+from cp.proxies.server.stream_authorization import BootstrapAdmission, TokenAdmission
 from cp.proxies.server.token_renewal import TokenRenewal
 from cp.proxies.server.token_watch import ProxyTokens
 from cp.proxies.server.xds_metrics import XdsMetrics
@@ -68,10 +69,11 @@ class Proxies:
         issued: CertificateOf,
         traffic: TrafficSink | None = None,
         more_methods: MoreMethods = lambda authenticate, watch_token: {},
+        pods: PodTokens | None = None,
     ) -> None:
         self._config, self._store, self._live, self._connections = config, store, live, connections
         self._renewal = TokenRenewal(store, live, config, live.clock.now)
-        self._admission = TokenAdmission(live, config, renews=self._renewal.renews)
+        self._admission = TokenAdmission(live, config, renews=self._renewal.renews, pods=pods)
         self._tokens = ProxyTokens(TokenWatch(live, live.clock.now), self._admission.check)
         self._registrar = Registrar(
             config,
@@ -175,7 +177,7 @@ class Proxies:
             gateway_connections_max=self._config.proxy.gateway.global_downstream_max_connections,
         )
         app = web.Application()
-        app.add_routes(Bootstrap(settings, self._find, self._admission).routes())
+        app.add_routes(Bootstrap(settings, self._find, BootstrapAdmission(self._admission)).routes())
         app.add_routes(self._renewal.routes())
         app.add_routes(Enroller(self._config, self._store, self._live).routes())
         app.add_routes(RunnerReports(self._store, self._live, self._admission).routes())

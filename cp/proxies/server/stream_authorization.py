@@ -3,10 +3,13 @@
 cp/auth/proxy_claims.py and proxy_binding.py check the claims of the token. They must match the Dataplane that the
 proxy sends and, if there is one, the stored Dataplane: a token cannot take over a name whose tags it does not cover.
 A resource that an operator wrote is served as it is, whatever the proxy sends.
+
+On Kubernetes, a pod's token admits the proxy of that pod, and no other token does (cp/auth/pod_tokens.py).
 """
 
 from __future__ import annotations
 
+import contextlib
 import logging
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
@@ -14,6 +17,7 @@ from typing import Any, NamedTuple
 
 import orjson
 
+from cp.auth.pod_tokens import PodToken, PodTokens, check_name, is_proxy_of, not_found, pod_token
 from cp.auth.proxy_binding import binding_of, check_new, check_own, check_stored
 from cp.auth.proxy_claims import Claims, check_names, check_origin, check_scope, check_zone, check_zone_proxy
 from cp.auth.renewal import lifetime_s
@@ -39,6 +43,7 @@ from mesh.documents.codec import decode, to_document
 from mesh.errors import BadRequest, Invalid
 from mesh.proxies.credential import IGNORED_MAX, Binding, Credential
 from mesh.proxies.local_addresses import local_addresses
+from mesh.proxies.pods import claims_of_pods, is_pod
 from mesh.proxies.self_registration import FOR_PROXY, Pair, to_register
 from mesh.resource import CREDENTIAL, Resource
 from xds.config_source import AdmittedHeaders, NodeInfo, StreamRefused
@@ -56,12 +61,14 @@ class _Verdict(NamedTuple):
     stored: Resource | None = None
     by_operator: bool = False
     left_out: Collection[Pair] = ()
+    pod: PodToken | None = None
 
 
 class TokenAdmission:
     """Admits proxies by token, unless the settings disable it (xds.config_source.Authenticator).
 
-    renews: whether a node will renew this token. The constructor raises Unusable if a configured key is invalid.
+    renews: whether a node will renew this token. pods: only on Kubernetes.
+    The constructor raises Unusable if a configured key is invalid.
     """
 
     def __init__(
@@ -71,6 +78,7 @@ class TokenAdmission:
         clock: Callable[[], float] | None = None,
         *,
         renews: Callable[[NodeInfo, str], bool] = lambda node, token: False,
+        pods: PodTokens | None = None,
     ) -> None:
         authn = config.dp_server.authn
         self._live = live
@@ -84,13 +92,38 @@ class TokenAdmission:
         self._config = config
         self._clock = clock
         self._renews = renews
+        self._pods = pods
 
     async def admit(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
+        if not isinstance(headers, AdmittedHeaders):
+            await self.verify_pod(node, headers)
         self.check(node, headers)
+
+    def _pod_token(self, node: NodeInfo, headers: Mapping[str, str]) -> PodToken | None:
+        """What the token claims, if it is needed and is that of a service account."""
+        if self._pods is None:
+            return None
+        is_needed = self._dataplanes if key_of(node).kind == "Dataplane" else self._zone_proxies
+        return pod_token(token_in(headers)) if is_needed else None
+
+    async def verify_pod(self, node: NodeInfo, headers: Mapping[str, str], *, reviews: bool = True) -> bool:
+        """Return whether the token is that of the node's pod; false if it is of another type. Raises StreamRefused."""
+        claimed = self._pod_token(node, headers)
+        if claimed is None or self._pods is None:
+            return False
+        try:
+            await self._pods.verify(token_in(headers), claimed, key_of(node), node.address, reviews=reviews)
+        except InvalidToken as error:
+            raise StreamRefused("UNAUTHENTICATED", f"authentication failed: {error}") from error
+        return True
 
     async def admit_call(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
         """Check a single call of a running proxy. Its token counts as that of an open stream, and so may have expired,
         while the proxy is connected with it. Raises StreamRefused."""
+        if self._pods is not None and (claimed := self._pod_token(node, headers)) is not None:
+            is_open = self._pods.is_recorded(claimed, key_of(node), online=True)
+            await self.admit(node, AdmittedHeaders(headers) if is_open else headers)
+            return
         try:
             self._evaluate(node, headers, is_served=True)
         except StreamRefused:
@@ -109,11 +142,11 @@ class TokenAdmission:
     def identify(self, node: NodeInfo, headers: Mapping[str, str]) -> NodeIdentity:
         """Return the proxy, with its credential and what it may register of its resource. Raises StreamRefused."""
         sends = bool(node.metadata.get("dataplane.resource"))
-        proxy, claims, binding, stored, by_operator, left_out = self._evaluate(
+        proxy, claims, binding, stored, by_operator, left_out, pod = self._evaluate(
             node, headers, is_served=not sends
         )
         if claims is None:
-            return proxy
+            return proxy if pod is None else replace(proxy, credential=pod.credential)
         view, sent = self._live.view, proxy.document
         is_overruled = bool(
             by_operator and sent and stored and not is_stored(sent, stored, self._config, view)
@@ -154,10 +187,14 @@ class TokenAdmission:
         ):
             verdict = verdict._replace(by_operator=False)
         try:
+            if (claimed := self._pod_token(node, headers)) is not None:
+                return self._check_pod(verdict, claimed, headers)
             if proxy.kind == "Dataplane" and self._dataplanes:
                 verdict = self._check_dataplane(verdict, headers, is_served=is_served)
             elif proxy.kind != "Dataplane" and self._zone_proxies:
                 verdict = self._check_zone_proxy(verdict, headers)
+            if verdict.claims is not None and self._pods is not None:
+                _check_no_pod(verdict, verdict.claims)
         except InvalidToken as error:
             raise StreamRefused("UNAUTHENTICATED", f"authentication failed: {error}") from error
         if proxy.document is not None:
@@ -165,6 +202,19 @@ class TokenAdmission:
         elif stored is not None and is_own and is_served:
             self._check_addresses(stored, node.address)
         return verdict
+
+    def _check_pod(self, verdict: _Verdict, claimed: PodToken, headers: Mapping[str, str]) -> _Verdict:
+        if not isinstance(headers, AdmittedHeaders) and not (self._pods and self._pods.is_accepted(claimed)):
+            raise InvalidToken("the service-account token has not been verified")
+        check_name(claimed, verdict.proxy.key)
+        if not is_proxy_of(claimed, verdict.stored):
+            raise not_found(verdict.proxy.key)
+        if verdict.proxy.document is not None:
+            raise StreamRefused(
+                "INVALID_ARGUMENT",
+                "dataplane.resource: is derived from the pod; start the proxy without --dataplane-file",
+            )
+        return verdict._replace(pod=claimed)
 
     def _check_addresses(self, sent: Resource, source: str) -> None:
         """source: the IP address from which the proxy connects; "" on a Unix socket."""
@@ -182,6 +232,12 @@ class TokenAdmission:
     def token_id(self, headers: Mapping[str, str]) -> str | None:
         """The id of the valid token in a request, for any proxy. Without one: None, or "" if some proxies need none."""
         token, needs_none = token_in(headers), not (self._dataplanes and self._zone_proxies)
+        if self._pods is not None and (claimed := pod_token(token)) is not None:
+            with contextlib.suppress(InvalidToken):
+                is_known = isinstance(headers, AdmittedHeaders) or self._pods.is_accepted(claimed)
+                if is_known or self._pods.is_signed(token, claimed):
+                    return f"/pod/{claimed.uid}"
+            return "" if needs_none else None
         claims = unverified_claims(token) if 0 < len(token) <= TOKEN_CHARS_MAX else {}
         if needs_none or not isinstance(headers, AdmittedHeaders):  # otherwise its admission has verified it
             mesh = claims.get("Mesh")
@@ -229,6 +285,32 @@ class TokenAdmission:
         token = _given(token_in(headers))
         now_s = self._clock() if self._clock else time_for(token, self._live.clock.bounds())
         return tokens.verify(self._live.view, keys, token, now_s, is_open=is_open)
+
+
+class BootstrapAdmission(NamedTuple):
+    """Admits the requests for bootstraps, which have no secrets. So a pod's token is only reviewed for its stream."""
+
+    tokens: TokenAdmission
+
+    async def admit(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
+        is_of_pod = await self.tokens.verify_pod(node, headers, reviews=False)
+        self.tokens.check(node, AdmittedHeaders(headers) if is_of_pod else headers)
+
+
+def _check_no_pod(verdict: _Verdict, claims: Claims) -> None:
+    """Check that a token of the mesh gives nothing that belongs to pods. Raises InvalidToken."""
+    proxy, stored = verdict.proxy, verdict.stored
+    if stored is not None and is_pod(stored):
+        raise InvalidToken(f"{proxy.name!r} is a pod, which only its own service-account token admits")
+    for resource in (stored, None if proxy.document is None else _sent(proxy)):
+        for claim in claims_of_pods(resource) if resource is not None else ():
+            raise InvalidToken(
+                f"only pods may have the label or tag {claim:.300}; remove it from the {proxy.kind}"
+            )
+    if stored is None and proxy.kind == "Dataplane" and "." in proxy.name and not claims.get("Name"):
+        raise InvalidToken(
+            f"the name {proxy.name!r} could be that of a pod; choose one without a dot, or generate a token for it"
+        )
 
 
 def _sent(proxy: NodeIdentity) -> Resource:
