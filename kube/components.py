@@ -11,15 +11,19 @@ from cp.process.worker import Component, Worker
 from cp.runtime.settings.ports import Unusable
 from kube.api.client import Api, ApiFailure
 from kube.api.cluster import Cluster
+from kube.pods import tokens, translators
 from kube.source.translation import Translator
 
 # Each module of these packages may declare a CONTROLLER (cp/runtime/reconciliation/controller.py).
 CONTROLLER_PACKAGES: tuple[str, ...] = (
     "kube.source",
+    "kube.pods",
 )  # fmt: skip
 
 # At most one for each kind of the API server (kube/source/translation.py).
 TRANSLATORS: tuple[Translator[Any], ...] = (
+    translators.OF_PODS,
+    translators.OF_SERVICES,
 )  # fmt: skip
 
 
@@ -38,4 +42,5 @@ def _connect(worker: Worker) -> None:
 
 COMPONENTS: tuple[Component, ...] = (
     Component(_connect),
+    Component(tokens.offer_reviews, "zone"),
 )  # fmt: skip

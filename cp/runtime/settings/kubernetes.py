@@ -23,14 +23,33 @@ class KubernetesStore(Section, frozen=True):
     system_namespace: ObjectName = "kuma-system"
 
 
+class Injector(Section, frozen=True):
+    """ignored_service_selector_labels: a pod that a Service would select but for these labels has an inbound for it,
+    which gets no traffic; for Argo Rollouts. node_labels_to_copy: the labels of a node that its pods get as tags."""
+
+    ignored_service_selector_labels: tuple[str, ...] = ()
+    node_labels_to_copy: tuple[str, ...] = (
+        "topology.kubernetes.io/zone",
+        "topology.kubernetes.io/region",
+        "kubernetes.io/hostname",
+    )
+
+
 class Kubernetes(Section, frozen=True):
     """For `environment: kubernetes` (docs/kubernetes.md).
 
     kubeconfig: the file with the address of the API server and the credentials; "" for the service account of the pod,
     else $KUBECONFIG. namespaces: the only ones to watch, besides the system namespace; empty for all.
     control_plane_service_name: of the Service in the system namespace at which proxies reach the control plane.
+    workload_labels: the first of these labels that a pod has names its workload; without any, its service account does.
+    zone_proxy_namespaces: the only ones besides the system namespace whose Services can make a pod a zone proxy; empty
+    for all. inbound_tags_disabled: in meshes with only MeshServices, inbounds have no tags, as in Kuma 3.0.
     """
 
     kubeconfig: str = ""
     namespaces: tuple[ObjectName, ...] = ()
     control_plane_service_name: ObjectName = "kuma-control-plane"
+    workload_labels: tuple[str, ...] = ()
+    zone_proxy_namespaces: tuple[str, ...] = ()
+    inbound_tags_disabled: bool = False
+    injector: Injector = Injector()

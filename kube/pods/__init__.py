@@ -1,0 +1,1 @@
+"""From Pods, Services, Nodes and Namespaces to the proxies and services of a zone (ADR 112)."""

@@ -1,0 +1,114 @@
+"""What the derivations of pods and Services share: their surroundings, their results, and the labels that they give."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+
+from cp.runtime.settings.schema import Config
+from kube.api.objects import Event
+from kube.pods.annotations import is_on
+from kube.pods.objects import Pod, Service
+from mesh.admission.labels import PROXY_TYPE, ZONE_EGRESS_LISTENER, ZONE_INGRESS_LISTENER
+from mesh.kinds.mesh import MESH, Mesh
+from mesh.proxies.pods import HEADLESS, KUBERNETES, SERVICE_ACCOUNT, SERVICE_NAME, SERVICE_PORT
+from mesh.reader import Reader
+from mesh.resource import (
+    DISPLAY_NAME,
+    ENV,
+    EXTERNAL_SERVICE_TAG,
+    K8S_NAMESPACE,
+    LEAVING,
+    MANAGED_BY,
+    ORIGIN,
+    SERVICE_TAG,
+    WORKLOAD,
+    ZONE,
+    Resource,
+)
+from mesh.resource import MESH as MESH_LABEL
+
+INJECTION = "kuma.io/sidecar-injection"
+# Labels by which policies, certificates and other zones know who somebody is. No object may choose them.
+_COMPUTED = frozenset(
+    {
+        *(DISPLAY_NAME, ENV, MANAGED_BY, ORIGIN, WORKLOAD, ZONE, LEAVING, SERVICE_TAG, EXTERNAL_SERVICE_TAG),
+        *(PROXY_TYPE, ZONE_EGRESS_LISTENER, ZONE_INGRESS_LISTENER),
+        *(K8S_NAMESPACE, SERVICE_ACCOUNT, SERVICE_NAME, SERVICE_PORT, HEADLESS),
+    }
+)
+
+
+@dataclass(slots=True)
+class Derived:
+    """What one Pod or Service stands for in the log, and what is wrong with it."""
+
+    resources: list[Resource] = field(default_factory=list)
+    problems: list[Event] = field(default_factory=list)
+
+
+@dataclass(frozen=True, slots=True)
+class Context:
+    """The surroundings of an object.
+
+    meshes: a view; only its Meshes are read. namespace: the labels of the object's namespace. node_address: returns
+    the one at which node ports are published; "" if there is none.
+    """
+
+    config: Config
+    meshes: Reader
+    namespace: Mapping[str, str]
+    node_address: Callable[[], str]
+
+    def mesh_name(self, of: Pod | Service) -> str:
+        """Return the mesh of an object: its own, else that of its namespace."""
+        given = (each.get(MESH_LABEL) for each in (of.labels, of.annotations, self.namespace))
+        return next(filter(None, given), "default")
+
+    def mesh(self, of: Pod | Service) -> Mesh | None:
+        resource = MESH.get(self.meshes, "", self.mesh_name(of))
+        return None if resource is None else resource.spec
+
+    def has_tags(self, mesh: Mesh) -> bool:
+        """Return whether inbounds have tags. A mesh that knows services by them always needs them."""
+        is_disabled = self.config.runtime.kubernetes.inbound_tags_disabled or mesh.is_3_0
+        return mesh.mesh_services_mode != "Exclusive" or not is_disabled
+
+    @property
+    def may_inject(self) -> bool:
+        """Whether pods of the namespace can get a sidecar at all."""
+        return INJECTION in self.namespace
+
+    @property
+    def injects(self) -> bool:
+        """Whether all pods of the namespace get a sidecar."""
+        return is_on(self.namespace.get(INJECTION))
+
+    def allows_zone_proxies(self, namespace: str) -> bool:
+        allowed = self.config.runtime.kubernetes.zone_proxy_namespaces
+        return not allowed or namespace in (*allowed, self.config.system_namespace)
+
+    def labels(self, of: Pod | Service, name: str, *, in_mesh: bool = True) -> dict[str, str]:
+        """Return the labels that say where a resource of this object is from. name: its display name."""
+        labels = {
+            DISPLAY_NAME: name,
+            K8S_NAMESPACE: of.namespace,
+            ENV: KUBERNETES,
+            ORIGIN: "zone",
+            ZONE: self.config.multizone.zone.name,
+        }
+        return labels | {MESH_LABEL: self.mesh_name(of)} if in_mesh else labels
+
+
+def chosen(labels: Mapping[str, str]) -> dict[str, str]:
+    """Return the labels of an object that its owner may choose."""
+    return {
+        name: value
+        for name, value in labels.items()
+        if name not in _COMPUTED and not name.startswith("raftmesh.io/")
+    }
+
+
+def as_tags(labels: Mapping[str, str]) -> dict[str, str]:
+    """Return the labels of a pod that its inbounds have as tags."""
+    return {name: value for name, value in chosen(labels).items() if value and "kuma.io/" not in name}

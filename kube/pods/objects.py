@@ -1,0 +1,208 @@
+"""The few fields of Pods, Services, Nodes and Namespaces on which the mesh depends, as comparable values.
+
+Most changes of an object leave its value equal, and so cause no further work.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any, NamedTuple
+
+import msgspec
+
+Json = Mapping[str, Any]
+
+SIDECAR = "kuma-sidecar"
+# The controller of CronJobs names a Job after its scheduled time, in minutes since 1970.
+_SCHEDULED = re.compile(r"-[0-9]{8}$")
+
+
+class ContainerPort(NamedTuple):
+    """A TCP port that a container declares. name: "" if it has none."""
+
+    number: int
+    name: str
+    container: str
+
+
+class Pod(msgspec.Struct, frozen=True, kw_only=True):
+    """A pod that has an address, and has not completed.
+
+    annotations: only those of Kuma. owner: the name of its Deployment or CronJob, else of its controller, else its
+    own. unready: its containers that are not ready. is_gated: it is not ready although all containers are, because of a
+    readiness gate or a lost node. probes: (port, path) of its HTTP probes, only if Envoy serves them.
+    """
+
+    namespace: str
+    name: str
+    uid: str
+    address: str
+    labels: dict[str, str] = {}
+    annotations: dict[str, str] = {}
+    service_account: str = "default"
+    owner: str = ""
+    node: str = ""
+    ports: tuple[ContainerPort, ...] = ()
+    unready: frozenset[str] = frozenset()
+    is_gated: bool = False
+    is_terminating: bool = False
+    probes: tuple[tuple[int, str], ...] = ()
+
+    @property
+    def is_ready(self) -> bool:
+        return not (self.unready or self.is_gated or self.is_terminating)
+
+    def port(self, target: int | str) -> ContainerPort | None:
+        """Return the port that a Service targets. A number need not be declared; None for an unknown name."""
+        declared = next((each for each in self.ports if target in (each.number, each.name)), None)
+        return declared or (ContainerPort(target, "", "") if isinstance(target, int) else None)
+
+
+class ServicePort(NamedTuple):
+    """A TCP port of a Service. name, app_protocol: "" if absent. node_port: 0 if absent."""
+
+    port: int
+    target: int | str
+    name: str = ""
+    app_protocol: str = ""
+    node_port: int = 0
+
+
+class Service(msgspec.Struct, frozen=True, kw_only=True):
+    """A Service that selects pods.
+
+    annotations: only those of Kuma and of ingress controllers. cluster_ip: "" if it is headless. balancer_ip,
+    balancer_host: of the first entry in the status of its load balancer.
+    """
+
+    namespace: str
+    name: str
+    uid: str = ""
+    labels: dict[str, str] = {}
+    annotations: dict[str, str] = {}
+    selector: dict[str, str] = {}
+    ports: tuple[ServicePort, ...] = ()
+    type: str = "ClusterIP"
+    cluster_ip: str = ""
+    publishes_unready: bool = False
+    external_ip: str = ""
+    balancer_ip: str = ""
+    balancer_host: str = ""
+
+    def selects(self, pod: Pod, ignored: Collection[str] = ()) -> bool:
+        """Return whether it selects a pod of its namespace. ignored: labels of the selector that do not count."""
+        return all(pod.labels.get(key) == value for key, value in self.selector.items() if key not in ignored)
+
+
+class Node(NamedTuple):
+    """address: its external one, else its internal one; "" without either."""
+
+    labels: dict[str, str]
+    address: str = ""
+    is_ready: bool = True
+
+
+def pod_of(document: Json) -> Pod | None:
+    """Return the value of a Pod; None while it has no address, and when it has completed."""
+    metadata, spec, status = (document.get(part) or {} for part in ("metadata", "spec", "status"))
+    if not status.get("podIP") or status.get("phase") in ("Succeeded", "Failed"):
+        return None
+    sidecars = (each for each in spec.get("initContainers") or () if each.get("restartPolicy") == "Always")
+    containers = [*(spec.get("containers") or ()), *sidecars]
+    statuses = (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ()))
+    ready = {each["name"]: bool(each.get("ready")) for each in statuses}
+    is_ready = _condition(status, "Ready") != "False"
+    unready = frozenset(each["name"] for each in containers if not ready.get(each["name"], is_ready))
+    annotations = _annotations(metadata, "kuma.io/")
+    return Pod(
+        namespace=metadata["namespace"],
+        name=metadata["name"],
+        uid=metadata.get("uid", ""),
+        address=status["podIP"],
+        labels=dict(metadata.get("labels") or {}),
+        annotations=annotations,
+        service_account=spec.get("serviceAccountName") or "default",
+        owner=_owner(metadata),
+        node=spec.get("nodeName", ""),
+        ports=tuple(
+            ContainerPort(port["containerPort"], port.get("name", ""), container["name"])
+            for container in containers
+            for port in container.get("ports") or ()
+            if port.get("protocol", "TCP") == "TCP"
+        ),
+        unready=unready,
+        is_gated=not is_ready and not unready,
+        is_terminating=bool(metadata.get("deletionTimestamp")),
+        probes=tuple(_probes(containers)) if annotations.get("kuma.io/virtual-probes") == "enabled" else (),
+    )
+
+
+def service_of(document: Json) -> Service | None:
+    """Return the value of a Service; None if it selects no pods, so that its traffic is not that of the mesh."""
+    metadata, spec = document["metadata"], document.get("spec") or {}
+    if not spec.get("selector") or not spec.get("clusterIP") or spec.get("type") == "ExternalName":
+        return None
+    balancer = (((document.get("status") or {}).get("loadBalancer") or {}).get("ingress") or [{}])[0]
+    return Service(
+        namespace=metadata["namespace"],
+        name=metadata["name"],
+        uid=metadata.get("uid", ""),
+        labels=dict(metadata.get("labels") or {}),
+        annotations=_annotations(metadata, "kuma.io/") | _annotations(metadata, "/service-upstream"),
+        selector=dict(spec["selector"]),
+        ports=tuple(
+            ServicePort(
+                each["port"],
+                each.get("targetPort") or each["port"],
+                each.get("name", ""),
+                each.get("appProtocol", ""),
+                each.get("nodePort", 0),
+            )
+            for each in spec.get("ports") or ()
+            if each.get("protocol", "TCP") == "TCP"
+        ),
+        type=spec.get("type", "ClusterIP"),
+        cluster_ip="" if spec["clusterIP"] == "None" else spec["clusterIP"],
+        publishes_unready=bool(spec.get("publishNotReadyAddresses")),
+        external_ip=next(iter(spec.get("externalIPs") or ()), ""),
+        balancer_ip=balancer.get("ip", ""),
+        balancer_host=balancer.get("hostname", ""),
+    )
+
+
+def node_of(document: Json) -> Node:
+    """Return the value of a Node."""
+    labels, status = document["metadata"].get("labels") or {}, document.get("status") or {}
+    addresses = {each["type"]: each["address"] for each in reversed(status.get("addresses") or ())}
+    return Node(
+        dict(labels),
+        addresses.get("ExternalIP") or addresses.get("InternalIP", ""),
+        _condition(status, "Ready") in ("True", None),
+    )
+
+
+def _condition(status: Json, name: str) -> str | None:
+    return next((each["status"] for each in status.get("conditions") or () if each["type"] == name), None)
+
+
+def _annotations(metadata: Json, part: str) -> dict[str, str]:
+    return {name: value for name, value in (metadata.get("annotations") or {}).items() if part in name}
+
+
+def _owner(metadata: Json) -> str:
+    """Deployments and CronJobs are known from the names that they give, so ReplicaSets and Jobs need no watch."""
+    owners = metadata.get("ownerReferences") or ()
+    owner = next((each for each in owners if each.get("controller")), owners[0] if owners else metadata)
+    name = str(owner["name"])
+    if owner.get("kind") == "ReplicaSet":
+        return name.removesuffix("-" + (metadata.get("labels") or {}).get("pod-template-hash", "/"))
+    return _SCHEDULED.sub("", name) if owner.get("kind") == "Job" else name
+
+
+def _probes(containers: list[Json]) -> Iterator[tuple[int, str]]:
+    for container in containers:
+        for probe in ("livenessProbe", "readinessProbe", "startupProbe"):
+            get = (container.get(probe) or {}).get("httpGet") or {}
+            if container["name"] != SIDECAR and isinstance(get.get("port"), int):
+                yield get["port"], get.get("path", "/")

@@ -1,0 +1,271 @@
+"""From a pod to its Dataplane, ZoneIngress or ZoneEgress."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from kube.api.objects import Event
+from kube.pods.annotations import Annotations, role_of
+from kube.pods.context import Context, Derived, as_tags, chosen
+from kube.pods.objects import SIDECAR, ContainerPort, Pod, Service, ServicePort
+from kube.pods.services import (
+    ZONE_PROXY_TYPE,
+    is_ignored,
+    of_other_meshes,
+    protocol_of,
+    public_address,
+    services_of_pod,
+)
+from mesh.admission.labels import ControlPlane, compute_labels
+from mesh.admission.validation import validate
+from mesh.kinds.mesh import Mesh
+from mesh.kinds.proxies.dataplane import Dataplane
+from mesh.kinds.proxies.dataplane_networking import (
+    Gateway,
+    Health,
+    Inbound,
+    InboundState,
+    Listener,
+    Networking,
+    ReachableBackends,
+    TransparentProxying,
+)
+from mesh.kinds.proxies.zoneproxy import EgressNetworking, IngressNetworking, ZoneEgress, ZoneIngress
+from mesh.naming import parse_service_tag
+from mesh.proxies.pods import INSTANCE_TAG, POD_UID, SERVICE_ACCOUNT, SERVICE_NAME, SERVICE_PORT, service_tag
+from mesh.resource import K8S_NAMESPACE, MESH, PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, ZONE_TAG, Resource
+
+RESERVED_PORT = 49151
+"""Of the inbound that only names a pod without a Service. Nothing listens there."""
+_HTTP = ("grpc", "http2", "http")
+
+
+class _Refused(Exception):
+    """The pod gets no proxy; the message says why, and what to do."""
+
+
+class _Served(NamedTuple):
+    """A port of a Service at the pod. is_selected: false if only an ignored label keeps the pod from the Service."""
+
+    service: Service
+    port: ServicePort
+    target: ContainerPort
+    is_selected: bool
+
+
+def derive_pod(
+    context: Context, pod: Pod, services: Sequence[Service], of_node: Mapping[str, str]
+) -> Derived:
+    """Return what a pod with a proxy stands for.
+
+    services: those that select it, if the ignored labels of selectors do not count. of_node: the labels of its node.
+    """
+    services = sorted((each for each in services if not is_ignored(each)), key=lambda each: each.name)
+    derivation = _Derivation(context, pod, services, of_node)
+    derived = derivation.derived
+    try:
+        proxy = derivation.proxy()
+        for error in validate(proxy, context.meshes):
+            raise _Refused(f"{error.field}: {error.reason}")
+        derived.resources.append(proxy)
+    except _Refused as refused:
+        derived.problems.append(Event("NoProxy", f"the pod is not in the mesh: {refused}"))
+    if derived.resources and derivation.role == "sidecar":
+        derived.resources += services_of_pod(context, pod, services)
+        derived.problems += of_other_meshes(context, pod, services)
+    derived.problems += (Event("InvalidAnnotation", each) for each in derivation.annotations.errors)
+    return derived
+
+
+class _Derivation:
+    def __init__(
+        self, context: Context, pod: Pod, services: list[Service], of_node: Mapping[str, str]
+    ) -> None:
+        self.derived = Derived()
+        self.annotations = Annotations(pod.annotations)
+        self.role = role_of(pod.annotations)
+        self._context, self._pod, self._of_node = context, pod, of_node
+        self._zone = context.config.multizone.zone.name
+        self._served = [
+            _Served(service, port, target, service.selects(pod))
+            for service in services
+            for port in service.ports
+            if (target := pod.port(port.target)) is not None
+        ]
+
+    def proxy(self) -> Resource:
+        """Raises _Refused."""
+        context, pod = self._context, self._pod
+        own = {SERVICE_ACCOUNT: pod.service_account, POD_UID: pod.uid}
+        spec: Any
+        if self.role in ("ingress", "egress"):
+            kind, mesh_name, spec = f"Zone{self.role.title()}", "", self._zone_proxy()
+        elif (mesh := context.mesh(pod)) is None:
+            raise _Refused(f"the mesh {context.mesh_name(pod)!r} does not exist; create it, or change {MESH}")
+        else:
+            kind, mesh_name, spec = "Dataplane", context.mesh_name(pod), self._dataplane(mesh)
+            workloads = (pod.labels.get(name) for name in context.config.runtime.kubernetes.workload_labels)
+            own[WORKLOAD] = next(filter(None, workloads), pod.service_account)
+            own |= {} if context.has_tags(mesh) else self._of_node
+        labels = chosen(pod.labels) | own | context.labels(pod, pod.name, in_mesh=bool(mesh_name))
+        name = f"{pod.name}.{pod.namespace}"
+        proxy = Resource(kind, mesh_name, name, labels, spec)
+        labels = compute_labels(proxy, ControlPlane(mode="zone", zone=self._zone))
+        return Resource(kind, mesh_name, name, labels, spec)
+
+    def _dataplane(self, mesh: Mesh) -> Dataplane:
+        pod, annotations = self._pod, self.annotations
+        networking = Networking(address=pod.address, admin=annotations.admin())
+        if self.role == "builtin":
+            return Dataplane(replace(networking, gateway=Gateway(self._builtin_tags(), "BUILTIN")))
+        served = [each for each in self._served if ZONE_PROXY_TYPE not in each.service.labels]
+        proxying = annotations.transparent_proxying()
+        listeners = self._listeners(mesh, served) if self.role == "sidecar" else ()
+        inbounds = list(self._inbounds(served)) or ([] if listeners else [self._without_service()])
+        if not self._context.has_tags(mesh):
+            inbounds = _without_tags(inbounds)
+        if self.role == "delegated":
+            tags = inbounds[0].tags or {}
+            tags = {name: value for name, value in tags.items() if name != PROTOCOL_TAG or value == "tcp"}
+            networking = replace(networking, gateway=Gateway(tags or None))
+        else:
+            networking = replace(networking, inbound=tuple(inbounds), listeners=listeners)
+        if not inbounds and (proxying is None or proxying.reachable_backends is None):
+            # No application calls anything through a zone proxy.
+            proxying = replace(proxying or TransparentProxying(), reachable_backends=ReachableBackends())
+        networking = replace(networking, transparent_proxying=proxying)
+        return Dataplane(networking, annotations.metrics(), annotations.virtual_probes(pod.probes))
+
+    # --- inbounds ----------------------------------------------------------------------------------
+
+    def _inbounds(self, served: list[_Served]) -> Iterator[Inbound]:
+        """One for each port of each Service, whose name is in its tags. Those of one port share a listener, so they
+        have the same name, protocol and readiness."""
+        pod, by_port = self._pod, dict[int, list[_Served]]()
+        for each in served:
+            by_port.setdefault(each.target.number, []).append(each)
+        protocols = {number: self._protocol(sharing) for number, sharing in by_port.items()}
+        for each in served:
+            service, sharing = each.service, by_port[each.target.number]
+            tags = as_tags(pod.labels) | {SERVICE_NAME: service.name, SERVICE_PORT: str(each.port.port)}
+            tags |= {} if service.cluster_ip else {INSTANCE_TAG: pod.name}
+            is_early = all(other.service.publishes_unready for other in sharing)
+            yield self._inbound(
+                each.target.number,
+                service_tag(service.name, pod.namespace, each.port.port),
+                tags,
+                self._state(SIDECAR if is_early else each.target.container)
+                if each.is_selected
+                else "Ignored",
+                protocols[each.target.number],
+                each.target.name,
+            )
+
+    def _without_service(self) -> Inbound:
+        pod = self._pod
+        tags = {name: value for name, value in chosen(pod.labels).items() if value} | {INSTANCE_TAG: pod.name}
+        return self._inbound(RESERVED_PORT, service_tag(pod.owner, pod.namespace), tags, self._state(""))
+
+    def _inbound(
+        self,
+        port: int,
+        service: str,
+        tags: dict[str, str],
+        state: InboundState,
+        protocol: str = "tcp",
+        name: str = "",
+    ) -> Inbound:
+        own = {SERVICE_TAG: service, K8S_NAMESPACE: self._pod.namespace, ZONE_TAG: self._zone}
+        tags = {**tags, **self._of_node, **own, PROTOCOL_TAG: protocol}
+        health = Health(ready=state == "Ready")
+        return Inbound(port=port, tags=tags, health=health, state=state, name=name, protocol=protocol)
+
+    def _state(self, container: str) -> InboundState:
+        """container: the one that serves the port; "" if that is unknown, so that all must be ready."""
+        pod = self._pod
+        unready = pod.unready & {container, SIDECAR} if container else pod.unready
+        is_gated = pod.is_gated and container != SIDECAR
+        return "NotReady" if unready or is_gated or pod.is_terminating else "Ready"
+
+    def _protocol(self, sharing: list[_Served]) -> str:
+        """The protocol of a port. HTTP wins: callers that expect TCP reach an HTTP listener, but not the reverse."""
+        given = {protocol_of(each.service, each.port) or "tcp": each.service.name for each in sharing}
+        protocol = next((each for each in _HTTP if each in given), next(iter(given)))
+        if len(given) > 1:
+            listed = " and ".join(f"{each} by {service}" for each, service in given.items())
+            message = (
+                f"port {sharing[0].target.number} is declared as {listed}, and is served as {protocol}; "
+                "give these Services the same appProtocol"
+            )
+            self.derived.problems.append(Event("ConflictingProtocols", message))
+        return protocol
+
+    # --- gateways and zone proxies -----------------------------------------------------------------
+
+    def _builtin_tags(self) -> dict[str, str]:
+        """A gateway gets the keys of the MeshGateway that selects its service, so that must be one of its namespace."""
+        pod, asked = self._pod, self.annotations.gateway_tags()
+        service = asked.get(SERVICE_TAG) or service_tag(pod.owner, pod.namespace)
+        parts = parse_service_tag(service)
+        is_own = parts is not None and parts[1] == pod.namespace
+        if not is_own and pod.namespace != self._context.config.system_namespace:
+            example = service_tag("NAME", pod.namespace)
+            raise _Refused(f"annotation kuma.io/tags: {SERVICE_TAG} must have the form {example}")
+        return chosen(asked) | {SERVICE_TAG: service, ZONE_TAG: self._zone}
+
+    def _listeners(self, mesh: Mesh, inbounds: list[_Served]) -> tuple[Listener, ...]:
+        pod = self._pod
+        if mesh.mesh_services_mode != "Exclusive" or not self._context.allows_zone_proxies(pod.namespace):
+            return ()  # the Service reports it
+        listeners: dict[int, Listener] = {}
+        names = {each.target.name for each in inbounds}
+        for service, port, target, is_selected in self._served:
+            kind = service.labels.get(ZONE_PROXY_TYPE)
+            if kind not in ("ingress", "egress") or not is_selected:
+                continue
+            name = port.name or str(port.port)
+            listener = Listener(
+                type="ZoneIngress" if kind == "ingress" else "ZoneEgress",
+                address=pod.address,
+                port=target.number,
+                name=f"{service.name}-{name}" if name in names else name,
+                state=self._state(target.container or SIDECAR),
+            )
+            if listeners.setdefault(target.number, listener).type != listener.type:
+                raise _Refused(f"port {target.number} is that of an ingress and of an egress; use two ports")
+            names.add(listener.name)
+        return tuple(listeners.values())
+
+    def _zone_proxy(self) -> ZoneIngress | ZoneEgress:
+        """These serve all meshes, so only the system namespace may have them."""
+        context, pod = self._context, self._pod
+        if pod.namespace != context.config.system_namespace:
+            raise _Refused(f"kuma.io/{self.role} is allowed only in {context.config.system_namespace}")
+        served = [each for each in self._served if each.is_selected]
+        if len(served) != 1:
+            raise _Refused(
+                f"a zone {self.role} needs exactly one Service with one port, not {len(served)} ports"
+            )
+        port, admin = served[0].target.number, self.annotations.admin()
+        if self.role == "egress":
+            return ZoneEgress(networking=EgressNetworking(address=pod.address, port=port, admin=admin))
+        public = self.annotations.public_address()
+        address, public_port = (
+            public or public_address(context, served[0].service, prefers_name=False) or ("", 0)
+        )
+        if not address and served[0].service.type != "LoadBalancer":
+            message = "other zones cannot reach this ingress; make its Service a LoadBalancer or NodePort"
+            self.derived.problems.append(Event("InvalidZoneProxy", message))
+        return ZoneIngress(networking=IngressNetworking(pod.address, address, port, public_port, admin))
+
+
+def _without_tags(inbounds: list[Inbound]) -> list[Inbound]:
+    """One inbound for each port; if possible, one that is not ignored."""
+    by_port: dict[int, Inbound] = {}
+    for each in inbounds:
+        if by_port.setdefault(each.port, each).state == "Ignored":
+            by_port[each.port] = each
+    return [replace(each, tags=None) for each in by_port.values()]

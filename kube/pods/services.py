@@ -1,0 +1,198 @@
+"""From a Service to its MeshService, its cluster IP, or its MeshZoneAddress."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+
+from kube.api.objects import Event
+from kube.pods.annotations import GATEWAY, is_on, role_of
+from kube.pods.context import Context, Derived, as_tags, chosen
+from kube.pods.objects import Pod, Service, ServicePort
+from mesh.kinds import checks
+from mesh.kinds.common import LabelSelector, Vip
+from mesh.kinds.services.meshservice import DataplaneRef, MeshService, MeshServiceStatus, Port, Selector
+from mesh.kinds.services.others import MeshZoneAddress
+from mesh.limits import SERVICE_NAME_CHARS_MAX
+from mesh.proxies.pods import HEADLESS, MANAGER, SERVICE_NAME
+from mesh.records import CLUSTER_IP
+from mesh.resource import K8S_NAMESPACE, MANAGED_BY, MESH, Resource
+
+ZONE_PROXY_TYPE = "k8s.kuma.io/zone-proxy-type"
+UPSTREAM_ANNOTATIONS = tuple(f"{each}ingress.kubernetes.io/service-upstream" for each in ("", "nginx."))
+"""They make ingress controllers call the cluster IP, which their sidecars know, and not the addresses of pods."""
+
+_OF_KUBERNETES = {"kubernetes.io/h2c": "http2", "kubernetes.io/ws": "tcp", "kubernetes.io/wss": "tcp"}
+_OF_STATEFUL_SETS = ("statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index")
+_PROTOCOL_ANNOTATION = re.compile(r"[0-9]+\.service\.kuma\.io/protocol")
+_HASH_CHARS_MAX = 10
+_HASH_ALPHABET = "bcdfghjklmnpqrstvwxz2456789"
+
+
+def is_ignored(service: Service) -> bool:
+    return is_on(service.annotations.get("kuma.io/ignore"))
+
+
+def protocol_of(service: Service, port: ServicePort) -> str:
+    """Return the protocol of a port, for inbounds and MeshServices alike; "" if it has none that proxies know."""
+    given = (port.app_protocol, service.annotations.get(f"{port.port}.service.kuma.io/protocol", ""))
+    names = (_OF_KUBERNETES.get(each, each.lower()) for each in given)
+    return next((each for each in names if each and not checks.protocol_error(each)), "")
+
+
+def derive_service(context: Context, service: Service, pods: Sequence[Pod]) -> Derived:
+    """Return what a Service stands for. pods: at least the gateways and zone proxies that it selects.
+
+    The MeshServices of a headless Service belong to its pods: see `services_of_pod`.
+    """
+    derived = Derived()
+    if is_ignored(service) or not (context.may_inject or MESH in service.labels):
+        return derived
+    if ZONE_PROXY_TYPE in service.labels:
+        return _of_zone_proxy(context, service, pods)
+    derived.problems += _protocol_problems(service)
+    if not service.cluster_ip or any(role_of(pod.annotations) != "sidecar" for pod in pods):
+        return derived
+    derived.resources.append(CLUSTER_IP.resource(service.cluster_ip, f"{service.name}.{service.namespace}"))
+    if _has_mesh_service(context, service):
+        selector = _selector(context, service)
+        derived.resources.append(_mesh_service(context, service, service.name, selector, service.cluster_ip))
+    return derived
+
+
+def services_of_pod(context: Context, pod: Pod, services: Iterable[Service]) -> Iterator[Resource]:
+    """Yield a MeshService for a pod with a sidecar in each headless Service that selects it."""
+    for service in services:
+        is_headless = not service.cluster_ip and ZONE_PROXY_TYPE not in service.labels
+        if is_headless and service.selects(pod) and _has_mesh_service(context, service):
+            selector = Selector(dataplane_ref=DataplaneRef(f"{pod.name}.{pod.namespace}"))
+            labels = {name: pod.labels[name] for name in _OF_STATEFUL_SETS if name in pod.labels}
+            if context.mesh_name(service) == context.mesh_name(pod):
+                yield _mesh_service(context, service, _name_for(service, pod), selector, pod.address, labels)
+
+
+def of_other_meshes(context: Context, pod: Pod, services: Iterable[Service]) -> Iterator[Event]:
+    """Yield a warning for each MeshService that would select a pod, if they were in the same mesh."""
+    for service in services:
+        if (mesh := context.mesh_name(service)) != context.mesh_name(pod) and _has_mesh_service(
+            context, service
+        ):
+            message = f"gets no requests through the Service {service.name}, which is in the mesh {mesh!r}"
+            yield Event("ServiceOfOtherMesh", f"the pod {message}; give both the same label {MESH}")
+
+
+def missing_annotations(context: Context, service: Service) -> dict[str, str]:
+    """Return the annotations to add to a Service. One that its owner has set is never changed."""
+    if not context.injects or is_ignored(service) or service.annotations.get(GATEWAY) == "builtin":
+        return {}
+    return {name: "true" for name in UPSTREAM_ANNOTATIONS if name not in service.annotations}
+
+
+def public_address(context: Context, service: Service, *, prefers_name: bool) -> tuple[str, int] | None:
+    """Return the address and port at which clients outside the cluster reach the first port of a Service.
+
+    prefers_name: use the host name of a load balancer that also has an IP address.
+    """
+    if not service.ports:
+        return None
+    port, balancer = service.ports[0], (service.balancer_ip, service.balancer_host)
+    if service.external_ip:
+        return service.external_ip, port.port
+    if service.type == "LoadBalancer" and any(balancer):
+        return next(filter(None, balancer[::-1] if prefers_name else balancer)), port.port
+    node_address = context.node_address() if service.type == "NodePort" else ""
+    return (node_address, port.node_port) if node_address else None
+
+
+def _has_mesh_service(context: Context, service: Service) -> bool:
+    mesh = context.mesh(service)
+    is_wanted = (context.injects or MESH in service.labels) and GATEWAY not in service.annotations
+    return is_wanted and mesh is not None and mesh.mesh_services_mode != "Disabled"
+
+
+def _selector(context: Context, service: Service) -> Selector:
+    """By labels also if the Service selects by one that is no tag."""
+    wanted, mesh = service.selector | {K8S_NAMESPACE: service.namespace}, context.mesh(service)
+    if mesh is not None and context.has_tags(mesh) and as_tags(service.selector) == service.selector:
+        return Selector(dataplane_tags=wanted)
+    return Selector(dataplane_labels=LabelSelector(match_labels=wanted))
+
+
+def _mesh_service(
+    context: Context,
+    service: Service,
+    name: str,
+    selector: Selector,
+    address: str,
+    of_pod: dict[str, str] | None = None,
+) -> Resource:
+    own = {
+        MANAGED_BY: MANAGER,
+        SERVICE_NAME: service.name,
+        HEADLESS: "false" if service.cluster_ip else "true",
+    }
+    ports = (
+        Port(
+            name=each.name or str(each.port),
+            port=each.port,
+            target_port=each.target,
+            app_protocol=protocol_of(service, each) or each.app_protocol or "tcp",
+        )
+        for each in service.ports
+    )
+    return Resource(
+        "MeshService",
+        context.mesh_name(service),
+        f"{name}.{service.namespace}",
+        chosen(service.labels) | (of_pod or {}) | own | context.labels(service, name),
+        MeshService(selector=selector, ports=tuple(ports)),
+        MeshServiceStatus(vips=(Vip(ip=address),)),
+    )
+
+
+def _name_for(service: Service, pod: Pod) -> str:
+    """The name of a pod's MeshService. Other zones and policies know it, so it is the one that Kuma gives."""
+    room = SERVICE_NAME_CHARS_MAX - _HASH_CHARS_MAX - 1
+    digest = 0x811C9DC5  # FNV-1a
+    for byte in (service.name + service.namespace + (pod.name if len(pod.name) > room else "")).encode():
+        digest = (digest ^ byte) * 0x01000193 & 0xFFFFFFFF
+    suffix = "".join(_HASH_ALPHABET[ord(digit) % len(_HASH_ALPHABET)] for digit in str(digest))
+    return f"{pod.name[:room].rstrip('.')}-{suffix}"
+
+
+def _protocol_problems(service: Service) -> Iterator[Event]:
+    for name, value in service.annotations.items():
+        if (
+            _PROTOCOL_ANNOTATION.fullmatch(name)
+            and value not in _OF_KUBERNETES
+            and checks.protocol_error(value.lower())
+        ):
+            known = ", ".join(checks.PROTOCOLS)
+            yield Event(
+                "InvalidAnnotation", f"annotation {name}: {value[:40]!r} is ignored; use one of {known}"
+            )
+
+
+def _of_zone_proxy(context: Context, service: Service, pods: Iterable[Pod]) -> Derived:
+    """The public address of an ingress, while it has a ready pod: other zones do not see its Dataplanes."""
+    kind, mesh = service.labels[ZONE_PROXY_TYPE], context.mesh(service)
+    address = public_address(context, service, prefers_name=True)
+    if kind not in ("ingress", "egress"):
+        problem = f"label {ZONE_PROXY_TYPE}: {kind!r} must be ingress or egress"
+    elif not context.allows_zone_proxies(service.namespace):
+        problem = "zone proxies are not allowed in this namespace; see runtime.kubernetes.zoneProxyNamespaces"
+    elif mesh is None or mesh.mesh_services_mode != "Exclusive":
+        problem = (
+            f"zone proxies need a mesh {context.mesh_name(service)!r} whose meshServices.mode is Exclusive"
+        )
+    elif kind == "ingress" and address is None and service.type != "LoadBalancer":
+        problem = (
+            "other zones cannot reach this ingress; make it a LoadBalancer or NodePort, or set externalIPs"
+        )
+    elif kind == "ingress" and address is not None and any(pod.is_ready for pod in pods):
+        labels = {MANAGED_BY: MANAGER} | context.labels(service, service.name)
+        name = f"{service.name}.{service.namespace}"
+        return Derived([Resource("MeshZoneAddress", labels[MESH], name, labels, MeshZoneAddress(*address))])
+    else:
+        return Derived()
+    return Derived(problems=[Event("InvalidZoneProxy", problem)])

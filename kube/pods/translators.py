@@ -1,0 +1,128 @@
+"""Connects the derivations of pods and Services to the watches that they read, and to the log."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from functools import partial
+
+import msgspec
+
+from kube.api.objects import NAMESPACE, NODE, POD, SERVICE, Json, Watch
+from kube.pods.annotations import role_of
+from kube.pods.context import Context, Derived
+from kube.pods.objects import Node, Pod, Service, node_of, pod_of, service_of
+from kube.pods.proxies import derive_pod
+from kube.pods.services import ZONE_PROXY_TYPE, derive_service, missing_annotations
+from kube.source.translation import Inputs, Patch, Translation, Translator
+from mesh.admission.admit import with_available_services, with_serving_kept
+from mesh.kinds.services.meshservice import MESH_SERVICE
+from mesh.proxies.silence import SILENT
+from mesh.resource import Resource, ResourceKey
+
+# The labels that are most likely to tell the Services of a namespace apart.
+_DISTINCTIVE = ("app", "app.kubernetes.io/name")
+
+
+def _with_proxy(document: Json) -> Pod | None:
+    return pod_of(document) if role_of(document["metadata"].get("annotations") or {}) else None
+
+
+def _labels(document: Json) -> dict[str, str]:
+    return {
+        name: value
+        for name, value in (document["metadata"].get("labels") or {}).items()
+        if "kuma.io/" in name
+    }
+
+
+def _one_pair(service: Service) -> Iterable[tuple[str, str]]:
+    return (min(service.selector.items(), key=lambda pair: (pair[0] not in _DISTINCTIVE, pair)),)
+
+
+PODS: Watch[Pod] = Watch(
+    POD, dict, keep=_with_proxy, indexes={"role": lambda pod: (role_of(pod.annotations),)}
+)
+SERVICES: Watch[Service] = Watch(
+    SERVICE,
+    dict,
+    keep=service_of,
+    indexes={"one": _one_pair, "each": lambda service: service.selector.items()},
+)
+NODES: Watch[Node] = Watch(NODE, dict, keep=node_of)
+NAMESPACES: Watch[dict[str, str]] = Watch(NAMESPACE, dict, keep=_labels)
+
+
+def translate_pod(pod: Pod, inputs: Inputs) -> Translation:
+    """Return the proxy of a pod, and its MeshServices in headless Services."""
+    settings = inputs.config.runtime.kubernetes.injector
+    ignored = settings.ignored_service_selector_labels
+    index = "each" if ignored else "one"
+    found = (
+        each for pair in pod.labels.items() for each in inputs.lookup(SERVICES, pod.namespace, index, pair)
+    )
+    services = {each.name: each for each in found if each.selects(pod, ignored)}
+    node = inputs.get(NODES, "", pod.node) if settings.node_labels_to_copy else None
+    of_node = {
+        name: node.labels[name] for name in settings.node_labels_to_copy if node and node.labels.get(name)
+    }
+    return _translation(derive_pod(_context(inputs, pod), pod, list(services.values()), of_node))
+
+
+def translate_service(service: Service, inputs: Inputs) -> Translation:
+    """Return the MeshService and the cluster IP of a Service, or the public address of a zone ingress."""
+    if ZONE_PROXY_TYPE in service.labels:
+        pods = inputs.values(PODS, service.namespace)
+    else:  # not the sidecars, which come and go without changing anything here
+        roles = ("delegated", "builtin", "ingress", "egress")
+        pods = [pod for role in roles for pod in inputs.lookup(PODS, service.namespace, "role", role)]
+    return _translation(
+        derive_service(_context(inputs, service), service, list(filter(service.selects, pods)))
+    )
+
+
+def annotate_service(service: Service, refusals: Mapping[ResourceKey, str], inputs: Inputs) -> Patch | None:
+    """Return the patch that adds the annotations for ingress controllers, if a Service lacks them."""
+    missing = missing_annotations(_context(inputs, service), service)
+    return Patch({"metadata": {"annotations": missing}}, subresource="") if missing else None
+
+
+def merged(new: Resource, stored: Resource | None) -> Resource:
+    """Return a derived resource with what the generators (cp/services) have written into the stored one."""
+    if stored is None:
+        return new
+    if SILENT in stored.labels:
+        new = replace(new, labels={**new.labels, SILENT: stored.labels[SILENT]})
+    if not MESH_SERVICE.owns(new) or new.status is None:
+        return with_serving_kept(with_available_services(new, stored), stored)
+    spec = msgspec.structs.replace(new.spec, state=stored.spec.state, identities=stored.spec.identities)
+    return replace(
+        new, spec=spec, status=msgspec.structs.replace(stored.status or new.status, vips=new.status.vips)
+    )
+
+
+def _context(inputs: Inputs, of: Pod | Service) -> Context:
+    namespace = inputs.get(NAMESPACES, "", of.namespace) or {}
+    return Context(inputs.config, inputs.reader, namespace, partial(_node_address, inputs))
+
+
+def _node_address(inputs: Inputs) -> str:
+    """The address of the first node that is ready; without one, of the first."""
+    nodes = sorted(
+        (each for each in inputs.values(NODES) if each.address), key=lambda each: not each.is_ready
+    )
+    return nodes[0].address if nodes else ""
+
+
+def _translation(derived: Derived) -> Translation:
+    return Translation(resources=derived.resources, events=derived.problems)
+
+
+OF_PODS = Translator(watch=PODS, translate=translate_pod, reads=(SERVICES, NODES, NAMESPACES), merge=merged)
+OF_SERVICES = Translator(
+    watch=SERVICES,
+    translate=translate_service,
+    reads=(PODS, NODES, NAMESPACES),
+    merge=merged,
+    report=annotate_service,
+)

@@ -1,0 +1,273 @@
+"""What a pod becomes."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from kube.pods.annotations import annotation_errors
+from mesh.proxies.identity import services_of, spiffe_id
+from tests.support.kubernetes.derived import Json, Zone, namespace, node, pod, service, zone_of
+from tests.support.xds.envoy.worlds import mesh, resource
+
+EXCLUSIVE = mesh(meshServices={"mode": "Exclusive"})
+SETTINGS = "RAFTMESH_RUNTIME_KUBERNETES_"
+
+
+def zone(*objects: Json, of: Json = EXCLUSIVE, **environ: str) -> Zone:
+    return zone_of([namespace(), node(), *objects], [of], **environ)
+
+
+def networking(found: Zone, name: str = "web-1") -> Json:
+    return dict(found.get("Dataplane", f"{name}.shop")["networking"])
+
+
+def states(*objects: Json, **environ: str) -> list[str]:
+    return [each.get("state", "Ready") for each in networking(zone(*objects, **environ))["inbound"]]
+
+
+def test_a_pod_has_an_inbound_for_each_tcp_port_of_its_services() -> None:
+    ports = [
+        {"name": "a", "port": 80, "targetPort": "http", "appProtocol": "kubernetes.io/h2c"},
+        {"name": "b", "port": 90},
+        {"name": "c", "port": 91, "targetPort": "absent"},
+        {"name": "d", "port": 53, "protocol": "UDP"},
+    ]
+    annotated = {"annotations": {"90.service.kuma.io/protocol": "grpc"}}
+    found = zone(pod(labels={"empty": ""}), service(metadata=annotated, ports=ports), service("other"))
+    first, second = networking(found)["inbound"]
+    assert (first["port"], first["name"], first["protocol"]) == (8080, "http", "http2")
+    assert (second["port"], second["protocol"]) == (90, "grpc")
+    assert first["tags"] == {
+        "app": "web",
+        "k8s.kuma.io/namespace": "shop",
+        "k8s.kuma.io/service-name": "web",
+        "k8s.kuma.io/service-port": "80",
+        "kubernetes.io/hostname": "node",
+        "kuma.io/protocol": "http2",
+        "kuma.io/service": "web_shop_svc_80",
+        "kuma.io/zone": "east",
+    }
+    of_service = found.get("MeshService", "web.shop")["spec"]["ports"]
+    assert [each["appProtocol"] for each in of_service] == ["http2", "grpc", "tcp"]
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda each: each["status"].pop("podIP"),
+        lambda each: each["status"].update(phase="Succeeded"),
+        lambda each: each["metadata"]["annotations"].clear(),
+    ],
+)
+def test_pods_without_an_address_or_a_running_sidecar_have_no_dataplane(change: Any) -> None:
+    change(changed := pod())
+    assert zone(changed).names("Dataplane") == []
+
+
+def test_readiness_is_that_of_the_container_with_the_port_or_else_of_the_pod() -> None:
+    both = service(ports=[{"name": "declared", "port": 8080}, {"name": "undeclared", "port": 9090}])
+    with_helper = pod()
+    with_helper["spec"]["containers"].append({"name": "helper"})
+    with_helper["status"]["containerStatuses"].append({"name": "helper", "ready": False})
+    with_helper["status"]["conditions"] = [{"type": "Ready", "status": "False"}]
+    on_lost_node = pod()
+    on_lost_node["status"]["conditions"] = [{"type": "Ready", "status": "False"}]
+    assert states(pod(), both) == ["Ready", "Ready"]
+    assert states(with_helper, both) == ["Ready", "NotReady"]
+    for unready in (
+        pod(unready=["app"]),
+        pod(unready=["kuma-sidecar"]),
+        pod(deletionTimestamp="now"),
+        on_lost_node,
+    ):
+        assert states(unready, both) == ["NotReady", "NotReady"]
+
+
+def test_an_unready_pod_is_published_only_if_all_services_of_the_port_want_it() -> None:
+    peers = service("peers", "None", selector={"app": "web"}, publishNotReadyAddresses=True)
+    assert states(pod(unready=["app"]), peers) == ["Ready"]
+    assert states(pod(unready=["app"]), peers, service()) == ["NotReady", "NotReady"]
+
+
+def test_a_label_that_selectors_ignore_keeps_the_inbound_without_traffic() -> None:
+    canary = service("canary", selector={"app": "web", "hash": "b"})
+    ignoring = {f"{SETTINGS}INJECTOR_IGNORED_SERVICE_SELECTOR_LABELS": "hash"}
+    assert states(pod(labels={"hash": "a"}), canary, service(), **ignoring) == ["Ignored", "Ready"]
+    assert states(pod(labels={"hash": "a"}), canary, service()) == ["Ready"]
+
+
+def test_two_services_cannot_give_a_port_two_protocols() -> None:
+    plain = service("all", selector={"app": "web"}, ports=[{"port": 8080}])
+    found = zone(pod(), plain, service())
+    assert [each["protocol"] for each in networking(found)["inbound"]] == ["http", "http"]
+    assert found.reasons("web-1") == ["ConflictingProtocols"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "owner", "name"),
+    [
+        ("ReplicaSet", "web-5d9f", "web"),
+        ("Job", "report-29470001", "report"),
+        ("Job", "migration-2", "migration-2"),
+        ("DaemonSet", "agent", "agent"),
+    ],
+)
+def test_a_pod_without_a_service_is_named_after_its_owner(kind: str, owner: str, name: str) -> None:
+    owned = pod(labels={"pod-template-hash": "5d9f"}, ownerReferences=[{"kind": kind, "name": owner}])
+    (inbound,) = networking(zone(owned))["inbound"]
+    assert (inbound["port"], inbound["tags"]["kuma.io/service"]) == (49151, f"{name}_shop_svc")
+
+
+@pytest.mark.parametrize("of", [mesh(), mesh(compatibility="3.0")])
+@pytest.mark.parametrize("services", [[], [service()]])
+def test_labels_do_not_give_a_pod_another_identity(of: Json, services: list[Json]) -> None:
+    claimed = {
+        **dict.fromkeys(("kuma.io/service", "kuma.io/workload", "kuma.io/display-name"), "claimed"),
+        **dict.fromkeys(("k8s.kuma.io/namespace", "k8s.kuma.io/service-account", "kuma.io/zone"), "claimed"),
+        **dict.fromkeys(
+            ("kuma.io/origin", "kuma.io/env", "raftmesh.io/pod-uid", "kuma.io/proxy-type"), "claimed"
+        ),
+    }
+    found = zone(pod(labels=claimed, account="db"), *services, of=of)
+    assert "claimed" not in str(found.get("Dataplane", "web-1.shop"))
+    (dataplane,) = found.view.list("Dataplane")
+    assert all("_shop_svc" in each for each in services_of(dataplane))
+    identity = resource({"type": "MeshIdentity", "mesh": "default", "name": "all", "spec": {}}, "east")
+    assert spiffe_id(identity, dataplane, "east") == "spiffe://default.east.mesh.local/ns/shop/sa/db"
+
+
+def test_a_mesh_of_3_0_has_one_inbound_for_each_port_and_no_tags() -> None:
+    found = zone(pod(), service(), service("all", selector={"app": "web"}), of=mesh(compatibility="3.0"))
+    (inbound,) = networking(found)["inbound"]
+    assert "tags" not in inbound and inbound["protocol"] == "http"
+    assert found.get("Dataplane", "web-1.shop")["labels"]["kubernetes.io/hostname"] == "node"
+    spec = found.get("MeshService", "web.shop")["spec"]
+    assert spec["selector"] == {
+        "dataplaneLabels": {"matchLabels": {"app": "web", "k8s.kuma.io/namespace": "shop"}}
+    }
+    assert spec["state"] == "Available" and found.names("MeshService") == ["all.shop", "web.shop"]
+
+
+def test_a_pod_that_its_mesh_does_not_admit_gets_an_event() -> None:
+    closed = mesh(
+        constraints={"dataplaneProxy": {"requirements": [{"tags": {"k8s.kuma.io/namespace": "bank"}}]}}
+    )
+    for found in (zone(pod(), of=closed), zone(pod(labels={"kuma.io/mesh": "absent"}))):
+        assert found.names("Dataplane") == [] and found.reasons("web-1") == ["NoProxy"]
+
+
+def test_annotations_of_destinations_and_metrics() -> None:
+    annotations = {
+        "kuma.io/reachable-backends": "refs: [{kind: MeshService, name: db, namespace: data, port: 5432}]",
+        "kuma.io/transparent-proxying-reachable-services": "a_shop_svc_80, b_shop_svc_80",
+        "kuma.io/transparent-proxying-ip-family-mode": "ipv4",
+        "prometheus.metrics.kuma.io/aggregate-app-port": "9100",
+    }
+    found = zone(pod(annotations=annotations)).get("Dataplane", "web-1.shop")
+    proxying = found["networking"]["transparentProxying"]
+    assert proxying["reachableBackends"]["refs"] == [
+        {"kind": "MeshService", "name": "db", "namespace": "data", "port": 5432}
+    ]
+    assert proxying["reachableServices"] == ["a_shop_svc_80", "b_shop_svc_80"]
+    assert proxying["ipFamilyMode"] == "IPv4"
+    assert found["metrics"]["conf"]["aggregate"] == [
+        {"name": "app", "port": 9100, "path": "/metrics", "enabled": True}
+    ]
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("kuma.io/reachable-backends", "refs: ["),
+        ("kuma.io/reachable-backends", "refs: 5"),
+        ("kuma.io/reachable-backends", "refs: [{kind: Pod, name: db}]"),
+        ("kuma.io/envoy-admin-port", "70000"),
+        ("prometheus.metrics.kuma.io/aggregate-app-path", "/metrics"),
+    ],
+)
+def test_an_invalid_annotation_is_reported_and_does_not_end_the_dataplane(name: str, value: str) -> None:
+    found = zone(pod(annotations={name: value}))
+    assert found.names("Dataplane") == ["web-1.shop"] and found.reasons("web-1") == ["InvalidAnnotation"]
+    assert annotation_errors({name: value}) == [found.events["web-1"][0].message]
+
+
+def test_envoy_serves_the_virtual_probes_of_a_pod_that_kuma_injected() -> None:
+    probed = pod(annotations={"kuma.io/virtual-probes": "enabled", "kuma.io/virtual-probes-port": "9000"})
+    probed["spec"]["containers"][0]["livenessProbe"] = {"httpGet": {"port": 9000, "path": "/8080/live"}}
+    endpoint = {"inboundPort": 8080, "inboundPath": "/live", "path": "/8080/live"}
+    assert zone(probed).get("Dataplane", "web-1.shop")["probes"] == {"port": 9000, "endpoints": [endpoint]}
+
+
+def test_a_delegated_gateway_has_no_inbounds_and_no_mesh_service() -> None:
+    found = zone(pod(annotations={"kuma.io/gateway": "enabled"}), service())
+    assert "inbound" not in networking(found) and found.names("MeshService") == []
+    assert networking(found)["gateway"]["tags"]["kuma.io/service"] == "web_shop_svc_80"
+
+
+@pytest.mark.parametrize(
+    ("asked", "is_admitted"), [("edge_shop_svc", True), ("edge_bank_svc", False), ("edge", False)]
+)
+def test_a_builtin_gateway_has_a_service_of_its_namespace(asked: str, is_admitted: bool) -> None:
+    tags = f'{{"kuma.io/service": "{asked}", "team": "a"}}'
+    found = zone(pod(annotations={"kuma.io/gateway": "builtin", "kuma.io/tags": tags}))
+    if is_admitted:
+        wanted = {"kuma.io/service": asked, "kuma.io/zone": "east", "team": "a"}
+        assert networking(found)["gateway"] == {"type": "BUILTIN", "tags": wanted}
+    else:
+        assert found.names("Dataplane") == [] and found.reasons("web-1") == ["NoProxy"]
+
+
+BALANCER = {"loadBalancer": {"ingress": [{"ip": "203.0.113.1", "hostname": "east.example.com"}]}}
+PUBLIC = {"kuma.io/ingress-public-address": "203.0.113.9", "kuma.io/ingress-public-port": "443"}
+
+
+@pytest.mark.parametrize(
+    ("kind", "annotations", "public"),
+    [
+        ("LoadBalancer", PUBLIC, ("203.0.113.9", 443)),
+        ("LoadBalancer", {}, ("203.0.113.1", 10001)),
+        ("NodePort", {}, ("192.0.2.1", 30001)),
+        ("ClusterIP", {}, (None, None)),
+    ],
+)
+def test_the_public_address_of_a_zone_ingress(kind: str, annotations: Json, public: Any) -> None:
+    ingress = pod(namespace="kuma-system", annotations={"kuma.io/ingress": "enabled", **annotations})
+    ports = [{"port": 10001, "nodePort": 30001}]
+    front = service(metadata={"namespace": "kuma-system"}, type=kind, ports=ports) | {"status": BALANCER}
+    found = zone(ingress, front, node("a-lost-one", "192.0.2.9", ready=False))
+    own = found.get("ZoneIngress", "web-1.kuma-system", "")["networking"]
+    assert (own.get("advertisedAddress"), own.get("advertisedPort")) == public
+    assert (own["address"], own["port"]) == ("10.244.0.2", 10001)
+    assert found.reasons("web-1") == ([] if public[0] else ["InvalidZoneProxy"])
+
+
+@pytest.mark.parametrize("role", ["ingress", "egress"])
+def test_only_the_system_namespace_has_zone_proxies_of_all_meshes(role: str) -> None:
+    kind, annotations = f"Zone{role.title()}", {f"kuma.io/{role}": "enabled"}
+    assert zone(pod(annotations=annotations), service()).names(kind) == []
+    system = {"namespace": "kuma-system"}
+    found = zone(pod(annotations=annotations, **system), service(metadata=system))
+    assert found.names(kind) == ["web-1.kuma-system"]
+
+
+def test_labelled_services_make_a_zone_proxy_of_one_mesh() -> None:
+    def front(role: str, port: int, **spec: Any) -> Json:
+        labelled = {"labels": {"k8s.kuma.io/zone-proxy-type": role}}
+        return service(role, metadata=labelled, selector={"app": "web"}, ports=[{"port": port}], **spec)
+
+    services = front("ingress", 10001, type="LoadBalancer") | {"status": BALANCER}, front("egress", 10002)
+    found = zone(pod(), *services)
+    assert [each["type"] for each in networking(found)["listeners"]] == ["ZoneEgress", "ZoneIngress"]
+    assert "inbound" not in networking(found) and found.names("MeshService") == []
+    assert found.get("MeshZoneAddress", "ingress.shop")["spec"] == {
+        "address": "east.example.com",
+        "port": 10001,
+    }
+    assert zone(pod(unready=["kuma-sidecar"]), *services).names("MeshZoneAddress") == []
+    for refused in (
+        zone(pod(), *services, of=mesh()),
+        zone(pod(), *services, **{f"{SETTINGS}ZONE_PROXY_NAMESPACES": "border"}),
+    ):
+        assert "listeners" not in networking(refused) and refused.reasons("egress") == ["InvalidZoneProxy"]
