@@ -73,6 +73,7 @@ nav:
     - operations.md
     - zones.md
     - kubernetes.md
+    - kubernetes-sidecars.md
     - observability.md
     - traffic.md
     - troubleshooting.md

@@ -11,11 +11,13 @@ from cp.process.worker import Component, Worker
 from cp.runtime.settings.ports import Unusable
 from kube.api.client import Api, ApiFailure
 from kube.api.cluster import Cluster
+from kube.injection.missing import offer_pods
 from kube.pods import tokens, translators
 from kube.source.translation import Translator
 
 # Each module of these packages may declare a CONTROLLER (cp/runtime/reconciliation/controller.py).
 CONTROLLER_PACKAGES: tuple[str, ...] = (
+    "kube.injection",
     "kube.source",
     "kube.pods",
 )  # fmt: skip
@@ -43,4 +45,5 @@ def _connect(worker: Worker) -> None:
 COMPONENTS: tuple[Component, ...] = (
     Component(_connect),
     Component(tokens.offer_reviews, "zone"),
+    Component(offer_pods, "zone"),
 )  # fmt: skip

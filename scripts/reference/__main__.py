@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from scripts.reference import commands, crossings, kinds, kuma_flags, rights, settings
+from scripts.reference import commands, crossings, kinds, kuma_flags, labels, rights, settings
 
 FOLDER = Path(__file__).parents[2] / "docs/reference"
 COMMAND = "python -m scripts.reference"
@@ -13,6 +13,7 @@ _INDEX = """\
 
 - [Settings](settings.md) of the control plane
 - [Commands](commands.md) and their flags
+- [Labels and annotations](annotations.md) on Kubernetes
 - [Combinations of features](crossings.md), and those that are not supported
 - [Flags and variables of kumactl and kuma-dp](kuma-flags.md), and what raftmesh does with them
 - The kinds of resources, with all their fields. `raftmesh lint` also checks the rules between fields, and
@@ -25,6 +26,7 @@ def pages() -> dict[Path, str]:
         "README.md": [_INDEX, kinds.index()],
         "settings.md": settings.page(),
         "commands.md": commands.page(),
+        "annotations.md": labels.page(),
         "crossings.md": crossings.page(),
         "kuma-flags.md": kuma_flags.page(),
     }

@@ -43,7 +43,7 @@ def sections(info: mi.Type = mi.type_info(Config), path: str = "") -> Iterator[t
         if nested := struct_in(field.type, name):
             inner += sections(*nested)
         if leaf or not nested:
-            default = _DEFAULTS[name] if leaf and not leaf.secret else field.default
+            default = (leaf.default if leaf.secret else _DEFAULTS[name]) if leaf else field.default
             variable = code(f"RAFTMESH_{leaf.env}") if leaf else ""
             rows.append(
                 Row(

@@ -6,6 +6,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
+from cp.runtime.settings.injector import Injector
 from cp.runtime.settings.section import Section
 
 ObjectName = Annotated[
@@ -21,18 +22,6 @@ class KubernetesStore(Section, frozen=True):
     """system_namespace: has the Secrets of meshes, and the policies that apply to all namespaces."""
 
     system_namespace: ObjectName = "kuma-system"
-
-
-class Injector(Section, frozen=True):
-    """ignored_service_selector_labels: a pod that a Service would select but for these labels has an inbound for it,
-    which gets no traffic; for Argo Rollouts. node_labels_to_copy: the labels of a node that its pods get as tags."""
-
-    ignored_service_selector_labels: tuple[str, ...] = ()
-    node_labels_to_copy: tuple[str, ...] = (
-        "topology.kubernetes.io/zone",
-        "topology.kubernetes.io/region",
-        "kubernetes.io/hostname",
-    )
 
 
 class Kubernetes(Section, frozen=True):

@@ -12,6 +12,7 @@ _LIMITS = "raftmesh's own limits are in apiServer.limits and dpServer.limits"
 _EVENTS = "raftmesh is event-driven and does not poll"
 _LOG = "resources are stored in raftmesh's replicated log"
 _OTHER_SERVERS = "TLS is configured in general, apiServer.https and dpServer"
+_INJECTOR = "runtime.kubernetes.injector"
 MISSING = "raftmesh does not have this setting"
 
 # Path prefix -> reason.
@@ -80,6 +81,16 @@ WITHOUT_EFFECT: Mapping[str, str] = {
     "runtime.kubernetes.clientConfig": "raftmesh limits the rate of its writes to the API server itself",
     "runtime.kubernetes.controllersConcurrency": _EVENTS,
     "runtime.kubernetes.disallowMultipleMeshesPerNamespace": MISSING,
+    f"{_INJECTOR}.builtinDNS.experimentalProxy": "the sidecar always resolves names itself",
+    f"{_INJECTOR}.builtinDNS.logging": MISSING,
+    f"{_INJECTOR}.cniEnabled": "raftmesh has no CNI plugin",
+    f"{_INJECTOR}.ebpf": "traffic is redirected with iptables",
+    f"{_INJECTOR}.sidecarContainer.adminPort": "use bootstrapServer.params.adminPort",
+    f"{_INJECTOR}.sidecarContainer.readinessProbe.successThreshold": MISSING,
+    f"{_INJECTOR}.sidecarContainer.waitForDataplaneReady": "containers always wait for the sidecar",
+    f"{_INJECTOR}.transparentProxyConfigMap": f"use {_INJECTOR}.sidecarTraffic, or a ConfigMap for each pod",
+    f"{_INJECTOR}.validationContainer": "raftmesh has no CNI plugin",
+    f"{_INJECTOR}.virtualProbesEnabled": "a pod asks for virtual probes with its annotations",
     "runtime.kubernetes.leaderElection": "Raft elects the leader",
     "runtime.kubernetes.marshalingCacheExpirationTime": "all reads are served from memory, without a cache",
     "runtime.kubernetes.nodeTaintController": "raftmesh has no CNI plugin",
@@ -124,7 +135,26 @@ VARIABLES: Mapping[str, str] = {
     "DP_SERVER_HDS_CHECK_TIMEOUT": "dpServer.hds.checkDefaults.timeout",
     "DP_SERVER_HDS_CHECK_UNHEALTHY_THRESHOLD": "dpServer.hds.checkDefaults.unhealthyThreshold",
     "EXPERIMENTAL_INBOUND_TAGS_DISABLED": "runtime.kubernetes.inboundTagsDisabled",
+    "INJECTOR_INIT_CONTAINER_IMAGE": f"{_INJECTOR}.initContainer.image",
+    **{
+        f"INJECTOR_{name}_CONTAINER_RESOURCES_{bound}_{unit}".upper(): (
+            f"{_INJECTOR}.{name}Container.resources.{bound}.{unit}"
+        )
+        for name in ("init", "sidecar")
+        for bound in ("requests", "limits")
+        for unit in ("cpu", "memory")
+    },
     "METRICS_OPENTELEMETRY_ENABLED": "metrics.openTelemetry.enabled",
+    "RUNTIME_KUBERNETES_APPLICATION_PROBE_PROXY_PORT": f"{_INJECTOR}.applicationProbeProxyPort",
+    "RUNTIME_KUBERNETES_EXCEPTIONS_LABELS": f"{_INJECTOR}.exceptions.labels",
+    **{
+        f"RUNTIME_KUBERNETES_SIDECAR_TRAFFIC_EXCLUDE_{flow}_{what}".upper(): (
+            f"{_INJECTOR}.sidecarTraffic.exclude{flow}{what}"
+        )
+        for flow in ("Inbound", "Outbound")
+        for what in ("Ports", "IPs")
+    },
+    "RUNTIME_KUBERNETES_VIRTUAL_PROBES_PORT": f"{_INJECTOR}.virtualProbesPort",
     "TRACING_OPENTELEMETRY_ENABLED": "tracing.openTelemetry.enabled",
     "TRACING_OPENTELEMETRY_ENDPOINT": "tracing.openTelemetry.endpoint",
     "XDS_DATAPLANE_DEREGISTRATION_DELAY": "xdsServer.dataplaneDeregistrationDelay",

@@ -4,7 +4,7 @@ Every address of the context is asked, so name all replicas in `--cp-address` or
 settings file and the files that it names, on the machine of a replica, also before its first start.
 
 `doctor service NAME` and `doctor call FROM TO` lead from failing calls to the instance, the cause, the change that
-began it and the remedy.
+began it and the remedy. `doctor pod POD.NAMESPACE` says why a pod on Kubernetes has no sidecar, or checks its proxy.
 
 Exit status: 1 if there is an error, such as calls that fail; otherwise 0.
 """
@@ -22,7 +22,7 @@ import click
 
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.doctor import bundle, patterns, problems, proxies, replicas
+from raftmesh.cli.doctor import bundle, patterns, pods, problems, proxies, replicas
 from raftmesh.cli.doctor.results import CheckResult, Status, count, print_fitted, report
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names, mesh_option, stored_name
@@ -39,13 +39,14 @@ RETRY_S = 0.5
 
 def _complete_proxy(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
     part = ctx.params.get("part") or ""
-    return complete_names("meshservice" if part in OF_SERVICES else part)(ctx, param, incomplete)
+    kind = "meshservice" if part in OF_SERVICES else "dataplane" if part == "pod" else part
+    return complete_names(kind)(ctx, param, incomplete)
 
 
 @command()
 @click.argument(
     "part",
-    type=click.Choice(("replicas", *OF_SERVICES, *PROXIES)),
+    type=click.Choice(("replicas", *OF_SERVICES, *PROXIES, "pod")),
     required=False,
     help="check only this (default: replicas and meshes)",
 )
@@ -101,7 +102,7 @@ def doctor(
 ) -> int:
     """Find what is wrong with the cluster, a service, a call or a proxy, and what to do."""
     _check_arguments(part, name, to, mesh, config)
-    if bundle_file in ("replicas", *OF_SERVICES, *PROXIES):
+    if bundle_file in ("replicas", *OF_SERVICES, *PROXIES, "pod"):
         raise CommandError(f"--bundle: would write the file {bundle_file!r}; put the flag last")
     connection = bundle.impatient(connection) if bundle_file else connection
     deadline = time.monotonic() + during_s + wait_s
@@ -135,6 +136,8 @@ def _check_arguments(part: str | None, name: str, to: str, mesh: str, config: Pa
     is_named = part not in (None, "replicas")
     if part == "call" and not to:
         raise CommandError("NAME and TO: are required, as in `raftmesh doctor call web backend`")
+    if part == "pod" and not name:
+        raise CommandError("NAME: is required, as in `raftmesh doctor pod web-0.shop`")
     if is_named and not name:
         raise CommandError(
             f"NAME: is required; `raftmesh get {'services' if part == 'service' else part}` lists the names"
@@ -152,6 +155,8 @@ def _check_arguments(part: str | None, name: str, to: str, mesh: str, config: Pa
 def _of_named(connection: Connection, part: str, name: str, to: str, mesh: str) -> list[CheckResult]:
     client, mesh = connection.client(), (mesh or "default") if part in ("dataplane", *OF_SERVICES) else ""
     try:
+        if part == "pod":
+            return pods.of_pod(client, name)
         if part in OF_SERVICES:
             return problems.of_service(client, mesh, to or name, caller=name if to else "")
         return proxies.of_proxy(
@@ -185,7 +190,7 @@ def _of_cluster(
         try:
             listed = problems.of_meshes(newest, mesh)
             results = [each for each in results if not _is_listed(each, listed)] + listed
-            results += patterns.of_policies(newest, mesh)
+            results += patterns.of_policies(newest, mesh) + pods.of_cluster(newest, mesh)
         except CommandError as error:
             results.append(_unanswered(mesh or "meshes", "proxies", error))
     return results

@@ -27,7 +27,9 @@ def sources() -> list[str]:
     """The modules of the control plane, without those that only load and check settings."""
     files = [
         file
-        for file in (*ROOT.rglob("*.py"), *ROOT.with_name("raftmesh").rglob("*.py"))
+        for file in (
+            path for name in ("cp", "kube", "raftmesh") for path in ROOT.with_name(name).rglob("*.py")
+        )
         if "settings" not in file.parts
     ]
     files += [

@@ -1,0 +1,263 @@
+"""The two containers and the volumes that a pod gets. Pure.
+
+Their names, and the names of the variables, are Kuma's: ContainerPatches and the tools of users refer to them.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import PurePosixPath
+from typing import Any, Final, NamedTuple
+
+from cp.runtime.settings.injector import Injector, ProbeTiming, Resources
+from cp.version import version
+from dp.options import POD_WORK_DIR
+from dp.transparent_proxy.record import DIRECTORY as RECORD_DIR
+from kube.injection import keys
+from kube.injection.selection import INIT, SIDECAR
+from mesh.formats.durations import format_s
+
+Json = dict[str, Any]
+
+AUDIENCE: Final = "raftmesh"
+TOKEN_LIFE_S: Final = 3600
+CA_CONFIG_MAP: Final = "raftmesh-ca"
+CA_KEY: Final = "ca.crt"
+IN_POD: Final = "RAFTMESH_DATAPLANE_RUNTIME_POD"
+DECLARED_PROBES: Final = "RAFTMESH_APPLICATION_PROBES"
+READINESS_PORT: Final = "KUMA_READINESS_PORT"
+WORKERS_MIN: Final = 2
+_SECRETS_DIR: Final = "/var/run/secrets/raftmesh.io"
+_SETTINGS_DIR: Final = "/etc/raftmesh/transparent-proxy"
+_INIT_VOLUME, _TMP_VOLUME, _WORK_VOLUME = "kuma-init-tmp", "kuma-sidecar-tmp", "raftmesh-work"
+_SECRETS_VOLUME, _SETTINGS_VOLUME = "raftmesh-token", "transparent-proxy-custom"
+_SPIRE_VOLUME: Final = "kuma-spire-agent-socket"
+
+
+class Ports(NamedTuple):
+    """What the sidecar listens on; 0 for what it does not have."""
+
+    inbound: int
+    outbound: int
+    dns: int
+    admin: int
+    readiness: int
+    probes: int
+    virtual_probes: int
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """All that the containers depend on. values: of the pod's annotations. ca: PEM."""
+
+    settings: Injector
+    values: Mapping[str, Any]
+    ports: Ports
+    mesh: str
+    control_plane_url: str
+    ca: str
+
+    @property
+    def drain_time_s(self) -> float:
+        return float(self.values.get(keys.DRAIN_TIME, self.settings.sidecar_container.drain_time))
+
+    @property
+    def ip_family(self) -> str:
+        return str(self.values.get(keys.IP_FAMILY, self.settings.sidecar_container.ip_family_mode))
+
+    @property
+    def has_spire(self) -> bool:
+        return bool(self.values.get(keys.SPIRE, self.settings.spire.enabled))
+
+    @property
+    def image(self) -> str:
+        return self.settings.sidecar_container.image or f"raftmesh:{version()}"
+
+
+def volumes(plan: Plan) -> list[Json]:
+    """Return the volumes of both containers."""
+    token = {"audience": AUDIENCE, "expirationSeconds": TOKEN_LIFE_S, "path": "token"}
+    # Optional, so that a pod starts before the ConfigMap exists.
+    ca = {"name": CA_CONFIG_MAP, "optional": True, "items": [{"key": CA_KEY, "path": CA_KEY}]}
+    result: list[Json] = [
+        {"name": _INIT_VOLUME, "emptyDir": {"sizeLimit": "10M"}},
+        {"name": _TMP_VOLUME, "emptyDir": {}},
+        {"name": _WORK_VOLUME, "emptyDir": {}},
+        {
+            "name": _SECRETS_VOLUME,
+            "projected": {"sources": [{"serviceAccountToken": token}, {"configMap": ca}]},
+        },
+    ]
+    if name := plan.values.get(keys.CONFIG_MAP):
+        result.append({"name": _SETTINGS_VOLUME, "configMap": {"name": name}})
+    if plan.has_spire:
+        result.append({"name": _SPIRE_VOLUME, "csi": {"driver": "csi.spiffe.io", "readOnly": True}})
+    return result
+
+
+def sidecar(plan: Plan) -> Json:
+    """Return the container of the proxy. It meets the Pod Security Standard `restricted`."""
+    settings = plan.settings.sidecar_container
+    mounts = [
+        _mount(_TMP_VOLUME, "/tmp"),
+        _mount(_WORK_VOLUME, PurePosixPath(POD_WORK_DIR).parent),
+        _mount(_INIT_VOLUME, RECORD_DIR, read_only=True),
+        _mount(_SECRETS_VOLUME, _SECRETS_DIR, read_only=True),
+    ]
+    if plan.has_spire:
+        mounts.append(_mount(_SPIRE_VOLUME, plan.settings.spire.mount_path, read_only=True))
+    return {
+        "name": SIDECAR,
+        "image": plan.image,
+        "imagePullPolicy": "IfNotPresent",
+        "command": ["raftmesh", "dp"],
+        "args": ["run", "--log-level=info"],
+        "env": _environment(plan),
+        "resources": _resources(settings.resources),
+        "volumeMounts": mounts,
+        "startupProbe": _probe("/ready", plan.ports.readiness, settings.startup_probe),
+        "readinessProbe": _probe("/ready", plan.ports.readiness, settings.readiness_probe),
+        "livenessProbe": _probe("/live", plan.ports.readiness, settings.liveness_probe),
+        "lifecycle": {"preStop": {"exec": {"command": ["raftmesh", "dp", "drain"]}}},
+        "terminationMessagePolicy": "FallbackToLogsOnError",
+        "securityContext": _security(settings.uid, settings.gid, []),
+    }
+
+
+def init_container(plan: Plan, uid: int) -> Json:
+    """Return the container that redirects all traffic but that of the user `uid`."""
+    ports, mounts = plan.ports, [_mount(_INIT_VOLUME, RECORD_DIR)]
+    arguments = [
+        f"--pod={json.dumps(_redirection(plan))}",
+        f"--kuma-dp-user={uid}",
+        "--if-changed",
+        "--verbose",
+    ]
+    arguments += [f"--probe-port={port}" for port in (ports.readiness, ports.probes) if port]
+    if keys.CONFIG_MAP in plan.values:
+        arguments.append(f"--config={_SETTINGS_DIR}/config.yaml")
+        mounts.append(_mount(_SETTINGS_VOLUME, _SETTINGS_DIR, read_only=True))
+    return {
+        "name": INIT,
+        "image": plan.settings.init_container.image or plan.image,
+        "imagePullPolicy": "IfNotPresent",
+        "command": ["raftmesh", "install", "transparent-proxy"],
+        "args": arguments,
+        "env": [{"name": "XTABLES_LOCKFILE", "value": f"{RECORD_DIR}/xtables.lock"}],
+        "resources": _resources(plan.settings.init_container.resources),
+        "volumeMounts": mounts,
+        "terminationMessagePolicy": "FallbackToLogsOnError",
+        "securityContext": _security(0, 0, ["NET_ADMIN", "NET_RAW"]),
+    }
+
+
+def _redirection(plan: Plan) -> Json:
+    """The settings of dp/transparent_proxy/settings.py. An annotation replaces the list of the control plane."""
+    values, ports, defaults = plan.values, plan.ports, plan.settings.sidecar_traffic
+    inbound = {
+        "enabled": not values.get(keys.GATEWAY),
+        "port": ports.inbound,
+        "excludePorts": values.get(keys.EXCLUDE_INBOUND_PORTS, defaults.exclude_inbound_ports),
+        "excludePortsForIPs": values.get(keys.EXCLUDE_INBOUND_IPS, defaults.exclude_inbound_ips),
+    }
+    outbound = {
+        "port": ports.outbound,
+        "excludePorts": values.get(keys.EXCLUDE_OUTBOUND_PORTS, defaults.exclude_outbound_ports),
+        "excludePortsForIPs": values.get(keys.EXCLUDE_OUTBOUND_IPS, defaults.exclude_outbound_ips),
+        "excludePortsForUIDs": values.get(keys.EXCLUDE_USERS, []),
+    }
+    dns = {"enabled": True, "captureAll": True, "port": ports.dns} if ports.dns else {"enabled": False}
+    return {
+        "ipFamilyMode": plan.ip_family,
+        "redirect": {"inbound": inbound, "outbound": outbound, "dns": dns},
+        "dropInvalidPackets": values.get(keys.DROP_INVALID, False),
+        "log": {"enabled": values.get(keys.IPTABLES_LOGS, False)},
+    }
+
+
+def _environment(plan: Plan) -> list[Json]:
+    """The runner takes the ports of redirection from what the init container has recorded."""
+    settings, values, ports, spire = plan.settings, plan.values, plan.ports, plan.settings.spire
+    texts = {
+        IN_POD: "true",
+        "KUMA_CONTROL_PLANE_URL": plan.control_plane_url,
+        "KUMA_CONTROL_PLANE_CA_CERT": plan.ca,
+        "KUMA_CONTROL_PLANE_CA_CERT_FILE": f"{_SECRETS_DIR}/{CA_KEY}",
+        "KUMA_DATAPLANE_MESH": plan.mesh,
+        "KUMA_DATAPLANE_DRAIN_TIME": format_s(plan.drain_time_s),
+        "KUMA_DATAPLANE_RUNTIME_TOKEN_PATH": f"{_SECRETS_DIR}/token",
+        "KUMA_DATAPLANE_RUNTIME_ADMIN_PORT": str(ports.admin),
+        "KUMA_DATAPLANE_RUNTIME_CONCURRENCY": str(values.get(keys.CONCURRENCY, _workers(settings))),
+        "KUMA_DATAPLANE_RUNTIME_ENVOY_LOG_LEVEL": values.get(keys.LOG_LEVEL),
+        "KUMA_DATAPLANE_RUNTIME_ENVOY_COMPONENT_LOG_LEVEL": ",".join(
+            values.get(keys.COMPONENT_LOG_LEVEL, ())
+        ),
+        "KUMA_DATAPLANE_RUNTIME_SPIRE_SOCKET_PATH": plan.has_spire
+        and f"{spire.mount_path}/{spire.socket_file_name}",
+        "KUMA_DATAPLANE_RUNTIME_UNIFIED_RESOURCE_NAMING_ENABLED": settings.unified_resource_naming_enabled
+        and "true",
+        "KUMA_DATAPLANE_RUNTIME_OTEL_PIPE_ENABLED": not settings.otel_pipe_enabled and "false",
+        "KUMA_DNS_ENABLED": "true" if ports.dns else "false",
+        "KUMA_APPLICATION_PROBE_PROXY_PORT": str(ports.probes),
+        READINESS_PORT: str(ports.readiness),
+        "RAFTMESH_ACCESS_LOG_DIR": "/tmp",
+    }
+    fields = {
+        "POD_NAME": "metadata.name",
+        "POD_NAMESPACE": "metadata.namespace",
+        "HOST_IP": "status.hostIP",
+        "INSTANCE_IP": "status.podIP",
+    }
+    entries: dict[str, Json] = {
+        name: {"valueFrom": {"fieldRef": {"fieldPath": path}}} for name, path in fields.items()
+    }
+    limit = {"resourceFieldRef": {"resource": "limits.memory"}}
+    entries["RAFTMESH_DATAPLANE_RESOURCES_CONTAINER_MEMORY_BYTES"] = {"valueFrom": limit}
+    entries |= {name: {"value": text} for name, text in texts.items() if text}
+    given = {**settings.sidecar_container.env_vars, **dict(values.get(keys.VARIABLES, ()))}
+    entries |= {name: {"value": text} for name, text in given.items()}
+    return [{"name": name, **entry} for name, entry in entries.items()]
+
+
+def _workers(settings: Injector) -> int:
+    """Not one for each CPU of the node: each costs memory and connections."""
+    match = re.fullmatch(r"([0-9.]+)(m?)", settings.sidecar_container.resources.limits.cpu)
+    return max(WORKERS_MIN, int(float(match[1]) / (1000 if match[2] else 1)) if match else 0)
+
+
+def _resources(resources: Resources) -> Json:
+    return {
+        name: {
+            unit: text for unit, text in (("cpu", each.cpu), ("memory", each.memory)) if text not in ("", "0")
+        }
+        for name, each in (("requests", resources.requests), ("limits", resources.limits))
+    }
+
+
+def _probe(path: str, port: int, timing: ProbeTiming) -> Json:
+    return {
+        "httpGet": {"path": path, "port": port},
+        "initialDelaySeconds": timing.initial_delay_seconds,
+        "timeoutSeconds": timing.timeout_seconds,
+        "periodSeconds": timing.period_seconds,
+        "failureThreshold": timing.failure_threshold,
+    }
+
+
+def _security(uid: int, gid: int, capabilities: list[str]) -> Json:
+    return {
+        "runAsUser": uid,
+        "runAsGroup": gid,
+        "runAsNonRoot": uid != 0,
+        "readOnlyRootFilesystem": True,
+        "allowPrivilegeEscalation": False,
+        "capabilities": {"drop": ["ALL"]} | ({"add": capabilities} if capabilities else {}),
+        "seccompProfile": {"type": "RuntimeDefault"},
+    }
+
+
+def _mount(name: str, path: object, *, read_only: bool = False) -> Json:
+    return {"name": name, "mountPath": str(path)} | ({"readOnly": True} if read_only else {})

@@ -1,0 +1,295 @@
+"""The injector: from a new Pod to a JSON patch and warnings. Pure, so any replica serves it, also without a quorum.
+
+The API server calls it again if a later webhook has changed the pod. Then only the containers that are new change.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple
+
+from cp.runtime.settings.injector import Injector
+from cp.runtime.settings.schema import Config
+from dp.runner import READINESS_PORT
+from kube.injection import containers, keys, probes
+from kube.injection.containers import Json, Plan, Ports
+from kube.injection.keys import Refused
+from kube.injection.patches import patched
+from kube.injection.selection import INIT, SIDECAR, Candidate, mesh_of, why_skipped
+from kube.pods.annotations import annotation_errors
+from mesh.formats.durations import parse_s
+
+GRACE_S: Final = 30  # Kubernetes' default
+WARNINGS_MAX: Final = 16
+_DEFAULT_CONTAINER: Final = "kubectl.kubernetes.io/default-container"
+_DRAINED: Final = "/drained"
+_CHANGED: Final = {"metadata": ("labels", "annotations"), "spec": ("volumes", "initContainers", "containers")}
+
+
+@dataclass(frozen=True, slots=True)
+class Surroundings:
+    """What a replica knows. namespace: the `metadata` of the pod's. patches: the ContainerPatches that exist, of those
+    that `patch_names` returns. ca: the certificates (PEM) with which sidecars verify the control plane."""
+
+    config: Config
+    namespace: Mapping[str, Any]
+    has_mesh: Callable[[str], bool]
+    patches: Mapping[str, Json]
+    ca: str
+
+
+class Injection(NamedTuple):
+    """patch: JSON Patch operations; none if the pod stays as it is."""
+
+    patch: tuple[Json, ...] = ()
+    warnings: tuple[str, ...] = ()
+
+
+def patch_names(pod: Json, settings: Injector) -> list[str]:
+    """Return the names of the ContainerPatches for a pod, in their order. Raises Refused."""
+    annotations = pod.get("metadata", {}).get("annotations") or {}
+    values = keys.read_annotations({keys.PATCHES: annotations.get(keys.PATCHES, "")})
+    return [*settings.container_patches, *values[keys.PATCHES]]
+
+
+def inject(pod: Json, around: Surroundings) -> Injection:
+    """Return what a new pod gets. The argument is not modified. Raises Refused."""
+    edited = copy.deepcopy(pod)
+    metadata, spec = edited.setdefault("metadata", {}), edited.setdefault("spec", {})
+    labels, annotations = metadata.get("labels") or {}, metadata.get("annotations") or {}
+    if keys.INJECTION in labels:
+        keys.read_value("labels", keys.INJECTION, labels[keys.INJECTION], keys.switch)
+    if keys.WORKLOAD in labels:
+        raise Refused(
+            f"metadata.labels[{keys.WORKLOAD}]: is computed from the service account, or from a label in the setting "
+            "runtime.kubernetes.workloadLabels; remove it",
+            403,
+        )
+    if present := next((each for each in _all_containers(spec) if each.get("name") == SIDECAR), None):
+        is_ours = _variable(present, containers.IN_POD) and present in (spec.get("initContainers") or ())
+        warnings = _adapt_application(edited, present) if is_ours else []
+    else:
+        system = (spec.get("os") or {}).get("name", "")
+        candidate = Candidate(
+            around.namespace["name"], labels, annotations, bool(spec.get("hostNetwork")), system
+        )
+        if skipped := why_skipped(candidate, around.namespace.get("labels") or {}, around.config):
+            message = f"the pod gets no sidecar: {skipped.message}"
+            if skipped.reason in ("HostNetwork", "NotLinux") and keys.INJECTION in labels:
+                raise Refused(f"metadata.labels[{keys.INJECTION}]: {message}")
+            return Injection(warnings=(message,) if skipped.is_surprising else ())
+        warnings = _add_sidecar(edited, candidate, around)
+    patch = (
+        {"op": "add", "path": f"/{part}/{name}", "value": edited[part][name]}
+        for part, names in _CHANGED.items()
+        for name in names
+        if edited[part].get(name) != pod.get(part, {}).get(name)
+    )
+    return Injection(tuple(patch), tuple(warnings[:WARNINGS_MAX]))
+
+
+def _add_sidecar(pod: Json, candidate: Candidate, around: Surroundings) -> list[str]:
+    """Modify the pod. Returns the warnings."""
+    metadata, spec, config = pod["metadata"], pod["spec"], around.config
+    kubernetes, values = config.runtime.kubernetes, keys.read_annotations(candidate.annotations)
+    if errors := annotation_errors(candidate.annotations):
+        raise Refused("; ".join(errors[:WARNINGS_MAX]))
+    url = f"https://{kubernetes.control_plane_service_name}.{config.system_namespace}.svc:{config.dp_server.port}"
+    ports = _choose_ports(spec, values, config)
+    plan = Plan(kubernetes.injector, values, ports, _mesh(candidate, around), url, around.ca)
+    patches = [_patch(name, around) for name in patch_names(pod, kubernetes.injector)]
+    sidecar = patched(containers.sidecar(plan), patches, "sidecarPatch") | {"restartPolicy": "Always"}
+    uid = _user(sidecar, spec)
+    if not isinstance(uid, int) or uid <= 0:
+        raise Refused(f"container {SIDECAR}: a ContainerPatch must leave it a runAsUser other than 0")
+    init, volumes = (
+        patched(containers.init_container(plan, uid), patches, "initPatch"),
+        containers.volumes(plan),
+    )
+    _check_names("container", _all_containers(spec), [init])
+    _check_names("volume", spec.get("volumes") or [], volumes)
+    spec["initContainers"] = [init, sidecar, *(spec.get("initContainers") or ())]
+    spec["volumes"] = [*(spec.get("volumes") or ()), *volumes]
+    metadata["labels"] = {**candidate.labels, keys.MESH: plan.mesh}
+    own = spec.get("containers") or ()
+    default = {_DEFAULT_CONTAINER: own[0].get("name", "")} if len(own) == 1 else {}
+    metadata["annotations"] = {**default, **candidate.annotations, **_recorded(plan, uid)}
+    warnings = [*keys.without_effect(candidate.labels, candidate.annotations, values)]
+    if spec.get("dnsPolicy") == "Default":
+        warnings.append(f"spec.dnsPolicy: with Default, the sidecar may not resolve {url}; use ClusterFirst")
+    return warnings + _adapt_application(pod, sidecar)
+
+
+def _mesh(candidate: Candidate, around: Surroundings) -> str:
+    namespace = around.namespace
+    mesh = mesh_of(candidate, namespace.get("labels") or {}, namespace.get("annotations") or {})
+    # A chart installs zone proxies before Global has sent their mesh.
+    if not around.has_mesh(mesh) and keys.ZONE_PROXY not in candidate.labels:
+        raise Refused(
+            f"metadata.labels[{keys.MESH}]: mesh {mesh[:63]!r} does not exist; create it, or name another one in "
+            "this label of the pod or of its namespace"
+        )
+    return mesh
+
+
+def _patch(name: str, around: Surroundings) -> Json:
+    if name not in around.patches:
+        raise Refused(
+            f"ContainerPatch {name!r}: does not exist in namespace {around.config.system_namespace}; create it there, "
+            f"or remove it from the annotation {keys.PATCHES} and the setting runtime.kubernetes.injector."
+            "containerPatches"
+        )
+    return around.patches[name]
+
+
+def _check_names(what: str, own: list[Json], added: list[Json]) -> None:
+    for name in sorted({each.get("name") for each in own} & {each["name"] for each in added}, key=str):
+        raise Refused(f"{what} {name}: the sidecar needs this name; rename the {what}")
+
+
+def _choose_ports(spec: Json, values: Mapping[str, Any], config: Config) -> Ports:
+    """A default port that the application declares is left to it. Raises Refused if an annotation names such a port."""
+    settings, taken = config.runtime.kubernetes.injector, set[int]()
+    for container in _all_containers(spec):
+        taken |= {
+            *probes.probed_ports(container),
+            *(each.get("containerPort") for each in container.get("ports") or ()),
+        }
+    annotated = {values.get(key) for key in keys.PORTS}
+
+    def choose(key: str, default: int) -> int:
+        free = (each for each in range(default, 65536) if each not in taken and each not in annotated)
+        port = values.get(key) or next(free, default)
+        if port in taken:
+            where = f"metadata.annotations[{key}]" if key else "spec.containers"
+            raise Refused(
+                f"{where}: the sidecar's port {port} is used otherwise in this pod; choose another one"
+            )
+        taken.add(port)
+        return int(port)
+
+    is_gateway, probe_port = values.get(keys.GATEWAY), values.get(keys.PROBE_PORT)
+    if is_gateway and (probe_port or values.get(keys.VIRTUAL_PROBES)):
+        key = keys.PROBE_PORT if probe_port else keys.VIRTUAL_PROBES
+        raise Refused(f"metadata.annotations[{key}]: probes reach a gateway directly; remove this annotation")
+    has_proxy = not is_gateway and values.get(keys.PROBE_PORT, settings.application_probe_proxy_port)
+    has_virtual = not (is_gateway or has_proxy) and values.get(keys.VIRTUAL_PROBES, probe_port == 0)
+    has_dns = values.get(keys.DNS, settings.builtin_dns.enabled)
+    return Ports(
+        inbound=choose(keys.INBOUND_PORT, settings.sidecar_container.redirect_port_inbound),
+        outbound=choose(keys.OUTBOUND_PORT, settings.sidecar_container.redirect_port_outbound),
+        dns=choose(keys.DNS_PORT, settings.builtin_dns.port) if has_dns else 0,
+        readiness=choose("", READINESS_PORT),
+        admin=choose(keys.ADMIN_PORT, config.bootstrap_server.params.admin_port or 9901),
+        probes=choose(keys.PROBE_PORT, settings.application_probe_proxy_port) if has_proxy else 0,
+        virtual_probes=choose(keys.VIRTUAL_PORT, settings.virtual_probes_port) if has_virtual else 0,
+    )
+
+
+def _recorded(plan: Plan, uid: int) -> dict[str, str]:
+    """The annotations from which the Dataplane is made, by this control plane or by Kuma's."""
+    ports = plan.ports
+    values = {
+        keys.INJECTED: "true",
+        keys.SIDECAR_UID: uid,
+        keys.REDIRECTED: "enabled",
+        keys.INBOUND_PORT: ports.inbound,
+        keys.OUTBOUND_PORT: ports.outbound,
+        keys.IP_FAMILY: plan.ip_family,
+        keys.ADMIN_PORT: ports.admin,
+        keys.PROBE_PORT: ports.probes,
+        keys.DNS: "enabled" if ports.dns else "disabled",
+        keys.DNS_PORT: ports.dns or None,
+        keys.VIRTUAL_PROBES: "enabled" if ports.virtual_probes else "disabled",
+        keys.VIRTUAL_PORT: ports.virtual_probes or None,
+    }
+    return {name: str(value) for name, value in values.items() if value is not None}
+
+
+# --- the application's containers ---------------------------------------------------------------------
+
+
+def _adapt_application(pod: Json, sidecar: Json) -> list[str]:
+    """Modify the probes and hooks of the containers that start after the sidecar, once. Returns the warnings."""
+    spec, values = pod["spec"], keys.read_annotations(pod["metadata"].get("annotations") or {})
+    after = spec["initContainers"][spec["initContainers"].index(sidecar) + 1 :]
+    lasting = [
+        *(each for each in after if each.get("restartPolicy") == "Always"),
+        *(spec.get("containers") or ()),
+    ]
+    warnings = list(_check_users(spec, after, _user(sidecar, spec)))
+    if values.get(keys.GATEWAY):
+        return warnings
+    if port := values.get(keys.PROBE_PORT):
+        for container in lasting:
+            probes.through_probe_proxy(container, port)
+        if paths := [path for container in lasting for path in probes.declared_paths(container, port)]:
+            others = [
+                each for each in sidecar.get("env") or () if each.get("name") != containers.DECLARED_PROBES
+            ]
+            declared = {"name": containers.DECLARED_PROBES, "value": " ".join(dict.fromkeys(paths))}
+            if declared not in (sidecar.get("env") or ()):
+                sidecar["env"] = [*others, declared]
+    elif values.get(keys.VIRTUAL_PROBES) and keys.VIRTUAL_PORT in values:
+        for container in lasting:
+            probes.through_virtual_probes(container, values[keys.VIRTUAL_PORT])
+    _wait_for_callers(spec, sidecar)
+    return [*warnings, *_blocked_hooks(lasting, values)]
+
+
+def _check_users(spec: Json, init_containers: list[Json], uid: object) -> Iterator[str]:
+    """Yield a warning for each init container whose traffic is not redirected. Raises Refused for another one."""
+    problem = f"runs as user {uid}, like the sidecar, so its traffic would bypass the mesh"
+    for container in spec.get("containers") or ():
+        if _user(container, spec) == uid:
+            raise Refused(f"container {container.get('name')}: {problem}; choose another runAsUser")
+    for container in init_containers:
+        if _user(container, spec) == uid and container.get("name") != INIT:
+            yield f"container {container.get('name')}: {problem}"
+
+
+def _wait_for_callers(spec: Json, sidecar: Json) -> None:
+    """Delay the application's SIGTERM until callers have learnt that the pod terminates (ADR 111).
+
+    At least half of the grace period is left to the application. A container with its own hook keeps it.
+    """
+    try:
+        port = int(_variable(sidecar, containers.READINESS_PORT))
+        drain_time_s = parse_s(_variable(sidecar, "KUMA_DATAPLANE_DRAIN_TIME"))
+    except ValueError:  # a ContainerPatch has removed them
+        return
+    timeout_s = round(min(drain_time_s, spec.get("terminationGracePeriodSeconds", GRACE_S) / 2), 3)
+    for container in (spec.get("containers") or ()) if timeout_s > 0 else ():
+        hook = {"httpGet": {"path": f"{_DRAINED}?timeout={timeout_s:g}", "port": port, "scheme": "HTTP"}}
+        container["lifecycle"] = {"preStop": hook, **(container.get("lifecycle") or {})}
+
+
+def _blocked_hooks(lasting: list[Json], values: Mapping[str, Any]) -> Iterator[str]:
+    for container in lasting:
+        for name in ("postStart", "preStop"):
+            request = ((container.get("lifecycle") or {}).get(name) or {}).get("httpGet")
+            if not request or request.get("host") or request.get("path", "").startswith(f"{_DRAINED}?"):
+                continue
+            if request.get("port") not in values.get(keys.EXCLUDE_INBOUND_PORTS, ()):
+                yield (
+                    f"container {container.get('name')}: lifecycle.{name}.httpGet fails with strict mTLS; use exec, "
+                    f"or list its port in the annotation {keys.EXCLUDE_INBOUND_PORTS}"
+                )
+
+
+def _all_containers(spec: Json) -> list[Json]:
+    return [*(spec.get("initContainers") or ()), *(spec.get("containers") or ())]
+
+
+def _user(container: Json, spec: Json) -> object:
+    contexts = (each.get("securityContext") for each in (container, spec))
+    return next(
+        (each["runAsUser"] for each in contexts if isinstance(each, dict) and "runAsUser" in each), None
+    )
+
+
+def _variable(container: Json, name: str) -> str:
+    values = [each.get("value", "") for each in container.get("env") or () if each.get("name") == name]
+    return str(values[-1]) if values else ""

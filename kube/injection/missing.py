@@ -1,0 +1,176 @@
+"""Finds the pods that have no sidecar although they, or their namespaces, ask for one: for Events and `doctor`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from cp.api.inspection.pods import Pods, PodSidecar, PodSource
+from cp.problems import Problem
+from cp.process.worker import Worker
+from cp.runtime.reconciliation.controller import Context, Controller
+from cp.runtime.settings.schema import Config
+from kube.api.client import ApiFailure
+from kube.api.cluster import Cluster
+from kube.api.objects import NAMESPACE, POD, ApiObject, Event, Fields, Meta, Ref, Watch
+from kube.injection.selection import SIDECAR, Candidate, Skipped, mesh_of, why_skipped
+from kube.injection.trust import NAMESPACES
+from mesh.view import View
+
+LIST_TIMEOUT_S: Final = 8.0
+# How long a worker goes on watching after `doctor` has asked, which it may do repeatedly.
+LINGER_S: Final = 60.0
+_NOT_INJECTED: Final = Skipped(
+    "NotInjected",
+    "it was created before injection was enabled, or while the webhook was not called; recreate it",
+)
+
+
+class Named(Fields, frozen=True):
+    name: str = ""
+
+
+class PodSpec(Fields, frozen=True):
+    containers: tuple[Named, ...] = ()
+    init_containers: tuple[Named, ...] = ()
+    host_network: bool = False
+    os: Named = Named()
+
+
+class Pod(ApiObject, frozen=True):
+    spec: PodSpec = PodSpec()
+
+    @property
+    def has_sidecar(self) -> bool:
+        return Named(SIDECAR) in (*self.spec.init_containers, *self.spec.containers)
+
+
+def _without_sidecar(pod: Pod) -> Pod | None:
+    meta = pod.metadata
+    if pod.has_sidecar or meta.deletion_timestamp:
+        return None
+    annotations = {
+        name: text[:253] for name, text in meta.annotations.items() if "kuma.io/" in name or "mirror" in name
+    }
+    return Pod(Meta(meta.name, meta.namespace, meta.uid, meta.labels, annotations), pod.spec)
+
+
+BARE_PODS: Watch[Pod] = Watch(
+    POD, Pod, fields="status.phase!=Succeeded,status.phase!=Failed", keep=_without_sidecar
+)
+
+
+def explain(pod: Pod, namespace: Meta, config: Config) -> PodSidecar:
+    """Return whether a pod has a sidecar, and if not, why. Pure."""
+    meta = pod.metadata
+    candidate = Candidate(
+        meta.namespace, meta.labels, meta.annotations, pod.spec.host_network, pod.spec.os.name
+    )
+    known = partial(
+        PodSidecar, meta.namespace, meta.name, mesh_of(candidate, namespace.labels, namespace.annotations)
+    )
+    if pod.has_sidecar:
+        return known("injected")
+    skipped = why_skipped(candidate, namespace.labels, config) or _NOT_INJECTED
+    state = "missing" if skipped.is_surprising else "excluded"
+    return known(state, skipped.reason, f"the pod has no sidecar: {skipped.message}")
+
+
+class BarePods:
+    """The pods without a sidecar, until `close`."""
+
+    def __init__(self, cluster: Cluster, config: Config) -> None:
+        self._config = config
+        self.pods, self._release_pods = cluster.watch(BARE_PODS)
+        self.namespaces, self._release_namespaces = cluster.watch(NAMESPACES)
+
+    def close(self) -> None:
+        self._release_pods()
+        self._release_namespaces()
+
+    def missing(self, ref: Ref) -> PodSidecar | None:
+        """Return why a pod has no sidecar, if it expects one."""
+        pod, namespace = self.pods.get(*ref), self.namespaces.get("", ref.namespace)
+        found = explain(pod, namespace.metadata, self._config) if pod and namespace else None
+        return found if found and found.state == "missing" else None
+
+
+class ClusterPods(Pods):
+    """Answers the API, in any worker."""
+
+    def __init__(self, cluster: Cluster, config: Config) -> None:
+        self._cluster, self._config = cluster, config
+
+    async def one(self, namespace: str, name: str) -> PodSidecar | None:
+        api = self._cluster.api
+        try:
+            pod, around = await asyncio.gather(
+                api.get(POD, namespace, name), api.get(NAMESPACE, "", namespace)
+            )
+        except ApiFailure as failure:
+            raise _unavailable(str(failure)) from None
+        if pod is None or around is None:
+            return None
+        return explain(msgspec.convert(pod, Pod), msgspec.convert(around["metadata"], Meta), self._config)
+
+    async def missing_sidecars(self) -> list[PodSidecar]:
+        bare = BarePods(self._cluster, self._config)
+        try:
+            async with asyncio.timeout(LIST_TIMEOUT_S):
+                await bare.pods.listed()
+                await bare.namespaces.listed()
+        except TimeoutError:
+            problems = (*bare.pods.problems.values(), *bare.namespaces.problems.values())
+            raise _unavailable(problems[0].message if problems else "the list is not complete yet") from None
+        finally:
+            asyncio.get_running_loop().call_later(LINGER_S, bare.close)
+        return list(filter(None, map(bare.missing, sorted(bare.pods.refs()))))
+
+
+def offer_pods(worker: Worker) -> None:
+    """Let the worker's API answer questions about pods."""
+    worker.context.state(PodSource).pods = ClusterPods(worker.environment.get(Cluster), worker.config)
+
+
+def _unavailable(reason: str) -> Problem:
+    return Problem(503, "Kubernetes is unavailable", f"cannot read pods from the API server: {reason}; retry")
+
+
+class Reporter:
+    """The state of the controller that writes the Events."""
+
+    def __init__(self, context: Context) -> None:
+        self._context, self._cluster = context, context.get(Cluster)
+        self._bare = BarePods(self._cluster, context.config)
+        context.on_stop(self._bare.close)
+        context.on_stop(self._bare.pods.subscribe(lambda ref, old, new: new and context.enqueue(ref)))
+        context.on_stop(
+            self._bare.namespaces.subscribe(lambda ref, old, new: self._enqueue_namespace(ref.name))
+        )
+
+    def _enqueue_namespace(self, name: str) -> None:
+        for pod in self._bare.pods.values(name):
+            self._context.enqueue(pod.metadata.ref)
+
+    def keys(self, view: View) -> Iterable[Ref]:
+        return self._bare.pods.refs()
+
+    def reconcile(self, ref: Ref, view: View, now: float) -> None:
+        pod, found = self._bare.pods.get(*ref), self._bare.missing(ref)
+        if pod and found:
+            self._cluster.events.emit(POD, pod.metadata, Event(found.reason, found.message))
+
+
+# Events expire, so they are written again.
+CONTROLLER: Controller[Ref] = Controller(
+    name="missing-sidecars",
+    mode="zone",
+    state=Reporter,
+    resync=Reporter.keys,
+    resync_s=1200.0,
+    reconcile=Reporter.reconcile,
+)

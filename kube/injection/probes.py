@@ -1,0 +1,104 @@
+"""Leads the kubelet's probes through the sidecar: the kubelet has no certificate for mTLS. Pure.
+
+The runner's side is dp/probes.py.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+from urllib.parse import quote
+
+from kube.injection.keys import PROBE_PORT, Refused
+
+Json = dict[str, Any]
+
+_PROBES: Final = ("startupProbe", "readinessProbe", "livenessProbe")
+_HANDLERS: Final = ("httpGet", "tcpSocket", "grpc")
+_HEADER: Final = "X-Kuma-Probes-"
+
+
+def probed_ports(container: Json) -> Iterator[int]:
+    """Yield the ports of the pod that a container's probes name. Raises Refused."""
+    for name, _, _, handler in _probes(container):
+        yield _port(container, name, handler)
+
+
+def through_probe_proxy(container: Json, port: int) -> None:
+    """Change a container's HTTP, TCP and gRPC probes into requests to the probe proxy. Raises Refused."""
+    for name, probe, kind, handler in _probes(container):
+        target = _port(container, name, handler)
+        if _is_rewritten(container, name, kind, handler, port):
+            continue
+        headers = [
+            _header("Host", each.get("value", "")) if each.get("name", "").lower() == "host" else each
+            for each in handler.get("httpHeaders") or ()
+        ]
+        if handler.get("scheme", "HTTP") != "HTTP":
+            headers.append(_header("Scheme", handler["scheme"]))
+        if probe.get("timeoutSeconds", 1) > 1:
+            headers.append(_header("Timeout", str(probe["timeoutSeconds"])))
+        if handler.get("service"):
+            headers.append(_header("GRPC-Service", handler["service"]))
+        path = {"tcpSocket": f"/tcp/{target}", "grpc": f"/grpc/{target}"}.get(kind) or _path(target, handler)
+        del probe[kind]
+        probe["httpGet"] = {"path": path, "port": port, "scheme": "HTTP"}
+        if headers:
+            probe["httpGet"]["httpHeaders"] = headers
+
+
+def through_virtual_probes(container: Json, port: int) -> None:
+    """Change a container's HTTP probes into requests to Envoy's listener for them. Raises Refused."""
+    for name, _, kind, handler in _probes(container):
+        if kind == "httpGet" and not _is_rewritten(container, name, kind, handler, port):
+            handler.update(path=_path(_port(container, name, handler), handler), port=port)
+
+
+def declared_paths(container: Json, port: int) -> Iterator[str]:
+    """Yield the paths that a container's probes request from the probe proxy, without spaces and `$`."""
+    for _, _, kind, handler in _probes(container):
+        if kind == "httpGet" and handler.get("port") == port:
+            yield quote(handler.get("path", ""), safe="/?=&%#")
+
+
+def _probes(container: Json) -> Iterator[tuple[str, Json, str, Json]]:
+    """(name, probe, kind, handler) of each probe that connects to the pod."""
+    for name in _PROBES:
+        probe = container.get(name) or {}
+        kinds = [kind for kind in _HANDLERS if probe.get(kind) is not None]
+        # Several handlers are invalid, which the API server reports.
+        if len(kinds) == 1 and not probe[kinds[0]].get("host"):
+            yield name, probe, kinds[0], probe[kinds[0]]
+
+
+def _is_rewritten(container: Json, name: str, kind: str, handler: Json, port: int) -> bool:
+    """Whether an earlier call of the webhook has changed it. Raises Refused if it has the proxy's port otherwise."""
+    if _port(container, name, handler) != port:
+        return False
+    first = handler.get("path", "").removeprefix("/").partition("/")[0]
+    if kind == "httpGet" and (first.isdecimal() or first in ("tcp", "grpc")):
+        return True
+    raise Refused(
+        f"container {container.get('name')}: {name}: port {port} is the sidecar's; choose another one for the "
+        f"sidecar with the annotation {PROBE_PORT}"
+    )
+
+
+def _port(container: Json, name: str, handler: Json) -> int:
+    given = handler.get("port")
+    named = {each.get("name"): each.get("containerPort") for each in container.get("ports") or ()}
+    port = named.get(given, int(given) if given.isdecimal() else None) if isinstance(given, str) else given
+    if not isinstance(port, int) or not 1 <= port <= 65535:
+        raise Refused(
+            f"container {container.get('name')}: {name}: port {given!r} is neither a port nor the name of one of "
+            "this container's ports"
+        )
+    return port
+
+
+def _path(port: int, handler: Json) -> str:
+    return f"/{port}/{handler.get('path', '').removeprefix('/')}"
+
+
+def _header(name: str, value: str) -> Json:
+    return {"name": _HEADER + name, "value": value}

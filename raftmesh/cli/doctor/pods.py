@@ -1,0 +1,56 @@
+"""Why pods on Kubernetes have no sidecar."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+from urllib.parse import quote
+
+from raftmesh.cli.doctor import proxies
+from raftmesh.cli.doctor.results import CheckResult
+from raftmesh.cli.errors import CommandError
+from raftmesh.client.client import Client
+
+NAMES_SHOWN_MAX = 3
+
+
+def of_pod(client: Client, text: str) -> list[CheckResult]:
+    """Return why the pod `NAME.NAMESPACE` has no sidecar, or the checks of its proxy. Raises CommandError."""
+    name, _, namespace = text.rpartition(".")
+    if not name or not namespace:
+        raise CommandError("NAME: must be POD.NAMESPACE, as in `raftmesh doctor pod web-0.shop`")
+    pod = client.call("GET", f"/pods/{quote(namespace, safe='')}/{quote(name, safe='')}/sidecar").body
+    if pod["state"] != "injected":
+        return [
+            CheckResult(text, "sidecar", "error" if pod["state"] == "missing" else "warning", pod["message"])
+        ]
+    has_one = CheckResult(text, "sidecar", "ok", "the pod has a sidecar")
+    return [has_one, *proxies.of_proxy(client, "Dataplane", pod["mesh"], text)]
+
+
+def of_cluster(client: Client, mesh: str) -> list[CheckResult]:
+    """Return a row for each namespace and reason. mesh: "" for all. Raises CommandError."""
+    try:
+        response = client.call("GET", "/pods-without-sidecar", missing_ok=True)
+    except CommandError as error:
+        return [CheckResult("pods", "sidecars", "unknown", str(error))]
+    if response.status == 404:  # a replica of an earlier release
+        return []
+    groups: dict[tuple[str, str], list[Mapping[str, Any]]] = {}
+    for pod in response.body["items"]:
+        if mesh in ("", pod["mesh"]):
+            groups.setdefault((pod["namespace"], pod["message"]), []).append(pod)
+    rows = [
+        CheckResult(f"namespace {namespace}", "sidecars", "warning", f"{_names(pods)}: {message}")
+        for (namespace, message), pods in groups.items()
+    ]
+    if more := response.body["total"] - len(response.body["items"]):
+        rows.append(
+            CheckResult("pods", "sidecars", "warning", f"{more} more are not shown; fix the others first")
+        )
+    return rows
+
+
+def _names(pods: list[Mapping[str, Any]]) -> str:
+    more = f" and {len(pods) - NAMES_SHOWN_MAX} more" if pods[NAMES_SHOWN_MAX:] else ""
+    return ", ".join(pod["name"] for pod in pods[:NAMES_SHOWN_MAX]) + more

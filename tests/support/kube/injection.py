@@ -1,0 +1,68 @@
+"""Pods before and after the injector, without an API server."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+import jsonpatch
+
+from cp.runtime.settings.loader import SCHEMA
+from kube.injection.injector import Surroundings, inject
+from mesh.formats.settings import Loader
+
+Json = dict[str, Any]
+ENABLED = {"kuma.io/sidecar-injection": "enabled"}
+
+
+def pod(*containers: Json, labels: Json | None = None, annotations: Json | None = None, **spec: Any) -> Json:
+    """A pod of a Deployment, which has no name yet; by default with one container, `app`."""
+    metadata = {"generateName": "web-", "labels": labels, "annotations": annotations}
+    return {
+        "metadata": {name: value for name, value in metadata.items() if value is not None},
+        "spec": {"containers": list(containers or [{"name": "app"}]), **spec},
+    }
+
+
+class Injected(NamedTuple):
+    """The pod after the patch."""
+
+    pod: Json
+    warnings: Sequence[str]
+
+    @property
+    def names(self) -> list[str]:
+        """Of all containers, in the order of their start."""
+        return [each["name"] for each in self.containers]
+
+    @property
+    def containers(self) -> list[Json]:
+        return [*self.pod["spec"].get("initContainers", ()), *self.pod["spec"]["containers"]]
+
+    def container(self, name: str) -> Json:
+        return self.containers[self.names.index(name)]
+
+    @property
+    def variables(self) -> dict[str, str]:
+        """Those of the sidecar that have a fixed value."""
+        return {
+            each["name"]: each["value"] for each in self.container("kuma-sidecar")["env"] if "value" in each
+        }
+
+
+def injected(
+    given: Json,
+    namespace_labels: Mapping[str, str] = ENABLED,
+    *,
+    namespace: str = "shop",
+    settings: Mapping[str, Any] = {},
+    patches: Mapping[str, Json] = {},
+    meshes: Sequence[str] = ("default", "other"),
+) -> Injected:
+    """settings: by their paths below `runtime.kubernetes`. patches: the specs of ContainerPatches. Raises Refused."""
+    loader = Loader(SCHEMA)
+    loader.add_document({"runtime": {"kubernetes": settings}}, "the test")
+    objects = {name: {"metadata": {"name": name}, "spec": spec} for name, spec in patches.items()}
+    metadata = {"name": namespace, "labels": namespace_labels}
+    result = inject(given, Surroundings(loader.build(), metadata, meshes.__contains__, objects, "PEM"))
+    return Injected(jsonpatch.apply_patch(given, list(result.patch)), result.warnings)

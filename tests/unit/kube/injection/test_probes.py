@@ -1,0 +1,65 @@
+"""Probes go through the sidecar, in the form that kuma-dp understands, too."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.kube.injection import Json, injected, pod
+
+
+def proxied(path: str, *headers: tuple[str, str]) -> Json:
+    named = {"httpHeaders": [{"name": name, "value": value} for name, value in headers]} if headers else {}
+    return {"httpGet": {"path": path, "port": 9001, "scheme": "HTTP", **named}}
+
+
+HOST = [{"name": "host", "value": "shop.test"}, {"name": "X-Mine", "value": "1"}]
+
+
+@pytest.mark.parametrize(
+    ("probe", "expected"),
+    [
+        ({"httpGet": {"port": "web", "path": "ok?all=1"}}, proxied("/8080/ok?all=1")),
+        (
+            {"httpGet": {"port": 443, "scheme": "HTTPS", "httpHeaders": HOST}},
+            proxied(
+                "/443/",
+                ("X-Kuma-Probes-Host", "shop.test"),
+                ("X-Mine", "1"),
+                ("X-Kuma-Probes-Scheme", "HTTPS"),
+            ),
+        ),
+        (
+            {"tcpSocket": {"port": "web"}, "timeoutSeconds": 3},
+            proxied("/tcp/8080", ("X-Kuma-Probes-Timeout", "3")) | {"timeoutSeconds": 3},
+        ),
+        (
+            {"grpc": {"port": 90, "service": "a.B"}},
+            proxied("/grpc/90", ("X-Kuma-Probes-GRPC-Service", "a.B")),
+        ),
+        ({"exec": {"command": ["true"]}}, None),
+        ({"httpGet": {"port": 80, "host": "elsewhere.test"}}, None),
+    ],
+)
+def test_probes_of_containers_and_of_native_sidecars(probe: Json, expected: Json | None) -> None:
+    container = {"ports": [{"name": "web", "containerPort": 8080}], "readinessProbe": probe}
+    native = {"name": "native", "restartPolicy": "Always", **container}
+    result = injected(pod({"name": "app", **container}, initContainers=[native]))
+    assert [result.container(name)["readinessProbe"] for name in ("app", "native")] == [expected or probe] * 2
+
+
+def test_without_the_probe_proxy_envoy_serves_the_http_probes() -> None:
+    tcp = {"tcpSocket": {"port": 80}}
+    container = {
+        "name": "app",
+        "readinessProbe": {"httpGet": {"port": 80, "path": "/ok"}},
+        "livenessProbe": tcp,
+    }
+    annotations = {"kuma.io/application-probe-proxy-port": "0"}
+    result = injected(pod(container, annotations=annotations))
+    assert result.container("app")["readinessProbe"] == {"httpGet": {"port": 9000, "path": "/80/ok"}}
+    assert result.container("app")["livenessProbe"] == tcp
+    assert result.pod["metadata"]["annotations"]["kuma.io/virtual-probes"] == "enabled"
+    assert injected(result.pod) == result
+
+    result = injected(pod(container, annotations=annotations | {"kuma.io/virtual-probes": "disabled"}))
+    assert result.container("app")["readinessProbe"] == container["readinessProbe"]
