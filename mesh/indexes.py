@@ -16,10 +16,10 @@ from typing import Any
 from mesh.kinds.base import Kds
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
+from mesh.kinds.proxies.pods import is_headless_inbound, is_of_headless, is_pod, workload_name
 from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.naming import copy_name
-from mesh.proxies.pods import is_headless_inbound, is_of_headless, is_pod, workload_name
 from mesh.records import FAILURE
 from mesh.records.record import RECORD_KIND
 from mesh.registry import KINDS, POLICY_KINDS, ROUTE_KINDS

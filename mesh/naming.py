@@ -11,7 +11,6 @@ equal names of two zones do not collide.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from functools import cache
 from typing import Any, NamedTuple
@@ -38,7 +37,6 @@ _HASH_SUFFIX_CHARS = 17
 HASHED_NAME_CHARS_MAX = NAME_CHARS_MAX - _HASH_SUFFIX_CHARS
 """A longer display name is truncated in the name of a copy."""
 _DNS_LABEL_CHARS_MAX = 63
-_SERVICE_TAG = re.compile(r"(?P<name>.+)_(?P<namespace>.+)_svc(?:_(?P<port>[0-9]{1,5}))?")
 
 
 def fnv1a64(text: str) -> int:
@@ -89,12 +87,6 @@ def identifier_of(resource: Resource, section: str = "") -> Kri:
 def kri_of(resource: Resource, section: str = "") -> str:
     """Return the KRI of a resource. Raises KeyError for a kind without a short name."""
     return str(identifier_of(resource, section))
-
-
-def parse_service_tag(tag: str) -> tuple[str, str, int] | None:
-    """(name, namespace, port or 0) in the tag of a Kubernetes service, `<name>_<namespace>_svc_<port>`; else None."""
-    match = _SERVICE_TAG.fullmatch(tag)
-    return None if match is None else (match["name"], match["namespace"], int(match["port"] or 0))
 
 
 def short_name(kind: str) -> str:

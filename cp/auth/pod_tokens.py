@@ -24,8 +24,8 @@ import jwt
 from cp.auth.tokens import SKEW_S, InvalidToken, unverified_claims
 from cp.limits import TOKEN_CHARS_MAX
 from cp.runtime.view.live import LiveView
+from mesh.kinds.proxies.pods import POD_UID, SERVICE_ACCOUNT
 from mesh.proxies.credential import Credential, credential_in
-from mesh.proxies.pods import POD_UID, SERVICE_ACCOUNT
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.records import SERVICE_ACCOUNT_KEYS
 from mesh.resource import Resource, ResourceKey

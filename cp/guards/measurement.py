@@ -57,7 +57,7 @@ class Period:
         stable: list[Part] = []
         for (source, target), values in chain(summary.outbounds(), summary.inbounds()):
             caller = ANY_CALLER if target.kind == INBOUND else source.name
-            call = Call(source.mesh, caller, _NAMELESS.get(target.kind, target.name))
+            call = Call(source.mesh, caller, _NAMELESS.get(target.kind, self._name(target)))
             if not is_within(scope, call):
                 continue
             seconds = end - values.first_seen if 0 < end - values.first_seen < window_s else window_s
@@ -72,6 +72,11 @@ class Period:
         canary = self._canary
         return "" if canary is None else f"{canary.service} {canary.to}" if "=" in canary.to else canary.to
 
+    def _name(self, target: Target) -> str:
+        """A canary knows the service of a namespace by its stored name."""
+        is_qualified = self._canary is not None and target.namespace
+        return f"{target.name}.{target.namespace}" if is_qualified else target.name
+
     def _by_version(self, mesh: str, target: Target, values: Values) -> Iterator[tuple[bool, Values]]:
         """The shares of an edge whose version is known, each with whether it is the new one."""
         if self._canary is None:
@@ -82,8 +87,8 @@ class Period:
                 keys = self._view.lookup("by_display_name", "Dataplane", mesh, name)
                 if dataplane := self._view.get("Dataplane", mesh, keys[0].name if keys else name):
                     yield version_of(dataplane, service, key) == value, share
-        elif not key or (target.kind != INBOUND and target.name != service):
-            yield target.name == self._plan.new_service, values
+        elif not key or (target.kind != INBOUND and self._name(target) != service):
+            yield self._name(target) == self._plan.new_service, values
         elif key == "version":
             yield from ((version == value, share) for version, share in values.versions.items() if version)
 

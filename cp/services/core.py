@@ -37,10 +37,10 @@ from mesh.hostnames import SELECTORS
 from mesh.kinds.common import EmptySpec
 from mesh.kinds.mesh import MESH
 from mesh.kinds.observability.insights import ZONE_INGRESS_INSIGHT
+from mesh.kinds.proxies import pods
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.zoneproxy import ZoneServices
 from mesh.kinds.services.meshservice import MESH_SERVICE
-from mesh.proxies import pods
 from mesh.proxies.serving import LABELLED_KINDS, is_serving, serving_labels
 from mesh.proxies.silence import LAST_RESORT, silence_labels
 from mesh.resource import (

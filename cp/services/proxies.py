@@ -8,10 +8,10 @@ from mesh.kinds.base import required
 from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
 from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
 from mesh.kinds.proxies.dataplane_networking import Inbound
+from mesh.kinds.proxies.pods import is_pod
 from mesh.kinds.services.others import WorkloadProxies, WorkloadStatus
 from mesh.proxies.coverage import has_mesh_ca
 from mesh.proxies.identity import services_of
-from mesh.proxies.pods import is_pod
 from mesh.proxies.serving import takes_traffic
 from mesh.proxies.silence import is_silent
 from mesh.resource import SERVICE_TAG, Resource

@@ -28,11 +28,12 @@ from cp.zones.global_side import GlobalSide
 from cp.zones.subscriptions import holder
 from kds.kuma.proxy_requests import ASPECTS, RESPONSE_TIMEOUT_S, CannotInspect
 from kds.link_status import REQUEST_KEY
+from mesh.kinds.proxies.pods import name_in_zone
 from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.kinds.zone import ZONE_INSIGHT
 from mesh.reader import Reader
 from mesh.records import REPLICA_PORT
-from mesh.resource import ENV, Resource, ResourceKey
+from mesh.resource import Resource, ResourceKey
 from raftstore.errors import StoreError
 from raftstore.port import Store
 
@@ -56,14 +57,6 @@ class ProxyRequest(msgspec.Struct, frozen=True):
     mesh: str
     name: str
     options: dict[str, str]
-
-
-def name_in_zone(proxy: Resource) -> str:
-    """Return the name of a proxy's resource in its zone. On Kubernetes, it contains the namespace."""
-    namespace = proxy.namespace
-    if namespace and proxy.labels.get(ENV) == "kubernetes":
-        return f"{proxy.display_name}.{namespace}"
-    return proxy.display_name
 
 
 # --- the replica that is asked by a user ---------------------------------------------------

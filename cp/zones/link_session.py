@@ -155,7 +155,8 @@ class LinkSession:
             via=replica,
         )
         settings = redact_settings(self._config)
-        settings["store"]["type"] = "raft"  # Global asks for proxies of Kubernetes by other names
+        # By this, a Global of Kuma knows that the names of pods contain their namespaces.
+        settings["store"]["type"] = "kubernetes" if self._config.on_kubernetes else "raft"
         node = make_node(
             self._zone, instance=self._instance, version=BASED_ON_KUMA, config=json.dumps(settings)
         )

@@ -15,8 +15,8 @@ import msgspec
 from kds.rules.receiver import Withheld
 from mesh.admission import removed_forms
 from mesh.documents.json_form import plain
+from mesh.kinds.proxies.pods import parse_service_tag
 from mesh.kinds.traffic.meshloadbalancingstrategy import KIND as MESH_LOAD_BALANCING_STRATEGY
-from mesh.naming import parse_service_tag
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, PROTOCOL_TAG, SERVICE_TAG, ZONE, Resource
 

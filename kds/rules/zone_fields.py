@@ -23,8 +23,9 @@ from typing import Any
 import msgspec
 
 from mesh.formats.dns_names import is_1123_label, label_key_errors
+from mesh.kinds.proxies.pods import parse_service_tag
 from mesh.limits import NAME_CHARS_MAX
-from mesh.naming import copy_name, parse_service_tag
+from mesh.naming import copy_name
 from mesh.registry import policies_with
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, MESH, ORIGIN, POLICY_ROLE, SERVICE_TAG, ZONE, Resource
 

@@ -11,7 +11,7 @@ from kube.pods.annotations import is_on
 from kube.pods.objects import Pod, Service
 from mesh.admission.labels import PROXY_TYPE, ZONE_EGRESS_LISTENER, ZONE_INGRESS_LISTENER
 from mesh.kinds.mesh import MESH, Mesh
-from mesh.proxies.pods import HEADLESS, KUBERNETES, SERVICE_ACCOUNT, SERVICE_NAME, SERVICE_PORT
+from mesh.kinds.proxies.pods import HEADLESS, KUBERNETES, SERVICE_ACCOUNT, SERVICE_NAME, SERVICE_PORT
 from mesh.reader import Reader
 from mesh.resource import (
     DISPLAY_NAME,

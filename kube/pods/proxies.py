@@ -33,9 +33,16 @@ from mesh.kinds.proxies.dataplane_networking import (
     ReachableBackends,
     TransparentProxying,
 )
+from mesh.kinds.proxies.pods import (
+    INSTANCE_TAG,
+    POD_UID,
+    SERVICE_ACCOUNT,
+    SERVICE_NAME,
+    SERVICE_PORT,
+    parse_service_tag,
+    service_tag,
+)
 from mesh.kinds.proxies.zoneproxy import EgressNetworking, IngressNetworking, ZoneEgress, ZoneIngress
-from mesh.naming import parse_service_tag
-from mesh.proxies.pods import INSTANCE_TAG, POD_UID, SERVICE_ACCOUNT, SERVICE_NAME, SERVICE_PORT, service_tag
 from mesh.resource import K8S_NAMESPACE, MESH, PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, ZONE_TAG, Resource
 
 RESERVED_PORT = 49151

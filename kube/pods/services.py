@@ -11,10 +11,10 @@ from kube.pods.context import Context, Derived, as_tags, chosen
 from kube.pods.objects import Pod, Service, ServicePort
 from mesh.kinds import checks
 from mesh.kinds.common import LabelSelector, Vip
+from mesh.kinds.proxies.pods import HEADLESS, MANAGER, SERVICE_NAME
 from mesh.kinds.services.meshservice import DataplaneRef, MeshService, MeshServiceStatus, Port, Selector
 from mesh.kinds.services.others import MeshZoneAddress
 from mesh.limits import SERVICE_NAME_CHARS_MAX
-from mesh.proxies.pods import HEADLESS, MANAGER, SERVICE_NAME
 from mesh.records import CLUSTER_IP
 from mesh.resource import K8S_NAMESPACE, MANAGED_BY, MESH, Resource
 

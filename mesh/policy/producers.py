@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from mesh.naming import parse_service_tag
+from mesh.kinds.proxies.pods import parse_service_tag
 from mesh.policy.metadata import Meta
 from mesh.registry import POLICY_KINDS
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ZONE

@@ -11,8 +11,8 @@ import re
 from mesh.formats import go_templates
 from mesh.formats.go_templates import TemplateError
 from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
+from mesh.kinds.proxies.pods import KUBERNETES, SERVICE_ACCOUNT, workload_service
 from mesh.kinds.security.meshidentity import MESH_IDENTITY, MeshIdentity, MeshIdentityStatus, is_trust_domain
-from mesh.proxies.pods import KUBERNETES, SERVICE_ACCOUNT, workload_service
 from mesh.reader import Reader
 from mesh.resource import ENV, SERVICE_TAG, WORKLOAD, ZONE_TAG, Resource
 

@@ -1,7 +1,7 @@
 """Names of resources: their completion in a shell, suggestions for misspelled ones, and the stored name of a copy.
 
-A pod `web-7d9f` of the namespace `shop` is stored on Global as `web-7d9f-HASH`. Commands also take `web-7d9f` and
-`web-7d9f.shop`. A stored name always takes precedence.
+A pod `web-7d9f` of the namespace `shop` is stored on Global as `web-7d9f-HASH`, and in its zone as `web-7d9f.shop`.
+Commands take `web-7d9f` and `web-7d9f.shop` in both places. A stored name always takes precedence.
 """
 
 from __future__ import annotations
@@ -156,7 +156,7 @@ def _copies(client: Client, kind: Kind, mesh: str, display_name: str) -> list[Do
         if 400 <= error.status < 500:  # no such mesh, or no right to list
             return []
         raise
-    prefix = f"{display_name[:HASHED_NAME_CHARS_MAX]}-"
+    prefix = f"{display_name[:HASHED_NAME_CHARS_MAX]}-", f"{display_name}."
     return [
         each
         for each in documents

@@ -32,9 +32,9 @@ from cp.observability.tap import messages
 from cp.observability.tap.messages import Batch, Filter, Poll, merge
 from cp.observability.tap.session import TOO_MANY, Session
 from cp.problems import Problem, bad_parameter
-from cp.zones.inspection import name_in_zone
 from cp.zones.queries.sending import TAP
 from mesh.formats.durations import format_s
+from mesh.kinds.proxies.pods import name_in_zone
 from mesh.resource import ResourceKey
 
 log = logging.getLogger(__name__)

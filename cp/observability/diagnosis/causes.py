@@ -32,6 +32,7 @@ from cp.write.denied_traffic import denies_everything
 from mesh.formats.durations import parse_s
 from mesh.health.diagnostic import Diagnostic, diagnostic
 from mesh.health.services import ServiceSummary
+from mesh.kinds.proxies.pods import name_in_zone
 from mesh.policy.matching.proxy import item_of
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import SERVICE_TAG, Resource, ResourceKey
@@ -73,7 +74,9 @@ class Symptom:
     def servers(self) -> Sequence[Resource]:
         """The Dataplanes of the destination; the one that failed, if it is known."""
         dataplanes = self.evidence.dataplanes(self.service)
-        return [each for each in dataplanes if each.display_name == self.failure.instance] or dataplanes
+        return [
+            each for each in dataplanes if self.failure.instance in (each.name, name_in_zone(each))
+        ] or dataplanes
 
     @property
     def callers(self) -> Sequence[Resource]:

@@ -23,6 +23,7 @@ from cp.observability.traffic.edges import TAGGED, Edge, Source, Target
 from mesh.health.diagnostic import diagnostic
 from mesh.health.services import service_name as name_of_resource
 from mesh.kinds.proxies.dataplane_networking import Outbound
+from mesh.kinds.proxies.pods import name_in_zone
 from mesh.policy.matching.destination import may_be_tag, resolve_backend
 from mesh.policy.matching.proxy import item_of
 from mesh.proxies.external_access import stand_in
@@ -59,7 +60,7 @@ def dead_ends(evidence: Evidence) -> Iterator[Finding]:
             subject = "Service", source.mesh, source.name, target.zone
             message = f"has an outbound at port {outbound.port} that leads nowhere"
             problem = diagnostic(
-                "unknown-destination", subject, message, fault, source.name, (dataplane.display_name,)
+                "unknown-destination", subject, message, fault, source.name, (name_in_zone(dataplane),)
             )
             problem = replace(problem, severity="warning") if is_unused else problem
             suspects = any_of(

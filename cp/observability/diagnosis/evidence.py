@@ -16,6 +16,7 @@ from mesh.health.diagnostic import Diagnostic
 from mesh.health.proxies import ProxySummary
 from mesh.health.services import ServiceSummary
 from mesh.health.topology import Topology
+from mesh.kinds.proxies.pods import name_in_zone
 from mesh.policy.inspection.provenance import Callee, sections_of
 from mesh.policy.matching.proxy import item_of, proxy_of
 from mesh.policy.matching.targetref import consider, matched
@@ -278,7 +279,7 @@ def of_service(mesh: str, name: str, *actions: str) -> Suspects:
     def belongs(resource: Resource) -> bool:
         if resource.kind == "Dataplane":
             return name in (*resource.spec.services, caller_name(resource))
-        return resource.kind.endswith("Service") and resource.display_name == name
+        return resource.kind.endswith("Service") and name in (resource.display_name, name_in_zone(resource))
 
     return lambda noted: (
         noted.change.mesh == mesh

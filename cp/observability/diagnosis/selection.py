@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from mesh.health.diagnostic import Diagnostic
 from mesh.health.topology import Topology
+from mesh.kinds.proxies.pods import name_in_zone
 
 # Of a caller's own problems, these keep it from making calls.
 _OF_CALLER = (
@@ -46,7 +47,7 @@ class Selection(NamedTuple):
         """Select a proxy by its stored name. mesh: "" for a zone proxy."""
         keys = [key for key in topology.proxies if (key.mesh, key.name) == (mesh, name)]
         services = {each.name for each in topology.services if each.mesh == mesh and name in each.proxies}
-        shown = topology.sources[keys[0]][0].display_name if keys else name
+        shown = name_in_zone(topology.sources[keys[0]][0]) if keys else name
         return cls(services, {topology.proxies[key].caller for key in keys} - {""}, instance=shown)
 
     def of(self, problems: Iterable[Diagnostic]) -> list[Diagnostic]:

@@ -21,6 +21,7 @@ from cp.observability.diagnosis.evidence import (
 from cp.observability.traffic.coverage import format_names
 from mesh.health.diagnostic import Diagnostic, diagnostic
 from mesh.health.proxies import ProxySummary
+from mesh.kinds.proxies.pods import name_in_zone
 from mesh.proxies.serving import said_goodbye
 from mesh.registry import POLICY_KINDS
 from mesh.resource import CANARY, LEAVING, ResourceKey
@@ -77,7 +78,7 @@ def findings(evidence: Evidence, problems: Iterable[Diagnostic]) -> Iterator[Fin
             service = services.get((key.mesh, key.name), "") if key.kind == "Dataplane" else ""
             since = proxy.since if problem.code == "proxy-offline" else ""
             problem = replace(
-                problem, service=service, instances=(evidence.resource(proxy).display_name,), since=since
+                problem, service=service, instances=(name_in_zone(evidence.resource(proxy)),), since=since
             )
             suspects = _of_proxy(evidence, problem.code, proxy)
         elif problem.type in ("Service", "MeshExternalService"):
@@ -138,7 +139,7 @@ def _not_starting(evidence: Evidence, services: Mapping[tuple[str, str], str]) -
                     services.get(key[1:], ""),
                 )
                 problem = diagnostic(
-                    "proxy-not-starting", (*key, proxy.zone), message, "", service, (resource.display_name,)
+                    "proxy-not-starting", (*key, proxy.zone), message, "", service, (name_in_zone(resource),)
                 )
                 yield Finding(replace(problem, since=proxy.since), is_counted=False)
 
@@ -159,7 +160,7 @@ def _without_endpoints(evidence: Evidence, problem: Diagnostic) -> Finding:
         (each for each in evidence.services(problem.mesh, problem.name) if each.zone == problem.zone), None
     )
     instances = evidence.instances(service)
-    names = {each.name: evidence.resource(each).display_name for each in instances}
+    names = {each.name: name_in_zone(evidence.resource(each)) for each in instances}
     states = {
         "disconnected": [names[each.name] for each in instances if each.status == "offline"],
         "not ready": [names[each.name] for each in instances if each.status != "offline"],
@@ -219,7 +220,7 @@ def _ingresses_down(evidence: Evidence) -> Iterator[Finding]:
         if all(each.status == "offline" for each in proxies) and any(each.since for each in proxies):
             resources = [evidence.resource(each) for each in proxies]
             message = "has no connected ingress, so other zones cannot call its services"
-            names = tuple(each.display_name for each in resources)
+            names = tuple(name_in_zone(each) for each in resources)
             problem = diagnostic("ingress-down", ("Zone", mesh, zone, zone), message, "", "", names)
             yield Finding(problem, of_resources(*(each.key for each in resources)), True, is_counted=False)
 
@@ -345,7 +346,7 @@ def silence(evidence: Evidence) -> Iterator[Diagnostic]:
             is_capped = traffic.reporting[key].capped_at > traffic.now - evidence.window_s
             why = "that count more kinds of calls than are kept" if is_capped else ""
         if why:
-            unseen[key.mesh, proxy.zone, why].append(resource.display_name)
+            unseen[key.mesh, proxy.zone, why].append(name_in_zone(resource))
     for (mesh, zone, why), names in sorted(unseen.items()):
         message, detail = f"has proxies {why}: {format_names(names)}", "; ".join(traffic.warnings[:3])
         yield diagnostic(

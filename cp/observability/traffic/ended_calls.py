@@ -15,8 +15,8 @@ from cp.observability.traffic.reachability import Reachability
 from cp.observability.traffic.summary import Summary
 from mesh.health.status.population import shape_of
 from mesh.indexes import target_term
+from mesh.kinds.proxies.pods import workload_of_service
 from mesh.proxies.identity import caller_name
-from mesh.proxies.pods import workload_of_service
 from mesh.proxies.selection import dataplanes_of
 from mesh.registry import POLICY_KINDS
 from mesh.resource import Resource, ResourceKey

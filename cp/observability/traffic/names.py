@@ -17,6 +17,7 @@ from cp.observability.traffic.failures import Failure
 from mesh import naming
 from mesh.kinds.base import required
 from mesh.kinds.proxies.dataplane import Dataplane
+from mesh.kinds.proxies.pods import name_in_zone
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.proxies.external_access import is_open_to_all, services_open_to
 from mesh.proxies.identity import announced_ids, caller_name, services_of
@@ -151,11 +152,11 @@ class Names:
         proxies = {}
         for proxy in (*self.list("ZoneIngress", ""), *self.list("ZoneEgress", "")):
             if (at := proxy.spec.networking) is not None:
-                proxies[_socket(at.address, at.port)] = proxy.kind, proxy.display_name
+                proxies[_socket(at.address, at.port)] = proxy.kind, name_in_zone(proxy)
                 if proxy.kind == "ZoneIngress":
                     proxies[_socket(at.advertised_address, at.advertised_port)] = (
                         proxy.kind,
-                        proxy.display_name,
+                        name_in_zone(proxy),
                     )
         for mesh in self.list("Mesh", ""):
             for name, address, port in egresses(self, mesh.name, ""):

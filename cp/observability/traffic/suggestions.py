@@ -17,8 +17,8 @@ from mesh.documents.json_form import plain
 from mesh.kinds.base import required
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.dataplane import Dataplane
+from mesh.kinds.proxies.pods import workload_name
 from mesh.naming import fnv1a64, service_id
-from mesh.proxies.pods import workload_name
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, SERVICE_TAG, WORKLOAD, ZONE_TAG, Resource
 from mesh.view import View
 from xds.envoy.explain.paths import Caller, Server

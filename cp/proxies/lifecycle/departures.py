@@ -44,8 +44,8 @@ from cp.proxies.lifecycle.presence import (
 )
 from cp.proxies.lifecycle.served_proxies import disconnect_writes
 from cp.runtime.reconciliation.reconciler import Result, Writes
+from mesh.kinds.proxies.pods import is_pod
 from mesh.proxies.credential import credential_in
-from mesh.proxies.pods import is_pod
 from mesh.proxies.serving import said_goodbye
 from mesh.proxies.silence import TOGETHER_MS, Hold, silent_proxies
 from mesh.proxies.types import INSIGHT_OF_KIND

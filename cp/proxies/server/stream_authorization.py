@@ -41,9 +41,9 @@ from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from mesh.documents.codec import decode, to_document
 from mesh.errors import BadRequest, Invalid
+from mesh.kinds.proxies.pods import claims_of_pods, is_pod
 from mesh.proxies.credential import IGNORED_MAX, Binding, Credential
 from mesh.proxies.local_addresses import local_addresses
-from mesh.proxies.pods import claims_of_pods, is_pod
 from mesh.proxies.self_registration import FOR_PROXY, Pair, to_register
 from mesh.resource import CREDENTIAL, Resource
 from xds.config_source import AdmittedHeaders, NodeInfo, StreamRefused

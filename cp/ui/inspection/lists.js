@@ -42,6 +42,11 @@ export function worstFirst(rows) {
 /** A column of times. */
 export const timeColumn = (time) => ({ value: time, cell: (row) => ago(time(row)) });
 
+const labelOf = (proxy, name) => proxy.tags.find((tag) => tag.startsWith(`${name}=`))?.slice(name.length + 1) ?? "";
+export const namespaceOf = (proxy) => labelOf(proxy, "k8s.kuma.io/namespace");
+/** The name of its pod, or "". On Global, the name of the proxy has a hash in place of the namespace. */
+export const podOf = (proxy) => namespaceOf(proxy) && labelOf(proxy, "kuma.io/display-name");
+
 /** options: those of a table. */
 export function proxyTable(proxies, options) {
   const versionOf = (proxy) => [proxy.version, proxy.envoyVersion].filter(Boolean).join(" / ");
@@ -49,6 +54,8 @@ export function proxyTable(proxies, options) {
   const marked = (version) => (version && version !== usual[0] ? badge("warning", version) : version);
   const columns = {
     Name: { value: (proxy) => proxy.name, cell: resourceLink },
+    Pod: proxies.some((proxy) => podOf(proxy) && !proxy.name.startsWith(`${podOf(proxy)}.`)) && podOf,
+    Namespace: proxies.some(namespaceOf) && namespaceOf,
     Status: STATUS_COLUMN,
     Service: (proxy) => proxy.services.join(", ") || proxy.caller,
     Type: (proxy) => proxy.role,

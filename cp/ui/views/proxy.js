@@ -5,6 +5,7 @@ import { clock } from "../core/format.js";
 import { live } from "../core/live.js";
 import { href, route } from "../core/route.js";
 import { configurationCard } from "../inspection/configuration.js";
+import { namespaceOf, podOf } from "../inspection/lists.js";
 import { clusterTable, unavailable } from "../inspection/statistics.js";
 import { rejectionLog, streamTables } from "../inspection/streams.js";
 import { download, searchable, yamlCard } from "../inspection/text.js";
@@ -49,12 +50,13 @@ export function view(mesh) {
   }
   const isDataplane = type === "Dataplane";
   const isExplained = isDataplane && config.mode !== "global" && may("VIEW_CONFIG_DUMP");
-  const writes = may("WRITE") && !mesh.isPast &&
+  const pod = podOf(proxy) && ` of pod ${podOf(proxy)} in namespace ${namespaceOf(proxy)},`;
+  const writes = may("WRITE") && !mesh.isPast && !pod &&
     [linkButton(href("edit", { type, name }), "Edit"), linkButton(href("change", { type, name }), "Delete")];
   return [
     heading(
       [name, " ", statusBadge(proxy)],
-      `${proxy.role} in zone ${proxy.zone}`,
+      `${proxy.role}${pod} in zone ${proxy.zone}`,
       button(() => saveBundle(proxy), "Download bundle"),
       writes,
     ),

@@ -12,6 +12,7 @@ export function view(mesh) {
     Name: { value: (row) => row.name, cell: serviceLink },
     Status: STATUS_COLUMN,
     Type: (row) => row.role,
+    Namespace: rows.some((row) => row.namespace) && ((row) => row.namespace),
     Zone: (row) => row.zone,
     "Proxies ready": (row) => (row.members.length ? `${row.serving} of ${row.members.length}` : ""),
     Callers: { value: (row) => row.edges.length, isNumber: true },

@@ -32,7 +32,7 @@ from cp.observability.traffic.edges import (
 from cp.observability.traffic.failures import Failure
 from cp.observability.traffic.names import source_of
 from cp.observability.traffic.summary import Summary
-from cp.zones.inspection import name_in_zone
+from mesh.kinds.proxies.pods import name_in_zone
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.view import View
 

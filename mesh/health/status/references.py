@@ -9,8 +9,9 @@ from typing import Any, Literal, NamedTuple
 from mesh.errors import closest
 from mesh.health.status.population import backend_refs, backends_of
 from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.pods import parse_service_tag
 from mesh.kinds.security.transition import transition_of
-from mesh.naming import EGRESS_SERVICE, domain_prefix, parse_service_tag, service_id
+from mesh.naming import EGRESS_SERVICE, domain_prefix, service_id
 from mesh.policy.matching.destination import REAL_KINDS, Destination, describe_ref, may_be_tag, resolve
 from mesh.policy.matching.proxy import has_tags, item_of
 from mesh.policy.matching.targetref import find_route, is_referenced

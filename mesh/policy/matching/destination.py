@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from mesh.kinds.mesh import MESH
-from mesh.naming import parse_service_tag
+from mesh.kinds.proxies.pods import parse_service_tag
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.metadata import Meta, Origin, with_section
 from mesh.policy.values import Item, TargetRef
@@ -140,6 +140,9 @@ def _by_name(reader: Reader, kind: str, policy: Meta, target: TargetRef) -> Iter
             return
         if item.meta.origin is Origin.GLOBAL and not item.meta.written_in and not target.get("namespace"):
             of_global.append(item)
+    if "." in name and not wanted[1]:  # outside of namespaces, a Service is known as NAME.NAMESPACE
+        stored = _items(reader, [ResourceKey(kind, policy.mesh, name)])
+        yield from (each for each in stored if each.meta.namespace and each.meta.written_in == wanted[0])
     yield from of_global[:1] if kind != "MeshService" else ()
 
 

@@ -84,6 +84,7 @@ def _complete_types(ctx: click.Context, param: click.Parameter, incomplete: str)
 )
 @mesh_option()
 @click.option("-A", "--all-meshes", is_flag=True, help="list the resources of all meshes")
+@click.option("-n", "--namespace", default="", help="only resources of this Kubernetes namespace")
 @selector_option
 @output_option(
     (*TABLE, "wide", "name", "etag"),
@@ -105,6 +106,7 @@ def get(
     name: str,
     mesh: str,
     all_meshes: bool,
+    namespace: str,
     selector: Sequence[str],
     output: str,
     watch: bool,
@@ -117,6 +119,10 @@ def get(
     """Show resources."""
     kinds, name = _kinds_and_name(kind_name, name)
     exclusive({"NAME": name, "-l or -A": selector or all_meshes})
+    if namespace:
+        name, selector = (
+            (f"{name}.{namespace}", ()) if name else ("", (*selector, f"{NAMESPACE}={namespace}"))
+        )
     paging = ({} if size is None else {"size": str(size)}) | ({"offset": offset} if offset else {})
     is_conditional = output == "etag" or bool(if_none_match)
     exclusive(

@@ -46,6 +46,26 @@ async def api(make_api: ApiFactory) -> Api:
     return await make_api(store, KUMA_MODE="global")
 
 
+async def test_in_its_zone_a_pod_is_found_with_and_without_its_namespace(
+    make_api: ApiFactory, cli: Cli
+) -> None:
+    store = MemoryStore()
+    pods = [("web-1", "shop"), ("db-0", "shop"), ("db-0", "bank")]
+    documents = [copy("Dataplane", *each, networking=NETWORKING) | {"name": ".".join(each)} for each in pods]
+    for each in map(decode, [{"type": "Mesh", "name": "default"}, *documents]):
+        store.begin_with(Record(Key(*each.key), value_of(each), 0, 0, 0))
+    zone = await make_api(store)
+    for arguments, found in (
+        ("web-1", "web-1.shop"),
+        ("db-0 -n bank", "db-0.bank"),
+        ("-n bank", "db-0.bank"),
+    ):
+        assert (
+            await cli("get", "dataplane", *arguments.split(), "-o", "name", api=zone)
+        ).out == f"dataplane/{found}\n"
+    assert "use NAME.NAMESPACE" in (await cli("get", "dataplane", "db-0", api=zone)).err
+
+
 async def test_commands_take_the_name_of_a_pod(api: Api, cli: Cli) -> None:
     assert stored("web-1", "shop") in (await cli("get", "dataplane", "web-1", api=api)).out
     for command in (

@@ -14,10 +14,10 @@ from msgspec.structs import replace
 
 from mesh import naming
 from mesh.kinds.observability import meshaccesslog, meshtrace
+from mesh.kinds.proxies.pods import INSTANCE_TAG, is_of_service
 from mesh.policy.merging.merge import hash_matches
 from mesh.policy.metadata import with_section
 from mesh.proxies.external_access import stand_in
-from mesh.proxies.pods import INSTANCE_TAG, is_of_service
 from mesh.registry import POLICY_KINDS
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, derivation

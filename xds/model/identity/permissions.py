@@ -19,6 +19,7 @@ import msgspec
 
 from mesh.formats.go_templates import TemplateError
 from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.kinds.proxies.pods import workload_of_service
 from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.naming import domain_prefix, service_id
 from mesh.policy.matching.destination import resolve
@@ -28,7 +29,6 @@ from mesh.policy.merging.subset import Subset, subset_of
 from mesh.policy.values import MESH, Entry, Item, TargetRef, target_of
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.proxies.identity import services_of, trust_domain
-from mesh.proxies.pods import workload_of_service
 from xds.engine import Context, derivation
 from xds.model.identity.server_identities import identities_of
 from xds.model.identity.spiffe import spiffe_ids_of, trusts

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
-from mesh.naming import parse_service_tag
+from mesh.kinds.proxies.pods import parse_service_tag
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, derivation
 from xds.model.identity.spiffe import spiffe_ids_of, spiffe_of

@@ -14,10 +14,10 @@ from mesh.kinds.proxies.dataplane_networking import (
     Outbound,
     TransparentProxying,
 )
+from mesh.kinds.proxies.pods import POD_UID, workload_service
 from mesh.naming import kri_of
 from mesh.proxies.host_addresses import at_ips
 from mesh.proxies.identity import caller_name, zone_of_proxy
-from mesh.proxies.pods import POD_UID, workload_service
 from mesh.proxies.serving import ClosedPorts, closed_ports_in
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.resource import SERVICE_TAG

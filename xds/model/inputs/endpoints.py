@@ -12,10 +12,10 @@ from typing import NamedTuple
 
 from mesh.indexes import inbound_addresses
 from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.kinds.proxies.pods import POD_UID
 from mesh.kinds.services.meshservice import MESH_MULTI_ZONE_SERVICE, MESH_SERVICE
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.proxies.identity import services_of
-from mesh.proxies.pods import POD_UID
 from mesh.proxies.silence import is_silent
 from mesh.reader import Reader
 from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, SERVICE_TAG, ZONE_TAG

@@ -10,8 +10,14 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from mesh.kinds.proxies.dataplane import DATAPLANE
-from mesh.naming import parse_service_tag
-from mesh.proxies.pods import INSTANCE_TAG, SERVICE_NAME, is_headless_inbound, is_of_headless, is_of_service
+from mesh.kinds.proxies.pods import (
+    INSTANCE_TAG,
+    SERVICE_NAME,
+    is_headless_inbound,
+    is_of_headless,
+    is_of_service,
+    parse_service_tag,
+)
 from mesh.records import CLUSTER_IP
 from mesh.resource import ENV
 from xds.engine import Context, derivation

@@ -11,6 +11,8 @@ import pytest
 from kube.pods.translators import merged
 from mesh.admission.defaults import hostname_generators
 from mesh.naming import hashed_sni, identifier_of
+from mesh.policy.matching.destination import resolve
+from mesh.policy.metadata import Meta
 from mesh.resource import ResourceKey
 from tests.support.kubernetes.derived import Json, Zone, generated, namespace, pod, service, settings, zone_of
 from tests.support.xds.envoy.worlds import TRANSPARENT, dataplane, mesh, node, rendered
@@ -166,6 +168,15 @@ def test_a_pod_reaches_only_what_it_declares(mode: str, annotation: str, value: 
         config(zone(pod(annotations={annotation: value}), *others, mode=mode), "web-1.shop")
     )
     assert ("10.96.0.3", 80) in listening and ("10.96.0.4", 80) not in listening
+
+
+@pytest.mark.parametrize(("ref", "found"), [("web.shop", ["web.shop"]), ("web", []), ("web.bank", [])])
+def test_a_policy_outside_of_namespaces_names_a_service_as_commands_show_it(
+    ref: str, found: list[str]
+) -> None:
+    written = Meta("MeshTimeout", "default", "t", {"kuma.io/origin": "zone", "kuma.io/zone": "east"})
+    resolved = resolve(zone(service()).view, written, {"kind": "MeshService", "name": ref})
+    assert [each.meta.name for each in resolved] == found
 
 
 def test_a_pod_in_two_services_gets_no_double_share_of_requests() -> None:

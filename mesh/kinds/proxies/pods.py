@@ -6,9 +6,9 @@ its namespace, its service account, and service names that contain the namespace
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 
-from mesh.naming import parse_service_tag
 from mesh.resource import ENV, K8S_NAMESPACE, ORIGIN, SERVICE_TAG, WORKLOAD, Resource
 
 POD_UID = "raftmesh.io/pod-uid"
@@ -20,11 +20,20 @@ HEADLESS = "k8s.kuma.io/is-headless-service"
 INSTANCE_TAG = "kuma.io/instance"
 KUBERNETES = "kubernetes"  # the value of the label ENV
 MANAGER = "k8s-controller"  # the value of the label MANAGED_BY
+_SERVICE_TAG = re.compile(r"(?P<name>.+)_(?P<namespace>.+)_svc(?:_(?P<port>[0-9]{1,5}))?")
 
 
 def is_pod(proxy: Resource) -> bool:
     """Return whether a proxy is that of a pod, with which it comes and goes."""
     return POD_UID in proxy.labels
+
+
+def name_in_zone(proxy: Resource) -> str:
+    """Return the name of a proxy's resource in its zone. On Kubernetes, it contains the namespace."""
+    namespace = proxy.namespace
+    if namespace and proxy.labels.get(ENV) == KUBERNETES:
+        return f"{proxy.display_name}.{namespace}"
+    return proxy.display_name
 
 
 def is_of_service(labels: Mapping[str, str]) -> bool:
@@ -45,6 +54,12 @@ def is_headless_inbound(tags: Mapping[str, str]) -> bool:
 def service_tag(name: str, namespace: str, port: int = 0) -> str:
     """Return the `kuma.io/service` of a Service's port; without a port, of a workload that has no Service."""
     return f"{name}_{namespace}_svc" + (f"_{port}" if port else "")
+
+
+def parse_service_tag(tag: str) -> tuple[str, str, int] | None:
+    """(name, namespace, port or 0) in the tag of a Kubernetes service, `<name>_<namespace>_svc_<port>`; else None."""
+    match = _SERVICE_TAG.fullmatch(tag)
+    return None if match is None else (match["name"], match["namespace"], int(match["port"] or 0))
 
 
 def workload_name(labels: Mapping[str, str]) -> str:
