@@ -13,6 +13,8 @@ from kube.api.client import Api, ApiFailure
 from kube.api.cluster import Cluster
 from kube.injection.missing import offer_pods
 from kube.pods import tokens, translators
+from kube.source.controller import Translators
+from kube.source.health import WatchMetrics
 from kube.source.translation import Translator
 
 # Each module of these packages may declare a CONTROLLER (cp/runtime/reconciliation/controller.py).
@@ -38,7 +40,8 @@ def _connect(worker: Worker) -> None:
         remedy = "run in a pod, name a kubeconfig file, or set environment to universal"
         raise Unusable(f"runtime.kubernetes.kubeconfig: {error}; {remedy}") from error
     cluster = Cluster(api, config.system_namespace, settings.namespaces)
-    worker.environment.services.append(cluster)
+    worker.environment.services.extend((cluster, Translators(TRANSLATORS)))
+    worker.metrics.registry.register(WatchMetrics(cluster))
     worker.background.keep("Kubernetes", cluster.run)
 
 

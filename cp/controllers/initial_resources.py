@@ -24,13 +24,14 @@ from cp.runtime.settings.federation import is_federated, signs_dataplane_tokens
 from cp.runtime.settings.schema import Config
 from cp.write.provisioning import Absent, Need
 from mesh.admission.defaults import default_access, default_mesh, hostname_generators
+from mesh.admission.ownership import SOURCE_KIND
 from mesh.documents.codec import to_document
 from mesh.features import Feature
 from mesh.kinds.mesh import MESH
 from mesh.kinds.security.accessrole import ACCESS_ROLE_BINDING
 from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.reader import Reader
-from mesh.records import ADMINISTRATORS_BOUND, CLUSTER_ID
+from mesh.records import ADMINISTRATORS_BOUND, CLUSTER_ID, KUBERNETES_COPIED
 from mesh.resource import ORIGIN, ResourceKey
 
 ADMIN_TOKEN = "admin-user-token"
@@ -41,8 +42,12 @@ def provided_by(config: Config, external_roots: Absent = lambda reader, mesh: ()
     initial = InitialResources(initial_documents(config))
 
     def absent(reader: Reader, mesh: str) -> Iterator[Need]:
+        # Kubernetes may have a Mesh of that name, or its keys.
+        is_known = not config.on_kubernetes or KUBERNETES_COPIED.stored(reader) is not None
+        if mesh and not is_known:
+            return
         if not mesh:
-            yield from initial.absent(reader, federated=is_federated(config, reader))
+            yield from initial.absent(reader, federated=is_federated(config, reader)) if is_known else ()
             if config.access.type == "rbac":
                 yield from _first_administrators(reader)
             yield from _of_all_meshes(config, reader)
@@ -87,7 +92,8 @@ class InitialResources:
     def absent(self, reader: Reader, *, federated: bool) -> Iterator[Need]:
         """Those that have not existed yet. A federated zone gets its meshes from Global."""
         for key, document in list(self._pending.items()):
-            if reader.get(*key) is not None:
+            copies = (each for each in reader.list(key.kind) if SOURCE_KIND in each.labels)
+            if reader.get(*key) is not None or any(each.display_name == key.name for each in copies):
                 del self._pending[key]
             elif not federated or key.kind != "Mesh":
                 yield Need(f"{key.kind} {key.name}", "", partial(_unchanged, document))

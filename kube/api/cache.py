@@ -32,8 +32,6 @@ class Objects(Generic[T]):
     Attributes:
         problems: By scope, while it is not followed.
         unreadable: Objects that exist but cannot be decoded, with the reason. Their last readable state is kept.
-        revision: The `resourceVersion` of the last change; 0 if that is not a number.
-        listed_revisions: By scope, that of its last list.
         is_listing: Listeners are being told the result of a list: an absent object was not seen being deleted.
     """
 
@@ -42,8 +40,6 @@ class Objects(Generic[T]):
         self.scopes = frozenset(scopes)
         self.problems: dict[str, Failure] = {}
         self.unreadable: dict[Ref, str] = {}
-        self.revision = 0
-        self.listed_revisions: dict[str, int] = {}
         self.is_listing = False
         self._listed: set[str] = set()
         self._is_complete = asyncio.Event()
@@ -157,12 +153,10 @@ class Objects(Generic[T]):
         scope: str,
         listed: Mapping[Ref, tuple[str, T]],
         unreadable: Mapping[Ref, str] = {},
-        revision: int = 0,
     ) -> None:
         """Note the complete list of a scope. listed: the uid and the state of each object."""
         known = (ref for ref in (*self._uids, *self.unreadable) if scope in (ALL_NAMESPACES, ref.namespace))
         gone = [ref for ref in known if ref not in listed and ref not in unreadable]
-        self.revision = self.listed_revisions[scope] = revision
         self.is_listing = True
         try:
             for ref, (uid, kept) in listed.items():

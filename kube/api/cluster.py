@@ -31,11 +31,16 @@ class _Shared:
 
 
 class Cluster:
-    """See the module. `run` must be running. namespaces: those to watch; none means all."""
+    """See the module. `run` must be running. namespaces: those to watch; none means all.
+
+    failure: why the API server did not respond to the last probe, if so.
+    """
 
     def __init__(self, api: Api, system_namespace: str, namespaces: Iterable[str] = ()) -> None:
         self.api = api
         self.events = Events(api)
+        self.failure: Failure | None = None
+        self._listeners: list[Callable[[], object]] = []
         self._system_namespace = system_namespace
         self._scopes = {system_namespace, *listed} if (listed := set(namespaces)) else {ALL_NAMESPACES}
         self._shared: dict[Watch[Any], _Shared] = {}
@@ -51,8 +56,14 @@ class Cluster:
             if not shared.users:
                 del self._shared[watch]
                 shared.unused.set()
+                self._notify()
 
         return shared.objects, release
+
+    def subscribe(self, listener: Callable[[], object]) -> Callable[[], None]:
+        """Call `listener` when `failure` or the state of a watch changes. Returns a function that unsubscribes."""
+        self._listeners.append(listener)
+        return lambda: self._listeners.remove(listener)
 
     def watched(self) -> Iterator[Objects[Any]]:
         """Yield the objects of all watches that have users."""
@@ -74,6 +85,7 @@ class Cluster:
     def _start(self, watch: Watch[Any]) -> _Shared:
         in_namespaces = {self._system_namespace} if watch.system_only else self._scopes
         objects = Objects(watch, in_namespaces if watch.kind.namespaced else {ALL_NAMESPACES})
+        objects.subscribe_to_state(self._notify)
         reflectors = [Reflector(self.api, objects, scope) for scope in sorted(objects.scopes)]
         shared = self._shared[watch] = _Shared(objects, reflectors, asyncio.Event())
         name = f"watch of {watch.kind.full_name}"
@@ -90,33 +102,38 @@ class Cluster:
         self._tasks.start(name, follow())
         return shared
 
+    def _notify(self) -> None:
+        for listener in tuple(self._listeners):
+            listener()
+
     async def _probe_regularly(self) -> None:
-        """A watch is as silent if nothing happens as if the API server hangs, has lost etcd, or was restored."""
-        failures = 0
+        """A watch is as silent if nothing happens as if the API server hangs, has lost etcd, or was restored.
+
+        A failure is only reported: watches may still work, and lists would burden a server that is slow.
+        """
         while True:
             await asyncio.sleep(PROBE_INTERVAL_S)
             watching = [reflector for reflector in self.reflectors() if reflector.version]
             # Without selectors, the API server reads a single object.
             probed = min(watching, key=lambda each: bool(each.query), default=None)
-            failure, is_certain = await self._probe(probed) if probed else (None, False)
-            failures = 0 if failure is None else failures + 1
-            if failure is not None and (is_certain or failures > 1):
-                for reflector in watching:
-                    reflector.interrupt(failure)
+            failure = await self._probe(probed) if probed else None
+            if failure != self.failure:
+                self.failure = failure
+                self._notify()
 
-    async def _probe(self, reflector: Reflector[Any]) -> tuple[Failure | None, bool]:
-        """Return why the watches cannot be trusted, if so, and whether a second probe is needless."""
-        reached = revision_of(reflector.version)
+    async def _probe(self, probed: Reflector[Any]) -> Failure | None:
+        reached = revision_of(probed.version)
         try:
-            page = await self.api.page(reflector.path, reflector.query | {"limit": "1"}, PROBE_TIMEOUT_S)
+            page = await self.api.page(probed.path, probed.query | {"limit": "1"}, PROBE_TIMEOUT_S)
         except ApiFailure as error:
-            if error.code in (403, 404):  # concerns only this kind
-                reflector.interrupt(Failure("forbidden" if error.code == 403 else "absent", str(error)))
-                return None, False
-            return Failure("forbidden" if error.code == 401 else "unreachable", str(error)), False
+            if error.code in (403, 404):  # this concerns only that kind
+                probed.interrupt(Failure("forbidden" if error.code == 403 else "absent", str(error)))
+                return None
+            return Failure("forbidden" if error.code == 401 else "unreachable", str(error))
         if (present := revision_of(page.metadata.version)) < reached:
             log.warning(
                 "the API server has gone back from revision %d to %d; listing again", reached, present
             )
-            return Failure("unreachable", "it has gone back to an earlier revision, as after a restore"), True
-        return None, False
+            for reflector in self.reflectors():
+                reflector.interrupt(Failure("unreachable", "it has gone back to an earlier revision"))
+        return None

@@ -70,7 +70,6 @@ class Reflector(Generic[T]):
     Attributes:
         path, query: Of its list.
         version: The `resourceVersion` that it has reached; "" while it has no watch.
-        lists: How often it has listed.
     """
 
     def __init__(self, api: Api, objects: Objects[T], scope: str) -> None:
@@ -78,7 +77,6 @@ class Reflector(Generic[T]):
         self.objects, self.scope = objects, scope
         self.path, self.query = path_of(watch.kind, scope), selectors(watch.labels, watch.fields)
         self.version = ""
-        self.lists = 0
         self._api = api
         self._decode = msgspec.json.Decoder(watch.type).decode
         self._interruption: asyncio.Future[Failure] | None = None
@@ -136,8 +134,7 @@ class Reflector(Generic[T]):
                 except Unreadable as error:
                     unreadable[ref] = str(error)
         self.version = version
-        self.lists += 1
-        self.objects.replace(self.scope, listed, unreadable, revision_of(version))
+        self.objects.replace(self.scope, listed, unreadable)
 
     async def _watch(self, timeout_s: int) -> None:
         query = {"resourceVersion": self.version, "allowWatchBookmarks": "true", "timeoutSeconds": timeout_s}
@@ -158,7 +155,7 @@ class Reflector(Generic[T]):
         self.version = identity.resource_version
         if event.type == "BOOKMARK":
             return
-        ref, self.objects.revision = _ref_of(identity), revision_of(self.version)
+        ref = _ref_of(identity)
         try:
             self.objects.put(ref, identity.uid, None if event.type == "DELETED" else self._read(event.object))
         except Unreadable as error:

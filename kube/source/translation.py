@@ -37,6 +37,8 @@ class Translation(NamedTuple):
         kept: Keys whose stored resources stay as they are, because the object is invalid at the moment.
         events: About the object; each is written when it first appears.
         author: Who has changed the object, for the history; "" for the control plane.
+        refusal: Why the object has no effect, for the list of problems.
+        initial: Written together with a resource that is created, unless they exist. They belong to the log.
         detail: Anything that `report` needs; see `Inputs.translation`.
     """
 
@@ -44,6 +46,8 @@ class Translation(NamedTuple):
     kept: Sequence[ResourceKey] = ()
     events: Sequence[Event] = ()
     author: str = ""
+    refusal: str = ""
+    initial: Sequence[Resource] = ()
     detail: Any = None
 
 

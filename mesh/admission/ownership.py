@@ -24,3 +24,18 @@ def is_from_kubernetes(resource: Resource, mode: str) -> bool:
 def source_namespace(resource: Resource) -> str:
     """Return the namespace of the object from which a resource was made; "" for kinds of the cluster."""
     return resource.labels.get(SOURCE_NAMESPACE, resource.namespace)
+
+
+def where_to_change(resource: Resource) -> str:
+    """Return the sentence that tells the author of a refused write where a resource from Kubernetes is changed."""
+    kind, namespace = resource.labels[SOURCE_KIND], source_namespace(resource)
+    option = f" -n {namespace}" if namespace else ""
+    subject = f'{resource.kind} "{resource.name}"'
+    if kind != resource.kind and kind != "Secret":
+        place = f"in the namespace {namespace}" if namespace else "of the cluster"
+        return f"{subject} is made from a {kind} {place} in Kubernetes; change that: kubectl get {kind.lower()}{option}"
+    name = resource.name if kind == "Secret" else resource.display_name
+    kind = "secret" if kind == "Secret" else f"{kind.lower()}.kuma.io"
+    return (
+        f"{subject} is a copy from Kubernetes; change or delete it there: kubectl edit {kind} {name}{option}"
+    )

@@ -85,7 +85,7 @@ class Setting:
                 return parse_bool(text)
         if get_origin(declared) not in (list, tuple, dict):
             return text
-        if get_args(declared)[0] not in (str, int):
+        if _unwrap(get_args(declared)[0])[0] not in (str, int):
             return yaml_loader.load(text)
         items = [item.strip() for item in re.split(self.separator, text) if item.strip()]
         if get_origin(declared) is dict:

@@ -111,6 +111,15 @@ _REPLACE = (
 CODES: dict[str, tuple[Severity, str]] = {
     "set-aside": ("error", "simplify or split it and apply it again, or delete it"),
     "derivation-failed": ("error", "correct or delete it; if it is valid, report the error as a bug"),
+    "kubernetes-unreachable": (
+        "error",
+        "check the API server, its etcd, and the network to it; until then the mesh runs with the last known state",
+    ),
+    "kubernetes-forbidden": (
+        "error",
+        "give the control plane's service account these rights, or list the namespaces in which it has them in "
+        "runtime.kubernetes.namespaces",
+    ),
     "no-instances": (
         "error",
         "start an instance; if the service is retired, remove the outbounds and routes that lead to it",
@@ -204,6 +213,23 @@ CODES: dict[str, tuple[Severity, str]] = {
     "admin-ca-expiring": ("warning", "delete this secret; the control plane creates a new one"),
     "token-expiring": ("warning", _REPLACE),
     "certificate-expiring": ("warning", _RENEW),
+    "kubernetes-deletions-held": (
+        "warning",
+        "apply them again, or list them with raftmesh cluster held and delete them with raftmesh cluster confirm",
+    ),
+    "kubernetes-object-refused": (
+        "warning",
+        "correct or delete it; its last valid version, if any, stays in force",
+    ),
+    "kubernetes-deleted-in-use": ("warning", "apply it again, or remove what uses it"),
+    "kubernetes-absent": (
+        "warning",
+        "install the CRDs of the chart; the control plane notices them by itself",
+    ),
+    "kubernetes-unwritable": (
+        "warning",
+        "give the control plane's service account the rights that the chart has",
+    ),
     "zone-not-synchronised": ("warning", "see the zone's status for the resources and the reasons"),
     "zone-not-trusted": (
         "warning",

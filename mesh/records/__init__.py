@@ -13,6 +13,7 @@ from __future__ import annotations
 from typing import Any
 
 from mesh.records.guards import Guard, GuardPlan
+from mesh.records.kubernetes import SourceStatus
 from mesh.records.links import Allowed, GlobalLink, Holder, LinkStatus, Position, Takeover
 from mesh.records.permissions import Permissions
 from mesh.records.record import Record
@@ -57,6 +58,14 @@ IDENTITY_ARRIVALS = Record("identity-arrivals-", str)
 CLUSTER_IP = Record("cluster-ip.", str)
 # The public keys of the cluster, for the time in which its API server is away (cp/auth/pod_tokens.py).
 SERVICE_ACCOUNT_KEYS = Record("service-account-keys", ServiceAccountKeys, unreadable=None, cached=1)
+# How far the first copy into this log is: "users" once it has what they wrote, "all" once it has the workloads, too.
+KUBERNETES_COPIED = Record("kubernetes-copied", str)
+# What keeps the log from following the API server.
+KUBERNETES_STATUS = Record("kubernetes-status", SourceStatus, unreadable=None, cached=1)
+# A counter that the API server has, too, unless it was restored (kube/source/losses.py).
+KUBERNETES_POSITION = Record("kubernetes-position", int, unreadable=0)
+# The digests of the held deletions that the operator has last confirmed, separated by spaces.
+KUBERNETES_CONFIRMED = Record("kubernetes-confirmed", str)
 
 # --- both ends of a link between a zone and Global -----------------------------------------------
 # The identity of this cluster's log, to which the positions of its peers refer.

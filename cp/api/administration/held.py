@@ -1,6 +1,7 @@
-"""Changes that the control plane holds back: after a restore (cp/restore/), and during a switch of mTLS.
+"""Changes that the control plane holds back: after a restore (cp/restore/), when Kubernetes seems to have lost
+objects (ADR 107), and during a switch of mTLS.
 
-The first wait for the operator's confirmation; the second waits for proxies, which the operator can skip.
+The first two wait for the operator's confirmation; the last waits for proxies, which the operator can skip.
 """
 
 from __future__ import annotations
@@ -23,35 +24,46 @@ from cp.restore.epoch import CONFIRMED_MAX, epoch_number, epoch_of
 from cp.restore.witnesses import held_proxies
 from cp.write.operations import PutOp
 from mesh.errors import FieldError
-from mesh.records import RESTORE_EPOCH
+from mesh.kinds.observability.insights import HeldChanges
+from mesh.records import KUBERNETES_CONFIRMED, KUBERNETES_STATUS, RESTORE_EPOCH
+from mesh.records.links import Held
 from mesh.records.values import Epoch
+from mesh.view import View
 
 TITLE = "Could not confirm"
 
 
 @route("GET /cluster/held", right=Right.READ, tag="cluster")
 async def list_held_changes(request: web.Request, context: Context) -> Json:
-    """Show the changes that proxies are not sent after a restore."""
+    """Show the changes that proxies are not sent after a restore, and the deletions held in Kubernetes."""
     view = await view_for(request, context)
     items = [
         {"type": key.kind, "mesh": key.mesh, "name": key.name} | msgspec.structs.asdict(held)
         for key, held in held_proxies(view)
     ]
+    for each in _held_deletions(view):
+        deletions = tuple(f"- {each.kind} {name}" for name in each.names)
+        held = HeldChanges(
+            reason="missing", token=each.digest, changes=deletions, count=each.deleted, renews=True
+        )
+        items.append({"type": "Kubernetes", "mesh": "", "name": "API server"} | msgspec.structs.asdict(held))
     return {"items": items}
 
 
 @route("POST /cluster/held/confirm", right=Right.OPERATE, tag="cluster", body=ANYTHING)
 async def confirm_held_changes(request: web.Request, context: Context) -> Json:
     """Send held changes, by their tokens."""
-    tokens = await _read_strings(request, context, "tokens")
+    tokens = await _read_strings(request, context, "tokens", also_on_global=context.config.on_kubernetes)
     view = await view_for(request, context)
+    if deletions := sorted({each.digest for each in _held_deletions(view)}.intersection(tokens)):
+        await _write(request, context, KUBERNETES_CONFIRMED.document(" ".join(deletions)))
     epoch, known = epoch_of(view), {held.token for _, held in held_proxies(view)}
     # What is no longer held, or has changed since the operator saw it, is not confirmed.
     new = sorted(known.intersection(tokens) - {"", *epoch.confirmed})
     if new:
         confirmed = (*epoch.confirmed, *new)[-CONFIRMED_MAX:]
         await _write(request, context, RESTORE_EPOCH.document(Epoch(epoch.id, confirmed), epoch_number(view)))
-    return {"confirmed": len(known.intersection(tokens) - {""})}
+    return {"confirmed": len(deletions) + len(known.intersection(tokens) - {""})}
 
 
 @route("GET /cluster/mtls-steps/{mesh}", right=Right.READ, tag="cluster")
@@ -72,9 +84,15 @@ async def skip_proxies(request: web.Request, context: Context, mesh: str) -> Jso
     return {"skipped": skipped}
 
 
-async def _read_strings(request: web.Request, context: Context, field: str) -> list[str]:
+def _held_deletions(view: View) -> tuple[Held, ...]:
+    return status.held if (status := KUBERNETES_STATUS.get(view)) else ()
+
+
+async def _read_strings(
+    request: web.Request, context: Context, field: str, *, also_on_global: bool = False
+) -> list[str]:
     """The list in the body of an operator's request. Raises Problem."""
-    if context.config.mode == "global":
+    if context.config.mode == "global" and not also_on_global:
         raise Problem(
             405, "Method not Allowed", "Global serves no proxies; use the control plane of their zone"
         )

@@ -23,6 +23,7 @@ from cp.auth.rights import Right
 from cp.limits import TRANSACTION_DOCUMENTS_MAX
 from cp.net.responses import json_response
 from cp.problems import Problem, bad_parameter
+from mesh.admission.ownership import is_from_kubernetes, where_to_change
 from mesh.documents.codec import to_document
 from mesh.records.record import RECORD_KIND
 from mesh.redaction import redact_resource
@@ -53,6 +54,7 @@ async def plan_rollback(request: web.Request, context: Context) -> web.Response:
     """The transaction that would restore an earlier state."""
     now = await view_for(request, context)
     then, keys, warnings = await (_undo if "undo" in request.query else _restore)(request, context, now)
+    keys = _without_copies(context, (now, then), keys, warnings)
     if len(keys) > TRANSACTION_DOCUMENTS_MAX:
         reason = f"{len(keys)} resources changed since; the limit is {TRANSACTION_DOCUMENTS_MAX}"
         raise Problem(400, TITLE, f"{reason}; select fewer")
@@ -64,6 +66,22 @@ async def plan_rollback(request: web.Request, context: Context) -> web.Response:
         shown = old if old is None or with_keys(old) else redact_resource(old)
         operations.append(_operation(key, shown, now.get(*key)))
     return json_response({"operations": operations, "warnings": warnings}, with_keys=True)
+
+
+def _without_copies(
+    context: Context, views: tuple[View, View], keys: list[ResourceKey], warnings: list[str]
+) -> list[ResourceKey]:
+    """Leave out what is, or was, a copy from Kubernetes, with a warning. Raises Problem if nothing is left."""
+    config = context.config
+    versions = (view.get(*key) for key in (keys if config.on_kubernetes else ()) for view in views)
+    copies = {each.key: each for each in versions if each and is_from_kubernetes(each, config.mode)}
+    if not copies:
+        return keys
+    first = where_to_change(next(iter(copies.values())))
+    if len(copies) == len(keys):
+        raise Problem(409, TITLE, first)
+    warnings.append(f"{len(copies)} resources from Kubernetes stay as they are. {first}")
+    return [key for key in keys if key not in copies]
 
 
 Found = tuple[View, list[ResourceKey], list[str]]

@@ -37,6 +37,7 @@ from mesh.health.diagnosis import (
     untrusted_zones,
 )
 from mesh.health.diagnostic import Diagnostic, by_urgency, diagnostic
+from mesh.health.kubernetes import kubernetes_problems
 from mesh.health.log_files import unwritten_logs
 from mesh.health.status.statuses import ineffective_policies
 from mesh.health.topology import Topology, topology_of
@@ -135,6 +136,7 @@ def diagnose_state(
     return by_urgency(
         [
             *failed_resources(view),
+            *(kubernetes_problems(view, zone) if config.on_kubernetes else ()),
             *(each for each in diagnose_topology(topology, now_s) if each.code not in unrecorded),
             *(held_removals(view, topology, zone) if holds else ()),
             *missing_identities(view, topology, on_global=config.mode == "global"),

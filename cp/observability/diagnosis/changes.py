@@ -7,6 +7,7 @@ from typing import Literal, NamedTuple
 
 from cp.runtime.provenance import ACTOR
 from cp.runtime.view.history import Entry
+from mesh.admission.ownership import SOURCE_KIND
 from mesh.documents.codec import rfc3339
 from mesh.health.diagnostic import Change
 from mesh.health.proxies import rejections_of
@@ -68,8 +69,9 @@ def changes_in(before: View, entry: Entry, *, is_undoable: bool = True) -> Itera
         else:
             action = _action(key.kind, old, new)
         if action is not None and (versions := tuple(each for each in (old, new) if each is not None)):
-            # A copy from another cluster would be written again.
-            can_undo = is_by_user and is_undoable and not event.actor.startswith("mesh-system:zone")
+            # A copy from another cluster, or from Kubernetes, would be written again.
+            is_copy = event.actor.startswith("mesh-system:zone") or SOURCE_KIND in versions[-1].labels
+            can_undo = is_by_user and is_undoable and not is_copy
             facts = entry.commit.index, rfc3339(entry.time_ms), action, *key, event.actor
             change = Change(*facts, can_undo, versions[-1].display_name)
             yield Noted(change, entry.time_ms / 1000, versions, mark)

@@ -17,7 +17,7 @@ from cp.runtime.reconciliation.leadership import Leadership
 from mesh.health.diagnostic import Diagnostic
 
 LABELS = ("severity", "code", "zone", "mesh", "type", "name", "service")
-OF_LINKS = ("zone-disconnected", "zone-not-synchronised")
+OF_GLOBAL = ("zone-disconnected", "zone-not-synchronised", "kubernetes-")
 SERIES_MAX = 200  # the most urgent ones
 # The pause after a diagnosis is PAUSE_FACTOR times as long as it took, within these bounds.
 PAUSE_MIN_S, PAUSE_MAX_S, PAUSE_FACTOR = 3.0, 15.0, 30.0
@@ -63,9 +63,9 @@ class ProblemMetrics(Collector):
         self._read_at = time.monotonic()
         if not self._is_in_charge() or self._read_at - self._computed_at > STALE_S:
             return
-        # Each zone publishes its own problems. Only Global knows those of its links.
+        # Each zone publishes its own problems. Only Global knows those of its links, and of its Kubernetes cluster.
         is_global = self._context.config.mode == "global"
-        problems = [each for each in self._problems if not is_global or each.code in OF_LINKS]
+        problems = [each for each in self._problems if not is_global or each.code.startswith(OF_GLOBAL)]
         series = GaugeMetricFamily(
             "mesh_problems", "Problems, as `raftmesh doctor` lists them.", labels=LABELS
         )

@@ -1,5 +1,5 @@
 /** One resource of any kind: the proxies that it applies to, its YAML and its changes. Parameters: `type`, `name`. */
-import { call, pathOf } from "../core/api.js";
+import { call, config, pathOf } from "../core/api.js";
 import { cached, local, may, poll, read } from "../core/data.js";
 import { live } from "../core/live.js";
 import { href, route } from "../core/route.js";
@@ -24,7 +24,8 @@ export function view(mesh) {
 function page(mesh, kind, name) {
   const [type, path] = [kind.name, resourcePath(kind, mesh.name, name)];
   const description = poll(pathOf("_schemas", type)).data?.description;
-  const isWritable = may("WRITE") && !kind.readOnly && !mesh.isPast;
+  const source = type.endsWith("Secret") ? null : kubernetesSource(path);
+  const isWritable = may("WRITE") && !kind.readOnly && !mesh.isPast && !source;
   const writes = [
     linkButton(href("edit", { type, name }), "Edit"),
     linkButton(href("change", { type, name }), "Delete"),
@@ -33,6 +34,7 @@ function page(mesh, kind, name) {
   const hasLabel = (proxy) => proxy.tags.includes(`kuma.io/workload=${name}`);
   return [
     heading(name, [type, description && ` · ${description}`], isWritable && writes),
+    source && notice("info", `This comes from a ${source} in Kubernetes, and can only be changed there.`),
     kind.policy || type === "MeshGateway"
       ? statusCard(mesh, type, name)
       : problemList(mesh.problemsOf({ type, mesh: kind.scope === "Mesh" ? mesh.name : "", name }), mesh.name),
@@ -41,6 +43,14 @@ function page(mesh, kind, name) {
     type === "MeshGateway" && gateway(mesh, path),
     columns(type.endsWith("Secret") ? secret(path) : yamlCard(path), card("Changes", changes)),
   ];
+}
+
+/** The kind and namespace of the object from which a resource was made; null if there is none. */
+function kubernetesSource(path) {
+  const labels = (config.environment === "kubernetes" && read(path, { format: "universal" }).data?.labels) || {};
+  const namespace = labels["raftmesh.io/source-namespace"] ?? labels["k8s.kuma.io/namespace"];
+  const kind = labels["raftmesh.io/source-kind"];
+  return kind ? kind + (namespace ? ` of the namespace ${namespace}` : "") : null;
 }
 
 const proxiesNamed = (mesh, items) => items.flatMap(({ name }) => mesh.proxyNamed(name) ?? []);

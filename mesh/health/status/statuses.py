@@ -91,9 +91,12 @@ class Statuses:
         self._references = cache(lambda mesh: References(reader, mesh, zone))
         self._rivalry = cache(lambda mesh, kind: Rivalry(self._population(mesh), kind))
 
-    def status(self, resource: Resource) -> Status:
-        """Return the status of a resource of KINDS, with what other checks have found about it."""
-        if (examined := self._metered(resource, counts=True)) is None:
+    def status(self, resource: Resource, *, counts: bool = True) -> Status:
+        """Return the status of a resource of KINDS, with what other checks have found about it.
+
+        Without `counts` it is cheaper, and its numbers only tell whether there are any.
+        """
+        if (examined := self._metered(resource, counts=counts)) is None:
             return Status(*resource.key, "Unknown", 0, 0, [])
         selected, affected, findings = examined
         findings += [Finding("warning", code, text, CODES[code][1]) for code, text in self._others(resource)]

@@ -16,6 +16,7 @@ _HEADINGS = {
     "differs": "would get a configuration that may be older",
     "endpoints": "would get endpoints that have not reconnected, or none",
     "waits": "started meanwhile",
+    "missing": "lacks these resources, which would be deleted",
 }
 _NOTHING = "nothing is held"
 
@@ -24,7 +25,7 @@ _NOTHING = "nothing is held"
 @output_option(TABLE)
 @connection_options
 def held(output: str, connection: Connection) -> None:
-    """Show the changes that proxies are not sent after a restore."""
+    """Show the changes that proxies are not sent after a restore, also of Kubernetes."""
     plan = connection.client().call("GET", "/cluster/held").body
     if output != "table":
         sys.stdout.write(render(plan, output))
@@ -56,6 +57,8 @@ def confirm(yes: bool, output: str, connection: Connection) -> int:
     lines = [
         "confirmed; the changes are sent once proxies have had time to reconnect, at most 90 s after the start"
     ]
+    if all(each["reason"] == "missing" for each in items):
+        lines = ["confirmed; the resources are deleted"]
     if count < len(tokens):
         lines.append(
             "some changes were no longer the same, and are not confirmed; see `raftmesh cluster held`"
