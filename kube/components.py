@@ -11,11 +11,13 @@ from cp.process.worker import Component, Worker
 from cp.runtime.settings.ports import Unusable
 from kube.api.client import Api, ApiFailure
 from kube.api.cluster import Cluster
+from kube.gateway_api import routes
 from kube.injection.missing import offer_pods
 from kube.pods import tokens, translators
 from kube.source.controller import Translators
 from kube.source.health import WatchMetrics
 from kube.source.translation import Translator
+from kube.webhooks.server import serve_webhooks
 
 # Each module of these packages may declare a CONTROLLER (cp/runtime/reconciliation/controller.py).
 CONTROLLER_PACKAGES: tuple[str, ...] = (
@@ -28,6 +30,8 @@ CONTROLLER_PACKAGES: tuple[str, ...] = (
 TRANSLATORS: tuple[Translator[Any], ...] = (
     translators.OF_PODS,
     translators.OF_SERVICES,
+    routes.OF_HTTP_ROUTES,
+    routes.OF_GRPC_ROUTES,
 )  # fmt: skip
 
 
@@ -49,4 +53,5 @@ COMPONENTS: tuple[Component, ...] = (
     Component(_connect),
     Component(tokens.offer_reviews, "zone"),
     Component(offer_pods, "zone"),
+    Component(serve_webhooks),
 )  # fmt: skip

@@ -10,7 +10,7 @@ from aiohttp import web
 
 from cp.net.address_limit import PerAddress, descriptors
 from cp.net.slow_clients import ClientTimeouts, Site
-from cp.runtime.settings.schema import Limits
+from cp.runtime.settings.section import Limits
 
 # One address may use one tenth of the file descriptors for connections to each port of the API: half of all are for
 # those of proxies (cp/net/listener.py), and some must be left for other clients and for files.

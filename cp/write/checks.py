@@ -2,26 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import Protocol
+from collections.abc import Iterator, Mapping
+from typing import Any, Protocol
 
 from cp.auth.roles import Edit
 from cp.problems import Problem, bad_request, not_valid
 from cp.runtime.settings.federation import is_federated
 from cp.runtime.settings.schema import Config
 from cp.write.operations import PutOp
+from mesh.admission import custom_resources
 from mesh.admission.admit import AdmissionResult
-from mesh.admission.labels import ControlPlane
+from mesh.admission.labels import ControlPlane, Mode
 from mesh.documents.codec import to_document
-from mesh.errors import FieldError
+from mesh.errors import FieldError, Invalid
+from mesh.kinds.removed import REMOVED
 from mesh.reader import Reader
 from mesh.redaction import redact_resource
 from mesh.registry import KINDS, Kind
 from mesh.resource import Resource, ResourceKey
-from mesh.view import View
 
 PROCESS = "Could not process a resource"
 DELETE = "Could not delete a resource"
+MESH_NOT_FOUND = "Mesh is not found"
 
 
 class Allowed(Protocol):
@@ -41,7 +43,27 @@ def control_plane_of(config: Config, reader: Reader) -> ControlPlane:
         origin_required=not zone.disable_origin_label_validation,
         compatibility=config.defaults.compatibility,
         probes_services=config.dp_server.hds.enabled,
+        system_namespace=config.system_namespace,
     )
+
+
+def document_of_object(obj: Mapping[str, Any], control_plane: ControlPlane, reader: Reader) -> dict[str, Any]:
+    """Return the document of an object of Kubernetes. Raises Problem: 403 or 405 if it must not be where it is."""
+    kind = custom_resources.kind_of(obj)
+    if kind is None:
+        name = str(obj.get("kind"))[:60]
+        kept = (
+            "the control plane keeps them in its log" if name in KINDS else "raftmesh does not have this kind"
+        )
+        detail = REMOVED[name].detail if name in REMOVED else f"{name} objects have no effect: {kept}"
+        raise Problem(403, "Forbidden", detail)
+    _check_provided_here(kind, control_plane.mode, control_plane.federated)
+    if refusal := custom_resources.placement_refusal(obj, kind, control_plane):
+        raise Problem(403, "Forbidden", refusal)
+    try:
+        return custom_resources.to_document(obj, kind, control_plane, reader)
+    except Invalid as invalid:
+        raise not_valid(PROCESS, invalid.errors) from None
 
 
 def decode_resource(admitted: AdmissionResult, operation: PutOp, *, own: bool) -> Resource:
@@ -70,7 +92,7 @@ def _differences(operation: PutOp, resource: Resource) -> Iterator[FieldError]:
             yield FieldError(field, f"{field} from the URL has to be the same as in body")
 
 
-def check_target(view: View, config: Config, key: ResourceKey, allowed: Allowed) -> None:
+def check_target(view: Reader, config: Config, key: ResourceKey, allowed: Allowed) -> None:
     """The checks of a put that do not need its document. Raises Problem."""
     kind = KINDS[key.kind]
     check_writable(kind, config, view)
@@ -79,11 +101,11 @@ def check_target(view: View, config: Config, key: ResourceKey, allowed: Allowed)
     allowed(kind, key)
 
 
-def expect_mesh(view: View, mesh: str) -> None:
+def expect_mesh(view: Reader, mesh: str) -> None:
     """Raise Problem (400) if the mesh does not exist."""
     if view.get("Mesh", "", mesh) is None:
         reason = FieldError("mesh", f"mesh of name {mesh} is not found")
-        raise Problem(400, "Could not create a resource", "Mesh is not found", [reason])
+        raise Problem(400, "Could not create a resource", MESH_NOT_FOUND, [reason])
 
 
 def precondition_failed(key: ResourceKey, current: Resource | None) -> Problem:
@@ -109,12 +131,16 @@ def check_writable(kind: Kind, config: Config, reader: Reader) -> None:
         raise Problem(405, title, "apiServer.readOnly is true: this control plane accepts no writes")
     if kind.read_only or not kind.path:
         raise Problem(405, title, f"{kind.name} is read-only: only the control plane writes it")
-    here, there = ("GLOBAL", "ZONE") if config.mode == "global" else ("ZONE", "GLOBAL")
-    writable = kind.writable_on_global if config.mode == "global" else kind.writable_on_zone
-    if not writable and (config.mode == "global" or is_federated(config, reader)):
+    _check_provided_here(kind, config.mode, is_federated(config, reader))
+
+
+def _check_provided_here(kind: Kind, mode: Mode, federated: bool) -> None:
+    here, there = ("GLOBAL", "ZONE") if mode == "global" else ("ZONE", "GLOBAL")
+    writable = kind.writable_on_global if mode == "global" else kind.writable_on_zone
+    if not writable and (mode == "global" or federated):
         raise Problem(
             405,
-            title,
+            "Method not Allowed",
             f"Operation not allowed. Kuma resources like {kind.name} can be updated or deleted only "
             f"from the {there} control plane and not from a {here} control plane.",
         )

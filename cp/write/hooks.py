@@ -24,7 +24,7 @@ from cp.write import denied_traffic, lost_identities, needed_secrets
 from cp.write.checks import DELETE, PROCESS
 from cp.write.kuma_zones import not_for_kuma
 from cp.write.operations import Result
-from cp.write.plan import Plan, RequestedUpdate
+from cp.write.plan import Plan, RequestedUpdate, WriteContext
 from cp.write.provided_cas import ca_errors
 from mesh import write_hooks
 from mesh.admission.admit import complete
@@ -53,26 +53,26 @@ ZONE_CONNECTED = FieldError(
 # --- validating and warning --------------------------------------------------------------------
 
 
-def _mesh_errors(plan: Plan, update: RequestedUpdate) -> Iterator[FieldError]:
+def _mesh_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
     """Find the files and external CAs that the settings do not allow."""
     if update.admitted.step == "resource":
         yield from file_errors(update.resource, plan.config.general.data_source_dir)
         yield from unusable_ca_errors(update.resource, plan.config)
 
 
-def _mode_errors(plan: Plan, update: RequestedUpdate) -> Iterable[FieldError]:
+def _mode_errors(plan: WriteContext, update: RequestedUpdate) -> Iterable[FieldError]:
     """A rollback, which asks for no initial policies, restores a Mesh as it was."""
     if update.previous is None or plan.own or not update.operation.initial_policies:
         return ()
     return service_modes.omitted_mode_errors(plan.view, update.previous, update.resource)
 
 
-def _patch_errors(plan: Plan, update: RequestedUpdate) -> Iterable[FieldError]:
+def _patch_errors(plan: WriteContext, update: RequestedUpdate) -> Iterable[FieldError]:
     """Find what Envoy would refuse."""
     return proxypatch_values.validation_errors(update.resource.spec, plan.patch_budget)
 
 
-def _role_errors(plan: Plan, update: RequestedUpdate) -> Iterator[FieldError]:
+def _role_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
     """Find what an older replica could not read."""
     for number, rule in enumerate(update.resource.spec.rules):
         if "TAP" in rule.access and (refusal := Feature.TAP.refusal(plan.view)):
@@ -192,7 +192,7 @@ AUTHORIZE: Hooks[Callable[[Edit, Config], Iterable[needed_secrets.Needed]]] = Ho
     ("Mesh", needed_secrets.of_mesh),
     ("MeshExternalService", needed_secrets.of_external_service),
 )
-VALIDATE: Hooks[Callable[[Plan, RequestedUpdate], Iterable[FieldError]]] = Hooks(
+VALIDATE: Hooks[Callable[[WriteContext, RequestedUpdate], Iterable[FieldError]]] = Hooks(
     ("Mesh", _mesh_errors),
     ("Mesh", _mode_errors),
     ("MeshProxyPatch", _patch_errors),

@@ -38,6 +38,7 @@ class PutOp:
 
     initial_policies: whether a new Mesh gets the policies that its own document leaves switched on.
     adds_labels: whether it gets labels that its document does not have. Its origin is always labelled.
+    from_kubernetes: the document is an object of the API server. Such an operation is only planned, never committed.
     """
 
     document: Mapping[str, Any]
@@ -47,12 +48,16 @@ class PutOp:
     expect: Expect = Expect()
     initial_policies: bool = True
     adds_labels: bool = True
+    from_kubernetes: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class DeleteOp:
+    """Delete a resource. from_kubernetes: see PutOp."""
+
     key: ResourceKey
     expect: Expect = Expect()
+    from_kubernetes: bool = False
 
 
 Operation = PutOp | DeleteOp

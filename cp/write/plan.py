@@ -12,6 +12,7 @@ from cp.write.lost_identities import Unidentified
 from cp.write.operations import Operation, PutOp, Result, locate_problem
 from kds.submission import guard_unchanged, put_of
 from mesh.admission.admit import AdmissionResult
+from mesh.reader import Reader
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Change, View
@@ -28,22 +29,38 @@ class RequestedUpdate(Update):
     admitted: AdmissionResult
 
 
-class Plan:
+class WriteContext:
+    """What the checks of single resources depend on.
+
+    Attributes:
+        own: The control plane itself writes, so the restrictions of the API do not apply.
+    """
+
+    def __init__(self, base: Reader, config: Config, *, own: bool = False) -> None:
+        self._reader, self.config, self.own = base, config, own
+        self.control_plane = control_plane_of(config, base)
+        self.patch_budget = proxypatch_values.Budget()
+
+    @property
+    def view(self) -> Reader:
+        """The state before the write."""
+        return self._reader
+
+
+class Plan(WriteContext):
     """Implements `mesh.write_hooks.Draft`.
 
     Attributes:
         base: The state on which the plan is based.
-        own: The control plane itself writes, so the restrictions of the API do not apply.
         expected: For each guard that is a client's precondition, by position, its resource. If any other guard fails,
             the cause is a race, and the write is planned again.
     """
 
     def __init__(self, base: View, operations: Sequence[Operation], config: Config, *, own: bool) -> None:
+        super().__init__(base, config, own=own)
         self.base, self.base_index = base, base.index
-        self.operations, self.config, self.own = operations, config, own
-        self.control_plane = control_plane_of(config, base)
+        self.operations = operations
         self.is_global = config.mode == "global"
-        self.patch_budget = proxypatch_values.Budget()
         self.guards: list[Guard] = []
         self._guarded: set[Guard] = set()
         self.writes: list[Write] = []

@@ -27,15 +27,17 @@ from cp.write.checks import (
     check_target,
     check_writable,
     decode_resource,
+    document_of_object,
     expect_mesh,
     precondition_failed,
 )
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result, in_order
-from cp.write.plan import Plan, RequestedUpdate
+from cp.write.plan import Plan, RequestedUpdate, WriteContext
 from mesh.admission.admit import admit_document, complete
 from mesh.admission.labels import check_delete, only_sent
 from mesh.documents.codec import decode
 from mesh.errors import FieldError
+from mesh.reader import Reader
 from mesh.redaction import HIDDEN, hidden_fields
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
@@ -85,43 +87,42 @@ def plan(
     return write_plan
 
 
-class _Planner:
-    def __init__(self, made: Plan, allowed: Allowed, as_guards: bool) -> None:
-        self._plan, self._allowed, self._as_guards = made, allowed, as_guards
-        self._base, self._config, self._own = made.base, made.config, made.own
+def check_put(reader: Reader, operation: PutOp, config: Config, *, allowed: Allowed) -> RequestedUpdate:
+    """Return the update that a put asks for, after the checks that need no transaction. Raises Problem."""
+    return _Checker(WriteContext(reader, config), allowed).check(operation)
 
-    def add(self, operation: Operation) -> Result:
-        """Add one operation to the plan. Raises Problem."""
-        return self._put(operation) if isinstance(operation, PutOp) else self._delete(operation)
 
-    # --- put ------------------------------------------------------------------------------
+class _Checker:
+    """Checks single operations."""
 
-    def _put(self, operation: PutOp) -> Result:
+    def __init__(self, context: WriteContext, allowed: Allowed) -> None:
+        self._context, self._allowed = context, allowed
+        self._config, self._own = context.config, context.own
+
+    def check(self, operation: PutOp) -> RequestedUpdate:
+        """Return the update that a put asks for. Raises Problem."""
+        view, control_plane = self._context.view, self._context.control_plane
         if operation.kind and operation.name:  # authorize before reporting errors of the document
             key = ResourceKey(operation.kind, operation.mesh or "", operation.name)
-            check_target(self._plan.view, self._config, key, self._allowed)
-        admitted = admit_document(
-            operation.document, self._plan.control_plane, self._plan.view, own=self._own
-        )
-        resource, previous = decode_resource(admitted, operation, own=self._own), admitted.previous
+            check_target(view, self._config, key, self._allowed)
+        document, is_object = operation.document, operation.from_kubernetes
+        if is_object:
+            document = document_of_object(document, control_plane, view)
+        admitted = admit_document(document, control_plane, view, own=self._own, is_labelled=is_object)
+        resource = decode_resource(admitted, operation, own=self._own)
         if not operation.adds_labels:
-            resource = replace(resource, labels=only_sent(resource.labels, operation.document))
+            resource = replace(resource, labels=only_sent(resource.labels, document))
         kind = KINDS[resource.kind]
-        if not self._own:
-            check_writable(kind, self._config, self._base)
+        if not self._own and not is_object:
+            check_writable(kind, self._config, view)
         if kind.scope == "mesh":
-            self._need_mesh(resource.mesh)
-        self._authorize(resource.key, Edit(previous, resource))
+            expect_mesh(view, resource.mesh)
+        self._authorize(resource.key, Edit(admitted.previous, resource))
         if fields := hidden_fields(resource):
             raise not_valid(PROCESS, [FieldError(field, STILL_HIDDEN) for field in fields])
-        update = RequestedUpdate(previous, resource, operation, admitted)
+        update = RequestedUpdate(admitted.previous, resource, operation, admitted)
         self._validate(update)
-        self._guard_record(resource.key, operation.expect, previous)
-        self._plan.put(resource)
-        warnings = [text for warn in hooks.WARN.of(kind.name) for text in warn(self._plan, resource)]
-        for hook in hooks.AFTER_PUT.of(kind.name):
-            hook(self._plan, update)
-        return Result(resource.key, previous is None, resource, (*admitted.warnings, *warnings))
+        return update
 
     def _authorize(self, key: ResourceKey, edit: Edit) -> None:
         """Check the right to the write itself, and to read the secrets that it can disclose or use."""
@@ -144,16 +145,35 @@ class _Planner:
             raise bad_request(admitted.refusal)
         errors = list(admitted.faults)
         for hook in hooks.VALIDATE.of(update.resource.kind):
-            errors += hook(self._plan, update)
+            errors += hook(self._context, update)
         if errors:
             verb = "create" if update.previous is None else "update"
             title = f"Could not {verb} a resource" if admitted.step == "resource" else PROCESS
             raise not_valid(title, errors)
 
-    def _need_mesh(self, mesh: str) -> None:
-        expect_mesh(self._plan.view, mesh)
-        if self._base.get("Mesh", "", mesh) is not None:
-            self._plan.guard(Exists(Key("Mesh", "", mesh)))
+
+class _Planner(_Checker):
+    def __init__(self, made: Plan, allowed: Allowed, as_guards: bool) -> None:
+        super().__init__(made, allowed)
+        self._plan, self._base, self._as_guards = made, made.base, as_guards
+
+    def add(self, operation: Operation) -> Result:
+        """Add one operation to the plan. Raises Problem."""
+        return self._put(operation) if isinstance(operation, PutOp) else self._delete(operation)
+
+    # --- put ------------------------------------------------------------------------------
+
+    def _put(self, operation: PutOp) -> Result:
+        update = self.check(operation)
+        resource, previous = update.resource, update.previous
+        if resource.mesh and self._base.get("Mesh", "", resource.mesh) is not None:
+            self._plan.guard(Exists(Key("Mesh", "", resource.mesh)))
+        self._guard_record(resource.key, operation.expect, previous)
+        self._plan.put(resource)
+        warnings = [text for warn in hooks.WARN.of(resource.kind) for text in warn(self._plan, resource)]
+        for hook in hooks.AFTER_PUT.of(resource.kind):
+            hook(self._plan, update)
+        return Result(resource.key, previous is None, resource, (*update.admitted.warnings, *warnings))
 
     def add_signing_key(self, mesh: str, key: bytes) -> None:
         """Write a signing key in the same transaction, so that tokens for the mesh's proxies can be issued at once."""
@@ -169,7 +189,7 @@ class _Planner:
     def _delete(self, operation: DeleteOp) -> Result:
         key = operation.key
         kind = KINDS[key.kind]
-        removes_copy = self._removes_copy(key)
+        removes_copy = operation.from_kubernetes or self._removes_copy(key)
         if not self._own and not removes_copy:
             check_writable(kind, self._config, self._base)
         if kind.scope == "mesh" and self._plan.view.get("Mesh", "", key.mesh) is None and not removes_copy:

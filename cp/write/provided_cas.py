@@ -24,6 +24,7 @@ from mesh.reader import Reader
 from mesh.resource import Resource
 
 PROVIDED = "provided"
+_CREATE_IT = "create it first"
 
 
 class _Missing(Exception):
@@ -54,6 +55,11 @@ def ca_errors(mesh: Resource[Mesh], reader: Reader) -> Iterator[FieldError]:
             yield from pair_errors(f"{path}.cert", certificate, key)
 
 
+def is_missing_secret(error: FieldError) -> bool:
+    """Return whether an error of `ca_errors` says that a Secret does not exist."""
+    return error.reason.endswith(_CREATE_IT)
+
+
 def _roots_errors(path: str, reader: Reader, mesh: str, source: DataSource) -> Iterator[FieldError]:
     """Return the validation errors of the certificates that a Mesh trusts for an external CA."""
     try:
@@ -79,9 +85,7 @@ def _data(reader: Reader, mesh: str, source: DataSource) -> bytes | None:
         return None
     stored = SECRET.get(reader, mesh, source.secret)
     if stored is None:
-        text = (
-            f'could not load data: Secret "{source.secret}" does not exist in mesh "{mesh}"; create it first'
-        )
+        text = f'could not load data: Secret "{source.secret}" does not exist in mesh "{mesh}"; {_CREATE_IT}'
         raise _Missing(text)
     value: bytes = stored.spec.value()
     return value

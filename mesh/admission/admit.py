@@ -61,11 +61,12 @@ def admit_document(
     reader: Reader | None = None,
     *,
     own: bool = False,
+    is_labelled: bool = False,
 ) -> AdmissionResult:
     """Decode a document, complete it and check it.
 
     reader: reads the state before the write. Without it, checks against other resources are skipped. own: the control
-    plane itself wrote the document.
+    plane itself wrote the document. is_labelled: it has computed the labels (mesh/admission/custom_resources.py).
     """
     try:
         decoded = decode(document)
@@ -84,14 +85,15 @@ def admit_document(
     if MESH.owns(resource) and resource.spec.compatibility is None:
         resource = _with_line(resource, previous, control_plane)
     try:
-        errors = [*_name_errors(decoded, control_plane), *labels.check(decoded, control_plane)]
+        errors = list(_name_errors(decoded, control_plane))
+        errors += () if is_labelled else labels.check(decoded, control_plane)
     except BadRequest as refused:
         return AdmissionResult(resource=resource, previous=previous, refusal=refused.detail, step="request")
     line = kuma_lines.line_of(resource, before, control_plane.compatibility)
     if line == "3.0" and not own:
         errors += kuma_lines.validation_errors(document, resource, previous)
     step: Step = "document" if errors else "resource"
-    if previous is not None and not errors:
+    if previous is not None and not errors and not is_labelled:
         errors = labels.immutability(previous.labels, resource.labels)
     if validation_errors := validate(resource, reader):
         # Perhaps only because a field is misspelled. In a mesh of Kuma 3.0, such fields are errors already.

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from mesh.admission.validation import NAMED_AS_LABELS
+from mesh.admission.validation import NAMED_AS_LABELS, chosen_name
 from mesh.documents.codec import unknown_fields
 from mesh.errors import FieldError
 from mesh.formats.dns_names import label_1035_errors
@@ -65,7 +65,7 @@ def validation_errors(
                 f'labels["{label}"]', "is managed by the control plane and cannot be set here; remove it"
             )
     if resource.kind in NAMED_AS_LABELS and previous is None:
-        yield from (FieldError("name", reason) for reason in label_1035_errors(resource.name))
+        yield from (FieldError("name", reason) for reason in label_1035_errors(chosen_name(resource)))
     if isinstance(resource.spec, MeshPassthrough):
         yield from _domains_without_port(resource.spec)
     for path in _changed_templates(resource, previous):

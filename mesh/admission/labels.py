@@ -14,6 +14,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Literal
 
+from mesh.documents.kubernetes import SYSTEM_NAMESPACE
 from mesh.errors import BadRequest, FieldError
 from mesh.formats.dns_names import NOT_A_1035_LABEL, is_1035_label, label_key_errors, label_value_errors
 from mesh.kinds.mesh import KumaLine
@@ -52,6 +53,7 @@ class ControlPlane:
     origin_required: off for `multizone.zone.disableOriginLabelValidation`.
     compatibility: the line of Kuma that new meshes get.
     probes_services: off if `dpServer.hds.enabled` is false.
+    system_namespace: on Kubernetes, that of the mesh's operators.
     """
 
     mode: Mode
@@ -60,6 +62,7 @@ class ControlPlane:
     origin_required: bool = True
     compatibility: KumaLine = "2.14"
     probes_services: bool = True
+    system_namespace: str = SYSTEM_NAMESPACE
 
 
 def _field(label: str) -> str:

@@ -76,14 +76,19 @@ def _known(resource: Resource, reader: Reader) -> bool:
     return bool(_OLD_NAME.fullmatch(resource.name)) and reader.get(*resource.key) is not None
 
 
+def chosen_name(resource: Resource) -> str:
+    """Return the name of a resource without the namespace that is appended to it on Kubernetes."""
+    return resource.name.removesuffix(f".{resource.namespace}") if resource.namespace else resource.name
+
+
 def warnings(resource: Resource) -> list[str]:
     """Deprecations in the resource, as sentences for its author."""
     result = []
     if resource.kind in NAMED_AS_LABELS:
-        errors = label_1035_errors(resource.name)
+        errors = label_1035_errors(chosen_name(resource))
         if errors:
             result.append(
-                f"Invalid {resource.kind} resource name: '{resource.name}'. It does not conform to the DNS "
+                f"Invalid {resource.kind} resource name: '{chosen_name(resource)}'. It does not conform to the DNS "
                 f"format (RFC 1035). This is deprecated. Errors: {', '.join(errors)}"
             )
     if ACCESS_ROLE.owns(resource):

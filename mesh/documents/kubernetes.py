@@ -18,7 +18,7 @@ SECRET_TYPES = {"Secret": "system.kuma.io/secret", "GlobalSecret": "system.kuma.
 SYSTEM_NAMESPACE = "kuma-system"
 """Where Kuma keeps what belongs to no application, and so the resources of VMs."""
 _GROUP = "kuma.io/v1alpha1"
-_OF_CLUSTER = frozenset(
+CLUSTER_SCOPED = frozenset(
     {
         "AccessRole",
         "AccessRoleBinding",
@@ -67,7 +67,7 @@ def to_kubernetes(resource: Resource, system_namespace: str = SYSTEM_NAMESPACE) 
     kind = KINDS[resource.kind]
     labels = {k: v for k, v in resource.labels.items() if k not in _OF_UNIVERSAL}
     metadata: dict[str, Any] = {"name": resource.name}
-    if kind.name not in _OF_CLUSTER:
+    if kind.name not in CLUSTER_SCOPED:
         metadata["namespace"] = resource.namespace or system_namespace
     if resource.created_ms:
         metadata["creationTimestamp"] = rfc3339(resource.created_ms // 1000 * 1000)

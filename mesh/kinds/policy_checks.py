@@ -120,6 +120,8 @@ _FORBIDDEN: dict[str, tuple[str, ...]] = {
 }
 UNRESOLVED_BACKEND = "kuma.io/unresolved-backend"
 """In routes that Kuma makes of the Gateway API, the name of a backend that does not exist."""
+FAILING_BACKEND: dict[str, Any] = {"kind": "MeshService", "name": UNRESOLVED_BACKEND, "port": 1}
+"""The same in routes that raftmesh makes, told apart by its port: its share of the requests gets the status 500."""
 _DOCUMENT_NAMES = {"section_name": "sectionName", "proxy_types": "proxyTypes"}
 
 

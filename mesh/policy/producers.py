@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from mesh.kinds.proxies.pods import parse_service_tag
-from mesh.policy.metadata import Meta
+from mesh.policy.metadata import Meta, Role
 from mesh.registry import POLICY_KINDS
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ZONE
 
@@ -42,6 +42,22 @@ def confine_spec(policy: Meta, spec: Mapping[str, Any]) -> Json:
     if (spec.get("targetRef") or {"kind": "Mesh"})["kind"] not in _TOP_KINDS:
         raise NotConfined(f"spec.targetRef.kind: must be one of {', '.join(_TOP_KINDS)}")
     return {**spec, "to": [_entry(policy, each, f"spec.to[{n}]") for n, each in enumerate(spec["to"])]}
+
+
+def in_own_namespace(policy: Meta, target: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return a target of `to`. Labels of a producer select in its namespace only, since it applies to all proxies."""
+    labels = target.get("labels")
+    if policy.role is not Role.PRODUCER or not policy.namespace or not labels or K8S_NAMESPACE in labels:
+        return target
+    return {**target, "labels": {**labels, K8S_NAMESPACE: policy.namespace}}
+
+
+def may_configure_tag(policy: Meta, target: Mapping[str, Any]) -> bool:
+    """Return whether a target of `to` may stand for a service known by tags: for a producer, one of its namespace."""
+    if policy.role is not Role.PRODUCER or not policy.namespace:
+        return True
+    tag = parse_service_tag(target.get("name") or "")
+    return tag is not None and tag[1] == policy.namespace
 
 
 def _entry(policy: Meta, entry: Json, path: str) -> Json:

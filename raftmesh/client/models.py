@@ -24,11 +24,13 @@ class Put(_Model, frozen=True, omit_defaults=True, tag_field="op", tag="put"):
     Attributes:
         if_version: Write only if the resource has this version; 0 means that it must not exist.
         initial_policies: Whether a new Mesh gets the default policies.
+        as_kubectl: In a plan on Kubernetes, take a manifest as `kubectl apply` would.
     """
 
     resource: Mapping[str, Any]
     if_version: int | None = None
     initial_policies: bool = True
+    as_kubectl: bool = False
 
 
 class Delete(_Model, frozen=True, omit_defaults=True, tag_field="op", tag="delete"):

@@ -16,6 +16,8 @@ from mesh.work import spend
 from xds.model.inputs.policy_config import KindConfigs, text_of
 
 CATCH_ALL: Sequence[Mapping[str, Any]] = ({"path": {"type": "PathPrefix", "value": "/"}},)
+PERCENTAGE = "percentage"
+"""A key of a match that policies do not have: only this share of the requests matches."""
 CATCH_ALL_NAME = hash_matches(CATCH_ALL)
 
 
@@ -52,7 +54,7 @@ def default_route(own: Split) -> Route:
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """One merged rule of a route policy, with resolved backends."""
+    """One merged rule of a route policy, with resolved backends. fails: it has a route although it has no backend."""
 
     matches: Sequence[Mapping[str, Any]]
     filters: Sequence[Mapping[str, Any]]
@@ -60,6 +62,7 @@ class Rule:
     mirrors: tuple[tuple[str, str], ...]
     kri: str
     configs: KindConfigs = ()
+    fails: bool = False
 
     @property
     def redirects(self) -> bool:
@@ -77,7 +80,7 @@ def routes_of(rules: Iterable[Rule], own: Split, *, is_3_0: bool = False) -> tup
     if is_3_0:
         return sorted_routes(routes, is_3_0=True)
     covered = any(hash_matches(list(rule.matches or CATCH_ALL)) == CATCH_ALL_NAME for rule in routes)
-    ordered = sorted_routes(rule for rule in routes if rule.splits or rule.redirects)
+    ordered = sorted_routes(rule for rule in routes if rule.splits or rule.redirects or rule.fails)
     return ordered if covered else (*ordered, default_route(own))
 
 

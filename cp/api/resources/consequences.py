@@ -9,8 +9,9 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Awaitable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any
 
 from aiohttp import web
@@ -50,6 +51,8 @@ from mesh.view import Change, View
 log = logging.getLogger(__name__)
 
 Json = dict[str, Any]
+Sees = Callable[[str], bool]
+"""Whether the author of a write may see the proxies of a mesh."""
 CHECK = query(
     "check",
     TEXT,
@@ -129,20 +132,21 @@ async def review_plan(
 ) -> tuple[Review, Impact | None]:
     """Return all warnings of a dry run, and with_proxies the impact on proxies, unless nothing changes here."""
     review = Review(list(with_warnings(made.results, made.view)))
-    await _add_statuses(request, context, review, made.view, STATUSES_WORK_MAX)
+    sees = partial(may_see_proxies, request, context)
+    await _add_statuses(sees, context, review, made.view, STATUSES_WORK_MAX)
     if not with_proxies and (limit_s := check_time_s(request)):
-        await _within(limit_s, review, _add_calls(request, context, review, made, limit_s, is_asked=True))
+        await _within(limit_s, review, _add_calls(sees, context, review, made, limit_s, is_asked=True))
     if not with_proxies or not (changes := effective_changes(made)):
         return review, None
     if context.config.mode == "global":
         if made.base.count("Dataplane") and any(may_end_calls(key.kind) for key, _ in changes):
-            seen, meshes = await _seen(request, context, made.base, changes)
+            seen, meshes = await _seen(sees, context, made.base, changes)
             review.ended, review.unchecked = await ended_in_zones(
                 context.zones, seen, made.base, changes, meshes
             )
             review.unchecked += await asyncio.to_thread(lambda: list(gaps(seen, made.base, meshes, "")))
         return review, None
-    seen, meshes = await _seen(request, context, made.base, changes)
+    seen, meshes = await _seen(sees, context, made.base, changes)
     impacts = context.state(Impacts, context.live, context.config)
     impact = await impacts.of(made.base, changes, with_paths=bool(seen.edges))
     review.ended = await asyncio.to_thread(_ended, context, seen, impact, made.base, changes)
@@ -157,14 +161,21 @@ async def review_write(
 ) -> Review:
     """Return the warnings of a committed write, as far as they are found in time. asked_s: see `check_time_s`."""
     review = Review(list(with_warnings(results, made.view, is_single=request.method != "POST")))
+    return await complete_review(partial(may_see_proxies, request, context), context, made, review, asked_s)
+
+
+async def complete_review(
+    sees: Sees, context: Context, made: Plan, review: Review, asked_s: float | None = None
+) -> Review:
+    """Add the policies without effect and the calls that end, within the limits for a write."""
     kinds = {each.key.kind for each in review.results} - (set() if asked_s else {"Dataplane"})
     if asked_s == 0 or not any(kind in statuses.KINDS or may_end_calls(kind) for kind in kinds):
         return review
     checks, started, limit_s = context.state(_Checks, context), time.monotonic(), asked_s or CHECK_S
 
     async def check() -> None:
-        await _add_statuses(request, context, review, made.view, CHECK_WORK_MAX)
-        await _add_calls(request, context, review, made, limit_s, is_asked=asked_s is not None)
+        await _add_statuses(sees, context, review, made.view, CHECK_WORK_MAX)
+        await _add_calls(sees, context, review, made, limit_s, is_asked=asked_s is not None)
 
     proxies = made.view.count("Dataplane")
     if asked_s:
@@ -193,12 +204,10 @@ async def _within(limit_s: float, review: Review, check: Awaitable[None]) -> Non
 # --- policies without effect -----------------------------------------------------------------------
 
 
-async def _add_statuses(
-    request: web.Request, context: Context, review: Review, after: View, work_max: int
-) -> None:
+async def _add_statuses(sees: Sees, context: Context, review: Review, after: View, work_max: int) -> None:
     """Add the warnings in the statuses of the written resources. Only for users who may see the proxies."""
     meshes = {each.key.mesh for each in review.results if each.resource and each.key.kind in statuses.KINDS}
-    if not (meshes := {mesh for mesh in meshes if may_see_proxies(request, context, mesh)}):
+    if not (meshes := {mesh for mesh in meshes if sees(mesh)}):
         return
     zone = "" if context.config.mode == "global" else context.config.multizone.zone.name
     results = _with_statuses(review.results, meshes, after, statuses.Statuses(after, zone, work_max))
@@ -231,7 +240,7 @@ def _with_statuses(
 
 
 async def _add_calls(
-    request: web.Request, context: Context, review: Review, made: Plan, limit_s: float, *, is_asked: bool
+    sees: Sees, context: Context, review: Review, made: Plan, limit_s: float, *, is_asked: bool
 ) -> None:
     """Add the ended calls of a limited number of proxies. is_asked: by the client, not by default."""
     view = made.base
@@ -244,14 +253,14 @@ async def _add_calls(
     if context.traffic.unavailable:
         return
     if context.config.mode == "global":
-        seen, meshes = await _seen(request, context, view, changes, min(limit_s / 2, ZONE_TIMEOUT_S))
+        seen, meshes = await _seen(sees, context, view, changes, min(limit_s / 2, ZONE_TIMEOUT_S))
         review.ended, unchecked = await ended_in_zones(
             context.zones, seen, view, changes, meshes, limit_s / 2
         )
         # A write to a mesh with a zone of Kuma would always have a warning.
         review.unchecked += [*(seen.warnings if is_asked else ()), *unchecked]
         return
-    seen, meshes = await _seen(request, context, view, changes, min(limit_s, CHECK_S) / 2)
+    seen, meshes = await _seen(sees, context, view, changes, min(limit_s, CHECK_S) / 2)
     review.unchecked += seen.warnings
     checks = context.state(_Checks, context)
     if not seen.edges:
@@ -267,7 +276,7 @@ async def _add_calls(
 
 
 async def _seen(
-    request: web.Request,
+    sees: Sees,
     context: Context,
     view: View,
     changes: Sequence[Change],
@@ -277,7 +286,7 @@ async def _seen(
     traffic = context.traffic
     seen = await traffic.summary(Query(traffic.clock() - CALLS_DEFAULT_S, window_s=0), within_s)
     meshes = meshes_of(view, (key for key, _ in changes))
-    meshes = {mesh for mesh in meshes if may_see_proxies(request, context, mesh)}
+    meshes = {mesh for mesh in meshes if sees(mesh)}
     seen.keep_meshes(meshes.__contains__)
     return seen, meshes
 

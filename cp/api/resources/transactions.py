@@ -5,7 +5,8 @@ The body is `{"operations": [{"op": "put", "resource": {…}}, {"op": "delete", 
 only for a resource that occurs twice: a mesh and its resources may come in any order. An error names the
 `operation` that caused it. An operation may have `"ifVersion": N` (0: must not exist). With
 `"initialPolicies": false`, a new Mesh gets no default policies: a rollback restores those that it had. With
-`"addLabels": false`, a resource gets only the labels in its document, and its origin.
+`"addLabels": false`, a resource gets only the labels in its document, and its origin. With
+`"asKubectl": true`, a dry run on Kubernetes plans a manifest as `kubectl apply` would write it.
 `?dryRun=true` returns what would change, without writing. With `?ifUnchangedSince=INDEX`, each resource must still
 have the version that it had at that index: the condition for clients that send YAML as a user wrote it.
 """
@@ -51,6 +52,7 @@ _OPERATION = obj(
         "ifVersion": {"type": "integer", "minimum": 0},
         "initialPolicies": FLAG,
         "addLabels": FLAG,
+        "asKubectl": FLAG,
     },
 )
 _RESULT = obj({"type": TEXT, "mesh": TEXT, "name": TEXT, "outcome": TEXT}, {"warnings": array(TEXT)})
@@ -78,16 +80,20 @@ IF_UNCHANGED = query("ifUnchangedSince", MOMENT, "fail with 412 if one of the re
 async def commit_transaction(request: web.Request, context: Context) -> web.Response:
     """Many writes, all or none."""
     dry = flag(request, "dryRun", otherwise=False)
-    operations = await read_operations(request, context)
+    operations = await read_operations(request, context, is_dry=dry)
     if dry:
         return json_response(await dry_run(request, context, operations))
     body = await write_transaction(request, context, operations, origin_of(request, context))
     return json_response(body, 200, {INDEX_HEADER: str(body["index"])})
 
 
-async def read_operations(request: web.Request, context: Context) -> list[Operation]:
+async def read_operations(request: web.Request, context: Context, *, is_dry: bool = False) -> list[Operation]:
     """Return the operations of a request, with their preconditions. Raises Problem."""
     operations = operations_of(await read_documents(request, TRANSACTION_BYTES_MAX))
+    if not (is_dry and context.config.on_kubernetes):
+        operations = [
+            replace(each, from_kubernetes=False) if each.from_kubernetes else each for each in operations
+        ]
     if since := request.query.get("ifUnchangedSince"):
         then = await view_at(context, moment(since, context.live, "ifUnchangedSince"))
         operations = [_if_unchanged(operation, then) for operation in operations]
@@ -145,7 +151,9 @@ def _operation(given: Any, path: str, errors: list[FieldError]) -> Operation | N
             errors.append(FieldError(f"{path}.resource", "must be a resource"))
         elif not invalid:
             initial, adds_labels = flags.values()
-            return PutOp(resource, expect=expect, initial_policies=initial, adds_labels=adds_labels)
+            put = PutOp(resource, expect=expect, initial_policies=initial, adds_labels=adds_labels)
+            is_object = given.get("asKubectl") is True and "apiVersion" in resource
+            return replace(put, from_kubernetes=True) if is_object else put
     elif given.get("op") == "delete":
         return _deletion(given, path, expect, errors)
     else:

@@ -17,6 +17,7 @@ from cryptography import x509
 from cp.net.tls.alerts import AlertingContext
 from cp.pki.certificates.own_names import own_names
 from cp.pki.certificates.x509 import Pair, host_names, is_issued_by, self_signed
+from cp.runtime.settings.kubernetes import AdmissionServer
 from cp.runtime.settings.ports import Unusable
 from cp.runtime.settings.schema import Config, DpServer, GlobalKds, Https, MonitoringAssignmentServer
 from raftstore.net.certificates import CA_CERT
@@ -80,7 +81,7 @@ def trust_anchors(config: Config, cert: Path) -> bytes:
 
 
 def server_context(
-    config: Config, server: Https | DpServer | GlobalKds | MonitoringAssignmentServer
+    config: Config, server: Https | DpServer | GlobalKds | MonitoringAssignmentServer | AdmissionServer
 ) -> ssl.SSLContext:
     """The TLS context of a server. Raises Unusable if the files are not a certificate and its key, or if OpenSSL knows
     none of the cipher suites."""

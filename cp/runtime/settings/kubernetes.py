@@ -7,7 +7,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from cp.runtime.settings.injector import Injector
-from cp.runtime.settings.section import Section
+from cp.runtime.settings.section import Limits, Port, Section, TlsVersion
 
 ObjectName = Annotated[
     str,
@@ -22,6 +22,26 @@ class KubernetesStore(Section, frozen=True):
     """system_namespace: has the Secrets of meshes, and the policies that apply to all namespaces."""
 
     system_namespace: ObjectName = "kuma-system"
+
+
+class AdmissionServer(Section, frozen=True):
+    """The webhooks that the API server calls.
+
+    address: to listen on; "" for all, IPv4 and IPv6. client_ca_file: if set, only clients with a certificate that it
+    verifies are served; the API server must then be configured to present one.
+    """
+
+    address: str = ""
+    port: Port = 5443
+    client_ca_file: str = ""
+    tls_cert_file: str = ""
+    tls_key_file: str = ""
+    tls_min_version: TlsVersion = ""
+    tls_max_version: TlsVersion = ""
+    tls_cipher_suites: tuple[str, ...] = ()
+    # The API server opens a connection for each concurrent request, and keeps it for 90 s. If this side closed it
+    # first, a request could be lost.
+    limits: Limits = Limits(connections_per_address=1_000, idle_timeout=120.0)
 
 
 class Kubernetes(Section, frozen=True):
@@ -42,3 +62,4 @@ class Kubernetes(Section, frozen=True):
     zone_proxy_namespaces: tuple[str, ...] = ()
     inbound_tags_disabled: bool = False
     injector: Injector = Injector()
+    admission_server: AdmissionServer = AdmissionServer()

@@ -77,7 +77,7 @@ WITHOUT_EFFECT: Mapping[str, str] = {
     "multizone.zone.kds.responseBackoff": "a message is acknowledged when its changes are in the log",
     "policies": "all policies are always enabled",
     "reports": "raftmesh sends no reports",
-    "runtime.kubernetes.admissionServer": MISSING,
+    "runtime.kubernetes.admissionServer.certDir": "use tlsCertFile and tlsKeyFile beside it",
     "runtime.kubernetes.clientConfig": "raftmesh limits the rate of its writes to the API server itself",
     "runtime.kubernetes.controllersConcurrency": _EVENTS,
     "runtime.kubernetes.disallowMultipleMeshesPerNamespace": MISSING,

@@ -121,12 +121,13 @@ def redact_settings(config: Config) -> dict[str, Any]:
 def check(config: Config) -> list[str]:
     """Errors in combinations of settings."""
     problems = []
-    kds = config.multizone.global_.kds
+    kds, webhooks = config.multizone.global_.kds, config.runtime.kubernetes.admission_server
     for section, cert, key in (
         ("general", config.general.tls_cert_file, config.general.tls_key_file),
         ("apiServer.https", config.api_server.https.tls_cert_file, config.api_server.https.tls_key_file),
         ("dpServer", config.dp_server.tls_cert_file, config.dp_server.tls_key_file),
         ("multizone.global.kds", kds.tls_cert_file, kds.tls_key_file),
+        ("runtime.kubernetes.admissionServer", webhooks.tls_cert_file, webhooks.tls_key_file),
     ):
         if bool(cert) != bool(key):
             problems.append(f"{section}.tlsCertFile, {section}.tlsKeyFile: must be set together")

@@ -56,6 +56,9 @@ def listeners(config: Config) -> list[Listener]:
     else:
         kds = config.multizone.global_.kds
         result.append(Listener(kds.interface, kds.grpc_port, "multizone.global.kds.grpcPort"))
+    if config.on_kubernetes:
+        webhooks = config.runtime.kubernetes.admission_server
+        result.append(Listener(webhooks.address, webhooks.port, "runtime.kubernetes.admissionServer.port"))
     if config.raft.peers:
         host, _, port = config.raft.listen.rpartition(":")
         result.append(Listener(host.strip("[]"), int(port), "raft.listen"))

@@ -15,7 +15,7 @@ import msgspec
 from msgspec import Meta
 
 from cp.runtime.settings.kubernetes import Kubernetes, KubernetesStore
-from cp.runtime.settings.section import Count, Duration, Port, Secret, Section, TlsVersion
+from cp.runtime.settings.section import Count, Duration, Limits, Port, Secret, Section, TlsVersion
 
 # --- general ------------------------------------------------------------------------------
 
@@ -44,19 +44,6 @@ class Log(Section, frozen=True):
     level: Literal["debug", "info", "warning", "error"] = "info"
     format: Literal["text", "json"] = "text"
     access: bool = False
-
-
-class Limits(Section, frozen=True):
-    """Limits for the clients of a port, per worker process (docs/operations.md).
-
-    head_timeout: for the request line and headers. write_timeout: for a client that does not read its response.
-    idle_timeout: between two requests. connections_per_address: open connections of one client.
-    """
-
-    connections_per_address: Count = 100
-    head_timeout: Duration = 10.0
-    write_timeout: Duration = 30.0
-    idle_timeout: Duration = 15.0
 
 
 class Diagnostics(Section, frozen=True):

@@ -26,3 +26,16 @@ class Section(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields
     tls_min_version: the oldest accepted version of TLS; "" as in `general`. tls_max_version: the newest; "" as in
     `general`. tls_cipher_suites: those of TLS 1.2, by their IANA names; empty as in `general`.
     """
+
+
+class Limits(Section, frozen=True):
+    """Limits for the clients of a port, per worker process (docs/operations.md).
+
+    head_timeout: for the request line and headers. write_timeout: for a client that does not read its response.
+    idle_timeout: between two requests. connections_per_address: open connections of one client.
+    """
+
+    connections_per_address: Count = 100
+    head_timeout: Duration = 10.0
+    write_timeout: Duration = 30.0
+    idle_timeout: Duration = 15.0

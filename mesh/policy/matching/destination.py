@@ -2,7 +2,8 @@
 
 `to` may name a destination, select destinations by labels, or use the old service name
 `<name>_<namespace>_svc_<port>`.  A name refers to the resource of the same origin as the policy (same zone, same
-namespace), or else to that of Global, found by its display name, since copies have other stored names.  All searches
+namespace), or else to that of Global, found by its display name, since copies have other stored names.  In the system
+namespace, it also refers to a resource without a namespace, such as the service of a virtual machine.  All searches
 use indexes, so a result depends only on the resources that could match.
 """
 
@@ -15,7 +16,7 @@ from typing import Any
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.pods import parse_service_tag
 from mesh.policy.matching.proxy import item_of
-from mesh.policy.metadata import Meta, Origin, with_section
+from mesh.policy.metadata import Meta, Origin, Role, with_section
 from mesh.policy.values import Item, TargetRef
 from mesh.reader import Reader
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, ZONE, ResourceKey, section_of
@@ -133,17 +134,19 @@ def _by_labels(reader: Reader, kind: str, mesh: str, labels: Mapping[str, str]) 
 def _by_name(reader: Reader, kind: str, policy: Meta, target: TargetRef) -> Iterator[Item]:
     name = target.get("name") or ""
     wanted = policy.written_in, target.get("namespace") or policy.namespace
-    of_global = []
+    of_global, of_machines = [], []
     for item in _items(reader, reader.lookup("by_display_name", kind, policy.mesh, name)):
-        if (item.meta.written_in, item.meta.namespace) == wanted:
+        if (place := (item.meta.written_in, item.meta.namespace)) == wanted:
             yield item
             return
         if item.meta.origin is Origin.GLOBAL and not item.meta.written_in and not target.get("namespace"):
             of_global.append(item)
+        if policy.role is Role.SYSTEM and not target.get("namespace") and place == (policy.written_in, ""):
+            of_machines.append(item)
     if "." in name and not wanted[1]:  # outside of namespaces, a Service is known as NAME.NAMESPACE
         stored = _items(reader, [ResourceKey(kind, policy.mesh, name)])
         yield from (each for each in stored if each.meta.namespace and each.meta.written_in == wanted[0])
-    yield from of_global[:1] if kind != "MeshService" else ()
+    yield from of_machines[:1] or (of_global[:1] if kind != "MeshService" else ())
 
 
 def _items(reader: Reader, keys: Iterable[ResourceKey]) -> Iterator[Item]:

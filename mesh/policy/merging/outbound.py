@@ -14,6 +14,7 @@ from mesh.policy.matching.destination import Destination, resolve
 from mesh.policy.merging.merge import hash_matches, merge_configs
 from mesh.policy.metadata import kri, with_section
 from mesh.policy.precedence import sort_outbound
+from mesh.policy.producers import in_own_namespace
 from mesh.policy.values import Entry, Item, PolicyConfig, Source, elements, target_of
 from mesh.reader import Reader
 from mesh.work import spend
@@ -125,7 +126,8 @@ def outbound_entries(policies: Sequence[Item]) -> Iterator[Entry]:
     for policy in policies:
         for index, element in enumerate(elements(policy, "to")):
             config = element_config(policy.meta.kind, element)
-            yield Entry(Source(policy.meta, index), target_of(policy), element["targetRef"], config)
+            target = in_own_namespace(policy.meta, element["targetRef"])
+            yield Entry(Source(policy.meta, index), target_of(policy), target, config)
 
 
 def element_config(kind: str, element: Mapping[str, object]) -> PolicyConfig:

@@ -22,6 +22,7 @@ from mesh.policy.limits import INSPECT_STEPS_MAX
 from mesh.policy.matching.targetref import find_route
 from mesh.policy.merging.merge import hash_matches
 from mesh.policy.merging.outbound import Rule, merge_entries, outbound_entries
+from mesh.policy.producers import may_configure_tag
 from mesh.policy.values import Entry, Item, Source, TargetRef, elements, target_of
 from mesh.reader import Reader
 from mesh.resource import SERVICE_TAG
@@ -136,7 +137,7 @@ def expand_routes(reader: Reader, policies: Sequence[Item]) -> list[Entry]:
     for policy in policies:
         top = target_of(policy)
         if top["kind"] != "MeshHTTPRoute":
-            entries.extend(outbound_entries([policy]))
+            entries.extend(e for e in outbound_entries([policy]) if may_configure_tag(policy.meta, e.target))
             continue
         route = find_route(reader, policy.meta, top.get("name") or "")
         targets = _route_targets(route) if route is not None else []

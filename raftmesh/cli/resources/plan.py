@@ -60,7 +60,9 @@ def plan(
     """Show what apply would change: resources and proxies."""
     labels, given = pruned_labels(prune, selector), read_input(files, variables(pairs), recursive=recursive)
     client, writable = connection.client(), given.writable()
-    operations: list[Operation] = [Put(document) for _, document in writable]
+    operations: list[Operation] = [
+        Put(document, as_kubectl="apiVersion" in document) for _, document in writable
+    ]
     operations += deletions(client, given, [resource for resource, _ in writable], labels)
     with locate_errors(operations):
         planned = client.plan(operations)

@@ -13,7 +13,7 @@ import msgspec
 from mesh.formats import regexes
 from mesh.work import spend
 from xds.envoy.draft import Draft, fraction, seconds, wrap_value
-from xds.model.routes import Route, Split
+from xds.model.routes import PERCENTAGE, Route, Split
 
 ROUTE_IDLE_S = 1800
 REQUEST_S = 15
@@ -84,6 +84,8 @@ def _conditions(match: Mapping[str, Any]) -> Draft:
         draft["headers"] = headers
     if params := match.get("queryParams"):
         draft["query_parameters"] = [_parameter(param) for param in params]
+    if percentage := match.get(PERCENTAGE):
+        draft["runtime_fraction"] = {"default_value": fraction(percentage)}
     return draft
 
 

@@ -6,7 +6,7 @@ profiles with equal content share them, too.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import product
 from typing import Any
 
@@ -14,12 +14,13 @@ from msgspec.structs import replace
 
 from mesh import naming
 from mesh.kinds.observability import meshaccesslog, meshtrace
+from mesh.kinds.policy_checks import UNRESOLVED_BACKEND
 from mesh.kinds.proxies.pods import INSTANCE_TAG, is_of_service
 from mesh.policy.merging.merge import hash_matches
 from mesh.policy.metadata import with_section
 from mesh.proxies.external_access import stand_in
 from mesh.registry import POLICY_KINDS
-from mesh.resource import SERVICE_TAG
+from mesh.resource import DISPLAY_NAME, SERVICE_TAG
 from xds.engine import Context, derivation
 from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.policies import hooks
@@ -295,6 +296,10 @@ def _rules(
                 splits = _splits(backends, kri, refs, http=True)
             else:
                 splits = (own,)
+            failing = _failing_percentage(refs or ())
+            if failing and splits:
+                some = [{**match, routes.PERCENTAGE: f"{failing:.4f}"} for match in matches]
+                yield routes.Rule(some, (), (), (), kri, fails=True)
             yield routes.Rule(
                 matches,
                 filters,
@@ -302,7 +307,19 @@ def _rules(
                 tuple(mirrors_of(backends, kri, filters)),
                 kri,
                 tuple(_route_configs(ctx, profile, policies, kri)) if kri else (),
+                fails=bool(failing),
             )
+
+
+def _failing_percentage(refs: Sequence[Mapping[str, Any]]) -> float:
+    """The share of the requests that goes to FAILING_BACKEND, which other zones know by labels."""
+    failing = sum(
+        ref.get("weight", 1)
+        for ref in refs
+        if "port" in ref
+        and (ref.get("labels") or {}).get(DISPLAY_NAME, ref.get("name")) == UNRESOLVED_BACKEND
+    )
+    return float(100 * failing / sum(ref.get("weight", 1) for ref in refs)) if failing else 0.0
 
 
 def _route_configs(ctx: Context, profile: Profile, base: KindConfigs, kri: str) -> Iterator[tuple[str, str]]:

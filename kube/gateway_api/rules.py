@@ -1,0 +1,140 @@
+"""From a rule of the Gateway API to a rule of MeshHTTPRoute. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain
+
+import msgspec
+
+from kube.api.objects import Json
+from kube.gateway_api.objects import BackendRef, Rule
+from mesh.formats.durations import parse_ns
+from mesh.kinds.policy_checks import FAILING_BACKEND
+
+Resolve = Callable[[BackendRef], Json | None]
+"""Returns the backendRef of a MeshHTTPRoute for a reference; None if that is invalid."""
+
+_EVERYTHING = {"type": "PathPrefix", "value": "/"}
+_ANY_SEGMENT = "[^/]+"
+_ANCHORS = re.compile(r"^\^|(?<!\\)\$$")
+_PORTS = {"http": 80, "https": 443}
+
+
+class Unsupported(Exception):
+    """A route asks for something that the mesh cannot do. The message begins with a field of its rule."""
+
+
+def matches_of(rule: Rule, kind: str) -> list[Json]:
+    """Return the matches of a rule of an HTTPRoute or GRPCRoute."""
+    return [_match(each, is_grpc=kind == "GRPCRoute") for each in rule.matches or ({},)]
+
+
+def config_of(rule: Rule, resolve: Resolve) -> Json:
+    """Return the `default` of a rule. It has both lists, so it inherits neither from a route with the same matches.
+
+    Requests for an invalid backend, or without any, get the status 500. Raises Unsupported.
+    """
+    for field, value in (("retry", rule.retry), ("sessionPersistence", rule.session_persistence)):
+        if value is not None:
+            raise Unsupported(f"{field}: is not supported; use a MeshRetry or a MeshLoadBalancingStrategy")
+    used = [each for each in rule.backend_refs if each.weight]
+    if any(each.filters != used[0].filters for each in used):
+        raise Unsupported("backendRefs: different filters for the backends of one rule are not supported")
+    filters = [_filter(each, resolve) for each in chain(rule.filters, used[0].filters if used else ())]
+    backends = [(resolve(each) or FAILING_BACKEND) | {"weight": each.weight} for each in rule.backend_refs]
+    redirects = any(each["type"] == "RequestRedirect" for each in rule.filters)
+    return {
+        "filters": list(filter(None, filters)),
+        "backendRefs": backends if used or redirects else [FAILING_BACKEND],
+    }
+
+
+def timeout_of(rule: Rule) -> str:
+    """Return the timeout of a request: the shorter of the two. "0s" for no limit; "" if the rule does not say."""
+    given = [each for each in (rule.timeouts.request, rule.timeouts.backend_request) if each]
+    return min(given, key=lambda each: parse_ns(each) or float("inf"), default="")
+
+
+def _match(match: Json, *, is_grpc: bool) -> Json:
+    result: Json = {
+        "path": _method_path(match.get("method") or {}) if is_grpc else _path(match.get("path") or {})
+    }
+    if not is_grpc and match.get("method"):
+        result["method"] = match["method"]
+    for field, fold in (("headers", str.lower), ("queryParams", str)):
+        if conditions := list(_first_of_each(match.get(field) or (), fold)):
+            result[field] = [{"type": "Exact"} | each for each in conditions]
+    return result
+
+
+def _first_of_each(items: Iterable[Json], fold: Callable[[str], str]) -> Iterator[Json]:
+    """The items with their names in one spelling. Of those with the same name, the first counts."""
+    seen = set()
+    for item in items:
+        if (name := fold(item["name"])) not in seen:
+            seen.add(name)
+            yield item | {"name": name}
+
+
+def _path(path: Json) -> Json:
+    path = _EVERYTHING | path
+    return path | {"value": path["value"].rstrip("/") or "/"} if path["type"] == "PathPrefix" else path
+
+
+def _method_path(match: Json) -> Json:
+    """A call of gRPC has the path /SERVICE/METHOD."""
+    service, method = match.get("service") or "", match.get("method") or ""
+    if match.get("type") == "RegularExpression":
+        parts = [f"(?:{_ANCHORS.sub('', each)})" if each else _ANY_SEGMENT for each in (service, method)]
+        return {"type": "RegularExpression", "value": "/" + "/".join(parts)}
+    service = service.removeprefix(".")
+    if method and not service:
+        return {"type": "RegularExpression", "value": f"/{_ANY_SEGMENT}/{method}"}
+    return (
+        {"type": "Exact", "value": f"/{service}/{method}"}
+        if method
+        else _EVERYTHING | {"value": f"/{service}"}
+    )
+
+
+def _filter(given: Json, resolve: Resolve) -> Json | None:
+    """A filter of MeshHTTPRoute; None if it does nothing."""
+    kind = given["type"]
+    field = "urlRewrite" if kind == "URLRewrite" else kind[0].lower() + kind[1:]
+    config = given.get(field) or {}
+    if kind in ("RequestHeaderModifier", "ResponseHeaderModifier"):
+        config = _header_modifier(config)
+    elif kind == "RequestMirror":
+        config = _mirror(config, resolve)
+    elif kind == "RequestRedirect":
+        # Without a new host name, Envoy would keep the port of the request.
+        is_implied = "scheme" in config and not config.keys() & {"hostname", "port"}
+        config = {"statusCode": 302} | config | ({"port": _PORTS.get(config["scheme"])} if is_implied else {})
+    elif kind != "URLRewrite":
+        raise Unsupported(f"filters: the type {kind} is not supported")
+    return {"type": kind, field: config} if config else None
+
+
+def _header_modifier(config: Json) -> Json:
+    """Values are literal; in those of MeshHTTPRoute, a percent sign begins a variable of Envoy."""
+    modifier: Json = {
+        field: [
+            each | {"value": each["value"].replace("%", "%%")}
+            for each in _first_of_each(config.get(field) or (), str.lower)
+        ]
+        for field in ("set", "add")
+    }
+    modifier["remove"] = list(dict.fromkeys(name.lower() for name in config.get("remove") or ()))
+    return {field: items for field, items in modifier.items() if items}
+
+
+def _mirror(config: Json, resolve: Resolve) -> Json:
+    backend = resolve(msgspec.convert(config.get("backendRef"), BackendRef))
+    if backend is None:
+        return {}
+    if fraction := config.get("fraction"):
+        percent = 100 * fraction["numerator"] / fraction.get("denominator", 100)
+        return {"backendRef": backend, "percentage": f"{percent:.4f}"}
+    return {"backendRef": backend} | ({"percentage": config["percent"]} if "percent" in config else {})

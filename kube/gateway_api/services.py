@@ -1,0 +1,95 @@
+"""Finds the Services to which routes refer, and names their ports as policies do. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Literal, NamedTuple
+
+from kube.api.objects import Json
+from kube.pods.context import Context
+from kube.pods.objects import Service, ServicePort
+from kube.pods.services import is_ignored, protocol_of
+from kube.pods.translators import NAMESPACES, SERVICES
+from kube.source.translation import Inputs
+from mesh.kinds.mesh import MeshServicesMode
+from mesh.kinds.policy_structs import REQUESTS
+from mesh.resource import MESH, section_of
+
+
+class Target(NamedTuple):
+    """Ports of a Service that carry HTTP. mode: of its mesh; None if that does not exist."""
+
+    namespace: str
+    name: str
+    ports: tuple[ServicePort, ...]
+    mesh: str
+    mode: MeshServicesMode | None
+
+    def target_refs(self, *, by_tags: bool) -> Iterator[Json]:
+        """Yield the `targetRef` of each port."""
+        for port in self.ports:
+            section = section_of(port.name, port.port)
+            yield self._by_tag(port) if by_tags else self._by_name() | {"sectionName": section}
+
+    def backend_ref(self, *, by_tags: bool) -> Json:
+        """Return the `backendRef` of its only port."""
+        return self._by_tag(self.ports[0]) if by_tags else self._by_name() | {"port": self.ports[0].port}
+
+    def _by_name(self) -> Json:
+        return {"kind": "MeshService", "name": self.name, "namespace": self.namespace}
+
+    def _by_tag(self, port: ServicePort) -> Json:
+        return {"kind": "MeshService", "name": f"{self.name}_{self.namespace}_svc_{port.port}"}
+
+
+class Missing(NamedTuple):
+    """Why a reference has no target. reason: of the condition ResolvedRefs."""
+
+    reason: Literal["BackendNotFound", "UnsupportedProtocol"]
+    message: str
+
+
+def uses_tags(mode: MeshServicesMode | None) -> tuple[bool, ...]:
+    """Return the ways in which the proxies of a mesh know a Service: True for its tag, False for its MeshService."""
+    return {"Disabled": (True,), "ReachableBackends": (True, False)}.get(mode or "", (False,))
+
+
+def is_foreign(inputs: Inputs, namespace: str, name: str) -> bool:
+    """Return whether a Service, existing or not, is outside of all meshes: its routes may be for another product."""
+    context, service = _context(inputs, namespace), inputs.get(SERVICES, namespace, name)
+    return not context.may_inject and (service is None or MESH not in service.labels)
+
+
+def find_service(
+    inputs: Inputs, namespace: str, name: str, port: int, port_name: str = ""
+) -> Target | Missing:
+    """Return the HTTP ports of a Service. port, port_name: only this one; 0 and "" for all."""
+    context, service = _context(inputs, namespace), inputs.get(SERVICES, namespace, name)
+    named = f"the Service {namespace}/{name}"
+    if service is None:
+        return Missing("BackendNotFound", f"{named} does not exist, or has no selector")
+    mesh = context.mesh(service)
+    mode = None if mesh is None else mesh.mesh_services_mode
+    if not _is_in_mesh(context, service, mode):
+        return Missing("BackendNotFound", f"{named} is not in a mesh; give it the label {MESH}")
+    if not service.cluster_ip:
+        return Missing("UnsupportedProtocol", f"{named} is headless; routes need a cluster IP")
+    ports = [each for each in service.ports if port in (0, each.port) and port_name in ("", each.name)]
+    if not ports:
+        return Missing("BackendNotFound", f"{named} has no TCP port {port_name or port}")
+    if not (ports := [each for each in ports if protocol_of(service, each) in REQUESTS]):
+        which = f"port {port_name or port}" if port_name or port else "each port"
+        return Missing(
+            "UnsupportedProtocol", f"{which} of {named} is plain TCP; set appProtocol to http or grpc"
+        )
+    return Target(namespace, name, tuple(ports), context.mesh_name(service), mode)
+
+
+def _is_in_mesh(context: Context, service: Service, mode: MeshServicesMode | None) -> bool:
+    """Tags come from any pod with a sidecar; a MeshService needs a label."""
+    by_namespace = context.may_inject if mode == "Disabled" else context.injects
+    return not is_ignored(service) and (by_namespace or MESH in service.labels)
+
+
+def _context(inputs: Inputs, namespace: str) -> Context:
+    return Context(inputs.config, inputs.reader, inputs.get(NAMESPACES, "", namespace) or {}, str)

@@ -1,0 +1,1 @@
+"""The custom resources of Kuma: their definitions, and how each becomes a resource."""

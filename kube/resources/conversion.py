@@ -1,0 +1,136 @@
+"""Whether an object of the API server becomes a resource, and which one (ADR 108). Pure.
+
+`admit` is for what is read. It makes the checks of the webhook again, with the same code, since an object may have been
+written before the webhook existed, or while it was switched off.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Literal, NamedTuple
+
+from cp.auth.roles import Edit
+from cp.problems import Problem
+from cp.runtime.settings.federation import is_federated
+from cp.runtime.settings.schema import Config
+from cp.write.checks import MESH_NOT_FOUND, PROCESS, Allowed
+from cp.write.operations import PutOp
+from cp.write.planner import check_put
+from cp.write.provided_cas import ca_errors, is_missing_secret
+from kube.api.objects import Json
+from mesh.admission.custom_resources import key_of, kind_of, labels_of, namespace_of
+from mesh.documents.kubernetes import SECRET_TYPES
+from mesh.errors import INVALID_DETAIL, FieldError
+from mesh.kinds.base import required
+from mesh.kinds.mesh import MESH
+from mesh.reader import Reader
+from mesh.registry import KINDS, Kind
+from mesh.resource import MANAGED_BY, ORIGIN, POLICY_ROLE, Resource, ResourceKey
+
+CHANGED_BY = "raftmesh.io/changed-by"
+"""The annotation with the user who last changed the content or the labels of an object. The webhook sets it."""
+_GATEWAY_OWNER = "gateways.kuma.io/gateway.networking.k8s.io-owner"
+_IN_METADATA = ("name", "labels")
+
+
+class Admitted(NamedTuple):
+    """What an object becomes. resource: None if it is refused. reason, message: for its condition Accepted."""
+
+    key: ResourceKey
+    resource: Resource | None
+    reason: Literal["Accepted", "Invalid", "Refused", "MeshNotFound"] = "Accepted"
+    message: str = ""
+    warnings: tuple[str, ...] = ()
+
+
+def admit(obj: Json, config: Config, reader: Reader) -> Admitted:
+    """Return what a custom resource, or a Secret of one of Kuma's types, becomes in the state that `reader` reads."""
+    key = key_of(obj, required(kind_of(obj)))
+    try:
+        update = check_put(reader, PutOp(obj, from_kubernetes=True), config, allowed=rights_of(obj, config))
+        if MESH.owns(update.resource):
+            # Its Secrets cannot exist before a new Mesh.
+            found = ca_errors(update.resource, reader)
+            if errors := [each for each in found if update.previous or not is_missing_secret(each)]:
+                raise Problem(400, PROCESS, INVALID_DETAIL, errors)
+    except Problem as problem:
+        if problem.detail == MESH_NOT_FOUND:
+            return Admitted(key, None, "MeshNotFound", missing_mesh(key.mesh))
+        return Admitted(
+            key, None, "Invalid" if problem.status == 400 else "Refused", describe(problem, key.kind)
+        )
+    return Admitted(key, update.resource, warnings=update.admitted.warnings)
+
+
+def rights_of(obj: Json, config: Config) -> Allowed:
+    """Return what the author of an object may use. RBAC has allowed the object itself; Secrets belong to the system
+    namespace. Others may only read from proxies with policies that apply in their own namespace."""
+    is_operator = namespace_of(obj) in ("", config.system_namespace)
+    reaches_others = False
+
+    def allowed(kind: Kind, key: ResourceKey, edit: Edit | None = None) -> None:
+        nonlocal reaches_others
+        if edit is not None and edit.after is not None:
+            reaches_others = edit.after.labels.get(POLICY_ROLE) not in ("consumer", "workload-owner")
+        if kind.name in SECRET_TYPES and not is_operator and (reaches_others or key.name):
+            raise Problem(403, "Forbidden", f"only allowed in the system namespace {config.system_namespace}")
+
+    return allowed
+
+
+def missing_mesh(mesh: str) -> str:
+    """Return the message for an object whose mesh does not exist."""
+    return f'the Mesh "{mesh}" does not exist; create it, or correct the label kuma.io/mesh'
+
+
+def describe(problem: Problem, kind: str) -> str:
+    """Return the message of a refusal, with the paths that its fields have in an object."""
+    errors = in_object(problem.invalid, kind)
+    return (
+        "; ".join(f"{each.field}: {each.reason}" if each.field else each.reason for each in errors)
+        or problem.detail
+    )
+
+
+def in_object(errors: Iterable[FieldError], kind: str) -> list[FieldError]:
+    """Return errors of a document with the paths that their fields have in an object."""
+
+    def path(field: str) -> str:
+        if field.partition("[")[0] in _IN_METADATA:
+            return f"metadata.{field}"
+        is_flat = kind in KINDS and not KINDS[kind].wrapped and kind not in SECRET_TYPES
+        return f"spec.{field}" if is_flat and field not in ("", "mesh", "spec") and field[0] != "." else field
+
+    return [FieldError(path(field), reason) for field, reason in errors]
+
+
+def is_left_by_kuma(obj: Json, config: Config, reader: Reader) -> bool:
+    """Return whether a control plane of Kuma has generated or copied an object, so that it must not be copied: the log
+    gets the same resource from its real source."""
+    labels, kind = labels_of(obj), obj.get("kind")
+    if MANAGED_BY in labels:
+        return True
+    if kind == "MeshTrust":
+        owners = obj["metadata"].get("ownerReferences") or ()
+        if any(each.get("kind") == "MeshIdentity" for each in owners) or (obj.get("status") or {}).get(
+            "origin"
+        ):
+            return True
+    if kind == "MeshHTTPRoute" and _GATEWAY_OWNER in labels:  # nothing replaces those of Gateways
+        return ((obj.get("spec") or {}).get("targetRef") or {}).get("kind") != "MeshGateway"
+    if namespace_of(obj) not in ("", config.system_namespace):
+        return False
+    if config.mode == "global":
+        return labels.get(ORIGIN) == "zone"
+    return labels.get(ORIGIN) == "global" and is_federated(config, reader)
+
+
+def author_of(obj: Json) -> str:
+    """Return the user who last changed an object, else the newest field manager of its content; "" without either."""
+    metadata = obj["metadata"]
+    user = (metadata.get("annotations") or {}).get(CHANGED_BY)
+    if user and not metadata.get("deletionTimestamp"):  # from then on, no webhook is called
+        return str(user)
+    entries = [each for each in metadata.get("managedFields") or () if not each.get("subresource")]
+    newest: Json = max(reversed(entries), key=lambda each: each.get("time") or "", default={})
+    return str(newest.get("manager", ""))

@@ -1,0 +1,152 @@
+"""The CustomResourceDefinitions of `kuma.io/v1alpha1`, generated from the declarations of the kinds (ADR 108).
+
+Names, scopes and fields are Kuma's, so they can replace its definitions while objects exist. The schemas describe, for
+`kubectl explain`; they neither prune, default nor constrain values. So an object stays as its author wrote it, and the
+webhook reports all of its errors at once, and unknown fields, as `raftmesh apply` does.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from kube.api.objects import ApiKind, Json
+from mesh.admission.custom_resources import GROUP, VERSION, is_custom
+from mesh.documents.json_schema import schema_of
+from mesh.documents.kubernetes import CLUSTER_SCOPED
+from mesh.kinds.base import Model
+from mesh.registry import KINDS, Kind
+from mesh.resource import MESH, POLICY_ROLE
+
+CUSTOM_KINDS: Mapping[str, ApiKind] = {
+    name: ApiKind(GROUP, VERSION, name, kind.path.replace("-", ""), name not in CLUSTER_SCOPED)
+    for name, kind in KINDS.items()
+    if is_custom(kind)
+}
+"""The kinds whose objects are copied into the log, by name."""
+CONTAINER_PATCH = ApiKind(GROUP, VERSION, "ContainerPatch", "containerpatches")
+
+_ANYTHING = {"x-kubernetes-preserve-unknown-fields": True}
+_TEXT = {"type": "string"}
+_ACCEPTED = '.status.conditions[?(@.type=="Accepted")]'
+
+
+def definitions() -> list[Json]:
+    """Return all definitions, sorted by name."""
+    made = [*(_of_kind(KINDS[name], api) for name, api in CUSTOM_KINDS.items()), _of_container_patch()]
+    return sorted(made, key=lambda each: each["metadata"]["name"])
+
+
+def _of_kind(kind: Kind, api: ApiKind) -> Json:
+    status_type: type[Model] | None = kind.status_type
+    status = schema_of(status_type) if status_type is not None else {"properties": {}}
+    fields = {
+        "spec": _structural(schema_of(kind.model), is_typed=kind.wrapped),
+        "status": _object(
+            "What the control plane has observed. The condition Accepted says whether the resource is in effect.",
+            {name: _structural(each, is_typed=False) for name, each in status["properties"].items()},
+        ),
+    }
+    if not kind.wrapped and kind.scope == "mesh":
+        fields["mesh"] = {**_TEXT, "description": f"The name of its mesh; by default the label {MESH}."}
+    return _definition(api, kind.description, fields, kind.short, _columns(kind))
+
+
+def _of_container_patch() -> Json:
+    operation = _object(
+        "An operation of JSON Patch (RFC 6902) on the container.",
+        {"op": _TEXT, "path": _TEXT, "from": _TEXT, "value": {**_TEXT, "description": "A value in JSON."}},
+    )
+    spec = {name: {"type": "array", "items": operation} for name in ("sidecarPatch", "initPatch")}
+    description = "Changes the containers that are injected into pods. It must be in the system namespace."
+    return _definition(CONTAINER_PATCH, description, {"spec": _object("", spec)}, "", [])
+
+
+def _definition(api: ApiKind, description: str, fields: Json, short: str, columns: list[Json]) -> Json:
+    names = {
+        "kind": api.kind,
+        "listKind": f"{api.kind}List",
+        "plural": api.plural,
+        "singular": api.kind.lower(),
+    }
+    head = {"apiVersion": _TEXT, "kind": _TEXT, "metadata": {"type": "object"}}
+    version = {
+        "name": api.version,
+        "served": True,
+        "storage": True,
+        "subresources": {"status": {}},
+        "additionalPrinterColumns": [*columns, _column("Age", ".metadata.creationTimestamp", type="date")],
+        "schema": {"openAPIV3Schema": _object(description, head | fields)},
+    }
+    return {
+        "apiVersion": "apiextensions.k8s.io/v1",
+        "kind": "CustomResourceDefinition",
+        "metadata": {"name": api.full_name},
+        "spec": {
+            "group": api.group,
+            "names": names | {"categories": ["kuma"]} | ({"shortNames": [short]} if short else {}),
+            "scope": "Namespaced" if api.namespaced else "Cluster",
+            "versions": [version],
+        },
+    }
+
+
+def _columns(kind: Kind) -> list[Json]:
+    columns = [_column("Mesh", _label(MESH))] if kind.scope == "mesh" else []
+    if kind.is_policy:
+        columns += [
+            _column("Role", _label(POLICY_ROLE)),
+            _column("TargetRef Kind", ".spec.targetRef.kind"),
+            _column("TargetRef Name", ".spec.targetRef.name", priority=1),
+        ]
+    if hasattr(kind.status_type, "addresses"):
+        columns.append(_column("Hostname", ".status.addresses[0].hostname"))
+    return [
+        *columns,
+        _column("Accepted", f"{_ACCEPTED}.status"),
+        _column("Reason", f"{_ACCEPTED}.reason"),
+        _column("Message", f"{_ACCEPTED}.message", priority=1),
+    ]
+
+
+def _column(name: str, path: str, **more: object) -> Json:
+    return {"name": name, "type": "string", "jsonPath": path, **more}
+
+
+def _label(name: str) -> str:
+    return ".metadata.labels." + name.replace(".", r"\.")
+
+
+def _object(description: str, properties: Json) -> Json:
+    described = {"description": description} if description else {}
+    return {**described, "type": "object", **_ANYTHING, "properties": properties}
+
+
+def _structural(schema: Json, *, is_typed: bool) -> Json:
+    """A JSON Schema in the form that the API server requires. is_typed: plain values have one spelling; in the old
+    kinds, a number may be a string, and a name of an enumeration a number."""
+    sentences = [schema.get("description", "")]
+    if "enum" in schema:
+        sentences.append(f"One of: {', '.join(map(str, schema['enum']))}.")
+    if "default" in schema:
+        sentences.append(f"Default: {schema['default']!r}.")
+    description = " ".join(filter(None, sentences))
+    if "properties" in schema:
+        fields = {name: _structural(each, is_typed=is_typed) for name, each in schema["properties"].items()}
+        return _object(description, fields)
+    result: Json = {"description": description} if description else {}
+    for nested in ("items", "additionalProperties"):
+        if nested in schema:
+            return result | {"type": schema["type"], nested: _structural(schema[nested], is_typed=is_typed)}
+    return result | ({"type": schema["type"]} if is_typed and "type" in schema else _ANYTHING)
+
+
+if __name__ == "__main__":
+    import sys
+
+    import yaml
+
+    class _Dumper(yaml.SafeDumper):
+        def ignore_aliases(self, data: object) -> bool:
+            return True
+
+    yaml.dump_all(definitions(), sys.stdout, _Dumper, sort_keys=False, width=120)

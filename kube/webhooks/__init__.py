@@ -1,0 +1,1 @@
+"""The admission webhooks: their server, and those for custom resources and Secrets."""

@@ -1,0 +1,98 @@
+"""What the mutating webhook adds to a custom resource: its computed labels, and its author (ADR 108). Pure.
+
+It never changes what the user has written, so a tool that compares manifests with objects sees no difference. Nothing
+but the author depends on it: the labels are for `kubectl get`, and for Kuma after a rollback.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from cp.problems import Problem
+from cp.write.checks import document_of_object
+from kube.api.objects import Json
+from kube.resources.conversion import CHANGED_BY
+from kube.webhooks.reviews import Request
+from mesh.admission.custom_resources import COMPUTED_LABELS, kind_of, labels_of, namespace_of
+from mesh.admission.labels import ControlPlane
+from mesh.documents.kubernetes import DEFAULT_MESH
+from mesh.reader import Reader
+from mesh.resource import DISPLAY_NAME, MESH, ORIGIN, ZONE
+
+_NOT_CONTENT = ("apiVersion", "metadata", "status")
+
+
+def patch_for(request: Request, control_plane: ControlPlane, reader: Reader) -> list[Json]:
+    """Return the operations of JSON Patch that complete an object. One that will be refused gets no labels."""
+    obj, old = request.object, request.old_object
+    labels = dict(labels_of(obj))
+    if not label_refusal(request, control_plane):
+        was, were = labels_of(old), computed_labels(old, control_plane, reader) if old else {}
+        for label, value in computed_labels(obj, control_plane, reader).items():
+            # A label that was right, and that this request leaves alone, follows the object.
+            if label not in labels or labels[label] == was.get(label) == were.get(label):
+                labels[label] = value
+    annotations = dict(obj["metadata"].get("annotations") or {})
+    annotations.pop(CHANGED_BY, None)
+    if is_changed(request):
+        annotations[CHANGED_BY] = request.user
+    elif author := (old["metadata"].get("annotations") or {}).get(CHANGED_BY):
+        annotations[CHANGED_BY] = author
+    return [
+        {"op": "add", "path": f"/metadata/{field}", "value": value}
+        for field, value in (("labels", labels), ("annotations", annotations))
+        if value != (obj["metadata"].get(field) or {})
+    ]
+
+
+def computed_labels(obj: Json, control_plane: ControlPlane, reader: Reader) -> dict[str, str]:
+    """Return the labels that the control plane gives the resource of an object; none if it is refused."""
+    try:
+        labels = document_of_object(obj, control_plane, reader)["labels"]
+    except Problem:
+        return {}
+    return {label: labels[label] for label in COMPUTED_LABELS if label in labels}
+
+
+def is_changed(request: Request) -> bool:
+    """Return whether a request changes the content of its object, or a label other than those that are computed."""
+    obj, old = request.object, request.old_object
+    return not old or _content(obj) != _content(old) or _chosen(labels_of(obj)) != _chosen(labels_of(old))
+
+
+def label_refusal(request: Request, control_plane: ControlPlane) -> str:
+    """Return why the labels of a write show that it was meant for another control plane; "" if they do not.
+
+    Objects that are read are not held to this: they must stay in effect when their zone joins a Global, or is renamed.
+    """
+    kind, labels, was = kind_of(request.object), labels_of(request.object), labels_of(request.old_object)
+    if kind is None or not kind.wrapped or not control_plane.federated:
+        return ""
+    is_system = namespace_of(request.object) == control_plane.system_namespace
+    if is_system and control_plane.origin_required and labels.get(ORIGIN) != "zone":
+        return (
+            f"in a zone that is connected to Global, a {kind.name} in the system namespace needs the label "
+            f"{ORIGIN}: zone; add it, or apply the resource on Global"
+        )
+    if labels.get(ZONE, control_plane.zone) not in (control_plane.zone, was.get(ZONE)):
+        return f"the label {ZONE} must be {control_plane.zone!r}, not {labels[ZONE]!r}; remove it"
+    return ""
+
+
+def label_warnings(obj: Json, control_plane: ControlPlane, reader: Reader) -> Iterator[str]:
+    """Yield a sentence for each label of an object that its resource has with another value, or not at all."""
+    computed = {DISPLAY_NAME: obj["metadata"].get("name")} | computed_labels(obj, control_plane, reader)
+    for label, value in labels_of(obj).items():
+        if label in (*COMPUTED_LABELS, DISPLAY_NAME) and value != computed.get(label):
+            sets = f"sets it to {computed[label]!r}" if label in computed else "does not set it on this kind"
+            yield f'metadata.labels["{label}"]: has no effect: the control plane {sets}; remove it'
+
+
+def _content(obj: Json) -> Json:
+    return {field: value for field, value in obj.items() if field not in _NOT_CONTENT}
+
+
+def _chosen(labels: Mapping[str, str]) -> dict[str, str]:
+    """The labels without those that the webhook adds, except for another mesh than the default."""
+    chosen = {label: value for label, value in labels.items() if label not in COMPUTED_LABELS}
+    return chosen | {MESH: labels.get(MESH, DEFAULT_MESH)}

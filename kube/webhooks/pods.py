@@ -1,0 +1,64 @@
+"""`POST /inject-sidecar`: reads what the injector needs, and turns its result into a response."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.live import LiveView
+from kube.api.client import Api, ApiFailure
+from kube.api.objects import NAMESPACE, ApiKind, Json
+from kube.injection.injector import Surroundings, inject, patch_names
+from kube.injection.keys import Refused
+from kube.injection.trust import control_plane_ca
+from kube.webhooks.reviews import Request, Response
+
+CONTAINER_PATCH: Final = ApiKind("kuma.io", "v1alpha1", "ContainerPatch", "containerpatches")
+# The other connections to the API server are left to the tokens of proxies, and to status.
+READERS_MAX: Final = 8
+
+
+class InjectorWebhook:
+    """The handler of one worker."""
+
+    def __init__(self, config: Config, live: LiveView, api: Api) -> None:
+        self._config, self._live, self._api = config, live, api
+        self._reading = asyncio.Semaphore(READERS_MAX)
+
+    async def review(self, request: Request) -> Response:
+        """Return the response to the creation of a pod. If in doubt, it is refused: its controller will try again."""
+        if (request.operation, request.kind) != ("CREATE", "Pod"):
+            return Response()
+        if self._config.mode == "global":
+            return Response(warnings=("the pod gets no sidecar: a global control plane serves no proxies",))
+        try:
+            async with self._reading:
+                around = await self._surroundings(request.namespace, request.object)
+            injection = inject(request.object, around)
+        except Refused as refusal:
+            return Response(refusal.code, str(refusal))
+        except (ApiFailure, OSError) as error:
+            return Response(
+                503, f"the injector cannot read the namespace, a ContainerPatch or its CA: {error}; retry"
+            )
+        return Response(warnings=injection.warnings, patch=injection.patch)
+
+    async def _surroundings(self, namespace: str, pod: Json) -> Surroundings:
+        """From the API server itself: a watch may not show a label that was set just before (ADR 110)."""
+        config, patches = self._config, {}
+        found = await self._api.get(NAMESPACE, "", namespace) if namespace else None
+        if found is None:
+            raise Refused(f"namespace {namespace[:63]!r}: does not exist; create it", 404)
+        for name in dict.fromkeys(patch_names(pod, config.runtime.kubernetes.injector)):
+            if (patch := await self._api.get(CONTAINER_PATCH, config.system_namespace, name)) is None:
+                break
+            patches[name] = patch
+        view = self._live.view
+        return Surroundings(
+            config,
+            found["metadata"],
+            lambda mesh: view.get("Mesh", "", mesh) is not None,
+            patches,
+            control_plane_ca(config),
+        )

@@ -1,0 +1,183 @@
+"""The webhooks for custom resources and Secrets: each write is planned as `raftmesh apply` would, and not committed.
+
+The object reaches the log when it is read from the API server (kube/source).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+
+from cp.api.context import Context
+from cp.api.resources.consequences import Review, complete_review
+from cp.problems import Problem
+from cp.write.checks import MESH_NOT_FOUND, control_plane_of
+from cp.write.hooks import with_warnings
+from cp.write.operations import DeleteOp, Operation, PutOp
+from cp.write.plan import Plan
+from cp.write.planner import plan
+from cp.write.provided_cas import is_missing_secret
+from cp.write.writer import allow_everything, run_check
+from kube.api.client import ApiFailure
+from kube.api.objects import NAMESPACE, ApiKind, Json
+from kube.injection.patches import check_patch
+from kube.resources.conversion import describe, is_left_by_kuma, missing_mesh, rights_of
+from kube.resources.crds import CONTAINER_PATCH, CUSTOM_KINDS
+from kube.webhooks import defaults
+from kube.webhooks.reviews import Request, Response
+from mesh.admission.custom_resources import key_of, kind_of, labels_of, namespace_of
+from mesh.admission.defaults import default_mesh
+from mesh.admission.ownership import is_from_kubernetes
+from mesh.documents.kubernetes import SECRET_TYPES
+from mesh.formats.dns_names import is_1123_subdomain
+from mesh.kinds.base import required
+from mesh.resource import MESH, ResourceKey
+from mesh.view import View
+
+Get = Callable[[ApiKind, str, str], Awaitable[Json | None]]
+
+LOOKUP_TIMEOUT_S = 2.0
+MIRROR = "raftmesh.io/mirror"
+_LEFT_BY_KUMA = (
+    "its labels say that a control plane has generated or copied it, so it is ignored; "
+    "change its source, or remove the labels kuma.io/managed-by and kuma.io/origin"
+)
+_MIRRORED = (
+    f"this Secret mirrors one in the control plane's log; change it there, or remove the label {MIRROR} "
+    "to manage it in Kubernetes"
+)
+# The namespace controller and the garbage collector cannot react to a refusal, and would never finish.
+_CONTROLLERS = ("system:serviceaccount:kube-system:", "system:kube-controller-manager")
+_APPLIED = frozenset({"kubectl.kubernetes.io/last-applied-configuration", "meta.helm.sh/release-name"})
+
+
+class ResourceWebhooks:
+    """The handlers of one worker. get: reads an object (kind, namespace, name) from the API server."""
+
+    def __init__(self, context: Context, get: Get) -> None:
+        self._context, self._config, self._get = context, context.config, get
+
+    async def complete(self, request: Request) -> Response:
+        """Add the computed labels and the author. Refuses nothing."""
+        view = self._context.live.view
+        if request.operation not in ("CREATE", "UPDATE") or request.kind not in CUSTOM_KINDS:
+            return Response()
+        return Response(patch=defaults.patch_for(request, control_plane_of(self._config, view), view))
+
+    async def validate(self, request: Request) -> Response:
+        """Return the errors and warnings of a write or a deletion."""
+        try:
+            if request.operation == "DELETE":
+                return await self._validate_deletion(request)
+            return self._without_plan(request) or await self._validate_write(request)
+        except Problem as problem:
+            return Response(403 if problem.status in (403, 405) else 422, describe(problem, request.kind))
+
+    def _without_plan(self, request: Request) -> Response | None:
+        """The verdict on a write that changes no resource; None for others."""
+        obj, old, view = request.object, request.old_object, self._context.live.view
+        if not obj or (request.kind == "Secret" and kind_of(obj) is None):
+            return Response()
+        if request.kind == "Secret" and MIRROR in labels_of(obj):
+            return Response(403, _MIRRORED) if old and old.get("data") != obj.get("data") else Response()
+        is_ignored = is_left_by_kuma(obj, self._config, view)
+        was_ignored = bool(old) and is_left_by_kuma(old, self._config, view)
+        # Finalizers and annotations can be changed, also on an object that is invalid.
+        if not defaults.is_changed(request) and is_ignored == was_ignored:
+            return Response()
+        if request.kind == CONTAINER_PATCH.kind:
+            return self._validate_patch(obj)
+        if refusal := defaults.label_refusal(request, control_plane_of(self._config, view)):
+            return Response(403, refusal)
+        return Response(403, _LEFT_BY_KUMA) if is_ignored and kind_of(obj) is not None else None
+
+    def _validate_patch(self, obj: Json) -> Response:
+        if namespace_of(obj) != (system := self._config.system_namespace):
+            return Response(403, f"a ContainerPatch can be created only in the system namespace {system}")
+        return Response(422, "; ".join(errors)) if (errors := check_patch(obj)) else Response()
+
+    async def _validate_write(self, request: Request) -> Response:
+        obj, view = request.object, self._context.live.view
+        operation = PutOp(obj, from_kubernetes=True)
+        try:
+            made = await self._plan(operation, obj, view)
+        except Problem as problem:
+            if problem.detail == MESH_NOT_FOUND:
+                return await self._without_mesh(request, operation, view)
+            if not (problem.invalid and all(map(is_missing_secret, problem.invalid)) and _is_applied(obj)):
+                raise
+            return Response(warnings=[describe(problem, request.kind)])
+        warnings = await self._review(request, made)
+        return Response(warnings=[*warnings, *await self._advice(obj, made.results[0].key)])
+
+    async def _without_mesh(self, request: Request, operation: PutOp, view: View) -> Response:
+        """Check an object as if its mesh existed. It may be on its way into the log, or later in the same apply."""
+        obj = request.object
+        mesh = key_of(obj, required(kind_of(obj))).mesh
+        assumed = default_mesh(mesh)
+        made = await self._plan(operation, obj, view.with_changes(view.index, [(assumed.key, assumed)])[0])
+        warnings = [*made.results[0].warnings, *await self._advice(obj, made.results[0].key)]
+        if await self._look_up(CUSTOM_KINDS["Mesh"], mesh) != {}:
+            return Response(warnings=warnings)
+        if request.kind in SECRET_TYPES or _is_applied(obj):
+            return Response(warnings=[f"has no effect yet: {missing_mesh(mesh)}", *warnings])
+        return Response(422, missing_mesh(mesh))
+
+    async def _validate_deletion(self, request: Request) -> Response:
+        """Only a resource that is in effect can be needed by others."""
+        old, view = request.old_object, self._context.live.view
+        kind = kind_of(old)
+        stored = view.get(*key_of(old, kind)) if kind is not None else None
+        if stored is None or not is_from_kubernetes(stored, self._config.mode):
+            return Response()
+        if request.user.startswith(_CONTROLLERS):
+            return Response()
+        made = await self._plan(DeleteOp(stored.key, from_kubernetes=True), {}, view)
+        return Response(warnings=await self._review(request, made))
+
+    async def _plan(self, operation: Operation, obj: Json, view: View) -> Plan:
+        allowed = rights_of(obj, self._config) if obj else allow_everything
+        return await run_check(lambda base: plan(base, [operation], self._config, allowed=allowed), view)
+
+    async def _review(self, request: Request, made: Plan) -> list[str]:
+        """The warnings of `apply`. Who calls whom is only told to a client that is known to be the API server."""
+        review = Review(list(with_warnings(made.results, made.view, is_single=True)))
+        await complete_review(lambda mesh: True, self._context, made, review)
+        is_operator = request.namespace in ("", self._config.system_namespace)
+        if review.ended and not (request.is_verified and is_operator):
+            ended = (
+                f"calls seen in the last days would fail ({len(review.ended)}); `raftmesh plan` lists them"
+            )
+            return [*replace(review, ended=[]).warnings_document().get("warnings", ()), ended]
+        return list(review.warnings_document().get("warnings", ()))
+
+    async def _advice(self, obj: Json, key: ResourceKey) -> list[str]:
+        """The warnings that only concern Kubernetes."""
+        view, namespace = self._context.live.view, namespace_of(obj)
+        warnings = list(defaults.label_warnings(obj, control_plane_of(self._config, view), view))
+        if key.mesh and namespace not in ("", self._config.system_namespace):
+            found = await self._look_up(NAMESPACE, namespace)
+            if found and (own := labels_of(found).get(MESH, key.mesh)) != key.mesh:
+                warnings.append(
+                    f'this {key.kind} is in the mesh "{key.mesh}", but the pods of namespace {namespace} are in '
+                    f'"{own}": it does not inherit the mesh of its namespace; set the label {MESH}: {own}'
+                )
+        return warnings
+
+    async def _look_up(self, kind: ApiKind, name: str) -> Json | None:
+        """An object of the cluster; {} if it does not exist, None if that is unknown."""
+        if not is_1123_subdomain(name):
+            return {}
+        try:
+            async with asyncio.timeout(LOOKUP_TIMEOUT_S):
+                return await self._get(kind, "", name) or {}
+        except (ApiFailure, TimeoutError):
+            return None
+
+
+def _is_applied(obj: Json) -> bool:
+    """Whether kubectl, Helm, Argo CD or Flux applies the object, among others in an order of its own."""
+    metadata = obj["metadata"]
+    by_server = any(each.get("operation") == "Apply" for each in metadata.get("managedFields") or ())
+    return by_server or not _APPLIED.isdisjoint(metadata.get("annotations") or ())

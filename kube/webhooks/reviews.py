@@ -1,0 +1,133 @@
+"""The requests and responses of admission webhooks, and their form as AdmissionReview (admission.k8s.io/v1). Pure."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Literal
+
+import msgspec
+
+from kube.api.objects import Fields, Json
+
+WARNINGS_MAX = 50
+MESSAGE_CHARS_MAX = 8_192
+_REASONS = {400: "BadRequest", 403: "Forbidden", 500: "InternalError", 503: "ServiceUnavailable"}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Request:
+    """What the API server is about to do.
+
+    Attributes:
+        group: "" for the core group.
+        namespace: "" for kinds of the cluster.
+        name: "" for an object with `generateName`, until the mutating webhooks are done.
+        object: As it will be stored; empty for a deletion.
+        old_object: As it is stored; empty for a creation.
+        is_verified: The client has presented a certificate of `admissionServer.clientCaFile`. Otherwise, anybody who
+            can reach the port may have made up the request.
+    """
+
+    operation: Literal["CREATE", "UPDATE", "DELETE", "CONNECT"] = "CREATE"
+    group: str = ""
+    kind: str = ""
+    namespace: str = ""
+    name: str = ""
+    object: Json = field(default_factory=dict)
+    old_object: Json = field(default_factory=dict)
+    user: str = ""
+    dry_run: bool = False
+    is_verified: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Response:
+    """The verdict. code: 200 allows the request; any other HTTP status refuses it, with the message. patch: operations
+    of JSON Patch (RFC 6902)."""
+
+    code: int = 200
+    message: str = ""
+    warnings: Sequence[str] = ()
+    patch: Sequence[Json] = ()
+
+
+Handler = Callable[[Request], Awaitable[Response]]
+
+
+class _Kind(Fields, frozen=True):
+    kind: str
+    group: str = ""
+
+
+class _User(Fields, frozen=True):
+    username: str = ""
+
+
+class _Metadata(Fields, frozen=True):
+    """What handlers may rely on."""
+
+    name: str = ""
+    namespace: str = ""
+    labels: dict[str, str] | None = None
+    annotations: dict[str, str] | None = None
+    owner_references: list[dict[str, Any]] | None = None
+    managed_fields: list[dict[str, Any]] | None = None
+
+
+class _Request(Fields, frozen=True):
+    uid: str
+    kind: _Kind
+    operation: Literal["CREATE", "UPDATE", "DELETE", "CONNECT"]
+    namespace: str = ""
+    name: str = ""
+    user_info: _User = _User()
+    object: dict[str, Any] | None = None
+    old_object: dict[str, Any] | None = None
+    dry_run: bool | None = None
+
+
+class _Review(Fields, frozen=True):
+    request: _Request
+
+
+def decode_review(review: object, *, is_verified: bool) -> tuple[str, Request]:
+    """Return the uid and the request of an AdmissionReview. Raises msgspec.ValidationError."""
+    sent = msgspec.convert(review, _Review).request
+    needed = {"CREATE": [sent.object], "UPDATE": [sent.object, sent.old_object], "DELETE": [sent.old_object]}
+    for each in needed.get(sent.operation, ()):
+        msgspec.convert((each or {}).get("metadata"), _Metadata)
+    return sent.uid, Request(
+        operation=sent.operation,
+        group=sent.kind.group,
+        kind=sent.kind.kind,
+        namespace=sent.namespace,
+        name=sent.name,
+        object=sent.object or {},
+        old_object=sent.old_object or {},
+        user=sent.user_info.username,
+        dry_run=bool(sent.dry_run),
+        is_verified=is_verified,
+    )
+
+
+def encode_review(uid: str, response: Response) -> Json:
+    """Return the AdmissionReview with a response."""
+    body: Json = {"uid": uid, "allowed": response.code == 200}
+    if response.code != 200:
+        # With the reason Invalid, kubectl would print the causes instead of the message.
+        reason = {"reason": _REASONS[response.code]} if response.code in _REASONS else {}
+        body["status"] = {"code": response.code, "message": response.message[:MESSAGE_CHARS_MAX], **reason}
+    elif response.patch:
+        patch = base64.b64encode(msgspec.json.encode(response.patch)).decode()
+        body |= {"patchType": "JSONPatch", "patch": patch}
+    if warnings := list(dict.fromkeys(map(_one_line, response.warnings))):
+        more = len(warnings) - WARNINGS_MAX
+        body["warnings"] = warnings[:WARNINGS_MAX] + [f"and {more} more warnings"] * (more > 0)
+    return {"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": body}
+
+
+def _one_line(warning: str) -> str:
+    """The API server drops a warning that has a control character."""
+    return "".join(each if each.isprintable() else " " for each in warning[:MESSAGE_CHARS_MAX])

@@ -1,0 +1,117 @@
+"""The server of the admission webhooks (ADR 109). It runs in every worker, and needs no quorum.
+
+To add a webhook, add its path to `_handlers`, and its rules to the chart.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+import ssl
+import time
+from collections.abc import Callable, Mapping
+
+import msgspec
+from aiohttp import web
+from prometheus_client import Histogram
+
+from cp.net.request_body import read_json
+from cp.net.slow_clients import timed
+from cp.pki.certificates.server_tls import server_context
+from cp.problems import Problem
+from cp.process.client_ports import serve_port
+from cp.process.worker import Worker
+from cp.runtime.settings.ports import Unusable
+from cp.runtime.settings.schema import Config
+from kube.api.cluster import Cluster
+from kube.webhooks.pods import InjectorWebhook
+from kube.webhooks.resources import ResourceWebhooks
+from kube.webhooks.reviews import Handler, Request, Response, decode_review, encode_review
+
+log = logging.getLogger(__name__)
+
+SETTING = "runtime.kubernetes.admissionServer"
+# The API server accepts objects of 3 MiB, and a review has two.
+REVIEW_BYTES_MAX = 7 << 20
+# Less than the API server waits, so that the user learns the reason.
+HANDLER_TIMEOUT_S = 8.0
+
+
+def _handlers(worker: Worker) -> dict[str, Handler]:
+    api = worker.environment.get(Cluster).api
+    resources = ResourceWebhooks(worker.context, api.get)
+    return {
+        "/inject-sidecar": InjectorWebhook(worker.config, worker.live, api).review,
+        "/default-kuma-io-v1alpha1": resources.complete,
+        "/validate-kuma-io-v1alpha1": resources.validate,
+        "/validate-v1-secret": resources.validate,
+    }
+
+
+async def serve_webhooks(worker: Worker) -> None:
+    """Serve all webhooks until the worker stops. Raises Unusable."""
+    settings = worker.config.runtime.kubernetes.admission_server
+    duration = Histogram(
+        "admission_webhook_duration_seconds",
+        "Duration of admission reviews, by the status of their verdict.",
+        ["webhook", "code"],
+        buckets=(0.005, 0.025, 0.1, 0.5, 2.5, HANDLER_TIMEOUT_S),
+        registry=worker.metrics.registry,
+    )
+    app = create_app(
+        _handlers(worker), lambda path, code, took_s: duration.labels(path, code).observe(took_s)
+    )
+    tls = _tls_context(worker.config)
+    opened = worker.open_port(settings.address, settings.port, f"{SETTING}.port")
+    worker.on_stop(await serve_port(app, opened, settings.limits, f"{SETTING}.limits", tls))
+
+
+def create_app(
+    handlers: Mapping[str, Handler], observe: Callable[[str, int, float], None]
+) -> web.Application:
+    """Return the application with a handler for each path. observe: gets path, status and seconds of each review."""
+
+    async def review(http: web.Request) -> web.Response:
+        started = time.monotonic()
+        try:
+            body = await read_json(http, REVIEW_BYTES_MAX)
+            uid, request = decode_review(body, is_verified=bool(http.get_extra_info("peercert")))
+        except Problem as problem:
+            return web.Response(status=problem.status, text=problem.detail)
+        except msgspec.ValidationError as error:
+            return web.Response(status=400, text=f"body: is not an AdmissionReview: {error}")
+        except TimeoutError:
+            return web.Response(status=408, text="body: was not received in time")
+        response = await _respond(handlers[http.path], request)
+        observe(http.path, response.code, time.monotonic() - started)
+        encoded = msgspec.json.encode(encode_review(uid, response))
+        return web.Response(body=encoded, content_type="application/json")
+
+    app = web.Application(middlewares=[timed])
+    app.add_routes(web.post(path, review) for path in handlers)
+    return app
+
+
+async def _respond(handler: Handler, request: Request) -> Response:
+    try:
+        async with asyncio.timeout(HANDLER_TIMEOUT_S):
+            return await handler(request)
+    except TimeoutError:
+        return Response(503, f"the review did not finish within {HANDLER_TIMEOUT_S:g} s; retry")
+    except Exception:
+        incident = secrets.token_hex(4)
+        log.exception("incident %s: the review of a %r failed", incident, request.kind[:60])
+        return Response(500, f"internal error; search the control plane's log for incident {incident}")
+
+
+def _tls_context(config: Config) -> ssl.SSLContext:
+    settings = config.runtime.kubernetes.admission_server
+    context = server_context(config, settings)
+    if settings.client_ca_file:
+        try:
+            context.load_verify_locations(settings.client_ca_file)
+        except OSError as error:
+            raise Unusable(f"{SETTING}.clientCaFile: must be a file with certificates: {error}") from error
+        context.verify_mode = ssl.CERT_REQUIRED
+    return context

@@ -1,0 +1,216 @@
+"""The validating webhook, over HTTP and with a real worker. The API server is in tests/kubernetes/test_admission.py."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from dataclasses import dataclass, field
+from typing import Any
+
+import pytest
+from aiohttp.test_utils import TestClient, TestServer
+
+from chaos.stored_resources import value_of
+from cp.api.resources import consequences
+from kube.api.client import ApiFailure
+from kube.api.objects import ApiKind
+from kube.resources.conversion import admit
+from kube.webhooks import server
+from kube.webhooks.resources import ResourceWebhooks
+from kube.webhooks.reviews import Request, Response
+from raftstore.types import Key, Put, Txn
+from tests.support.cp.observability.traffic.zone import API, DOCUMENTS, Zone, allowing, load
+from tests.support.cp.worker import Api, ApiFactory
+from tests.support.kubernetes.custom_resources import (
+    ALL,
+    CONNECTED,
+    SYSTEM,
+    Json,
+    custom,
+    provided_ca,
+    secret,
+    service,
+    timeout,
+)
+from tests.support.xds.envoy.worlds import dataplane
+
+
+@dataclass
+class Webhook:
+    """objects: what the API server has, by kind and name; None if it is away."""
+
+    api: Api
+    objects: dict[tuple[str, str], Json] | None = field(default_factory=dict)
+
+    async def _get(self, kind: ApiKind, namespace: str, name: str) -> Json | None:
+        if self.objects is None:
+            raise ApiFailure(0, "connection refused")
+        return self.objects.get((kind.kind, name))
+
+    async def review(self, new: Json | None, old: Json | None = None, **more: Any) -> Response:
+        obj = new or old or {}
+        request = Request(
+            operation="DELETE" if new is None else "UPDATE" if old else "CREATE",
+            kind=obj["kind"],
+            namespace=obj["metadata"].get("namespace", ""),
+            object=new or {},
+            old_object=old or {},
+            **more,
+        )
+        return await ResourceWebhooks(self.api.worker.context, self._get).validate(request)
+
+    async def copy(self, obj: Json) -> None:
+        """Put an object into the log."""
+        worker = self.api.worker
+        resource = admit(obj, worker.config, worker.live.view).resource
+        outcome = await self.api.store.submit(Txn(writes=(Put(Key(*resource.key), value_of(resource)),)))
+        await worker.live.wait_for(outcome.index, 30)
+
+
+@pytest.fixture
+async def webhook(api: Api) -> Webhook:
+    await api.mesh()
+    return Webhook(api)
+
+
+def applied(obj: Json) -> Json:
+    return obj | {
+        "metadata": obj["metadata"] | {"managedFields": [{"manager": "flux", "operation": "Apply"}]}
+    }
+
+
+async def test_errors_and_warnings_are_those_of_apply(webhook: Webhook) -> None:
+    await webhook.api.call("POST", "/transactions", [dataplane("web")])
+    for default in ({"idleTimeout": "-1s", "http": {}}, {"idleTimeout": "1s", "conectionTimeout": "1s"}):
+        spec = {"targetRef": {"kind": "Dataplane", "labels": {"a": "b"}}, "rules": [{"default": default}]}
+        response = await webhook.review(custom("MeshTimeout", "slow", SYSTEM, **spec))
+        assert webhook.api.worker.live.view.count("MeshTimeout") == 0
+        document = {"type": "MeshTimeout", "mesh": "default", "name": "slow", "spec": spec}
+        body = (await webhook.api.put("/meshes/default/meshtimeouts/slow", document)).json
+        errors = [f"{each['field']}: {each['reason']}" for each in body.get("invalid_parameters", ())]
+        assert len(errors or body["warnings"]) == 2
+        assert response == Response(422 if errors else 200, "; ".join(errors), body.get("warnings", ()))
+
+
+async def test_only_a_verified_operator_learns_whose_calls_end(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    zone, webhook = Zone(), Webhook(api)
+    outbound = {"port": 1, "backendRef": service("api", port=80)}
+    web = dataplane("web", address="10.0.0.1", networking={"outbound": [outbound]})
+    assert (await api.call("POST", "/transactions", [*DOCUMENTS, web])).status == 200
+    await webhook.copy(obj := custom("MeshTrafficPermission", "p", SYSTEM, **allowing("web")["spec"]))
+    await api.delete("/meshes/default/meshtrafficpermissions/all")
+    zone.report(web=[load(API)])
+    monkeypatch.setattr(api.worker.context.traffic, "collector", zone.collector)
+    monkeypatch.setattr(api.worker.context.traffic, "clock", lambda: zone.now)
+    monkeypatch.setattr(consequences, "CHECK_S", 30.0)  # for slow machines
+    for new in (obj | {"spec": allowing("job")["spec"]}, None):
+        assert "calls from web to api:80" in str((await webhook.review(new, obj, is_verified=True)).warnings)
+        warnings = str((await webhook.review(new, obj)).warnings)
+        assert "would fail (1); `raftmesh plan` lists them" in warnings and "from web" not in warnings
+
+
+async def test_objects_may_be_applied_in_any_order(webhook: Webhook) -> None:
+    early = timeout("shop", ALL, labels={"kuma.io/mesh": "later"})
+    assert (await webhook.review(early)).code == 422
+    assert 'has no effect yet: the Mesh "later"' in (await webhook.review(applied(early))).warnings[0]
+    assert (await webhook.review(applied(early) | {"spec": {"to": [{}]}})).code == 422
+    assert (await webhook.review(secret("cert", b"", {"kuma.io/mesh": "later"}))).code == 200
+    assert (await webhook.review(provided_ca("later"))).code == 422
+    assert 'Secret "cert" does not exist' in (await webhook.review(applied(provided_ca("later")))).warnings[0]
+    for webhook.objects in (
+        {("Mesh", "later"): custom("Mesh", "later")},
+        None,
+    ):  # not yet in the log; unknown
+        assert await webhook.review(early) == Response(warnings=[])
+
+
+async def test_a_policy_in_a_namespace_of_another_mesh_gets_a_warning(webhook: Webhook) -> None:
+    webhook.objects = {("Namespace", "shop"): {"metadata": {"labels": {"kuma.io/mesh": "retail"}}}}
+    response = await webhook.review(timeout("shop", ALL, labels={"kuma.io/policy-role": "system"}))
+    assert response.code == 200
+    assert "the control plane sets it to 'consumer'; remove it" in response.warnings[-2]
+    assert response.warnings[-1].endswith("set the label kuma.io/mesh: retail")
+
+
+@pytest.mark.parametrize(
+    ("obj", "message"),
+    [
+        (custom("Dataplane", "web", "shop"), "the control plane keeps them in its log"),
+        (custom("TrafficPermission", "all"), "use MeshTrafficPermission"),
+        (custom("MeshGatewayInstance", "edge", "shop"), "raftmesh does not have this kind"),
+        (custom("ContainerPatch", "big", "shop"), "only in the system namespace"),
+        (timeout("shop", ALL, labels={"kuma.io/managed-by": "me"}), "so it is ignored"),
+    ],
+)
+async def test_what_would_be_ignored_is_refused_but_can_be_cleaned_up(
+    webhook: Webhook, obj: Json, message: str
+) -> None:
+    response = await webhook.review(obj)
+    assert response.code == 403 and message in response.message
+    assert (
+        await webhook.review(obj, obj | {"metadata": obj["metadata"] | {"finalizers": ["a"]}}) == Response()
+    )
+    assert await webhook.review(None, obj) == Response()
+
+
+async def test_a_connected_zone(make_api: ApiFactory) -> None:
+    webhook = Webhook(await make_api(**CONNECTED), {("Mesh", "default"): custom("Mesh", "default")})
+    own = {"kuma.io/origin": "zone"}
+    for obj, message in (
+        (custom("Mesh", "local"), "only from the GLOBAL control plane"),
+        (timeout(SYSTEM, ALL), "needs the label kuma.io/origin: zone"),
+        (timeout("shop", ALL, labels={"kuma.io/zone": "west"}), "must be 'east', not 'west'"),
+    ):
+        response = await webhook.review(obj)
+        assert response.code == 403 and message in response.message
+    assert (await webhook.review(timeout(SYSTEM, ALL, labels=own))).code == 200
+    before = timeout("shop", ALL, labels={"kuma.io/zone": "default"})  # written before the zone had its name
+    assert (await webhook.review(before | {"spec": timeout("", service("a"))["spec"]}, before)).code == 200
+
+
+async def test_what_is_in_use_is_not_deleted_except_with_its_namespace(webhook: Webhook) -> None:
+    await webhook.copy(mesh := provided_ca("retail"))
+    await webhook.copy(key := secret("key", b"", {"kuma.io/mesh": "retail"}))
+    assert "currently in use" in (await webhook.review(None, key)).message
+    assert (
+        await webhook.review(None, key, user="system:serviceaccount:kube-system:namespace-controller")
+    ).code == 200
+    assert (await webhook.review(None, mesh)).code == 200
+    assert (await webhook.api.call("POST", "/transactions", [dataplane("web", mesh="retail")])).status == 200
+    assert "still some dataplanes attached" in (await webhook.review(None, mesh)).message
+
+
+async def test_a_mirror_of_a_secret_is_not_changed(webhook: Webhook) -> None:
+    mirror = {"raftmesh.io/mirror": "true"}
+    assert (await webhook.review(secret("a", b"new", mirror), secret("a", b"old", mirror))).code == 403
+    assert (await webhook.review(secret("a", b"new"), secret("a", b"old", mirror))).code == 200
+
+
+@pytest.fixture
+async def client() -> AsyncIterator[TestClient]:
+    async def handler(request: Request) -> Response:
+        return Response(warnings=[f"line\n{n}" for n in range(60)], patch=[request.object["patch"]])
+
+    async with TestClient(TestServer(server.create_app({"/hook": handler}, lambda *_: None))) as client:
+        yield client
+
+
+def review_of(obj: Any) -> Json:
+    return {"request": {"uid": "1", "kind": {"kind": "Pod"}, "operation": "CREATE", "object": obj}}
+
+
+async def test_the_server_limits_what_it_reads_and_sends(
+    client: TestClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for body in ({}, [], review_of(None), review_of({"metadata": {"labels": [1]}})):
+        assert (await client.post("/hook", json=body)).status == 400
+    response = (await (await client.post("/hook", json=review_of({"metadata": {}, "patch": {}}))).json())[
+        "response"
+    ]
+    assert (response["uid"], response["allowed"], response["patch"]) == ("1", True, "W3t9XQ==")
+    assert (response["warnings"][0], response["warnings"][-1]) == ("line 0", "and 10 more warnings")
+    response = (await (await client.post("/hook", json=review_of({"metadata": {}}))).json())["response"]
+    assert not response["allowed"] and "incident" in response["status"]["message"]
+    monkeypatch.setattr(server, "REVIEW_BYTES_MAX", 10)
+    assert (await client.post("/hook", json=review_of({"metadata": {}}))).status == 413

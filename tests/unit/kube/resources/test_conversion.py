@@ -1,0 +1,242 @@
+"""What the objects of the API server become, whether or not a webhook has seen them."""
+
+from __future__ import annotations
+
+import textwrap
+from typing import Any
+
+import pytest
+import yaml
+
+from kube.resources.conversion import Admitted, admit, author_of, is_left_by_kuma
+from kube.resources.crds import CUSTOM_KINDS
+from mesh.documents.codec import decode
+from mesh.documents.kubernetes import to_kubernetes
+from mesh.policy.matching.destination import resolve
+from mesh.policy.matching.proxy import item_of
+from mesh.policy.merging.outbound import outbound_rules
+from mesh.policy.merging.subset import expand_routes
+from mesh.registry import KINDS
+from tests.support.kubernetes.custom_resources import (
+    ALL,
+    CONNECTED,
+    GLOBAL,
+    SYSTEM,
+    Json,
+    config_of,
+    custom,
+    provided_ca,
+    secret,
+    service,
+    timeout,
+)
+from tests.support.xds.envoy.worlds import mesh, mesh_service, view_of
+
+MESHES = view_of([mesh(), mesh("new", compatibility="3.0")])
+NEW = {"kuma.io/mesh": "new"}
+RULES = [{"default": {"idleTimeout": "1m"}}]
+NAME, NAMESPACE, ROLE = "kuma.io/display-name", "k8s.kuma.io/namespace", "kuma.io/policy-role"
+
+
+def admitted(obj: Json, **environ: str) -> Admitted:
+    return admit(obj, config_of(**environ), MESHES)
+
+
+def by_labels(**labels: str) -> Json:
+    return {"kind": "MeshService", "labels": {NAME: "web"} | labels}
+
+
+def test_name_and_labels_come_from_the_place_of_an_object() -> None:
+    lies = {
+        ROLE: "system",
+        NAMESPACE: SYSTEM,
+        NAME: "other",
+        "kuma.io/origin": "global",
+        "kuma.io/zone": "west",
+    }
+    resource = admitted(timeout("shop", ALL, labels=lies | {"team": "a"})).resource
+    assert resource.key == ("MeshTimeout", "default", "slow.shop")
+    assert resource.labels == {
+        NAME: "slow",
+        NAMESPACE: "shop",
+        ROLE: "consumer",
+        "kuma.io/env": "kubernetes",
+        "kuma.io/mesh": "default",
+        "kuma.io/origin": "zone",
+        "kuma.io/zone": "east",
+        "raftmesh.io/source-kind": "MeshTimeout",
+        "team": "a",
+    }
+
+
+@pytest.mark.parametrize(
+    ("obj", "role"),
+    [
+        (timeout(SYSTEM, ALL, service("web")), "system"),
+        (timeout("shop", service("web"), service("api", namespace="shop")), "producer"),
+        (timeout("shop", service("web_shop_svc_80")), "producer"),
+        (timeout("shop", service("web_bank_svc_80")), "consumer"),
+        (timeout("shop", ALL, service("web", namespace="bank")), "consumer"),
+        (timeout("shop", {"kind": "MeshExternalService", "name": "web"}), "consumer"),
+        (timeout("shop", by_labels()), "consumer"),
+        (timeout("shop", by_labels(), by_labels(**{NAMESPACE: "shop"}), labels=NEW), "producer"),
+        (timeout("shop", by_labels(**{NAMESPACE: "bank"}), by_labels(app="a"), labels=NEW), "consumer"),
+        (timeout("shop", rules=RULES), "workload-owner"),
+        (custom("MeshTLS", "strict", "shop", rules=[{"default": {"mode": "Strict"}}]), "workload-owner"),
+    ],
+)
+def test_roles(obj: Json, role: str) -> None:
+    result = admitted(obj)
+    assert (result.message, result.resource and result.resource.labels[ROLE]) == ("", role)
+
+
+def logging(namespace: str, target: Json) -> Json:
+    text = {"type": "Plain", "plain": "%ENVIRONMENT(HOME)%"}
+    backend = {"type": "Tcp", "tcp": {"address": "logs:5000", "format": text}}
+    return custom(
+        "MeshAccessLog", "log", namespace, to=[{"targetRef": target, "default": {"backends": [backend]}}]
+    )
+
+
+PATCH = {"cluster": {"operation": "Add", "value": "name: a\nconnectTimeout: soon"}}
+
+
+@pytest.mark.parametrize(
+    ("obj", "environ", "reason", "message"),
+    [
+        (timeout("shop", ALL, service("web")), {}, "Invalid", "spec.to: cannot mix producer and consumer"),
+        (timeout("shop", service("web"), rules=RULES), {}, "Invalid", "cannot be combined with 'rules'"),
+        (timeout("shop", {"kind": "Pod"}), {}, "Invalid", "spec.to[0].targetRef.kind: "),
+        (timeout("shop", ALL, labels=NEW, too=[]), {}, "Invalid", "spec.too: unknown field"),
+        (
+            timeout("shop", ALL, targetRef={"kind": "MeshGateway", "name": "edge"}),
+            {},
+            "Invalid",
+            "not supported",
+        ),
+        (timeout("shop", ALL, name="a" * 250), {}, "Invalid", "metadata.name: "),
+        (timeout("shop", ALL, labels={"kuma.io/mesh": "typo"}), {}, "MeshNotFound", '"typo" does not exist'),
+        (timeout("shop", ALL), GLOBAL, "Refused", "only in the system namespace kuma-system"),
+        (timeout("", ALL), {}, "Refused", "metadata.namespace: must be set"),
+        (custom("MeshTrust", "mine", "shop"), {}, "Refused", "only in the system namespace"),
+        (custom("Mesh", "local"), CONNECTED, "Refused", "only from the GLOBAL control plane"),
+        (custom("Mesh", "m", mtls={"enabledBackend": "a"}), {}, "Invalid", "spec.mtls.enabledBackend: "),
+        (
+            custom("MeshProxyPatch", "p", "shop", default={"appendModifications": [PATCH]}),
+            {},
+            "Invalid",
+            "value",
+        ),
+        (logging("shop", service("web")), {}, "Refused", "reads from the hosts of proxies"),
+        (logging("shop", ALL), {}, "Accepted", ""),
+        (logging(SYSTEM, service("web")), {}, "Accepted", ""),
+        (timeout(SYSTEM, ALL, labels={"kuma.io/zone": "default"}), CONNECTED, "Accepted", ""),
+        (provided_ca("fresh"), {}, "Accepted", ""),
+        (provided_ca("default"), {}, "Invalid", 'Secret "cert" does not exist'),
+    ],
+)
+def test_verdicts(obj: Json, environ: dict[str, str], reason: str, message: str) -> None:
+    result = admitted(obj, **environ)
+    assert (result.reason, result.resource is not None) == (reason, reason == "Accepted"), result.message
+    assert message in result.message
+
+
+@pytest.mark.parametrize(
+    "junk", [1, "text", [], [1], [{"targetRef": 1}], [{"targetRef": {"name": [1]}}], {"a": None}]
+)
+def test_values_of_any_type_are_errors_of_the_user(junk: Any) -> None:
+    for obj in (
+        custom("MeshTimeout", "a", "shop", to=junk),
+        custom("MeshTimeout", "a", "shop") | {"spec": junk},
+    ):
+        assert admitted(obj).reason == "Invalid"
+
+
+def test_misplaced_fields_have_no_effect_and_are_reported() -> None:
+    result = admitted(timeout("shop", ALL) | {"mesh": "new", "labels": {}})
+    assert result.key.mesh == "default"
+    assert [each.partition(": unknown field")[0] for each in result.warnings] == [".labels", ".mesh"]
+    result = admitted(custom("Mesh", "m") | {"meshServices": {"mode": "Exclusive"}})
+    assert result.resource.spec.mesh_services is None and ".meshServices" in result.warnings[0]
+
+
+def test_a_service_is_named_by_the_rules_for_its_own_name() -> None:
+    spec = mesh_service("web")["spec"]
+    result = admitted(custom("MeshService", "web", "shop", NEW, selector={}, ports=spec["ports"]))
+    assert (result.key.name, result.message, result.warnings) == ("web.shop", "", ())
+
+
+def test_secrets_and_kinds_of_the_cluster_keep_their_names() -> None:
+    resource = admitted(secret("password", b"1234", NEW)).resource
+    assert (resource.key, resource.spec.value()) == (("Secret", "new", "password"), b"1234")
+    assert admitted(secret("token", b"", kind="global-secret")).resource.key == ("GlobalSecret", "", "token")
+    assert admitted(custom("MeshGateway", "edge") | {"mesh": "new"}).key == ("MeshGateway", "new", "edge")
+
+
+def test_global_has_the_labels_from_which_zones_name_their_copies() -> None:
+    labels = admitted(timeout(SYSTEM, ALL), **GLOBAL).resource.labels
+    assert (labels[NAME], labels[NAMESPACE], labels["kuma.io/origin"]) == ("slow", SYSTEM, "global")
+    assert "kuma.io/zone" not in labels
+
+
+@pytest.mark.parametrize("kind", CUSTOM_KINDS)
+def test_the_example_of_each_kind_is_accepted_as_a_manifest(kind: str) -> None:
+    resource = decode(yaml.safe_load(textwrap.dedent(KINDS[kind].example)) | {"type": kind})
+    result = admitted(to_kubernetes(resource))
+    assert result.resource is not None, result.message
+    assert not [each for each in result.warnings if "unknown field" in each]
+
+
+def test_a_producer_configures_nothing_outside_its_namespace() -> None:
+    """Its policy applies to all proxies."""
+    services = [
+        mesh_service(f"web.{each}", mesh="new") | {"labels": {NAME: "web", NAMESPACE: each}}
+        for each in ("shop", "bank")
+    ]
+    policy = item_of(admitted(timeout("shop", by_labels(), labels=NEW)).resource)
+    rules = outbound_rules(view_of(services), "MeshTimeout", "new", [policy])
+    assert [rule.destination.meta.name for rule in rules] == ["web.shop"]
+    policy = item_of(admitted(timeout("shop", service("of-a-vm"), service("web_shop_svc_80"))).resource)
+    assert [entry.target["name"] for entry in expand_routes(MESHES, [policy])] == ["web_shop_svc_80"]
+
+
+def test_an_operator_names_the_services_of_virtual_machines() -> None:
+    view = view_of([mesh_service("billing") | {"labels": {"kuma.io/origin": "zone", "kuma.io/zone": "east"}}])
+    for namespace, found in ((SYSTEM, 1), ("shop", 0)):
+        policy = item_of(admitted(timeout(namespace, service("billing"))).resource)
+        assert len(resolve(view, policy.meta, service("billing"))) == found
+
+
+OF_ROUTE = {"gateways.kuma.io/gateway.networking.k8s.io-owner": "shop_split"}
+COPY = {"kuma.io/origin": "global"}
+
+
+@pytest.mark.parametrize(
+    ("obj", "environ", "is_left"),
+    [
+        (custom("MeshService", "web", "shop", {"kuma.io/managed-by": "k8s-controller"}), {}, True),
+        (custom("MeshHTTPRoute", "r", SYSTEM, OF_ROUTE, targetRef=ALL), {}, True),
+        (custom("MeshHTTPRoute", "r", SYSTEM, OF_ROUTE, targetRef={"kind": "MeshGateway"}), {}, False),
+        (timeout(SYSTEM, ALL, labels=COPY), CONNECTED, True),
+        (custom("Mesh", "default", labels=COPY), CONNECTED, True),
+        (timeout(SYSTEM, ALL, labels=COPY), {}, False),
+        (timeout("shop", ALL, labels=COPY), CONNECTED, False),
+        (timeout(SYSTEM, ALL, labels={"kuma.io/origin": "zone"}), GLOBAL, True),
+    ],
+)
+def test_what_kuma_has_left(obj: Json, environ: dict[str, str], is_left: bool) -> None:
+    assert is_left_by_kuma(obj, config_of(**environ), MESHES) == is_left
+
+
+def test_the_author_is_the_user_or_else_the_newest_manager_of_the_content() -> None:
+    managers = [
+        {"manager": "helm", "time": "2026-01-02T00:00:00Z"},
+        {"manager": "kubectl", "time": "2026-01-01T00:00:00Z"},
+        {"manager": "raftmesh", "time": "2026-01-03T00:00:00Z", "subresource": "status"},
+    ]
+    assert author_of({"metadata": {"managedFields": managers}}) == "helm"
+    assert (
+        author_of({"metadata": {"managedFields": managers, "annotations": {"raftmesh.io/changed-by": "al"}}})
+        == "al"
+    )
+    assert author_of({"metadata": {}}) == ""

@@ -1,0 +1,42 @@
+"""The generated CRDs. tests/kubernetes/test_admission.py gives them to an API server."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Any
+
+from kube.resources.crds import definitions
+from mesh.registry import POLICY_KINDS
+
+SPECS = {each["spec"]["names"]["kind"]: each["spec"] for each in definitions()}
+
+
+def schemas(schema: dict[str, Any]) -> Iterator[dict[str, Any]]:
+    yield schema
+    inner = [schema[name] for name in ("items", "additionalProperties") if name in schema]
+    for each in (*inner, *schema.get("properties", {}).values()):
+        yield from schemas(each)
+
+
+def test_every_policy_has_one_and_no_kind_that_lives_in_the_log() -> None:
+    assert SPECS.keys() >= {*POLICY_KINDS, "Mesh", "ContainerPatch"}
+    assert not SPECS.keys() & {"Dataplane", "ZoneIngress", "DataplaneInsight", "Secret", "Config"}
+
+
+def test_names_and_scopes_cannot_change_while_objects_exist() -> None:
+    of_cluster = {kind for kind, spec in SPECS.items() if spec["scope"] == "Cluster"}
+    assert of_cluster == {"AccessRole", "AccessRoleBinding", "Mesh", "MeshGateway", "Zone"}
+    plurals = [SPECS[kind]["names"]["plural"] for kind in ("Mesh", "MeshTLS", "MeshRetry", "AccessRole")]
+    assert plurals == ["meshes", "meshtlses", "meshretries", "accessroles"]
+
+
+def test_the_api_server_neither_drops_nor_adds_a_field() -> None:
+    for spec in SPECS.values():
+        for schema in schemas(spec["versions"][0]["schema"]["openAPIV3Schema"]):
+            assert "default" not in schema
+            assert "properties" not in schema or schema["x-kubernetes-preserve-unknown-fields"]
+
+
+def test_each_fits_the_annotation_of_kubectl_apply() -> None:
+    assert max(len(json.dumps(spec)) for spec in SPECS.values()) < 128 << 10

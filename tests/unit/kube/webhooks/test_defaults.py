@@ -1,0 +1,65 @@
+"""The mutating webhook adds labels and the author, and never changes what a manifest says."""
+
+from __future__ import annotations
+
+import copy
+
+from cp.write.checks import control_plane_of
+from kube.webhooks.defaults import patch_for
+from kube.webhooks.reviews import Request
+from tests.support.kubernetes.custom_resources import (
+    ALL,
+    CONNECTED,
+    SYSTEM,
+    Json,
+    config_of,
+    service,
+    timeout,
+)
+from tests.support.xds.envoy.worlds import mesh, view_of
+
+VIEW = view_of([mesh()])
+AUTHOR, ROLE = "raftmesh.io/changed-by", "kuma.io/policy-role"
+
+
+def written(obj: Json, old: Json | None = None, user: str = "alice", **environ: str) -> Json:
+    result = copy.deepcopy(obj)
+    request = Request(object=obj, old_object=old or {}, user=user)
+    for operation in patch_for(request, control_plane_of(config_of(**environ), VIEW), VIEW):
+        result["metadata"][operation["path"].removeprefix("/metadata/")] = operation["value"]
+    return result
+
+
+def test_writing_an_object_again_changes_nothing() -> None:
+    manifest = timeout("shop", ALL)
+    stored = written(manifest)
+    assert stored["metadata"]["labels"][ROLE] == "consumer"
+    assert stored["metadata"]["annotations"] == {AUTHOR: "alice"}
+    assert written(stored, stored, "flux") == written(manifest, stored, "flux") == stored
+
+
+def test_labels_and_author_follow_a_change() -> None:
+    stored = written(timeout("shop", ALL))
+    metadata = written(stored | {"spec": timeout("shop", service("web"))["spec"]}, stored, "bob")["metadata"]
+    assert (metadata["labels"][ROLE], metadata["annotations"][AUTHOR]) == ("producer", "bob")
+    renamed = written(stored, stored, "bob", RAFTMESH_MULTIZONE_ZONE_NAME="west")["metadata"]
+    assert renamed["annotations"][AUTHOR] == "alice"
+
+
+def test_a_label_of_the_manifest_stays() -> None:
+    stored = written(timeout("shop", ALL, labels={ROLE: "system"}))
+    assert stored["metadata"]["labels"][ROLE] == "system"
+    assert written(stored, stored) == stored
+
+
+def test_the_author_cannot_be_chosen() -> None:
+    forged = timeout("shop", ALL)
+    forged["metadata"]["annotations"] = {AUTHOR: "root"}
+    stored = written(forged)
+    assert stored["metadata"]["annotations"] == {AUTHOR: "alice"}
+    assert written(forged, stored, "bob") == stored
+    assert written(forged, timeout("shop", ALL), "bob")["metadata"]["annotations"] == {}
+
+
+def test_the_origin_that_a_connected_zone_requires_is_not_added() -> None:
+    assert "labels" not in written(timeout(SYSTEM, ALL), **CONNECTED)["metadata"]
