@@ -1,4 +1,4 @@
-# One image for the control plane and the data-plane runner (docs/installation.md).
+# One image for the control plane, the data-plane runner, and the init container of a pod (docs/installation.md).
 #
 # BASE is any image with Python 3.11 or newer and `venv`; if no image can be pulled, compose/base.sh
 # creates one from Debian's packages. If compose/wheels.sh has built the wheels, the build needs
@@ -25,14 +25,17 @@ FROM ${BASE}
 LABEL org.opencontainers.image.title="raftmesh" \
       org.opencontainers.image.description="A service-mesh control plane for Envoy that needs no database" \
       org.opencontainers.image.licenses="Apache-2.0"
+# The init container redirects a pod's traffic with iptables.
+RUN command -v iptables-restore >/dev/null \
+ || { apt-get update && apt-get install -y --no-install-recommends iptables && rm -rf /var/lib/apt/lists/*; }
 RUN useradd --system --uid 5678 --home-dir /var/lib/raftmesh --create-home raftmesh \
  && install -d -o raftmesh /certs /tokens
 COPY --from=build /opt/raftmesh /opt/raftmesh
 ENV PATH=/opt/raftmesh/bin:$PATH
 # A number, so that an orchestrator can verify that it is not root.
 USER 5678
-# Discovery for Prometheus, proxies, the API (HTTP and HTTPS), other replicas, zones.
-EXPOSE 5676 5678 5681 5682 5683 5685
+# Webhooks, discovery for Prometheus, proxies, the API (HTTP and HTTPS), other replicas, zones.
+EXPOSE 5443 5676 5678 5681 5682 5683 5685
 VOLUME ["/var/lib/raftmesh"]
 ENTRYPOINT ["raftmesh"]
 CMD ["cp", "run"]

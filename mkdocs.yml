@@ -71,6 +71,7 @@ nav:
     - howto/*
   - Operating:
     - operations.md
+    - kubernetes-operations.md
     - zones.md
     - kubernetes.md
     - kubernetes-sidecars.md

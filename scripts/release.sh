@@ -21,6 +21,8 @@ start_daemon
 
 sed -i "s/^version = .*/version = \"$version\"/" pyproject.toml
 sed -i "s/^RELEASE = .*/RELEASE = \"$version\"/" raftstore/build.py
+sed -i "s/^version: .*/version: $version/; s/^appVersion: .*/appVersion: \"$version\"/" deploy/raftmesh/Chart.yaml
+sed -i "s|/raftmesh:$current|/raftmesh:$version|" docs/kubernetes-operations.md
 sed -i "s|/opt/raftmesh-$current|/opt/raftmesh-$version|" docs/installation.md
 "$tools/bin/towncrier" build --yes --version "$version"
 

@@ -19,7 +19,8 @@ from cp.pki.certificates.provisioned_cas import (
     builtin_ca,
     identity_cas,
 )
-from cp.restore.epoch import new_epoch
+from cp.restore.epoch import epoch_number, new_epoch
+from cp.runtime.reconciliation.reconciler import RetryLater
 from cp.runtime.settings.federation import is_federated, signs_dataplane_tokens
 from cp.runtime.settings.schema import Config
 from cp.write.provisioning import Absent, Need
@@ -31,8 +32,9 @@ from mesh.kinds.mesh import MESH
 from mesh.kinds.security.accessrole import ACCESS_ROLE_BINDING
 from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.reader import Reader
-from mesh.records import ADMINISTRATORS_BOUND, CLUSTER_ID, KUBERNETES_COPIED
+from mesh.records import ADMINISTRATORS_BOUND, CLUSTER_ID, KEYS_RESTORED, KUBERNETES_COPIED
 from mesh.resource import ORIGIN, ResourceKey
+from mesh.view import View
 
 ADMIN_TOKEN = "admin-user-token"
 
@@ -42,6 +44,11 @@ def provided_by(config: Config, external_roots: Absent = lambda reader, mesh: ()
     initial = InitialResources(initial_documents(config))
 
     def absent(reader: Reader, mesh: str) -> Iterator[Need]:
+        if config.raft.stateful_set.name and _awaits_keys(reader):
+            if not mesh:
+                yield from new_epoch(reader) if config.mode == "zone" else ()
+                yield Need("keys and initial resources", "", _wait_for_keys)
+            return
         # Kubernetes may have a Mesh of that name, or its keys.
         is_known = not config.on_kubernetes or KUBERNETES_COPIED.stored(reader) is not None
         if mesh and not is_known:
@@ -116,6 +123,15 @@ def _bind_administrators(reader: Reader, now_s: float) -> list[dict[str, Any]]:
 
 
 # --- keys -----------------------------------------------------------------------------------------
+
+
+def _awaits_keys(reader: Reader) -> bool:
+    """Whether Kubernetes Secrets may have keys that the log lacks; new ones would take their place."""
+    return isinstance(reader, View) and KEYS_RESTORED.stored(reader, epoch_number(reader)) is None
+
+
+def _wait_for_keys(reader: Reader, now_s: float) -> list[dict[str, Any]]:
+    raise RetryLater("the leader has yet to read the keys that Kubernetes Secrets keep")
 
 
 def _of_all_meshes(config: Config, reader: Reader) -> Iterator[Need]:

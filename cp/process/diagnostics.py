@@ -8,7 +8,7 @@ all of them are.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 
 import aiohttp
 import orjson
@@ -77,6 +77,20 @@ def diagnostics_of_workers(sockets: Sequence[str]) -> web.Application:
         ]
     )
     return app
+
+
+def add_serving(app: web.Application, why_not: Callable[[], Awaitable[str]]) -> None:
+    """Add `/serving`, the readiness probe of a pod (kube/replicas/readiness.py). why_not: returns "" if it is ready."""
+
+    async def serving(request: web.Request) -> web.Response:
+        reason = await why_not()
+        return (
+            json_response({"status": "not serving", "reason": reason}, 503)
+            if reason
+            else json_response({"status": "serving"})
+        )
+
+    app.router.add_get("/serving", serving)
 
 
 class _Diagnostics:

@@ -169,6 +169,11 @@ class Supervisor:
         """See ChildSettings.restarts."""
         return self._settings.restarts
 
+    @property
+    def store_socket(self) -> str:
+        """The path at which the store serves."""
+        return self._settings.store_socket
+
     def stop(self) -> None:
         self._stopping.set()
 

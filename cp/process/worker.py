@@ -45,7 +45,7 @@ from cp.pki.encryption.status import observe
 from cp.pki.encryption.store import EncryptedStore
 from cp.pki.external.clients import ExternalCas
 from cp.process.client_ports import BACKLOG, client_timeouts, serve_port
-from cp.process.diagnostics import diagnostics_of, diagnostics_of_workers
+from cp.process.diagnostics import add_serving, diagnostics_of, diagnostics_of_workers
 from cp.process.garbage_collection import explain_growth, pause_collection
 from cp.process.telemetry.collectors import Expirations, ProxyCertificates, ReplicaDisk
 from cp.process.telemetry.export import Telemetry
@@ -102,6 +102,8 @@ CONTROLLER_PACKAGES: tuple[str, ...] = (
 )
 # This module has further COMPONENTS and CONTROLLER_PACKAGES. Other control planes do not pay for importing it.
 KUBERNETES = "kube.components"
+# The same for a replica in a StatefulSet, whatever its environment.
+STATEFUL_SET = "kube.replicas.readiness"
 
 
 class Worker:
@@ -172,6 +174,11 @@ class Worker:
         self._unix_sockets: Sequence[str] = ()
         self.background = self.metrics.background_tasks()
         self.leadership = Leadership(store)
+        self.is_started = False
+        # In a pod, a component sets this: it returns why the pod is not ready, or "".
+        self.why_not_serving: Callable[[], Awaitable[str]] = partial(
+            asyncio.sleep, 0, "the replica is starting"
+        )
 
     @cached_property
     def environment(self) -> Environment:
@@ -198,12 +205,14 @@ class Worker:
         for component in self.components():
             if (starting := component.start(self)) is not None:
                 await starting
+        self.is_started = True
 
     def components(self) -> list[Component]:
         """Return the components and controllers of this worker, in the order in which they start."""
         components, packages = COMPONENTS, CONTROLLER_PACKAGES
-        if self.config.on_kubernetes:
-            kube, at = importlib.import_module(KUBERNETES), COMPONENTS.index(_JOIN_CLUSTER)
+        modules = {KUBERNETES: self.config.on_kubernetes, STATEFUL_SET: self.config.raft.stateful_set.name}
+        for name in filter(modules.get, modules):
+            kube, at = importlib.import_module(name), components.index(_JOIN_CLUSTER)
             components = (*components[:at], *kube.COMPONENTS, *components[at:])
             packages += kube.CONTROLLER_PACKAGES
         declared = (*components, *map(_component_of, discover(packages)))
@@ -341,6 +350,8 @@ class Worker:
         siblings = self._unix_sockets
         app = diagnostics_of_workers(siblings) if siblings else diagnostics_of(self.context)
         settings = self.config.diagnostics
+        if self.config.raft.stateful_set.name:
+            add_serving(app, lambda: self.why_not_serving())
         app.middlewares.append(timed)
         opened = self.open_port(settings.interface, settings.server_port, "diagnostics.serverPort")
         self._stops.append(await serve_port(app, opened, settings.limits, "diagnostics.limits"))

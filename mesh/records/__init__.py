@@ -28,6 +28,8 @@ CLUSTER_ID = Record("kuma-cluster-id", str, synced=True)
 RESTORE_EPOCH = Record("restore-epoch.", Epoch, cached=4)
 # Exists once the first administrators have been bound to their role.
 ADMINISTRATORS_BOUND = Record("administrators-bound", bool)
+# By the number of the restore epoch: the log has the keys that Kubernetes Secrets kept (kube/replicas/keys.py).
+KEYS_RESTORED = Record("keys-restored.", bool)
 # By a hash of the certificate: the self-signed certificate of a single replica and its key, as PEM, for backups.
 SERVER_CERTIFICATE = Record("server-certificate-", str)
 # By a hash of the key of the resource that cannot be derived (mesh/health/failures.py).

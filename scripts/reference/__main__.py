@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from scripts.reference import commands, crossings, kinds, kuma_flags, labels, rights, settings
+from scripts.reference import chart, commands, crossings, kinds, kuma_flags, labels, rights, settings
 
 FOLDER = Path(__file__).parents[2] / "docs/reference"
 COMMAND = "python -m scripts.reference"
@@ -12,6 +12,7 @@ _INDEX = """\
 # Reference
 
 - [Settings](settings.md) of the control plane
+- [Values](chart-values.md) of the Helm chart
 - [Commands](commands.md) and their flags
 - [Labels and annotations](annotations.md) on Kubernetes
 - [Combinations of features](crossings.md), and those that are not supported
@@ -21,10 +22,11 @@ _INDEX = """\
 
 
 def pages() -> dict[Path, str]:
-    """The text of each page."""
+    """The text of each page, and of each generated file of the chart."""
     made = {
         "README.md": [_INDEX, kinds.index()],
         "settings.md": settings.page(),
+        "chart-values.md": chart.page(),
         "commands.md": commands.page(),
         "annotations.md": labels.page(),
         "crossings.md": crossings.page(),
@@ -33,7 +35,7 @@ def pages() -> dict[Path, str]:
     note = f"<!-- Made from the declarations by `{COMMAND}`. Do not edit. -->"
     by_path = {FOLDER / name: paragraphs for name, paragraphs in (made | kinds.pages()).items()}
     by_path[FOLDER.parent / "rights.md"] = rights.page()
-    return {
+    return chart.files(COMMAND) | {
         path: "\n\n".join(filter(None, [note, *paragraphs])) + "\n" for path, paragraphs in by_path.items()
     }
 

@@ -8,9 +8,13 @@ fingerprint survives a restart.
 
 from __future__ import annotations
 
+import contextlib
+import logging
 import ssl
 import time
+from collections.abc import Iterable
 from pathlib import Path
+from typing import Any
 
 from cryptography import x509
 
@@ -22,6 +26,11 @@ from cp.runtime.settings.ports import Unusable
 from cp.runtime.settings.schema import Config, DpServer, GlobalKds, Https, MonitoringAssignmentServer
 from raftstore.net.certificates import CA_CERT
 from raftstore.private_files import write_private
+
+log = logging.getLogger(__name__)
+
+# How often at most a server looks whether its certificate was renewed.
+RENEWAL_CHECK_S = 1.0
 
 
 def server_files(config: Config, cert_file: str = "", key_file: str = "") -> tuple[Path, Path]:
@@ -67,17 +76,57 @@ def _replica_files(config: Config) -> tuple[Path, Path] | None:
 
 
 def trust_anchors(config: Config, cert: Path) -> bytes:
-    """Return the certificates (PEM) by which a client verifies a server's: the cluster's CA if that issued it, else the
-    certificate itself, with its chain."""
+    """Return the certificates (PEM) by which a client verifies a server's: the cluster's CA, or the `ca.crt` beside it
+    as in a Kubernetes Secret, if that issued it; else the certificate itself, with its chain."""
     chain = cert.read_bytes()
-    if not config.raft.tls_dir:
-        return chain
-    try:
-        bundle = (Path(config.raft.tls_dir) / CA_CERT).read_bytes()
-        leaf, cas = x509.load_pem_x509_certificate(chain), x509.load_pem_x509_certificates(bundle)
-    except (OSError, ValueError):
-        return chain
-    return bundle if any(is_issued_by(leaf, each) for each in cas) else chain
+    own = [Path(config.raft.tls_dir) / CA_CERT] if config.raft.tls_dir else []
+    for path in (*own, cert.with_name("ca.crt")):
+        with contextlib.suppress(OSError, ValueError):
+            bundle, leaf = path.read_bytes(), x509.load_pem_x509_certificate(chain)
+            if any(is_issued_by(leaf, each) for each in x509.load_pem_x509_certificates(bundle)):
+                return bundle
+    return chain
+
+
+class RenewingContext(AlertingContext):
+    """A server's context that presents the certificate which its files have now. Open connections are not affected."""
+
+    _files: tuple[Path, ...] = ()
+    _loaded: object = None
+    _checked_at = 0.0
+
+    def follow(self, cert: Path, key: Path) -> None:
+        """Load these files, now and when they have changed. Raises OSError, of which SSLError is one."""
+        loaded = _stamp((cert, key))
+        # A failure would leave this context without a key.
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(cert, key)
+        self.load_cert_chain(cert, key)
+        self._files, self._loaded = (cert, key), loaded
+
+    def wrap_bio(self, *args: Any, **named: Any) -> Any:
+        self._renew()
+        return super().wrap_bio(*args, **named)
+
+    def wrap_socket(self, *args: Any, **named: Any) -> Any:
+        self._renew()
+        return super().wrap_socket(*args, **named)
+
+    def _renew(self) -> None:
+        if time.monotonic() - self._checked_at < RENEWAL_CHECK_S:
+            return
+        self._checked_at = time.monotonic()
+        try:
+            if (stamp := _stamp(self._files)) != self._loaded:
+                self._loaded = stamp  # a failure is logged once
+                self.follow(*self._files)
+                log.info("%s has changed, and is presented from now on", self._files[0])
+        except OSError as error:
+            log.warning("%s: the earlier certificate stays in use: %s", self._files[0], error)
+
+
+def _stamp(files: Iterable[Path]) -> list[tuple[int, int] | None]:
+    found = (path.stat() if path.exists() else None for path in files)
+    return [status and (status.st_mtime_ns, status.st_ino) for status in found]
 
 
 def server_context(
@@ -87,7 +136,7 @@ def server_context(
     none of the cipher suites."""
     cert, key = server_files(config, server.tls_cert_file, server.tls_key_file)
     general = config.general
-    context = AlertingContext(ssl.PROTOCOL_TLS_SERVER)
+    context = RenewingContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = _VERSIONS[server.tls_min_version or general.tls_min_version or "TLSv1_2"]
     if latest := server.tls_max_version or general.tls_max_version:
         context.maximum_version = _VERSIONS[latest]
@@ -97,7 +146,7 @@ def server_context(
         except ssl.SSLError as error:
             raise Unusable(f"tlsCipherSuites: OpenSSL has none of {', '.join(suites)}: {error}") from error
     try:
-        context.load_cert_chain(cert, key)
+        context.follow(cert, key)
     except (OSError, ssl.SSLError) as error:
         raise Unusable(f"{cert} and {key} must be a certificate and its private key: {error}") from error
     return context

@@ -136,6 +136,7 @@ def check(config: Config) -> list[str]:
         ]
     problems += _check_source_dir(config)
     problems += _check_networks(config)
+    problems += _check_stateful_set(config)
     problems += login_errors(config.api_server.authn)
     problems += check_external_services(config)
     if not _ADDRESS.match(config.raft.listen):
@@ -247,3 +248,17 @@ def login_errors(authn: ApiAuthn) -> Iterator[str]:
             yield f"{path}.mappings[{position}]: exactly one of group and user must be set"
     if not (authn.tokens.enable_issuer and authn.tokens.validator.use_secrets):
         yield f"{path}: a login issues a token, so enableIssuer and useSecrets of apiServer.authn.tokens must be true"
+
+
+def _check_stateful_set(config: Config) -> Iterator[str]:
+    raft = config.raft
+    if not raft.stateful_set.name:
+        return
+    if not re.fullmatch(rf"{re.escape(raft.stateful_set.name)}-[0-9]+", raft.node_id):
+        yield f"raft.nodeId: {raft.node_id!r} must be the name of a pod of the StatefulSet {raft.stateful_set.name}"
+    if not raft.advertise.startswith(f"{raft.node_id}.") or not _ADDRESS.match(raft.advertise):
+        yield "raft.advertise: must be POD.SERVICE:PORT in a StatefulSet, with its headless Service"
+    if not raft.tls_dir:
+        yield "raft.tlsDir: is required in a StatefulSet; the replica writes its certificates there"
+    if raft.peers or raft.join or raft.embedded == "always":
+        yield "raft.peers, raft.join, raft.embedded: must not be set in a StatefulSet, whose replicas find each other"

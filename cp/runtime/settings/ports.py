@@ -59,7 +59,7 @@ def listeners(config: Config) -> list[Listener]:
     if config.on_kubernetes:
         webhooks = config.runtime.kubernetes.admission_server
         result.append(Listener(webhooks.address, webhooks.port, "runtime.kubernetes.admissionServer.port"))
-    if config.raft.peers:
+    if config.raft.peers or config.raft.stateful_set.name:
         host, _, port = config.raft.listen.rpartition(":")
         result.append(Listener(host.strip("[]"), int(port), "raft.listen"))
     return result

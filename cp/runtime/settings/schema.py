@@ -656,6 +656,20 @@ class Encryption(Section, frozen=True):
 # --- the replicated log -------------------------------------------------------------------
 
 
+class StatefulSet(Section, frozen=True):
+    """For replicas that are the pods of a StatefulSet; the Helm chart sets these (docs/kubernetes-operations.md).
+
+    name: of the StatefulSet; "" if there is none. secret: the Secret with the CA and the record of the replicas.
+    host_names: for which each replica's certificate is valid. webhook_configuration: the name of the mutating and the
+    validating one, to which the CA is written; "" for none.
+    """
+
+    name: str = ""
+    secret: str = "raftmesh-replicas"
+    host_names: tuple[str, ...] = ()
+    webhook_configuration: str = ""
+
+
 class Raft(Section, frozen=True):
     """`peers`: the other replicas, each `ID=HOST:PORT`; empty for a cluster of one. `join`: this replica joins an
     existing cluster, and waits until it is added. node_id: the name of this replica, as in its certificate.
@@ -673,6 +687,7 @@ class Raft(Section, frozen=True):
     tls_dir: str = ""
     embedded: Literal["auto", "always", "never"] = "auto"
     election_timeout: Annotated[float, Meta(ge=0.1, le=60, extra={"duration": True})] = 0.5
+    stateful_set: StatefulSet = StatefulSet()
 
 
 class Config(Section, frozen=True):
@@ -721,5 +736,5 @@ class Config(Section, frozen=True):
     def embedded(self) -> bool:
         """Whether store and worker share one process."""
         if self.raft.embedded == "auto":
-            return not self.raft.peers and self.workers == 1
+            return not (self.raft.peers or self.raft.stateful_set.name) and self.workers == 1
         return self.raft.embedded == "always"

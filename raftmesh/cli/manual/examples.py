@@ -61,6 +61,7 @@ dp install web --port 8080 --token-file token --ca-cert-file ca.pem --cp-address
 dp wait --timeout 1m  # before an application that needs its proxy
 dp drain --work-dir /run/web-proxy  # before the application stops
 dp version  # of the runner, without a control plane
+install control-plane --registry registry.example.com --set controlPlane.replicas=1  # for kubectl apply
 install systemd  # units for a replica, for proxies, and for daily backups
 install man  # then: man raftmesh-doctor
 install observability --replica cp-1 --replica cp-2 --replica cp-3  # files for Prometheus and Grafana

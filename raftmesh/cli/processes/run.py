@@ -96,7 +96,8 @@ def _raise_descriptor_limit() -> None:
 def _run(config: Config) -> None:
     _raise_descriptor_limit()
     check_free(listeners(config))
-    server_files(config)  # made once here, not by each worker at the same time
+    if not config.raft.stateful_set.name:
+        server_files(config)  # made once here, not by each worker at the same time
     uvloop.run(_main(config))
 
 
@@ -111,6 +112,10 @@ async def _main(config: Config) -> None:
             from cp.process.single_process import run_embedded
 
         await run_embedded(config)
+    elif config.raft.stateful_set.name:
+        from kube.replicas.lifecycle import run_in_pod
+
+        await run_in_pod(config)
     else:
         await supervise(config)
     log.info("replica %s stopped", config.raft.node_id)

@@ -26,6 +26,7 @@ from dp.transparent_proxy.installation import (
 )
 from dp.transparent_proxy.settings import Settings, merge_settings, read_file
 from dp.transparent_proxy.ssh import ssh_ports, ssh_tests, with_open_ssh
+from raftmesh.cli.chart.install import control_plane
 from raftmesh.cli.command import group
 from raftmesh.cli.observability import install as monitoring
 from raftmesh.cli.parameters import FILE, Function
@@ -168,9 +169,10 @@ def _setting_options(function: Function) -> Function:
 
 @group("install")
 def install_group() -> None:
-    """Set up systemd units, man pages, monitoring, or redirection."""
+    """Set up a control plane on Kubernetes, systemd units, man pages, monitoring, or redirection."""
 
 
+install_group.add_command(control_plane)
 install_group.add_command(monitoring.observability)
 install_group.add_command(system_files.systemd)
 install_group.add_command(system_files.man)

@@ -1,0 +1,67 @@
+# Made from the declarations by `python -m scripts.reference`. Do not edit.
+cluster:
+- accessrolebindings
+- accessroles
+- meshes
+- meshgateways
+- zones
+clusterStatus:
+- accessrolebindings/status
+- accessroles/status
+- meshes/status
+- meshgateways/status
+- zones/status
+namespaced:
+- containerpatches
+- hostnamegenerators
+- meshaccesslogs
+- meshcircuitbreakers
+- meshexternalservices
+- meshfaultinjections
+- meshhealthchecks
+- meshhttproutes
+- meshidentities
+- meshloadbalancingstrategies
+- meshmetrics
+- meshmultizoneservices
+- meshopentelemetrybackends
+- meshpassthroughs
+- meshproxypatches
+- meshratelimits
+- meshretries
+- meshservices
+- meshtcproutes
+- meshtimeouts
+- meshtlses
+- meshtraces
+- meshtrafficpermissions
+- meshtrusts
+- meshzoneaddresses
+- workloads
+namespacedStatus:
+- containerpatches/status
+- hostnamegenerators/status
+- meshaccesslogs/status
+- meshcircuitbreakers/status
+- meshexternalservices/status
+- meshfaultinjections/status
+- meshhealthchecks/status
+- meshhttproutes/status
+- meshidentities/status
+- meshloadbalancingstrategies/status
+- meshmetrics/status
+- meshmultizoneservices/status
+- meshopentelemetrybackends/status
+- meshpassthroughs/status
+- meshproxypatches/status
+- meshratelimits/status
+- meshretries/status
+- meshservices/status
+- meshtcproutes/status
+- meshtimeouts/status
+- meshtlses/status
+- meshtraces/status
+- meshtrafficpermissions/status
+- meshtrusts/status
+- meshzoneaddresses/status
+- workloads/status

@@ -1,0 +1,5 @@
+{{- include "check" . }}
+{{- /* Not in the folder crds/, which Helm never upgrades. Their annotations keep them at an uninstall. */}}
+{{- if and .Values.installCrds (include "usesApiServer" .) }}
+{{ .Files.Get "files/crds.yaml" }}
+{{- end }}

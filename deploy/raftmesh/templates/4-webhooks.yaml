@@ -1,0 +1,76 @@
+{{- /* The replicas write each caBundle. The dot is a map with `root`, `name`, `path` and `failurePolicy`. */}}
+{{- define "webhook" -}}
+- name: {{ .name }}.raftmesh.io
+  admissionReviewVersions: [v1]
+  sideEffects: None
+  timeoutSeconds: 10
+  failurePolicy: {{ .failurePolicy }}
+  clientConfig:
+    service: {namespace: {{ toJson .root.Release.Namespace }}, name: {{ include "service" .root | toJson }}, path: {{ .path }}}
+{{- end }}
+
+{{- if include "usesApiServer" . }}
+{{- $system := .Release.Namespace }}
+{{- $scope := dict "key" "kubernetes.io/metadata.name" "operator" "NotIn" "values" (list "kube-system") }}
+{{- with .Values.namespaceAllowList }}
+{{- $scope = dict "key" "kubernetes.io/metadata.name" "operator" "In" "values" (append . $system | uniq) }}
+{{- end }}
+{{- $account := printf "system:serviceaccount:%s:%s" $system (include "name" .) }}
+{{- $users := dict "name" "not-the-control-plane" "expression" (printf "request.userInfo.username != '%s'" $account) }}
+{{- $alive := dict "name" "not-being-deleted" "expression" "!has(object.metadata.deletionTimestamp)" }}
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingWebhookConfiguration
+metadata:
+  name: {{ include "prefix" . }}-admission
+  labels:
+    {{- include "labels" . | nindent 4 }}
+webhooks:
+  {{- include "webhook" (dict "root" . "name" "defaults" "path" "/default-kuma-io-v1alpha1" "failurePolicy" "Fail") | nindent 2 }}
+    rules: [{apiGroups: [kuma.io], apiVersions: [v1alpha1], resources: ["*"], operations: [CREATE, UPDATE]}]
+    namespaceSelector: {matchExpressions: [{{ toJson $scope }}]}
+    matchConditions: {{ list $users $alive | toJson }}
+  {{- if include "servesPods" . }}
+  {{- $policy := .Values.controlPlane.injectorFailurePolicy }}
+  {{- include "webhook" (dict "root" . "name" "namespace-injector" "path" "/inject-sidecar" "failurePolicy" $policy) | nindent 2 }}
+    rules: [{apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [CREATE]}]
+    reinvocationPolicy: IfNeeded
+    namespaceSelector:
+      matchExpressions:
+        - {{ toJson $scope }}
+        - {key: kubernetes.io/metadata.name, operator: NotIn, values: [{{ toJson $system }}]}
+        - {key: kuma.io/sidecar-injection, operator: In, values: [enabled, "true"]}
+    objectSelector:
+      matchExpressions:
+        - {key: kuma.io/sidecar-injection, operator: NotIn, values: [enabled, disabled, "false", "no"]}
+  {{- include "webhook" (dict "root" . "name" "pod-injector" "path" "/inject-sidecar" "failurePolicy" $policy) | nindent 2 }}
+    rules: [{apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [CREATE]}]
+    reinvocationPolicy: IfNeeded
+    namespaceSelector:
+      matchExpressions:
+        - {{ toJson $scope }}
+        - {key: kuma.io/sidecar-injection, operator: Exists}
+    objectSelector: {matchLabels: {kuma.io/sidecar-injection: enabled}}
+  {{- end }}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingWebhookConfiguration
+metadata:
+  name: {{ include "prefix" . }}-admission
+  labels:
+    {{- include "labels" . | nindent 4 }}
+webhooks:
+  {{- include "webhook" (dict "root" . "name" "resources" "path" "/validate-kuma-io-v1alpha1" "failurePolicy" "Fail") | nindent 2 }}
+    rules: [{apiGroups: [kuma.io], apiVersions: [v1alpha1], resources: ["*"], operations: [CREATE, UPDATE]}]
+    namespaceSelector: {matchExpressions: [{{ toJson $scope }}]}
+    matchConditions: {{ list $users $alive | toJson }}
+  {{- include "webhook" (dict "root" . "name" "deletions" "path" "/validate-kuma-io-v1alpha1" "failurePolicy" "Ignore") | nindent 2 }}
+    rules: [{apiGroups: [kuma.io], apiVersions: [v1alpha1], resources: [meshes, zones], operations: [DELETE]}]
+    matchConditions: {{ list $users | toJson }}
+  {{- include "webhook" (dict "root" . "name" "secrets" "path" "/validate-v1-secret" "failurePolicy" "Ignore") | nindent 2 }}
+    rules: [{apiGroups: [""], apiVersions: [v1], resources: [secrets], operations: [CREATE, UPDATE, DELETE]}]
+    namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: {{ toJson $system }}}}
+    matchConditions:
+      - {{ toJson $users }}
+      - name: of-the-mesh
+        expression: "(object != null ? object : oldObject).type.startsWith('system.kuma.io/')"
+{{- end }}

@@ -1,0 +1,1 @@
+"""Replicas that run as a StatefulSet: they form, scale and repair their cluster, and make their certificates."""

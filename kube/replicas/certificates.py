@@ -1,0 +1,107 @@
+"""The CA of the replicas, and the certificate that each of them issues to itself and renews.
+
+The CA's key never changes, so sidecars, zones and the API server keep trusting the control plane. Its certificate does:
+a new cluster gets a new one, whose hash is the cluster id, and before the newest expires another is appended.
+"""
+
+from __future__ import annotations
+
+import datetime
+import logging
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from raftstore.net.certificates import (
+    CA_CERT,
+    CA_KEY,
+    BadCertificate,
+    check_node,
+    cluster_id,
+    create_ca,
+    issue,
+)
+from raftstore.private_files import write_private
+
+log = logging.getLogger(__name__)
+
+REPLICA_DAYS = 90
+# A bundle of a webhook keeps earlier CAs, because replicas change their certificates one after the other.
+BUNDLE_CERTIFICATES_MAX = 6
+
+
+class Authority(NamedTuple):
+    """ca, key: PEM."""
+
+    ca: bytes
+    key: bytes
+    cluster_id: str
+
+
+def new_authority(key: bytes = b"") -> Authority:
+    """Return the CA of a new cluster, with the key of an earlier one if there is one."""
+    with tempfile.TemporaryDirectory() as name:
+        directory, key_path = Path(name), Path(name) / "earlier.key"
+        write_private(key_path, key, durable=False)
+        create_ca(directory, key_path=key_path if key else None)
+        return read_authority(directory)
+
+
+def read_authority(directory: Path) -> Authority:
+    """Return the CA in a directory. Raises BadCertificate, OSError."""
+    identity = cluster_id(directory / CA_CERT)
+    return Authority((directory / CA_CERT).read_bytes(), (directory / CA_KEY).read_bytes(), identity)
+
+
+def save_authority(directory: Path, ca: bytes, key: bytes) -> None:
+    """Write a CA to a directory. Raises OSError."""
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    write_private(directory / CA_KEY, key)
+    write_private(directory / CA_CERT, ca, mode=0o644)
+
+
+def renewed_ca(ca: bytes, key: bytes, now: datetime.datetime) -> bytes:
+    """Return the bundle of the CA, with a further certificate if the newest is due."""
+    return ca + new_authority(key).ca if _is_due(x509.load_pem_x509_certificates(ca)[-1], now) else ca
+
+
+def issue_own(directory: Path, name: str, hosts: Sequence[str]) -> None:
+    """Issue the certificate of this replica. Raises BadCertificate, OSError."""
+    issue(directory, name, hosts, days=REPLICA_DAYS)
+
+
+def renew_own(directory: Path, name: str, hosts: Sequence[str], now: datetime.datetime) -> None:
+    """Issue the certificate of this replica again if it is due, or unusable. Raises BadCertificate, OSError."""
+    try:
+        check_node(directory, name, now)
+        if not _is_due(x509.load_pem_x509_certificate((directory / f"{name}.pem").read_bytes()), now):
+            return
+    except BadCertificate as error:
+        log.warning("%s", str(error).partition("; ")[0])
+    issue_own(directory, name, hosts)
+    log.info("renewed the certificate of this replica for %d days", REPLICA_DAYS)
+
+
+def completed_bundle(bundle: bytes, anchors: bytes) -> bytes:
+    """Return a bundle (PEM) that has these certificates, too; the same one if it has them already."""
+    wanted = x509.load_pem_x509_certificates(anchors)
+    try:
+        present = x509.load_pem_x509_certificates(bundle)
+    except ValueError:
+        present = []
+    if all(each in present for each in wanted):
+        return bundle
+    earlier = [each for each in present if each not in wanted][
+        : max(0, BUNDLE_CERTIFICATES_MAX - len(wanted))
+    ]
+    return b"".join(each.public_bytes(Encoding.PEM) for each in (*wanted, *earlier))
+
+
+def _is_due(certificate: x509.Certificate, now: datetime.datetime) -> bool:
+    """Whether two thirds of its lifetime have passed."""
+    begin, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    return now >= end - (end - begin) / 3

@@ -1,0 +1,160 @@
+"""The decisions by which the pods of a StatefulSet form one cluster, and keep it. Pure (ADR 115).
+
+An empty volume does not tell whether the cluster is new, or whether this replica has lost its votes. So the replicas
+keep a record in the API server, which they change with optimistic concurrency. It says what each volume holds:
+
+    empty, damaged ──(the leader admits it, or it founds the cluster)──> member ──(scaled down)──> removed
+          ^───────────────────────(the replica finds its volume so)──────────┴─────────────────────────┘
+
+A replica without data waits. Either a leader with a quorum admits it, and it is rebuilt without voting
+(raftstore/membership/readmission.py); or the record shows that no volume has data, and the first pod founds a cluster.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from enum import Enum, StrEnum, auto
+from typing import Literal, NamedTuple
+
+from raftstore.port import Status
+
+FORMER_CLUSTERS_MAX = 20
+
+
+class Holds(StrEnum):
+    """What the volume of a replica holds."""
+
+    EMPTY = "empty"
+    DAMAGED = "damaged"  # data that cannot be read: the replica can be rebuilt, but the cluster is not new
+    MEMBER = "member"  # it may hold entries and votes
+    REMOVED = "removed"  # outdated data
+
+
+@dataclass(frozen=True)
+class Record:
+    """The record of the replicas.
+
+    Attributes:
+        ca, key: The CA of the replicas' certificates (PEM); empty before the first cluster was founded.
+        cluster_id: That of `ca`.
+        former: The ids of the clusters that this one has replaced.
+        recover_from: The replica whose data an operator has chosen, after the loss of a majority of the volumes.
+        version: The resourceVersion; "" if the record does not exist.
+    """
+
+    replicas: Mapping[str, Holds] = field(default_factory=dict)
+    ca: bytes = b""
+    key: bytes = field(default=b"", repr=False)
+    cluster_id: str = ""
+    former: tuple[str, ...] = ()
+    recover_from: str = ""
+    version: str = ""
+
+    def marked(self, name: str, holds: Holds) -> Record:
+        """Return the record with another entry for one replica."""
+        return replace(self, replicas={**self.replicas, name: holds})
+
+    def founded(self, name: str, ca: bytes, key: bytes, cluster_id: str) -> Record:
+        """Return the record of a new cluster with one replica."""
+        former = (*self.former, self.cluster_id) if self.cluster_id else self.former
+        replicas: dict[str, Holds] = {
+            other: holds for other, holds in self.replicas.items() if holds is Holds.EMPTY
+        }
+        replicas[name] = Holds.MEMBER
+        return Record(replicas, ca, key, cluster_id, former[-FORMER_CLUSTERS_MAX:], version=self.version)
+
+    def with_data(self) -> list[str]:
+        """Return the replicas whose volumes may hold data of the cluster."""
+        return sorted(name for name, holds in self.replicas.items() if holds in (Holds.MEMBER, Holds.DAMAGED))
+
+
+# --- a replica that starts ------------------------------------------------------------------------
+
+
+class Start(Enum):
+    """What a replica does with the data on its volume."""
+
+    USE = auto()
+    DISCARD = auto()
+    RECOVER = auto()
+
+
+def start_with_data(name: str, cluster_id: str, record: Record) -> Start:
+    """Decide for a replica with intact data. A record that does not know its cluster is outdated, not the data."""
+    if cluster_id in record.former or record.replicas.get(name) is Holds.REMOVED:
+        return Start.DISCARD
+    members = [other for other, holds in record.replicas.items() if holds is Holds.MEMBER]
+    return Start.RECOVER if record.recover_from == name and members == [name] else Start.USE
+
+
+def why_not_found(name: str, pods: Sequence[str], record: Record, unclaimed: Collection[str]) -> str:
+    """Return why a replica without data must wait; "" if it founds the cluster.
+
+    pods: the names that the StatefulSet has now, in order. unclaimed: other replicas, whose claims are deleted.
+    """
+    if holders := [other for other in record.with_data() if other not in unclaimed]:
+        return (
+            f"the volumes of {', '.join(holders)} hold data of the cluster, so a leader must admit this replica, "
+            "which takes a quorum; if a majority of the volumes is lost, see `raftmesh docs kubernetes-operations`"
+        )
+    if unknown := [pod for pod in pods if record.replicas.get(pod) not in (Holds.EMPTY, Holds.REMOVED)]:
+        return f"a cluster is founded when all volumes are known to be empty, and {', '.join(unknown)} must start"
+    return "" if name in pods[:1] else "the first pod of the StatefulSet founds the cluster"
+
+
+# --- the leader -----------------------------------------------------------------------------------
+
+
+class Step(NamedTuple):
+    """One change. observe, promote, remove: of the membership. admit, retire: of the record."""
+
+    op: Literal["observe", "admit", "promote", "remove", "retire"]
+    name: str
+
+
+def leader_steps(
+    pods: Sequence[str], surplus: Collection[str], record: Record, status: Status
+) -> Iterator[Step]:
+    """Yield the changes that bring the cluster closer to the StatefulSet, the most urgent first.
+
+    pods: the names that it has now. surplus: its other names that the cluster or the record knows.
+    """
+    if not pods:
+        return  # scaled to 0: all replicas stop, and stay members
+    members = {member.id: member for member in status.members}
+    for name in pods:
+        holds, member = record.replicas.get(name), members.get(name)
+        if holds in (None, Holds.REMOVED):
+            continue  # its pod has yet to start
+        if member is None:
+            yield Step("observe", name)
+        elif holds is not Holds.MEMBER:
+            yield Step("admit", name)
+        elif member.wanted == "removed" or (
+            member.role == "observer" and member.connected and not member.wanted
+        ):
+            yield Step("promote", name)
+    # The leader last, so that leadership changes once at most.
+    for name in sorted(surplus, key=lambda each: (each == status.id, each)):
+        if name not in members:
+            if record.replicas.get(name, Holds.REMOVED) is not Holds.REMOVED:
+                yield Step("retire", name)
+        elif members[name].wanted != "removed":
+            yield Step("remove", name)
+
+
+# --- a replica that stops -------------------------------------------------------------------------
+
+
+def why_needed(pods: Sequence[str], status: Status, ready: Collection[str]) -> str:
+    """Return why a replica whose pod terminates should still run; "" if it may stop. ready: the other ready ones."""
+    voters = {member.id for member in status.members if member.role not in ("observer", "removed")}
+    if not pods or status.id not in voters or not status.has_quorum:
+        return ""
+    if status.id not in pods:
+        return "it has yet to be removed from the voters"
+    missing = sorted(voters - {status.id, *ready})
+    if missing and 2 * len(voters.intersection(ready)) <= len(voters):
+        return f"there would be no quorum without it, because {', '.join(missing)} must become ready first"
+    return ""

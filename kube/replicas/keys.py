@@ -1,0 +1,231 @@
+"""Keeps CAs, signing keys, revocations and other secrets beyond the loss of all volumes (ADR 115).
+
+The log stays their owner, so that commands can rotate and revoke. The leader mirrors each to a Kubernetes Secret in
+Kuma's format. A log that begins, or begins anew after a recovery, first gets the secrets that it lacks: the mirrored
+ones, and those that Kuma has left. Only then does the control plane create keys (cp/controllers/initial_resources.py).
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import logging
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+import msgspec
+
+from cp.restore.epoch import epoch_number
+from cp.runtime.reconciliation.controller import Context, Controller
+from cp.runtime.reconciliation.reconciler import Result, RetryLater, Writes
+from kds.submission import guard_unchanged, put_of
+from kube.api.client import ApiFailure
+from kube.api.objects import SECRET
+from kube.replicas.pod import Pod
+from mesh.admission.ownership import is_from_kubernetes
+from mesh.kinds.security.secrets import ConfigSpec, SecretSpec
+from mesh.records import CLUSTER_ID, KEYS_RESTORED
+from mesh.records.record import RECORD_KIND
+from mesh.resource import ORIGIN, Resource, ResourceKey
+from mesh.view import Changes, View
+
+log = logging.getLogger(__name__)
+
+Json = dict[str, Any]
+
+MIRROR = "raftmesh.io/mirror"
+# The annotation with the name and the labels in the log, which Kubernetes may not allow.
+IDENTITY = "raftmesh.io/resource"
+TYPES = {
+    "Secret": "system.kuma.io/secret",
+    "GlobalSecret": "system.kuma.io/global-secret",
+    RECORD_KIND: "raftmesh.io/record",
+}
+# Without these, zones would not recognise their Global.
+RECORDS = (CLUSTER_ID,)
+RESYNC_S = 60.0
+RESTORED_BYTES_MAX = 256 << 10  # in one transaction
+_MESH = "kuma.io/mesh"
+_KINDS = {secret_type: kind for kind, secret_type in TYPES.items()}
+_NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
+
+
+class _Identity(msgspec.Struct):
+    name: str
+    mesh: str = ""
+    labels: dict[str, str] = {}
+
+
+def resource_of(secret: Json) -> Resource | None:
+    """Return what a Kubernetes Secret of one of TYPES holds; None if it cannot be read."""
+    meta, kind = secret["metadata"], _KINDS[secret["type"]]
+    labels, value = meta.get("labels") or {}, (secret.get("data") or {}).get("value", "")
+    try:
+        if MIRROR in labels:
+            identity = msgspec.json.decode((meta.get("annotations") or {}).get(IDENTITY, ""), type=_Identity)
+        else:
+            identity = _Identity(
+                meta["name"], labels.get(_MESH, "default") if kind == "Secret" else "", labels
+            )
+        spec = ConfigSpec(base64.b64decode(value).decode()) if kind == RECORD_KIND else SecretSpec(value)
+    except ValueError:
+        return None
+    resource = Resource(kind, identity.mesh, identity.name, identity.labels, spec)
+    return resource if _is_kept(resource.key) else None
+
+
+def mirror_of(resource: Resource, namespace: str, name: str) -> Json:
+    """Return the Kubernetes Secret that mirrors a resource."""
+    identity = _Identity(resource.name, resource.mesh, dict(sorted(resource.labels.items())))
+    mesh = {_MESH: resource.mesh} if 0 < len(resource.mesh) <= 63 else {}
+    is_record = resource.kind == RECORD_KIND
+    value = resource.spec.config.encode() if is_record else resource.spec.value()
+    return {
+        "apiVersion": "v1",
+        "kind": "Secret",
+        "metadata": {
+            "name": name,
+            "namespace": namespace,
+            "labels": {MIRROR: "true", **mesh},
+            "annotations": {IDENTITY: msgspec.json.encode(identity).decode()},
+        },
+        "type": TYPES[resource.kind],
+        "data": {"value": base64.b64encode(value).decode()},
+    }
+
+
+def names_for(key: ResourceKey) -> list[str]:
+    """Return Kuma's name for a Secret, if it is valid, and one for the case that it is taken."""
+    unique = "raftmesh-" + hashlib.sha256("/".join(key).encode()).hexdigest()[:20]
+    return [key.name, unique] if _NAME.fullmatch(key.name) and len(key.name) <= 253 else [unique]
+
+
+def _is_kept(key: ResourceKey) -> bool:
+    return key.kind in TYPES and (key.kind != RECORD_KIND or any(each.matches(key) for each in RECORDS))
+
+
+@dataclass
+class Keys:
+    """The Secrets of the API server by the resource that they hold, as last seen. others: those that are no mirrors."""
+
+    context: Context
+    mirrors: dict[ResourceKey, Json] = field(default_factory=dict)
+    others: dict[ResourceKey, Resource] = field(default_factory=dict)
+    is_listed: bool = False
+
+    def is_own(self, resource: Resource) -> bool:
+        """Return whether a resource comes neither from the API server, nor from another control plane."""
+        mode = self.context.config.mode
+        return resource.labels.get(ORIGIN, mode) == mode and not is_from_kubernetes(resource, mode)
+
+
+def follow(keys: Keys, view: View, changes: Changes) -> Iterable[None]:
+    """Reconcile if a secret has changed."""
+    return (None,) if any(map(_is_kept, changes.keys)) else ()
+
+
+def resync(keys: Keys, view: View) -> Iterable[None]:
+    """Compare with the API server again."""
+    keys.is_listed = False
+    return (None,)
+
+
+async def reconcile(keys: Keys, key: None, view: View, now: float) -> Result:
+    """Restore the secrets once in each epoch of the log; afterwards, mirror them."""
+    pod = keys.context.get(Pod)
+    try:
+        if not keys.is_listed:
+            await _list(keys, pod)
+        if KEYS_RESTORED.stored(view, epoch_number(view)) is None:
+            return _restoration(keys, view)
+        await _mirror(keys, pod, view)
+    except ApiFailure as failure:
+        keys.is_listed = False
+        raise RetryLater(f"keys are not kept in Kubernetes Secrets: {failure}") from failure
+    return None
+
+
+async def _list(keys: Keys, pod: Pod) -> None:
+    keys.mirrors, keys.others = {}, {}
+    for secret_type in TYPES.values():
+        for secret in await pod.api.list(SECRET, pod.namespace, fields=f"type={secret_type}"):
+            if (resource := resource_of(secret)) is None:
+                log.warning("Secret %s cannot be read, and is ignored", secret["metadata"]["name"])
+            elif MIRROR in (secret["metadata"].get("labels") or {}):
+                keys.mirrors[resource.key] = secret
+            elif keys.is_own(resource):
+                keys.others[resource.key] = resource
+    keys.is_listed = True
+
+
+def _restoration(keys: Keys, view: View) -> Writes:
+    """The next secrets that the log lacks, and with the last ones the record that there are no more."""
+    kept = keys.others | {each.key: each for each in map(resource_of, keys.mirrors.values()) if each}
+    absent = [each for key, each in sorted(kept.items()) if view.get(*key) is None]
+    resources = list(_first_bytes(absent))
+    if len(resources) == len(absent):
+        resources.append(KEYS_RESTORED.resource(True, epoch_number(view)))
+    return Writes(
+        tuple(map(put_of, resources)),
+        tuple(guard_unchanged(view, each.key) for each in resources),
+        "keys were restored from Kubernetes Secrets",
+        is_progress=True,
+        on_applied=keys.context.enqueue,
+    )
+
+
+def _first_bytes(resources: Iterable[Resource]) -> Iterator[Resource]:
+    size = 0
+    for resource in resources:
+        yield resource
+        if (size := size + len(put_of(resource).value)) > RESTORED_BYTES_MAX:
+            return
+
+
+async def _mirror(keys: Keys, pod: Pod, view: View) -> None:
+    records = (stored for each in RECORDS if (stored := each.stored(view)))
+    secrets = (each for kind in ("Secret", "GlobalSecret") for each in view.list(kind))
+    wanted: Mapping[ResourceKey, Resource] = {
+        each.key: each
+        for each in (*records, *secrets)
+        if keys.is_own(each) and (each.key not in keys.others or keys.others[each.key].spec != each.spec)
+    }
+    for key, resource in wanted.items():
+        if (present := keys.mirrors.get(key)) is None:
+            keys.mirrors[key] = await _create(pod, resource)
+            continue
+        mirror = mirror_of(resource, pod.namespace, present["metadata"]["name"])
+        if resource_of(mirror) != resource_of(present):
+            mirror["metadata"]["resourceVersion"] = present["metadata"]["resourceVersion"]
+            keys.mirrors[key] = await pod.api.replace(SECRET, mirror)
+    for key in keys.mirrors.keys() - wanted.keys():
+        name = keys.mirrors[key]["metadata"]["name"]
+        # Without its label, it is the operator's now.
+        found = await pod.api.get(SECRET, pod.namespace, name)
+        if found is not None and MIRROR in (found["metadata"].get("labels") or {}):
+            await pod.api.delete(SECRET, pod.namespace, name)
+        del keys.mirrors[key]
+
+
+async def _create(pod: Pod, resource: Resource) -> Json:
+    *preferred, last = names_for(resource.key)
+    for name in preferred:
+        found = await pod.api.get(SECRET, pod.namespace, name)
+        if found is None:
+            last = name
+        elif found.get("type") in _KINDS and resource_of(found) == resource_of(mirror_of(resource, "", name)):
+            return found  # created by an earlier leader, or by a request whose response was lost
+    return await pod.api.create(SECRET, mirror_of(resource, pod.namespace, last))
+
+
+CONTROLLER = Controller(
+    name="kubernetes-keys",
+    state=Keys,
+    follow=follow,
+    resync=resync,
+    resync_s=RESYNC_S,
+    reconcile=reconcile,
+    needs_current_view=True,
+)

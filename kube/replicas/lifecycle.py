@@ -1,0 +1,192 @@
+"""The start and the end of a replica in a StatefulSet, around those of its processes (formation.py decides)."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import signal
+from dataclasses import replace
+from pathlib import Path
+
+from cp.process.supervisor import Supervisor, run_directory
+from cp.runtime.settings.ports import Unusable
+from cp.runtime.settings.schema import Config
+from kube.api.client import Api, ApiFailure
+from kube.replicas import certificates, volume
+from kube.replicas.formation import Holds, Record, Start, start_with_data, why_needed, why_not_found
+from kube.replicas.pod import Pod
+from mesh.tasks.concurrency import race
+from raftstore.errors import StoreError
+from raftstore.net.certificates import BadCertificate
+from raftstore.replica.offline_recovery import new_cluster
+from raftstore.service.client import SocketStore
+
+log = logging.getLogger(__name__)
+
+RETRY_S = 0.5
+# How long a replica with data tries to read the record before it starts without.
+RECORD_WAIT_S = 10.0
+# How long a terminating pod still serves, until all nodes have taken it out of the Service.
+DRAIN_S = 3.0
+# The outcome of a lost race for the record.
+_CONFLICTS = (404, 409)
+
+
+async def run_in_pod(config: Config) -> None:
+    """Run one replica until SIGTERM or SIGINT, and until the others can spare it. Raises Unusable, StoreError."""
+    terminating = asyncio.Event()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        asyncio.get_running_loop().add_signal_handler(number, terminating.set)
+    try:
+        pod = Pod(config, Api.connect(config.runtime.kubernetes.kubeconfig))
+    except ApiFailure as failure:
+        raise Unusable(
+            f"raft.statefulSet.name: {failure}; the pod needs its service account's token"
+        ) from failure
+    try:
+        await race(prepare(pod), terminating.wait())
+        if terminating.is_set():
+            return
+        with run_directory() as run_dir:
+            supervisor = Supervisor(config, run_dir)
+
+            async def stop() -> None:
+                await terminating.wait()
+                try:
+                    await leave(pod, supervisor.store_socket)
+                finally:
+                    supervisor.stop()
+                await asyncio.Event().wait()  # until the processes have ended
+
+            running = asyncio.ensure_future(supervisor.run())
+            try:
+                await race(asyncio.shield(running), stop())
+            finally:
+                await running
+    finally:
+        await pod.api.close()
+
+
+def host_names(pod: Pod) -> list[str]:
+    """Return the names for which the certificate of this replica is valid."""
+    return [*pod.settings.host_names, pod.host_of(pod.name)]
+
+
+async def prepare(pod: Pod) -> None:
+    """Return once the data directory and the certificates are ready for the store. Raises Unusable, StoreError."""
+    data_dir, tls_dir = Path(pod.config.raft.data_dir), Path(pod.config.raft.tls_dir)
+    try:
+        holds, cluster_id = volume.examine(data_dir)
+        if holds is not Holds.MEMBER or not await _keeps_data(pod, cluster_id):
+            await _get_data(pod, Holds.DAMAGED if holds is Holds.DAMAGED else Holds.EMPTY)
+        certificates.issue_own(tls_dir, pod.name, host_names(pod))
+    except OSError as error:
+        raise Unusable(f"raft.dataDir, raft.tlsDir: cannot prepare the volume: {error}") from error
+
+
+async def _keeps_data(pod: Pod, cluster_id: str) -> bool:
+    """Decide what becomes of intact data. It needs no API server: a former member is harmless to Raft."""
+    raft, record = pod.config.raft, Record()
+    deadline = asyncio.get_running_loop().time() + RECORD_WAIT_S
+    while True:
+        try:
+            record = await pod.read()
+            start = start_with_data(pod.name, cluster_id, record)
+            if start is Start.RECOVER:
+                await pod.write(replace(record, recover_from=""))
+            break
+        except ApiFailure as failure:
+            if asyncio.get_running_loop().time() >= deadline:
+                log.warning("starting with the data of this volume, without the API server: %s", failure)
+                return True
+            await asyncio.sleep(RETRY_S)
+    if start is Start.DISCARD:
+        log.warning("the data of this volume is outdated: the replica was removed, or its cluster replaced")
+        volume.discard(Path(raft.data_dir))
+        return False
+    if start is Start.RECOVER:
+        log.warning("recovering the cluster from this replica alone; writes that it lacks are lost")
+        new_cluster(raft.data_dir)
+    elif record.recover_from == pod.name:
+        log.warning("not recovering from this replica: %s all hold data", ", ".join(record.with_data()))
+    if record.cluster_id == cluster_id:
+        certificates.save_authority(Path(raft.tls_dir), record.ca, record.key)
+    return True
+
+
+async def _get_data(pod: Pod, holds: Holds) -> None:
+    """Declare what the volume holds, and wait until this replica is admitted, or founds the cluster."""
+    is_declared, logged = False, ""
+    while True:
+        try:
+            record = await pod.read()
+            if is_declared and record.replicas.get(pod.name) is Holds.MEMBER and record.ca:
+                return _join(pod, record)
+            if record.replicas.get(pod.name) is not holds:
+                await pod.write(record.marked(pod.name, holds))
+                is_declared = True
+                continue
+            is_declared, pods = True, await pod.wanted()
+            absent = [name for name in record.with_data() if name not in pods]
+            unclaimed = [name for name in absent if not await pod.has_claim(name)]
+            if not (reason := why_not_found(pod.name, pods, record, unclaimed)):
+                return await _found(pod, record)
+        except ApiFailure as failure:
+            reason = logged if failure.code in _CONFLICTS else str(failure)
+        if reason != logged:
+            log.info("this replica has no data, and waits: %s", logged := reason)
+        await asyncio.sleep(RETRY_S)
+
+
+def _join(pod: Pod, record: Record) -> None:
+    raft = pod.config.raft
+    log.info("admitted to cluster %s; getting its data from the other replicas", record.cluster_id)
+    members = [name for name, holds in record.replicas.items() if holds is Holds.MEMBER]
+    addresses = {name: pod.address_of(name) for name in members}
+    volume.prepare_to_join(Path(raft.data_dir), record.cluster_id, pod.name, addresses)
+    certificates.save_authority(Path(raft.tls_dir), record.ca, record.key)
+
+
+async def _found(pod: Pod, record: Record) -> None:
+    """The record is written first: if this replica then ends, its volume is still empty, and it founds another."""
+    raft = pod.config.raft
+    try:
+        record = record.founded(pod.name, *certificates.new_authority(record.key))
+    except BadCertificate as error:
+        raise Unusable(
+            f"Secret {pod.settings.secret}: ca.key is not a usable key; restore or delete it"
+        ) from error
+    await pod.write(record)
+    log.info("no volume holds data; founding cluster %s", record.cluster_id)
+    certificates.save_authority(Path(raft.tls_dir), record.ca, record.key)
+    volume.found_cluster(Path(raft.data_dir), record.cluster_id, pod.name, len(record.former))
+
+
+async def leave(pod: Pod, store_socket: str) -> None:
+    """Return once the other replicas can spare this one. The kubelet ends the wait with the grace period."""
+    store, logged = SocketStore(store_socket), ""
+    try:
+        await asyncio.sleep(DRAIN_S)
+        while True:
+            status = await store.status()
+            ready = await pod.ready(each.id for each in status.members if each.id != pod.name)
+            try:
+                pods, record = await pod.wanted(), await pod.read()
+            except ApiFailure as failure:
+                # Without rights, the release is being uninstalled.
+                pods, record = [] if failure.code in (401, 403) else [pod.name], Record()
+            reason = why_needed(pods, status, ready)
+            if not reason or record.replicas.get(pod.name) is Holds.REMOVED:
+                break
+            if reason != logged:
+                log.warning("this replica does not stop yet: %s", logged := reason)
+            await asyncio.sleep(RETRY_S)
+        successors = [each.id for each in status.members if each.role == "follower" and each.id in ready]
+        if status.role == "leader" and successors and pods:
+            await store.transfer(successors[0])
+    except StoreError as error:
+        log.info("stopping without a handover: %s", error)
+    finally:
+        with contextlib.suppress(StoreError):
+            await store.close()

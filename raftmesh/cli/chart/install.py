@@ -1,0 +1,151 @@
+"""`raftmesh install control-plane`: prints the manifests of the Helm chart. Needs neither Helm nor a cluster."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from importlib.metadata import files
+from pathlib import Path
+from typing import Any
+
+import click
+
+from raftmesh.cli.command import command
+from raftmesh.cli.errors import CommandError
+
+RELEASE = "raftmesh"
+FILE_BYTES_MAX = 1 << 20
+# Flags of kumactl, and the values that they set.
+_FLAGS = {
+    "mode": "controlPlane.mode",
+    "zone": "controlPlane.zone",
+    "kds_global_address": "controlPlane.kdsGlobalAddress",
+    "registry": "global.image.registry",
+    "version": "global.image.tag",
+}
+
+
+@command("control-plane")
+@click.option("--namespace", default="kuma-system", help="the system namespace (default: kuma-system)")
+@click.option(
+    "-f", "--values", "paths", multiple=True, metavar="FILE", help="values in YAML, or -; repeatable"
+)
+@click.option(
+    "--set", "assignments", multiple=True, metavar="KEY=VALUE", help="a value, as for Helm; repeatable"
+)
+@click.option("--mode", type=click.Choice(("zone", "global")), help="sets controlPlane.mode")
+@click.option("--zone", metavar="NAME", help="sets controlPlane.zone")
+@click.option("--kds-global-address", metavar="URL", help="sets controlPlane.kdsGlobalAddress")
+@click.option("--registry", metavar="REGISTRY", help="sets global.image.registry")
+@click.option("--version", metavar="TAG", help="sets global.image.tag")
+@click.option("--dump-values", is_flag=True, help="print the default values instead")
+def control_plane(
+    namespace: str, paths: Sequence[str], assignments: Sequence[str], dump_values: bool, **flags: str | None
+) -> None:
+    """Print the Kubernetes manifests of a control plane, for `kubectl apply --server-side -f -`."""
+    if dump_values:
+        print((chart_folder() / "values.yaml").read_text(), end="")
+        return
+    if not re.fullmatch(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?", namespace):
+        raise CommandError(f"--namespace: {namespace!r} must be 1 to 63 lower case letters, digits or '-'")
+    given = [*map(_read_values, paths), *(each for text in assignments for each in parse_assignments(text))]
+    given += [_nested(_FLAGS[name].split("."), value) for name, value in flags.items() if value is not None]
+    manifests = render(given, namespace)
+    print(f'apiVersion: v1\nkind: Namespace\nmetadata:\n  name: "{namespace}"', *manifests, sep="\n---\n")
+
+
+def render(given: Iterable[dict[str, Any]], namespace: str) -> list[str]:
+    """Return the YAML of each object, for documents of values of which the later ones win. Raises CommandError."""
+    import msgspec
+
+    from mesh.formats import yaml_loader
+    from mesh.formats.go_template_functions import TemplateError
+    from raftmesh.cli.chart.templates import Templates, merge
+    from raftmesh.cli.chart.values import Values, default_values
+
+    values = _without_nulls(merge(default_values(), *given))
+    try:
+        checked = msgspec.convert(values, Values)
+    except msgspec.ValidationError as error:
+        problem = str(error).replace("`$.", "`")
+        raise CommandError(f"values: {problem}; `raftmesh docs reference/chart-values` lists all") from error
+    folder = chart_folder()
+    texts = {path.name: path.read_text() for path in sorted(folder.glob("templates/*"))}
+    dot = {
+        "Values": msgspec.json.decode(msgspec.json.encode(checked)),
+        "Release": {"Name": RELEASE, "Namespace": namespace},
+        "Chart": {"AppVersion": yaml_loader.load((folder / "Chart.yaml").read_text())["appVersion"]},
+        "Files": {"Get": lambda name: (folder / name).read_text()},
+    }
+    templates = Templates(texts)
+    try:
+        rendered = [templates.render(name, dot) for name in texts if name.endswith(".yaml")]
+    except TemplateError as error:
+        raise CommandError(f"values: {error}") from error
+    documents = (each.strip() for text in rendered for each in re.split(r"^---$", text, flags=re.MULTILINE))
+    return [each for each in documents if re.search(r"^kind:", each, re.MULTILINE)]
+
+
+def chart_folder() -> Path:
+    """Return the folder of the chart: that of the checkout, or else the installed one."""
+    checkout = Path(__file__).parents[3] / "deploy/raftmesh"
+    if checkout.is_dir():
+        return checkout
+    for file in files("raftmesh") or ():
+        if file.match("share/raftmesh/chart/Chart.yaml"):
+            return Path(str(file.locate())).parent
+    raise CommandError("the chart is not installed; use the folder deploy of the source code")
+
+
+def parse_assignments(text: str) -> Iterator[dict[str, Any]]:
+    """Yield the documents of `a.b=1,c={x,y}`, in Helm's syntax: a backslash escapes a dot or a comma."""
+    for assignment in re.findall(r"(?:\\.|=\{[^}]*\}|[^,])+", text):
+        key, equals, value = assignment.partition("=")
+        if not equals or not key:
+            raise CommandError(f"--set: {assignment!r} must be KEY=VALUE")
+        if "[" in key:
+            raise CommandError(f"--set: {key}: indexes are not supported; write KEY={{a,b}}, or use --values")
+        is_list = value.startswith("{") and value.endswith("}")
+        parsed = (
+            [_typed(each) for each in re.findall(r"(?:\\.|[^,])+", value[1:-1])] if is_list else _typed(value)
+        )
+        yield _nested([_unescaped(each) for each in re.findall(r"(?:\\.|[^.])+", key)], parsed)
+
+
+def _typed(text: str) -> Any:
+    if re.fullmatch(r"0|-?[1-9][0-9]{0,17}", text):
+        return int(text)
+    return {"true": True, "false": False, "null": None}.get(text.lower(), _unescaped(text))
+
+
+def _unescaped(text: str) -> str:
+    return re.sub(r"\\(.)", r"\1", text)
+
+
+def _nested(path: Sequence[str], value: Any) -> Any:
+    return {path[0]: _nested(path[1:], value)} if path else value
+
+
+def _without_nulls(document: dict[str, Any]) -> dict[str, Any]:
+    """As in Helm, null removes a default."""
+    return {
+        key: _without_nulls(value) if isinstance(value, dict) and key != "config" else value
+        for key, value in document.items()
+        if value is not None
+    }
+
+
+def _read_values(path: str) -> dict[str, Any]:
+    from mesh.formats import yaml_loader
+
+    try:
+        with click.open_file(path, "rb") as file:
+            text = file.read(FILE_BYTES_MAX + 1)
+        if len(text) > FILE_BYTES_MAX:
+            raise CommandError(f"--values: {path} exceeds the limit of {FILE_BYTES_MAX} bytes")
+        document = yaml_loader.load(text.decode()) or {}
+    except (OSError, ValueError) as error:
+        raise CommandError(f"--values: cannot read {path}: {error}") from error
+    if not isinstance(document, dict):
+        raise CommandError(f"--values: {path} must contain a map")
+    return document

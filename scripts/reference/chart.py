@@ -1,0 +1,91 @@
+"""The generated files of the Helm chart, and the page of its values (raftmesh/cli/chart/values.py)."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import yaml
+from msgspec import inspect as mi
+
+from kube.resources.crds import definitions
+from mesh.documents.json_schema import meanings
+from raftmesh.cli.chart.values import Values, default_values
+from scripts.reference.markdown import code, prose, struct_in, table, type_text
+
+FOLDER = Path(__file__).parents[2] / "deploy/raftmesh"
+# Deleting a CRD deletes all its resources, so neither Helm, Argo CD nor Flux may do it.
+_KEPT = {
+    "helm.sh/resource-policy": "keep",
+    "argocd.argoproj.io/sync-options": "Delete=false,Prune=false,ServerSideApply=true",
+    "kustomize.toolkit.fluxcd.io/prune": "disabled",
+}
+_HEAD = """\
+# Values of the Helm chart
+
+They are given with `--set` or `--values`, to `helm` or to `raftmesh install control-plane`. An unknown value is an
+error. Names are those of Kuma's chart where they mean the same.
+[Operating on Kubernetes](../kubernetes-operations.md) explains their use."""
+
+
+def files(command: str) -> dict[Path, str]:
+    """The text of each file."""
+    note = f"# Made from the declarations by `{command}`. Do not edit.\n"
+    crds = definitions()
+    for crd in crds:
+        crd["metadata"]["annotations"] = crd["metadata"].get("annotations", {}) | _KEPT
+    resources = {
+        scope + name: [
+            each["spec"]["names"]["plural"] + end for each in crds if each["spec"]["scope"].lower() == scope
+        ]
+        for scope in ("cluster", "namespaced")
+        for name, end in (("", ""), ("Status", "/status"))
+    }
+    values = yaml.safe_dump(default_values(), sort_keys=False)
+    return {
+        FOLDER / "values.yaml": f"{note}# Their meanings: docs/reference/chart-values.md\n{values}",
+        FOLDER / "values.schema.json": json.dumps(_schema(), indent=2) + "\n",
+        FOLDER / "files/crds.yaml": note + "".join(f"---\n{_yaml(each)}" for each in crds),
+        FOLDER / "files/kinds.yaml": note + _yaml(resources),
+    }
+
+
+def _yaml(document: Any) -> str:
+    """Without aliases, which JSON lacks."""
+    dumper = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
+    return yaml.dump(json.loads(json.dumps(document)), Dumper=dumper, sort_keys=False, width=120)
+
+
+def _schema() -> dict[str, Any]:
+    """Each value is required, because Helm removes one that is set to null, and the templates expect all."""
+    (root,), sections = msgspec.json.schema_components([Values], ref_template="#/definitions/{name}")
+    for section in sections.values():
+        section.pop("description", None)
+        for each in section["properties"].values():
+            each.pop("default", None)
+        section["required"] = [name for name in section["properties"] if name != "config"]
+    draft = "http://json-schema.org/draft-07/schema#"
+    return {"$schema": draft, **sections.pop(root["$ref"].rpartition("/")[2]), "definitions": sections}
+
+
+def page() -> list[str]:
+    """Its paragraphs."""
+    return [_HEAD, *_sections(mi.type_info(Values), "", default_values())]
+
+
+def _sections(info: mi.Type, path: str, defaults: dict[str, Any]) -> Iterator[str]:
+    assert isinstance(info, mi.StructType)
+    said, rows, inner = meanings(info), [], list[str]()
+    for field in info.fields:
+        name, default = f"{path}.{field.encode_name}".removeprefix("."), defaults.get(field.encode_name)
+        if nested := struct_in(field.type, name):
+            inner += _sections(*nested, default if isinstance(default, dict) else {})
+        if not isinstance(field.type, mi.StructType):
+            shown = code(default) if field.encode_name in defaults else ""
+            rows.append((code(name), type_text(field.type), shown, said.get(field.encode_name, "")))
+    if path:
+        yield f"{'###' if '.' in path else '##'} {path}"
+    yield from (prose(said[""]), table(("value", "type", "default", "meaning"), rows), *inner)

@@ -1,0 +1,196 @@
+"""The replicas of the chart form, scale, upgrade and repair their cluster, without an operator."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import contextlib
+import json
+from collections.abc import AsyncIterator
+from typing import Any
+
+import aiohttp
+import pytest
+
+from chaos.trials import until
+from tests.support.kubernetes import chart
+from tests.support.kubernetes.chart import CONTROL_PLANE, REPLICAS, SYSTEM_NAMESPACE
+from tests.support.kubernetes.cluster import BUSYBOX, Kubernetes
+from tests.support.kubernetes.pods import session_in
+
+WITHIN_S, POLL_S = 150.0, 1.0
+MESH = {"mtls": {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}}
+CA = "/meshes/secure/secrets/secure.ca-builtin-cert-ca"
+
+
+class Release:
+    """The control plane, through its Service, with the administrator's token of the time when it was opened."""
+
+    def __init__(self, cluster: Kubernetes, session: aiohttp.ClientSession, url: str) -> None:
+        self.cluster, self._session, self._url = cluster, session, url
+
+    async def call(self, method: str, path: str, body: object = None) -> tuple[int, Any]:
+        try:
+            async with self._session.request(method, self._url + path, json=body) as response:
+                return response.status, await response.json()
+        except (aiohttp.ClientError, TimeoutError) as error:
+            return 0, repr(error)
+
+    async def read(self, path: str) -> Any:
+        async def found() -> Any:
+            status, body = await self.call("GET", path)
+            return status == 200 and body
+
+        return await until(f"GET {path} succeeds", found, WITHIN_S, POLL_S)
+
+    async def write(self, name: str) -> tuple[int, Any]:
+        return await self.call(
+            "PUT", f"/global-secrets/{name}", {"type": "GlobalSecret", "name": name, "data": "YQ=="}
+        )
+
+    async def kubectl(self, *arguments: str) -> str:
+        return await self.cluster.kubectl("-n", SYSTEM_NAMESPACE, *arguments)
+
+    async def settled(self, replicas: int) -> str:
+        """Wait until exactly so many pods are ready and vote. Returns the id of their cluster."""
+
+        async def cluster_id() -> str | None:
+            code, status = await self.call("GET", "/cluster")
+            roles = sorted(each["role"] for each in status["members"]) if code == 200 else []
+            return status["clusterId"] if roles == ["follower"] * (replicas - 1) + ["leader"] else None
+
+        await self.cluster.pods(SYSTEM_NAMESPACE, REPLICAS, replicas)
+        return await until(f"the cluster has {replicas} voters", cluster_id, WITHIN_S, POLL_S)
+
+    async def lose_volumes(self, *ordinals: int) -> None:
+        pods = [f"{CONTROL_PLANE}-{each}" for each in ordinals]
+        await self.kubectl("delete", "pvc", "--wait=false", *(f"data-{each}" for each in pods))
+        await self.kubectl("delete", "pods", "--grace-period=1", *pods)
+
+    async def record(self) -> dict[str, Any]:
+        secret = await self.cluster.get("secret", "raftmesh-replicas", SYSTEM_NAMESPACE)
+        return dict(json.loads(base64.b64decode(secret["data"]["replicas.json"])))
+
+    async def declared_empty(self, *ordinals: int) -> None:
+        async def are_empty() -> bool:
+            replicas = (await self.record())["replicas"]
+            return all(replicas[f"{CONTROL_PLANE}-{each}"] == "empty" for each in ordinals)
+
+        await until(f"the replicas {ordinals} wait with empty volumes", are_empty, WITHIN_S, POLL_S)
+
+    @contextlib.asynccontextmanager
+    async def always_writable(self) -> AsyncIterator[None]:
+        """Write all the time, without retries, and expect that no write fails."""
+        outcomes: list[tuple[int, Any]] = []
+
+        async def write() -> None:
+            while True:
+                outcomes.append(await self.call("PUT", "/meshes/written", _mesh("written", len(outcomes))))
+                await asyncio.sleep(0.3)
+
+        writing = asyncio.create_task(write())
+        try:
+            yield
+        finally:
+            writing.cancel()
+        assert outcomes
+        assert [each for each in outcomes if each[0] not in (200, 201)] == []
+
+
+def _mesh(name: str, number: int) -> dict[str, Any]:
+    return {"type": "Mesh", "name": name, "labels": {"number": str(number)}}
+
+
+@contextlib.asynccontextmanager
+async def opened(cluster: Kubernetes) -> AsyncIterator[Release]:
+    await cluster.kubectl("-n", SYSTEM_NAMESPACE, "wait", "--for=create", "secret/admin-user-token")
+    token = base64.b64decode(
+        (await cluster.get("secret", "admin-user-token", SYSTEM_NAMESPACE))["data"]["value"]
+    )
+    address = (await cluster.get("service", CONTROL_PLANE, SYSTEM_NAMESPACE))["spec"]["clusterIP"]
+    async with session_in(cluster.network, keep_alive=False) as session:
+        session.headers["Authorization"] = f"Bearer {token.decode()}"
+        yield Release(cluster, session, f"http://{address}:5681")
+
+
+async def test_a_replica_that_lost_its_volume_is_rebuilt_and_founds_nothing(zone: Kubernetes) -> None:
+    async with opened(zone) as release:
+        cluster_id = await release.settled(3)
+        await release.lose_volumes(0)
+        assert await release.settled(3) == cluster_id
+        assert "readmitted by leader" in await release.kubectl("logs", f"{CONTROL_PLANE}-0")
+
+
+@pytest.mark.long
+async def test_scaling_and_an_upgrade_fail_no_write(cluster: Kubernetes) -> None:
+    restricted = {"pod-security.kubernetes.io/enforce": "restricted"}
+    await cluster.apply(
+        {
+            "apiVersion": "v1",
+            "kind": "Namespace",
+            "metadata": {"name": SYSTEM_NAMESPACE, "labels": restricted},
+        }
+    )
+    await chart.install(cluster, {"controlPlane": {"replicas": 1}})
+    async with opened(cluster) as release:
+        cluster_id = await release.settled(1)
+        async with release.always_writable():
+            for values in ({"replicas": 3}, {"replicas": 3, "logLevel": "warning"}):
+                await chart.install(cluster, {"controlPlane": values})
+                assert await release.settled(3) == cluster_id
+            await release.call("POST", "/cluster/transfer-leader", {"to": f"{CONTROL_PLANE}-2"})
+            for replicas in (1, 3):  # the second time with volumes whose data is outdated
+                await chart.install(cluster, {"controlPlane": {"replicas": replicas, "logLevel": "warning"}})
+                assert await release.settled(replicas) == cluster_id
+
+        await cluster.helm("uninstall", chart.RELEASE, "-n", SYSTEM_NAMESPACE, "--wait")
+        await release.kubectl("wait", "--for=delete", "pods", "--all", "--timeout=60s")
+        assert await cluster.get("crd", "meshes.kuma.io")
+    await chart.install(cluster, {})
+    async with opened(cluster) as release:
+        assert await release.settled(3) == cluster_id
+        assert await release.read("/meshes/written")
+
+
+@pytest.mark.long
+async def test_the_loss_of_the_record_of_a_majority_and_of_all_volumes(cluster: Kubernetes) -> None:
+    await chart.install(cluster, {})
+    meshed = await cluster.namespace("meshed", {"kuma.io/sidecar-injection": "enabled"})
+    await cluster.apply_when_ready(
+        {"apiVersion": "kuma.io/v1alpha1", "kind": "Mesh", "metadata": {"name": "secure"}, "spec": MESH}
+    )
+    async with opened(cluster) as release:
+        cluster_id, ca = await release.settled(3), (await release.read(CA))["data"]
+        await release.kubectl("delete", "secret", "raftmesh-replicas")
+        await release.lose_volumes(0)
+        assert await release.settled(3) == cluster_id
+
+        await release.lose_volumes(0, 1)
+        await release.declared_empty(0, 1)
+
+        async def is_cut_off() -> bool:
+            return (await release.call("GET", "/ready"))[0] == 503
+
+        await until("the last replica says that it has no quorum", is_cut_off, WITHIN_S, POLL_S)
+        for _ in range(3):  # longer than a probe takes to fail
+            pod = await cluster.kubectl(
+                "run", "new", "-n", meshed, f"--image={BUSYBOX}", "--dry-run=server", "-ojson"
+            )
+            assert "kuma-sidecar" in pod
+            assert (await release.write("lost"))[0] >= 500
+        assert (await release.record())["clusterId"] == cluster_id
+
+        await release.kubectl(
+            "annotate", "secret", "raftmesh-replicas", f"raftmesh.io/recover-from={CONTROL_PLANE}-2"
+        )
+        await release.kubectl("delete", "pod", f"{CONTROL_PLANE}-2")
+        assert await release.settled(3) == cluster_id
+
+        assert (await release.write("kept"))[0] == 201
+        await release.kubectl("wait", "--for=create", "secret/kept")
+        await release.lose_volumes(0, 1, 2)
+        assert await release.settled(3) != cluster_id  # and the old token is still valid
+        assert await release.read("/meshes/secure")
+        assert (await release.read(CA))["data"] == ca
+        assert (await release.call("DELETE", "/global-secrets/kept"))[0] == 200
+        await release.kubectl("wait", "--for=delete", "secret/kept")

@@ -1,0 +1,50 @@
+"""Secrets of the log as Kubernetes Secrets, and back."""
+
+from __future__ import annotations
+
+import pytest
+
+from cp.controllers.initial_resources import provided_by
+from cp.runtime.settings.loader import load_tree
+from kube.replicas.keys import TYPES, mirror_of, names_for, resource_of
+from mesh.kinds.security.secrets import SecretSpec
+from mesh.records import ADMINISTRATORS_BOUND, CLUSTER_ID, KEYS_RESTORED
+from mesh.resource import Resource, ResourceKey
+from mesh.view import View
+
+CA = Resource("Secret", "shop", "shop.ca-builtin-key-ca-1", {"kuma.io/origin": "zone"}, SecretSpec("a2V5"))
+
+
+@pytest.mark.parametrize(
+    "resource", [CA, Resource("GlobalSecret", "", "Odd_name", spec=SecretSpec("")), CLUSTER_ID.resource("id")]
+)
+def test_a_mirror_gives_the_resource_back(resource: Resource) -> None:
+    assert resource_of(mirror_of(resource, "system", names_for(resource.key)[-1])) == resource
+
+
+def test_a_mirror_has_kumas_name_and_format() -> None:
+    mirror = mirror_of(CA, "system", names_for(CA.key)[0])
+    as_of_kuma = mirror | {"metadata": {"name": CA.name, "labels": {"kuma.io/mesh": "shop"}}}
+    assert (mirror["type"], mirror["data"]) == ("system.kuma.io/secret", {"value": "a2V5"})
+    assert (mirror["metadata"]["name"], mirror["metadata"]["labels"]["kuma.io/mesh"]) == (CA.name, "shop")
+    assert resource_of(as_of_kuma) == Resource(*CA.key, {"kuma.io/mesh": "shop"}, CA.spec)
+
+
+def test_secrets_of_one_name_in_two_meshes_get_different_names() -> None:
+    assert names_for(CA.key)[-1] != names_for(ResourceKey("Secret", "other", CA.name))[-1]
+
+
+def test_a_secret_cannot_bring_any_record_into_the_log() -> None:
+    assert resource_of(mirror_of(ADMINISTRATORS_BOUND.resource(True), "system", "name")) is None
+    damaged = {"type": TYPES["Secret"], "metadata": {"name": "x", "labels": {"raftmesh.io/mirror": "true"}}}
+    assert resource_of(damaged) is None
+
+
+def test_no_key_is_generated_before_the_kept_ones_are_in_the_log() -> None:
+    absent = provided_by(load_tree({"raft": {"statefulSet": {"name": "cp"}}}))
+    assert not [need for need in absent(View.empty(), "") if "signing key" in need.name]
+    assert [
+        need
+        for need in absent(View.of([KEYS_RESTORED.resource(True, "0")]), "")
+        if "signing key" in need.name
+    ]
