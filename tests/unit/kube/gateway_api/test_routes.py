@@ -1,0 +1,249 @@
+"""HTTPRoutes and GRPCRoutes, judged by the routes of a client's Envoy and by their conditions."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from chaos.stored_resources import view_of
+from mesh.policy.matching.proxy import item_of
+from mesh.policy.producers import confine_spec
+from tests.support.kubernetes.derived import Json, namespace, pod, service, zone_of
+from tests.support.kubernetes.routes import Translated, grant, parent, route, translated
+from tests.support.xds.envoy.envoy_check import validate
+from tests.support.xds.envoy.worlds import mesh, node, rendered
+from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.types import LISTENER
+
+OBJECTS = [
+    namespace(),
+    namespace("bank"),
+    namespace("outside", {}),
+    service("web", "10.96.0.2"),
+    service("next", "10.96.0.3"),
+    service("db", "10.96.0.4", ports=[{"port": 5432}]),
+    service("pay", "10.96.0.5", {"namespace": "bank"}),
+    service("headless", "None"),
+    service("other", "10.96.0.6", {"labels": {"kuma.io/mesh": "other"}}),
+    service("plain", "10.96.0.7", {"namespace": "outside"}),
+    pod("web-1", "10.244.0.2"),
+    pod("next-1", "10.244.0.3"),
+    pod("job-1", "10.244.0.4"),
+    pod("pay-1", "10.244.0.5", namespace="bank"),
+]
+MESHES = view_of([mesh(meshServices={"mode": "Exclusive"}), mesh("other")])
+
+
+def to(name: str, **more: Any) -> Json:
+    return {"name": name, "port": 80, **more}
+
+
+def rule(prefix: str, *backends: Json, **more: Any) -> Json:
+    return {
+        "matches": [{"path": {"type": "PathPrefix", "value": prefix}}],
+        "backendRefs": [*backends],
+        **more,
+    }
+
+
+def of(*objects: Json) -> Translated:
+    return translated([*OBJECTS, *objects], MESHES)
+
+
+def config(*objects: Json, client: str = "job-1.shop", mode: str = "Exclusive") -> Json:
+    meshes = [mesh(meshServices={"mode": mode})]
+    made = translated([*OBJECTS, *objects], view_of(meshes))
+    source = DerivedConfigSource(zone_of(OBJECTS, [*meshes, *made.resources]).view, zone="east")
+    return rendered(source.connect(node(client), lambda deltas: None).snapshot())
+
+
+def routes(*objects: Json, **more: str) -> list[Json]:
+    """Those of the client for the Service web."""
+    listeners = config(*objects, **more)[LISTENER].values()
+    (listener,) = (each for each in listeners if "10.96.0.2" in str(each["address"]))
+    return listener["filterChains"][0]["filters"][-1]["typedConfig"]["routeConfig"]["virtualHosts"][0][
+        "routes"
+    ]
+
+
+def outcome(found: list[Json], prefix: str = "/") -> Any:
+    """The weights by service, or the status, of the last route for a prefix."""
+    last = [each for each in found if each["match"].get("prefix") == prefix][-1]
+    if "directResponse" in last:
+        return last["directResponse"]["status"]
+    shares = last["route"].get("weightedClusters", {}).get("clusters") or [{"name": last["route"]["cluster"]}]
+    return {each["name"].removeprefix("default_").split("_")[0]: each.get("weight", 1) for each in shares}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mode", ["Disabled", "Everywhere", "ReachableBackends", "Exclusive"])
+def test_weights_and_timeouts_in_each_mode_and_for_clients_of_all_namespaces(mode: str) -> None:
+    split = rule("/new/", to("web", weight=9), to("next"), timeouts={"request": "0s", "backendRequest": "2s"})
+    found = routes(route("split", split, rule("/", to("web"))), client="pay-1.bank", mode=mode)
+    assert (outcome(found, "/new/"), outcome(found)) == ({"web": 9, "next": 1}, {"web": 1})
+    assert [each["route"]["timeout"] == "2s" for each in found] == [True, True, False]
+
+
+@pytest.mark.slow
+def test_requests_for_an_invalid_backend_fail() -> None:
+    rules = [rule("/gone", to("gone")), rule("/none"), rule("/zero", to("web", weight=0))]
+    found = routes(route("r", *rules, rule("/", to("next", weight=3), to("gone"))))
+    assert [outcome(found, f"/{each}/") for each in ("gone", "none", "zero")] == [500, 500, 500]
+    assert found[-2]["match"]["runtimeFraction"]["defaultValue"] == {"numerator": 25}
+    assert (found[-2]["directResponse"], outcome(found)) == ({"status": 500}, {"next": 1})
+
+
+@pytest.mark.slow
+def test_a_consumer_overrides_the_producer_in_its_own_namespace_only() -> None:
+    producer = route("a", rule("/", to("next")))
+    consumer = route("z", rule("/", to("web", namespace="shop")), parents=[parent("web", namespace="shop")])
+    consumer["metadata"]["namespace"] = "bank"
+    assert outcome(routes(producer, consumer)) == {"next": 1}
+    assert outcome(routes(producer, consumer, client="pay-1.bank")) == {"web": 1}
+
+
+@pytest.mark.slow
+def test_of_equal_matches_the_oldest_route_and_its_first_rule_win() -> None:
+    header = {"type": "RequestHeaderModifier", "requestHeaderModifier": {"remove": ["A"]}}
+    old = route("z", rule("/", to("next")), rule("/", to("web")), creationTimestamp="2026-01-01T00:00:00Z")
+    new = route("a", rule("/", to("web"), filters=[header]), creationTimestamp="2026-01-02T00:00:00Z")
+    (found,) = routes(old, new)
+    assert outcome([found]) == {"next": 1} and "requestHeadersToRemove" not in found
+
+
+HEADERS = {
+    "set": [{"name": "X-Share", "value": "100%"}],
+    "add": [{"name": "B", "value": "b"}],
+    "remove": ["C"],
+}
+PREFIX = {"type": "ReplacePrefixMatch", "replacePrefixMatch": "/b"}
+FILTERS = [
+    {"type": "ResponseHeaderModifier", "responseHeaderModifier": HEADERS},
+    {"type": "RequestHeaderModifier", "requestHeaderModifier": {}},
+    {"type": "URLRewrite", "urlRewrite": {"hostname": "example.com", "path": PREFIX}},
+    {
+        "type": "RequestMirror",
+        "requestMirror": {"backendRef": to("next"), "fraction": {"numerator": 1, "denominator": 8}},
+    },
+]
+MATCH = {
+    "method": "GET",
+    "headers": [{"name": "X-A", "value": "1"}, {"name": "x-a", "value": "2"}],
+    "queryParams": [{"type": "RegularExpression", "name": "Q", "value": "a+"}],
+}
+EVERYTHING = route(
+    "all",
+    rule("/a", to("web", weight=2), to("gone"), filters=FILTERS),
+    rule("/old", filters=[{"type": "RequestRedirect", "requestRedirect": {"scheme": "https"}}]),
+    {"matches": [MATCH], "backendRefs": [to("next")]},
+)
+
+
+@pytest.mark.slow
+def test_matches_and_filters(tmp_path: Path) -> None:
+    redirect, _, _, _, _, changed, matched, _ = routes(EVERYTHING)
+    assert redirect["redirect"] == {"schemeRedirect": "https", "portRedirect": 443, "responseCode": "FOUND"}
+    assert changed["responseHeadersToAdd"][0]["header"] == {"key": "x-share", "value": "100%%"}
+    assert (changed["route"]["hostRewriteLiteral"], changed["route"]["prefixRewrite"]) == (
+        "example.com",
+        "/b/",
+    )
+    assert (
+        changed["route"]["requestMirrorPolicies"][0]["runtimeFraction"]["defaultValue"]["numerator"] == 1250
+    )
+    assert [each["stringMatch"]["exact"] for each in matched["match"]["headers"]] == ["GET", "1"]
+    assert matched["match"]["queryParameters"][0]["name"] == "Q"
+    validate(config(EVERYTHING), tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("method", "path"),
+    [
+        ({}, ("PathPrefix", "/")),
+        ({"service": "shop.Cart"}, ("PathPrefix", "/shop.Cart")),
+        ({"service": "shop.Cart", "method": "Add"}, ("Exact", "/shop.Cart/Add")),
+        ({"method": "Add"}, ("RegularExpression", "/[^/]+/Add")),
+        ({"type": "RegularExpression", "method": "^Get|List$"}, ("RegularExpression", "/[^/]+/(?:Get|List)")),
+    ],
+)
+def test_the_method_of_grpc_is_a_path(method: Json, path: tuple[str, str]) -> None:
+    (made,) = of(
+        route("r", {"matches": [{"method": method}], "backendRefs": [to("web")]}, kind="GRPCRoute")
+    ).resources
+    found = made.spec.to[0].rules[0].matches[0].path
+    assert (found.type, found.value) == path
+
+
+@pytest.mark.parametrize(
+    ("backend", "grants", "reason"),
+    [
+        (to("next"), [], "ResolvedRefs"),
+        (to("gone"), [], "BackendNotFound"),
+        (to("next", port=81), [], "BackendNotFound"),
+        (to("other"), [], "BackendNotFound"),
+        (to("db", port=5432), [], "UnsupportedProtocol"),
+        (to("bucket", group="example.com", kind="Bucket"), [], "InvalidKind"),
+        (to("pay", namespace="bank"), [], "RefNotPermitted"),
+        (to("gone", namespace="bank"), [], "RefNotPermitted"),
+        (to("pay", namespace="bank"), [grant("bank", "loans")], "RefNotPermitted"),
+        (to("pay", namespace="bank"), [grant("bank", "", kind="GRPCRoute")], "RefNotPermitted"),
+        (to("pay", namespace="bank"), [grant("bank", "", of="bank"), grant("shop", "")], "RefNotPermitted"),
+        (to("pay", namespace="bank"), [grant("bank", "pay")], "ResolvedRefs"),
+        (to("plain", namespace="outside"), [grant("outside", "")], "BackendNotFound"),
+    ],
+)
+def test_resolved_refs(backend: Json, grants: list[Json], reason: str) -> None:
+    conditions = of(route("r", rule("/", backend)), *grants).conditions("r")
+    assert (conditions["Accepted"]["status"], conditions["ResolvedRefs"]["reason"]) == ("True", reason)
+
+
+@pytest.mark.parametrize(
+    ("obj", "reason", "message"),
+    [
+        (route("r", parents=[parent("gone")]), "NoMatchingParent", "shop/gone does not exist"),
+        (route("r", parents=[parent("web", sectionName="a")]), "NoMatchingParent", "no TCP port a"),
+        (route("r", parents=[parent("db")]), "UnsupportedValue", "set appProtocol"),
+        (route("r", parents=[parent("headless")]), "UnsupportedValue", "is headless"),
+        (route("r", rule("/", filters=[{"type": "ExtensionRef"}])), "UnsupportedValue", "rules[0].filters: "),
+        (route("r", rule("/", retry={})), "UnsupportedValue", "use a MeshRetry"),
+        (
+            route("r", rule("/", to("web", filters=FILTERS), to("next"))),
+            "UnsupportedValue",
+            "different filters",
+        ),
+        (
+            route("r", {"matches": [{"path": {"type": "RegularExpression", "value": "("}}]}),
+            "UnsupportedValue",
+            "path",
+        ),
+    ],
+)
+def test_a_route_that_cannot_work_is_not_accepted(obj: Json, reason: str, message: str) -> None:
+    made = of(obj)
+    accepted = made.conditions("r")["Accepted"]
+    assert (made.resources, accepted["status"], accepted["reason"]) == ([], "False", reason)
+    assert message in accepted["message"]
+
+
+def test_the_parents_of_other_controllers_are_left_alone() -> None:
+    others = [{"name": "edge"}, parent("plain", namespace="outside")]
+    theirs = [{"parentRef": each, "controllerName": "example.com/a", "conditions": []} for each in others]
+    assert of(route("r", parents=others) | {"status": {"parents": theirs}}) == ([], {})
+    obj = route("r", parents=[*others, parent("web")], resourceVersion="7") | {"status": {"parents": theirs}}
+    patch = of(obj).patches["r"]
+    assert (patch["metadata"], patch["status"]["parents"][:2]) == ({"resourceVersion": "7"}, theirs)
+    assert of(obj | {"status": {"parents": patch["status"]["parents"][::-1]}}).patches == {}
+    detached = of(route("r", parents=others) | {"status": patch["status"]})
+    assert detached.patches["r"]["status"]["parents"] == theirs
+
+
+def test_the_policies_of_a_producer_can_apply_in_other_zones() -> None:
+    made = of(
+        route("a." * 100 + "b", rule("/", to("next"), to("gone"), timeouts={"request": "1s"}))
+    ).resources
+    assert [each.kind for each in made] == ["MeshHTTPRoute", "MeshTimeout"]
+    for item in map(item_of, made):
+        assert confine_spec(item.meta, item.spec)
+        assert max(map(len, item.meta.labels.values())) <= 63
