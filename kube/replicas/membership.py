@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterable
+from dataclasses import dataclass, field
 from typing import cast
 
 from cp.api.administration.cluster import Operable
@@ -11,6 +13,7 @@ from cp.runtime.reconciliation.controller import Context, Controller, single_key
 from cp.runtime.reconciliation.reconciler import RetryLater
 from kube.api.client import ApiFailure
 from kube.replicas.formation import Holds, Record, Step, leader_steps
+from kube.replicas.lifecycle import DRAIN_S
 from kube.replicas.pod import Pod
 from mesh.view import View
 from raftstore.errors import StoreError
@@ -22,16 +25,29 @@ CHECK_S = 2.0
 NEXT_STEP_S = 0.2
 
 
-async def reconcile(context: Context, key: None, view: View, now: float) -> float:
+@dataclass
+class Scaling:
+    """surplus_since: when this leader first saw that the StatefulSet no longer has a replica."""
+
+    context: Context
+    surplus_since: dict[str, float] = field(default_factory=dict)
+
+    def drained(self, surplus: Iterable[str], now: float) -> list[str]:
+        """Return the surplus replicas that get no more requests, which they would refuse once they are removed."""
+        self.surplus_since = {name: self.surplus_since.get(name, now) for name in surplus}
+        return [name for name, since in self.surplus_since.items() if now - since >= DRAIN_S]
+
+
+async def reconcile(scaling: Scaling, key: None, view: View, now: float) -> float:
     """Take one step; if it is refused, try the next."""
-    pod, store = context.get(Pod), context.get(EncryptedStore)
+    pod, store = scaling.context.get(Pod), scaling.context.get(EncryptedStore)
     try:
         pods, record, status = await pod.wanted(), await pod.read(), await store.status()
         known = {*record.replicas, *(member.id for member in status.members)}
         surplus = [name for name in known if name not in pods and pod.is_of_stateful_set(name)]
         if record.cluster_id != status.cluster_id:
             return now + CHECK_S  # until upkeep.py has repaired it
-        for step in leader_steps(pods, surplus, record, status):
+        for step in leader_steps(pods, scaling.drained(surplus, now), record, status):
             try:
                 if await _take(step, pod, cast(Operable, store.inner), pods, record):
                     log.info("StatefulSet with %d replicas: %s %s", len(pods), step.op, step.name)
@@ -60,4 +76,4 @@ async def _take(step: Step, pod: Pod, store: Operable, pods: list[str], record: 
     return True
 
 
-CONTROLLER = Controller(name="stateful-set", resync=single_key, reconcile=reconcile)
+CONTROLLER = Controller(name="stateful-set", state=Scaling, resync=single_key, reconcile=reconcile)
