@@ -6,12 +6,15 @@ import asyncio
 import base64
 import contextlib
 import json
+import sys
 from collections.abc import AsyncIterator
+from pathlib import Path
 from typing import Any
 
 import aiohttp
 import pytest
 
+from chaos.commands import CommandFailed, run
 from chaos.trials import until
 from tests.support.kubernetes import chart
 from tests.support.kubernetes.chart import CONTROL_PLANE, REPLICAS, SYSTEM_NAMESPACE
@@ -77,6 +80,14 @@ class Release:
             return all(replicas[f"{CONTROL_PLANE}-{each}"] == "empty" for each in ordinals)
 
         await until(f"the replicas {ordinals} wait with empty volumes", are_empty, WITHIN_S, POLL_S)
+
+    async def until_logged(self, ordinal: int, text: str) -> None:
+        async def is_logged() -> bool:
+            with contextlib.suppress(CommandFailed):
+                return text in await self.kubectl("logs", f"{CONTROL_PLANE}-{ordinal}")
+            return False
+
+        await until(f"replica {ordinal} logs {text!r}", is_logged, WITHIN_S, POLL_S)
 
     @contextlib.asynccontextmanager
     async def always_writable(self) -> AsyncIterator[None]:
@@ -194,3 +205,105 @@ async def test_the_loss_of_the_record_of_a_majority_and_of_all_volumes(cluster: 
         assert (await release.read(CA))["data"] == ca
         assert (await release.call("DELETE", "/global-secrets/kept"))[0] == 200
         await release.kubectl("wait", "--for=delete", "secret/kept")
+
+
+@pytest.mark.long
+async def test_no_replica_stops_that_the_quorum_needs_and_none_needs_the_api_server(
+    cluster: Kubernetes,
+) -> None:
+    await chart.install(cluster, {})
+    async with opened(cluster) as release:
+        await release.settled(3)
+        async with release.always_writable():
+            await release.kubectl("set", "env", f"statefulset/{CONTROL_PLANE}", "RAFTMESH_RAFT_MISSPELT=1")
+            await release.until_logged(2, "RAFTMESH_RAFT_MISSPELT")
+            await release.kubectl("set", "env", f"statefulset/{CONTROL_PLANE}", "RAFTMESH_RAFT_MISSPELT-")
+            await release.kubectl("delete", "pod", f"{CONTROL_PLANE}-1", "--wait=false")
+            await release.until_logged(1, "there would be no quorum without it")
+            await release.kubectl("delete", "pod", f"{CONTROL_PLANE}-2", "--ignore-not-found")
+            await release.kubectl("rollout", "status", f"statefulset/{CONTROL_PLANE}", "--timeout=2m")
+            await release.settled(3)
+
+        pods = await cluster.pods(SYSTEM_NAMESPACE, REPLICAS, 3)
+        await cluster.stop("kube-apiserver")
+        try:
+            for pod in pods:
+                pod.kill()
+
+            async def is_written() -> bool:
+                return (await release.write("without-the-api-server"))[0] in (200, 201)
+
+            await until("the restarted replicas accept a write", is_written, WITHIN_S, POLL_S)
+        finally:
+            await cluster.start()
+        await release.kubectl("wait", "--for=create", "secret/without-the-api-server", "--timeout=2m")
+
+
+@pytest.mark.long
+async def test_a_zone_with_few_rights_under_a_global_in_the_same_cluster(
+    cluster: Kubernetes, tmp_path: Path
+) -> None:
+    above = await cluster.namespace("global")
+    allowed, other = [
+        await cluster.namespace(name, {"kuma.io/sidecar-injection": "enabled"}) for name in "ab"
+    ]
+    of_global = {
+        "mode": "global",
+        "environment": "universal",
+        "replicas": 1,
+        "globalZoneSyncService": {"type": "ClusterIP"},
+    }
+    await chart.install(cluster, {"nameOverride": "top", "controlPlane": of_global}, above)
+
+    async def on_global(*arguments: str) -> str:
+        return await cluster.kubectl("exec", "-n", above, "top-control-plane-0", "--", *arguments)
+
+    token = await on_global(
+        "raftmesh", "generate", "zone-token", "--zone=east", "--scope=cp", "--valid-for=1h"
+    )
+    ca = base64.b64decode((await cluster.get("secret", "top-replicas", above))["data"]["ca.pem"]).decode()
+    link = {"zone": "east", "kdsGlobalAddress": f"grpcs://top-global-zone-sync.{above}:5685", "replicas": 1}
+    values = {
+        "global": {"image": {"registry": chart.REGISTRY, "tag": chart.TAG}},
+        "namespaceAllowList": [allowed],
+        "ingress": {"enabled": True, "replicas": 1, "service": {"type": "NodePort"}},
+        "egress": {"enabled": True, "replicas": 1},
+        "controlPlane": link | {"zoneToken": {"secretName": "token"}, "tls": {"kdsZoneClient": {"cert": ca}}},
+    }
+    (tmp_path / "values.json").write_text(json.dumps(values))
+    manifests = await run(
+        sys.executable, "-m", "raftmesh.cli", "install", "control-plane", "-f", str(tmp_path / "values.json")
+    )
+    (tmp_path / "all.yaml").write_text(manifests)
+    await cluster.kubectl("apply", "--server-side", "-f", str(tmp_path / "all.yaml"))
+    await cluster.kubectl(
+        "create",
+        "secret",
+        "generic",
+        "token",
+        "-n",
+        SYSTEM_NAMESPACE,
+        f"--from-literal=token={token.strip()}",
+    )
+    for proxy in ("ingress", "egress"):
+        await cluster.pod(SYSTEM_NAMESPACE, f"app=raftmesh-{proxy}")
+
+    async def has_ingress() -> bool:
+        return "raftmesh-ingress" in await on_global("raftmesh", "get", "zone-ingresses", "-ojson")
+
+    await until("Global knows the zone's ingress", has_ingress, WITHIN_S, 3 * POLL_S)
+    for namespace in (allowed, other):
+        pod = await cluster.kubectl(
+            "run", "new", "-n", namespace, f"--image={BUSYBOX}", "--dry-run=server", "-ojson"
+        )
+        assert ("kuma-sidecar" in pod) == (namespace == allowed)
+    account = f"--as=system:serviceaccount:{SYSTEM_NAMESPACE}:{CONTROL_PLANE}"
+    for kind, namespace in (("pods", other), ("secrets", allowed)):
+        with pytest.raises(CommandFailed, match="forbidden"):
+            await cluster.kubectl("get", kind, "-n", namespace, account)
+    async with opened(cluster) as release:
+        assert "forbidden" not in await release.kubectl("logs", f"{CONTROL_PLANE}-0")
+        key = "/meshes/default/secrets/dataplane-token-signing-public-key-default-1"
+        before = (await release.read(key))["data"]
+        await release.lose_volumes(0)
+        assert (await release.read(key))["data"] == before

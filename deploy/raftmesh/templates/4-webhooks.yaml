@@ -64,7 +64,8 @@ webhooks:
     namespaceSelector: {matchExpressions: [{{ toJson $scope }}]}
     matchConditions: {{ list $users $alive | toJson }}
   {{- include "webhook" (dict "root" . "name" "deletions" "path" "/validate-kuma-io-v1alpha1" "failurePolicy" "Ignore") | nindent 2 }}
-    rules: [{apiGroups: [kuma.io], apiVersions: [v1alpha1], resources: [meshes, zones], operations: [DELETE]}]
+    rules: [{apiGroups: [kuma.io], apiVersions: [v1alpha1], resources: ["*"], operations: [DELETE]}]
+    namespaceSelector: {matchExpressions: [{{ toJson $scope }}]}
     matchConditions: {{ list $users | toJson }}
   {{- include "webhook" (dict "root" . "name" "secrets" "path" "/validate-v1-secret" "failurePolicy" "Ignore") | nindent 2 }}
     rules: [{apiGroups: [""], apiVersions: [v1], resources: [secrets], operations: [CREATE, UPDATE, DELETE]}]
