@@ -14,6 +14,7 @@ from kube.api.cluster import Cluster
 from kube.gateway_api import routes
 from kube.injection.missing import offer_pods
 from kube.pods import tokens, translators
+from kube.source import custom_resources
 from kube.source.controller import Translators
 from kube.source.health import WatchMetrics
 from kube.source.translation import Translator
@@ -28,6 +29,7 @@ CONTROLLER_PACKAGES: tuple[str, ...] = (
 
 # At most one for each kind of the API server (kube/source/translation.py).
 TRANSLATORS: tuple[Translator[Any], ...] = (
+    *custom_resources.OF_USERS,
     translators.OF_PODS,
     translators.OF_SERVICES,
     routes.OF_HTTP_ROUTES,

@@ -13,6 +13,7 @@ from cp.write.operations import PutOp
 from mesh.admission import custom_resources
 from mesh.admission.admit import AdmissionResult
 from mesh.admission.labels import ControlPlane, Mode
+from mesh.admission.ownership import SOURCE_KIND, is_from_kubernetes, where_to_change
 from mesh.documents.codec import to_document
 from mesh.errors import FieldError, Invalid
 from mesh.kinds.removed import REMOVED
@@ -144,3 +145,17 @@ def _check_provided_here(kind: Kind, mode: Mode, federated: bool) -> None:
             f"Operation not allowed. Kuma resources like {kind.name} can be updated or deleted only "
             f"from the {there} control plane and not from a {here} control plane.",
         )
+
+
+def check_owner(stored: Resource | None, new: Resource | None, config: Config) -> None:
+    """Check that a write neither changes a copy from Kubernetes (405) nor poses as one (400). Raises Problem.
+
+    This also holds for the control plane's own writes, such as a revocation: they would be undone at once.
+    """
+    if not config.on_kubernetes:
+        return
+    if stored is not None and is_from_kubernetes(stored, config.mode):
+        raise Problem(405, "Method not Allowed", where_to_change(stored))
+    if new is not None and is_from_kubernetes(new, config.mode):
+        reason = "marks a copy from Kubernetes, and only the control plane sets it; remove it"
+        raise not_valid(PROCESS, [FieldError(f'labels["{SOURCE_KIND}"]', reason)])

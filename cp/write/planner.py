@@ -24,6 +24,7 @@ from cp.write.checks import (
     DELETE,
     PROCESS,
     Allowed,
+    check_owner,
     check_target,
     check_writable,
     decode_resource,
@@ -118,6 +119,8 @@ class _Checker:
         if kind.scope == "mesh":
             expect_mesh(view, resource.mesh)
         self._authorize(resource.key, Edit(admitted.previous, resource))
+        if not is_object:
+            check_owner(admitted.previous, resource, self._config)
         if fields := hidden_fields(resource):
             raise not_valid(PROCESS, [FieldError(field, STILL_HIDDEN) for field in fields])
         update = RequestedUpdate(admitted.previous, resource, operation, admitted)
@@ -201,6 +204,8 @@ class _Planner(_Checker):
                 raise precondition_failed(key, previous)
             raise not_found(DELETE)
         self._authorize(key, Edit(previous, None))
+        if not operation.from_kubernetes:
+            check_owner(previous, None, self._config)
         if not removes_copy and (errors := check_delete(previous, self._plan.control_plane)):
             raise not_valid(PROCESS, errors)
         for validate in hooks.VALIDATE_DELETE.of(kind.name):

@@ -160,8 +160,8 @@ class Api:
 
     async def apply(self, kind: ApiKind, body: Json) -> Json:
         """Create or change an object by a server-side apply that takes over conflicting fields. Returns the object."""
-        path = _path_in(kind, body)
-        return await self.request("PATCH", path, _typed(kind, body), "apply-patch+yaml", {"force": "true"})
+        path, query = _path_in(kind, body), {"force": "true", "fieldManager": FIELD_MANAGER}
+        return await self.request("PATCH", path, _typed(kind, body), "apply-patch+yaml", query)
 
     async def delete(self, kind: ApiKind, namespace: str, name: str) -> None:
         """Delete an object, if it exists."""

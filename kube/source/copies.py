@@ -18,9 +18,10 @@ from cp.runtime.settings.schema import Config
 from kds.apply.batch import Batch
 from kds.rules.held_changes import Age
 from kds.rules.receiver import Refused
+from kds.submission import guard_unchanged, put_of
 from kube.source.graph import Graph, Source
 from mesh.admission.admit import with_available_services, with_serving_kept
-from mesh.admission.ownership import SOURCE_KIND, is_from_kubernetes
+from mesh.admission.ownership import SOURCE_KIND, SOURCE_NAMESPACE, is_from_kubernetes
 from mesh.admission.validation import validate_delete
 from mesh.documents.codec import encode_value
 from mesh.kinds.services.meshservice import MESH_SERVICE
@@ -146,6 +147,8 @@ class Copies:
         if self._graph.claimants(key):
             self._deleted_by.pop(key, None)
             result = self._put(key, batch, now)
+            if result is None and stored is not None and rules.owns(stored):
+                result = self._hand_over(stored, view)
         elif stored is None or not rules.owns(stored):
             self._deleted_by.pop(key, None)
         elif key in self._deleted_by:
@@ -183,6 +186,17 @@ class Copies:
             f"{KUBERNETES}:{author}" if author else KUBERNETES if source.translator.holds_deletions else ACTOR
         )
         return _writes(batch, "changed in Kubernetes", actor)
+
+    def _hand_over(self, stored: Resource, view: View) -> Writes | None:
+        if not all(self._graph.translation(each).hands_over for each in self._graph.claimants(stored.key)):
+            return None
+        labels = {
+            name: value
+            for name, value in stored.labels.items()
+            if name not in (SOURCE_KIND, SOURCE_NAMESPACE)
+        }
+        write, guard = put_of(replace(stored, labels=labels)), guard_unchanged(view, stored.key)
+        return Writes((write,), (guard,), "handed over by Kubernetes", KUBERNETES)
 
     def _awaits_owner(self, stored: Resource, source: Source) -> bool:
         """Whether the stored resource comes from a kind that takes precedence, and whose objects are still unknown."""

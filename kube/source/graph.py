@@ -188,7 +188,7 @@ def _content(resource: Resource) -> tuple[object, ...]:
 
 
 def _claims_of(translation: Translation) -> Iterator[tuple[ResourceKey, object]]:
-    yield from ((key, ()) for key in translation.kept)
+    yield from ((key, translation.hands_over) for key in translation.kept)
     yield from ((each.key, _content(each)) for each in translation.resources)
 
 

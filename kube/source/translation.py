@@ -35,6 +35,7 @@ class Translation(NamedTuple):
     Attributes:
         resources: Complete, with their final names and labels.
         kept: Keys whose stored resources stay as they are, because the object is invalid at the moment.
+        hands_over: The `kept` resources belong to the log from now on.
         events: About the object; each is written when it first appears.
         author: Who has changed the object, for the history; "" for the control plane.
         refusal: Why the object has no effect, for the list of problems.
@@ -48,6 +49,7 @@ class Translation(NamedTuple):
     author: str = ""
     refusal: str = ""
     initial: Sequence[Resource] = ()
+    hands_over: bool = False
     detail: Any = None
 
 

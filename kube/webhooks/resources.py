@@ -22,7 +22,7 @@ from cp.write.writer import allow_everything, run_check
 from kube.api.client import ApiFailure
 from kube.api.objects import NAMESPACE, ApiKind, Json
 from kube.injection.patches import check_patch
-from kube.resources.conversion import describe, is_left_by_kuma, missing_mesh, rights_of
+from kube.resources.conversion import MIRROR, describe, is_left_by_kuma, missing_mesh, rights_of
 from kube.resources.crds import CONTAINER_PATCH, CUSTOM_KINDS
 from kube.webhooks import defaults
 from kube.webhooks.reviews import Request, Response
@@ -38,7 +38,6 @@ from mesh.view import View
 Get = Callable[[ApiKind, str, str], Awaitable[Json | None]]
 
 LOOKUP_TIMEOUT_S = 2.0
-MIRROR = "raftmesh.io/mirror"
 _LEFT_BY_KUMA = (
     "its labels say that a control plane has generated or copied it, so it is ignored; "
     "change its source, or remove the labels kuma.io/managed-by and kuma.io/origin"
