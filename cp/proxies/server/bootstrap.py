@@ -39,7 +39,7 @@ from cp.proxies.server.bootstrap_config import (
     to_yaml,
 )
 from cp.proxies.server.bootstrap_request import BootstrapError, BootstrapRequest, decode_request, metadata_of
-from dp.control_plane import RENEWAL_FEATURE
+from dp.control_plane import BALANCED_FEATURE, RENEWAL_FEATURE
 from dp.envoy.token_file import can_read_token, reading_token
 from mesh.admission.validation import validate
 from mesh.documents.codec import decode
@@ -306,8 +306,10 @@ class Bootstrap:
         offered = request.admin_port or 0
         if request.cp_addresses is None or not 0 < offered <= PORT_MAX:
             offered = 0
-        if path and request.cp_addresses is not None and not configured_port:
-            return Admin(path=path, port=offered, access_log=log)
+        # The Dataplane of every pod has a port. On loopback, the pod's application could reach it.
+        in_pod = BALANCED_FEATURE in (request.features or ())
+        if path and request.cp_addresses is not None and (in_pod or not configured_port):
+            return Admin(path=path, port=configured_port or offered, access_log=log)
         port = configured_port or offered or settings.admin_port
         if not settings.admin_socket or request.release < ADMIN_SOCKET_SINCE:
             path = ""

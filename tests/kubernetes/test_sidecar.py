@@ -1,0 +1,176 @@
+"""The injector behind a real API server, and its containers in real pods (docs/kubernetes-sidecars.md)."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import signal
+from typing import Any
+
+import pytest
+
+from tests.support.kubernetes import chart
+from tests.support.kubernetes.cluster import BUSYBOX, Kubernetes
+from tests.support.kubernetes.images import APP_PORT
+from tests.support.kubernetes.load import until_reached, without_failures
+from tests.support.kubernetes.pods import NO_RESPONSE, Json, get, session_in
+from tests.support.kubernetes.workloads import INJECTED, KUMA_API, application, mesh_without_retries
+from tests.support.waiting import eventually
+
+MESH = "sidecars"
+# It stops accepting connections at SIGTERM, at once. Then it makes a last call, and prints the response.
+ABRUPT = """echo '{"version": "'$VERSION'"}' > /tmp/index.html; httpd -f -p 8080 -h /tmp &
+trap 'kill -9 $!; sleep 3; echo last call: $(wget -qO- http://web:8080/); exit' TERM; wait"""
+
+
+def pod(name: str, labels: Json = {}, annotations: Json = {}, **spec: Any) -> Json:
+    container = {"name": "app", "image": BUSYBOX, "command": ["sleep", "3600"]}
+    return {
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {"name": name, "labels": labels, "annotations": annotations},
+        "spec": {"containers": [container], "terminationGracePeriodSeconds": 1, **spec},
+    }
+
+
+async def tried(zone: Kubernetes, namespace: str, document: Json) -> tuple[int, Json, str]:
+    """The status, the body and the warnings of a creation that is not stored."""
+    url = f"{zone.api_url}/api/v1/namespaces/{namespace}/pods?dryRun=All"
+    async with zone.api() as api, api.post(url, json=document) as response:
+        return response.status, await response.json(), " ".join(response.headers.getall("Warning", ()))
+
+
+async def meshed_namespace(zone: Kubernetes) -> str:
+    await zone.apply_when_ready(*mesh_without_retries(MESH))
+    namespace = await zone.namespace("sidecars", INJECTED | {"kuma.io/mesh": MESH})
+
+    async def admits() -> bool:
+        return "kuma-sidecar" in str((await tried(zone, namespace, pod("trial")))[1].get("spec"))
+
+    await eventually(admits, "the mesh exists")
+    return namespace
+
+
+def abrupt_backend(namespace: str, version: str) -> list[Json]:
+    *others, deployment = application("backend", namespace, 2, version)
+    spec = deployment["spec"]["template"]["spec"]
+    container = spec["containers"][0]
+    del container["args"]
+    container.update(image=BUSYBOX, command=["sh", "-c", ABRUPT], env=[{"name": "VERSION", "value": version}])
+    container["readinessProbe"] = {"httpGet": {"path": "/index.html", "port": "http"}, "periodSeconds": 1}
+    container["volumeMounts"] = [{"name": "tmp", "mountPath": "/tmp"}]
+    spec.update(volumes=[{"name": "tmp", "emptyDir": {}}], automountServiceAccountToken=False)
+    spec["securityContext"] = {"runAsNonRoot": True, "runAsUser": 1000, "fsGroup": 2000}
+    return [*others, deployment]
+
+
+async def test_the_api_server_accepts_what_the_injector_adds_and_shows_what_it_says(zone: Kubernetes) -> None:
+    operation = {"op": "replace", "path": "/resources/limits/memory", "value": '"1Gi"'}
+    metadata = {"name": "bigger", "namespace": chart.SYSTEM_NAMESPACE}
+    await zone.apply(
+        {
+            "apiVersion": KUMA_API,
+            "kind": "ContainerPatch",
+            "metadata": metadata,
+            "spec": {"sidecarPatch": [operation]},
+        }
+    )
+    namespace = await meshed_namespace(zone)
+    annotations = {"kuma.io/container-patches": "bigger", "kuma.io/init-first": "false"}
+    status, created, warnings = await tried(zone, namespace, pod("web", annotations=annotations))
+    _, sidecar = created["spec"]["initContainers"]
+    assert (status, sidecar["resources"]["limits"]) == (201, {"memory": "1Gi"})
+    assert "kuma.io/init-first has no effect" in warnings
+
+    status, refusal, _ = await tried(zone, namespace, pod("web", {"kuma.io/mesh": "absent"}))
+    assert status == 422 and "mesh 'absent' does not exist" in refusal["message"]
+
+    restricted = await zone.namespace("restricted", {"pod-security.kubernetes.io/enforce": "restricted"})
+    del sidecar["restartPolicy"]
+    alone = pod("sidecar", containers=[sidecar], volumes=created["spec"]["volumes"])
+    assert (await tried(zone, restricted, alone))[0] == 201
+
+
+async def test_events_and_doctor_say_why_a_pod_has_no_sidecar(zone: Kubernetes) -> None:
+    namespace = await zone.namespace("forgotten")
+    await zone.apply(pod("web", INJECTED, schedulerName="none"), namespace=namespace)
+
+    async def has_event(reason: str) -> bool:
+        return reason in [each["reason"] for each in (await zone.get("events", namespace=namespace))["items"]]
+
+    await eventually(lambda: has_event("NamespaceNotLabeled"), "the Event about the namespace")
+    await zone.kubectl("label", "namespace", namespace, "kuma.io/sidecar-injection=enabled")
+    await eventually(lambda: has_event("NotInjected"), "the Event about the pod's age")
+    script = f"raftmesh doctor -o json pod web.{namespace}; raftmesh doctor -q; true"
+    replica = f"{chart.CONTROL_PLANE}-1"
+    output = await zone.kubectl("exec", "-n", chart.SYSTEM_NAMESPACE, replica, "--", "sh", "-c", script)
+    (of_pod,), end = json.JSONDecoder().raw_decode(output)
+    assert of_pod["status"] == "error" and "recreate it" in of_pod["message"]
+    assert "web: the pod has no sidecar" in output[end:]
+
+
+async def test_the_ca_is_kept_in_each_namespace(zone: Kubernetes) -> None:
+    namespace = await meshed_namespace(zone)
+    _, created, _ = await tried(zone, namespace, pod("web"))
+    variables = {each["name"]: each.get("value") for each in created["spec"]["initContainers"][1]["env"]}
+
+    async def is_kept() -> bool:
+        found = (await zone.get("configmaps", namespace=namespace))["items"]
+        return {"ca.crt": variables["KUMA_CONTROL_PLANE_CA_CERT"]} in [each["data"] for each in found]
+
+    await eventually(is_kept, "the ConfigMap is created")
+    await zone.kubectl("patch", "-n", namespace, "configmap/raftmesh-ca", "-p", '{"data": {"ca.crt": "old"}}')
+    await eventually(is_kept, "the ConfigMap is updated")
+
+
+@pytest.mark.long
+async def test_no_request_to_or_from_an_application_fails_although_it_stops_at_once(zone: Kubernetes) -> None:
+    namespace = await meshed_namespace(zone)
+    await zone.apply(*application("web", namespace), *abrupt_backend(namespace, "v1"))
+    web, (old, _) = await zone.pod(namespace, "app=web"), await zone.pods(namespace, "app=backend", 2)
+    await until_reached(old, f"http://web:{APP_PORT}/")
+    log = asyncio.create_task(zone.kubectl("logs", "--follow", "-n", namespace, old.name))
+    async with without_failures(web, f"http://backend:{APP_PORT}/") as load:
+        await zone.apply(*abrupt_backend(namespace, "v2"))
+        await zone.kubectl(
+            "wait", "--for=delete", "--timeout=2m", "-n", namespace, "pods", "-lapp=backend,version=v1"
+        )
+        await load.until_served("v2")
+    assert 'last call: {"service": "web"' in await log
+
+
+@pytest.mark.long
+async def test_only_probes_bypass_mtls_also_after_a_restart_of_both_containers(zone: Kubernetes) -> None:
+    namespace = await meshed_namespace(zone)
+    await zone.apply(*application("web", namespace), *abrupt_backend(namespace, "v1"))
+    web, (backend, _) = await zone.pod(namespace, "app=web"), await zone.pods(namespace, "app=backend", 2)
+
+    created = await zone.get("pod", backend.name, namespace)
+    init = created["spec"]["initContainers"][0]
+    again = {name: init[name] for name in ("image", "command", "env", "volumeMounts", "securityContext")}
+    again |= {"name": "again", "args": [each for each in init["args"] if each != "--if-changed"]}
+    patch = json.dumps({"spec": {"ephemeralContainers": [again]}})
+    await zone.kubectl(
+        "patch", "-n", namespace, "pod", backend.name, "--subresource=ephemeralcontainers", "-p", patch
+    )
+    os.kill(backend.pids["kuma-sidecar"], signal.SIGKILL)
+
+    async def has_restarted() -> bool:
+        status = (await zone.get("pod", backend.name, namespace))["status"]
+        sidecar, ended = status["initContainerStatuses"][1], str(status.get("ephemeralContainerStatuses"))
+        return bool(sidecar["restartCount"] == 1 and sidecar["ready"] and "'Completed'" in ended)
+
+    await eventually(has_restarted, "both containers have run again", 90)
+    (restarted,) = (
+        each for each in await zone.pods(namespace, "app=backend", 2) if each.name == backend.name
+    )
+    await until_reached(restarted, f"http://web.{namespace}.svc.cluster.local:{APP_PORT}/")
+    await until_reached(web, f"http://backend:{APP_PORT}/")
+    assert (await restarted.request("http://127.0.0.1:9901/stats"))[0] == NO_RESPONSE
+    inspection = ("inspect", "dataplane", f"{backend.name}.{namespace}", "--mesh", MESH, "--type=stats")
+    assert "server.live" in await chart.raftmesh(zone, *inspection)
+    async with session_in(zone.network) as stranger:
+        paths = (f"{APP_PORT}/index.html", f"9001/{APP_PORT}/index.html", f"9001/{APP_PORT}/other")
+        statuses = [(await get(stranger, f"http://{backend.address}:{path}"))[0] for path in paths]
+    assert statuses == [NO_RESPONSE, 200, 403]
