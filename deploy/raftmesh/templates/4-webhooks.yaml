@@ -50,6 +50,14 @@ webhooks:
         - {{ toJson $scope }}
         - {key: kuma.io/sidecar-injection, operator: Exists}
     objectSelector: {matchLabels: {kuma.io/sidecar-injection: enabled}}
+  {{- include "webhook" (dict "root" . "name" "system-injector" "path" "/inject-sidecar" "failurePolicy" $policy) | nindent 2 }}
+    rules: [{apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [CREATE]}]
+    reinvocationPolicy: IfNeeded
+    namespaceSelector:
+      matchExpressions:
+        - {key: kubernetes.io/metadata.name, operator: In, values: [{{ toJson $system }}]}
+        - {key: kuma.io/sidecar-injection, operator: DoesNotExist}
+    objectSelector: {matchLabels: {kuma.io/sidecar-injection: enabled}}
   {{- end }}
 ---
 apiVersion: admissionregistration.k8s.io/v1
