@@ -113,7 +113,7 @@ def _add_sidecar(pod: Json, candidate: Candidate, around: Surroundings) -> list[
     spec["initContainers"] = [init, sidecar, *(spec.get("initContainers") or ())]
     spec["volumes"] = [*(spec.get("volumes") or ()), *volumes]
     metadata["labels"] = {**candidate.labels, keys.MESH: plan.mesh}
-    own = spec.get("containers") or ()
+    own = spec.get("containers") or []
     default = {_DEFAULT_CONTAINER: own[0].get("name", "")} if len(own) == 1 else {}
     metadata["annotations"] = {**default, **candidate.annotations, **_recorded(plan, uid)}
     warnings = [*keys.without_effect(candidate.labels, candidate.annotations, values)]

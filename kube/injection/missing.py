@@ -76,8 +76,8 @@ def explain(pod: Pod, namespace: Meta, config: Config) -> PodSidecar:
     if pod.has_sidecar:
         return known("injected")
     skipped = why_skipped(candidate, namespace.labels, config) or _NOT_INJECTED
-    state = "missing" if skipped.is_surprising else "excluded"
-    return known(state, skipped.reason, f"the pod has no sidecar: {skipped.message}")
+    message = f"the pod has no sidecar: {skipped.message}"
+    return known("missing" if skipped.is_surprising else "excluded", skipped.reason, message)
 
 
 class BarePods:
@@ -147,7 +147,7 @@ class Reporter:
         self._context, self._cluster = context, context.get(Cluster)
         self._bare = BarePods(self._cluster, context.config)
         context.on_stop(self._bare.close)
-        context.on_stop(self._bare.pods.subscribe(lambda ref, old, new: new and context.enqueue(ref)))
+        context.on_stop(self._bare.pods.subscribe(lambda ref, old, new: context.enqueue(ref)))
         context.on_stop(
             self._bare.namespaces.subscribe(lambda ref, old, new: self._enqueue_namespace(ref.name))
         )

@@ -6,6 +6,7 @@ import asyncio
 import json
 import os
 import signal
+from collections.abc import Mapping
 from typing import Any
 
 import pytest
@@ -24,7 +25,7 @@ ABRUPT = """echo '{"version": "'$VERSION'"}' > /tmp/index.html; httpd -f -p 8080
 trap 'kill -9 $!; sleep 3; echo last call: $(wget -qO- http://web:8080/); exit' TERM; wait"""
 
 
-def pod(name: str, labels: Json = {}, annotations: Json = {}, **spec: Any) -> Json:
+def pod(name: str, labels: Mapping[str, str] = {}, annotations: Mapping[str, str] = {}, **spec: Any) -> Json:
     container = {"name": "app", "image": BUSYBOX, "command": ["sleep", "3600"]}
     return {
         "apiVersion": "v1",

@@ -190,7 +190,7 @@ def _of_cluster(
         try:
             listed = problems.of_meshes(newest, mesh)
             results = [each for each in results if not _is_listed(each, listed)] + listed
-            results += patterns.of_policies(newest, mesh) + pods.of_cluster(newest, mesh)
+            results += [*patterns.of_policies(newest, mesh), *pods.of_cluster(newest, mesh)]
         except CommandError as error:
             results.append(_unanswered(mesh or "meshes", "proxies", error))
     return results
