@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 
-from mesh.resource import ENV, K8S_NAMESPACE, ORIGIN, SERVICE_TAG, WORKLOAD, Resource
+from mesh.resource import ENV, K8S_NAMESPACE, MANAGED_BY, ORIGIN, SERVICE_TAG, WORKLOAD, Resource
 
 POD_UID = "raftmesh.io/pod-uid"
 """On the Dataplane, ZoneIngress or ZoneEgress of a pod: only a token of the pod with this UID admits its proxy."""
@@ -38,7 +38,7 @@ def name_in_zone(proxy: Resource) -> str:
 
 def is_of_service(labels: Mapping[str, str]) -> bool:
     """Return whether a MeshService with these labels stands for a Service of the local cluster, and has its IP."""
-    return HEADLESS in labels and labels.get(ENV) == KUBERNETES and labels.get(ORIGIN) == "zone"
+    return labels.get(MANAGED_BY) == MANAGER and labels.get(ORIGIN) == "zone"
 
 
 def is_of_headless(labels: Mapping[str, str]) -> bool:
