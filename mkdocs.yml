@@ -75,6 +75,7 @@ nav:
     - zones.md
     - kubernetes.md
     - kubernetes-sidecars.md
+    - kubernetes-pods.md
     - observability.md
     - traffic.md
     - troubleshooting.md
