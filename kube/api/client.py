@@ -36,7 +36,11 @@ _KEEPALIVE = (
     (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 5),
     (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3),
 )
-_HEADERS = {"Accept": "application/json, application/jwk-set+json", "Accept-Encoding": "identity", "User-Agent": FIELD_MANAGER}
+_HEADERS = {
+    "Accept": "application/json, application/jwk-set+json",
+    "Accept-Encoding": "identity",
+    "User-Agent": FIELD_MANAGER,
+}
 
 
 class ApiFailure(Exception):

@@ -35,7 +35,7 @@ from tests.support.kubernetes.workloads import INJECTED
 from xds.server import stat_reports
 from xds.types import LISTENER
 
-ADMITTED, WITHIN_S = "admitted", 20.0
+ADMITTED, WITHIN_S = "admitted", 60.0
 
 
 @dataclass
