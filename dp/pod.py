@@ -14,9 +14,11 @@ import contextlib
 import copy
 import json
 import logging
+import math
 import re
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Any, Final
 from urllib.parse import parse_qs
 
@@ -32,7 +34,9 @@ log = logging.getLogger("raftmesh.dp")
 
 ADMIN_TIMEOUT_S: Final = 2.0
 # The kubelet also calls the hook before it restarts a single container. Then no drain begins, and the callers stay.
-UNANNOUNCED_S_MAX: Final = 5.0
+UNANNOUNCED_S_MAX: Final = 10.0
+# Without a recorded goodbye, the control plane has probably seen the deletion of the pod after this time.
+UNRECORDED_S: Final = 5.0
 CA_CHECK_S: Final = 2.0
 _TRAFFIC: Final = (
     r"/stats?filter=^(listener\..*\.downstream_(cx_total|rq_completed)|http\..*\.downstream_rq_active)$"
@@ -41,11 +45,43 @@ _VALIDATION: Final = "cp_validation_ctx"
 _SECRET_TYPE: Final = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret"
 
 
-class Hooks:
-    """Responds to the kubelet. is_draining: whether the sidecar was told that the pod terminates."""
+@dataclass(slots=True)
+class Departure:
+    """is_announced: the sidecar was told that its pod terminates. recorded_s: when a control plane had taken it out of
+    the endpoints, by the monotonic clock."""
 
-    def __init__(self, readiness: Readiness, is_draining: Callable[[], bool], drain_time_s: float) -> None:
-        self._readiness, self._is_draining, self._drain_time_s = readiness, is_draining, drain_time_s
+    is_announced: bool = False
+    recorded_s: float = math.inf
+
+
+@dataclass(slots=True)
+class Wait:
+    """One call of `/drained`. Pure."""
+
+    started_s: float
+    timeout_s: float
+    _count: int = 0
+    _arrived_s: float = -math.inf
+
+    def observe(self, count: int, open_count: int, departure: Departure, now_s: float) -> bool | None:
+        """Return whether the callers have left, or None to wait longer. count: of `arrivals`, since Envoy's start.
+
+        Silence means little while callers may still have the endpoint: they may only call rarely.
+        """
+        if count != self._count:
+            self._count, self._arrived_s = count, now_s
+        told_s = min(departure.recorded_s, self.started_s + UNRECORDED_S) if count else self.started_s
+        if not open_count and now_s >= max(self._arrived_s, told_s) + QUIET_S:
+            return True
+        timeout_s = self.timeout_s if departure.is_announced else min(self.timeout_s, UNANNOUNCED_S_MAX)
+        return False if now_s >= self.started_s + timeout_s else None
+
+
+class Hooks:
+    """Responds to the kubelet."""
+
+    def __init__(self, readiness: Readiness, departure: Departure, drain_time_s: float) -> None:
+        self._readiness, self._departure, self._drain_time_s = readiness, departure, drain_time_s
 
     def respond(self, asked: Request) -> ServerResponse:
         """Return the response for one of the three paths. `/drained` blocks, for at most `?timeout=SECONDS`."""
@@ -63,19 +99,14 @@ class Hooks:
         return ServerResponse(200, "drained\n")
 
     def _callers_leave(self, envoy: Address, timeout_s: float) -> bool:
-        """Wait until nothing has arrived for QUIET_S and no request is open. False at the timeout. Raises Failed."""
+        """Wait until the pod may stop. False at the timeout. Raises Failed."""
         listeners = request(envoy, "GET", "/listeners", timeout_s=ADMIN_TIMEOUT_S).text
-        started = quiet_since = time.monotonic()
-        before = None
+        wait = Wait(time.monotonic(), timeout_s)
         while True:
             statistics = request(envoy, "GET", _TRAFFIC, timeout_s=ADMIN_TIMEOUT_S).text
-            now, count = time.monotonic(), arrivals(statistics, listeners)
-            if count != before:
-                before, quiet_since = count, now
-            if now >= quiet_since + QUIET_S and not open_requests(statistics, listeners):
-                return True
-            if now >= started + (timeout_s if self._is_draining() else min(timeout_s, UNANNOUNCED_S_MAX)):
-                return False
+            traffic = arrivals(statistics, listeners), open_requests(statistics, listeners)
+            if (have_left := wait.observe(*traffic, self._departure, time.monotonic())) is not None:
+                return have_left
             time.sleep(DRAIN_POLL_S)
 
 

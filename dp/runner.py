@@ -32,7 +32,7 @@ from dp.http.server import serve_http, tcp_socket
 from dp.logs import files as access_log_files
 from dp.logs.streams import forward_output
 from dp.options import Options
-from dp.pod import Hooks, TrustedCa
+from dp.pod import Departure, Hooks, TrustedCa
 from dp.ports import any_address
 from dp.readiness import Readiness
 from dp.redirection import Redirection
@@ -60,6 +60,7 @@ class Signals:
         self.stopping: asyncio.Future[float] = loop.create_future()
         self.ending = asyncio.Event()
         self.draining = asyncio.Event()
+        self.departure = Departure()
         at_terminal_s = options.drain_time_s if options.drain_time_set else 0.0
         loop.add_signal_handler(signal.SIGTERM, self._stop, options.drain_time_s)
         loop.add_signal_handler(signal.SIGINT, self._stop, at_terminal_s)
@@ -100,7 +101,7 @@ async def _serve(options: Options, signals: Signals) -> None:
         redirection = await stack.enter_async_context(Redirection(options, directory, readiness))
         if probed is not None:
             log.info("readiness: http://127.0.0.1:%d/ready", port)
-            hooks = Hooks(readiness, signals.draining.is_set, options.drain_time_s)
+            hooks = Hooks(readiness, signals.departure, options.drain_time_s)
             stack.enter_context(serve_http(probed, hooks.respond if options.in_pod else readiness.respond))
         cache = None
         if options.cache_dir is not None:
@@ -150,7 +151,7 @@ async def _run_envoy(
     beside: list[asyncio.Future[Any]] = [
         refused,
         asyncio.ensure_future(log_file.bound(log_path)),
-        asyncio.ensure_future(_drain_when_told(admin, signals.draining, goodbye)),
+        asyncio.ensure_future(_drain_when_told(admin, signals, goodbye)),
     ]
     if options.in_pod:
         beside.append(asyncio.ensure_future(log_file.show(log_file.Tail(log_path))))
@@ -167,9 +168,12 @@ async def _run_envoy(
             task.cancel()
 
 
-async def _drain_when_told(admin: Admin, told: asyncio.Event, goodbye: Goodbye) -> None:
-    await told.wait()
-    await asyncio.gather(drain_inbounds(admin), goodbye(GOODBYE_S))
+async def _drain_when_told(admin: Admin, signals: Signals, goodbye: Goodbye) -> None:
+    await signals.draining.wait()
+    signals.departure.is_announced = True
+    _, is_recorded = await asyncio.gather(drain_inbounds(admin), goodbye(GOODBYE_S))
+    if is_recorded:
+        signals.departure.recorded_s = time.monotonic()
 
 
 def _probed_socket(options: Options) -> socket.socket | None:
