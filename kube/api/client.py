@@ -28,6 +28,7 @@ PAGE_TIMEOUT_S = 60.0
 # etcd stores at most 1.5 MiB for an object, which may be several times as much in JSON.
 OBJECT_BYTES_MAX = 16 << 20
 PAGE_OBJECTS_MAX = 250
+REQUESTS_AT_ONCE, LISTS_AT_ONCE = 32, 16
 MESSAGE_CHARS_MAX = 500
 # A watch is silent for minutes, so only the kernel can tell that its peer is gone: here after 25 s.
 _KEEPALIVE = (
@@ -104,17 +105,18 @@ class Api:
         tls = client_adapter.verify_cluster(config.cluster, user, config.abs_file)
         auth = client_adapter.user_auth(user)
 
-        def client(limits: httpx.Limits) -> httpx.AsyncClient:
+        def client(idle_max: int) -> httpx.AsyncClient:
+            limits = httpx.Limits(
+                max_connections=None, max_keepalive_connections=idle_max, keepalive_expiry=30
+            )
             transport = httpx.AsyncHTTPTransport(verify=tls, limits=limits, socket_options=_KEEPALIVE)
             return httpx.AsyncClient(
                 base_url=self.server, auth=auth, transport=transport, timeout=None, headers=_HEADERS
             )
 
-        self._requests = client(
-            httpx.Limits(max_connections=32, max_keepalive_connections=8, keepalive_expiry=30)
-        )
-        # Each watch occupies a connection, for which no request may have to wait.
-        self._watches = client(httpx.Limits(max_connections=None, max_keepalive_connections=0))
+        # No other request may have to wait for a list or a watch. A watch takes over the connection of its list.
+        self._requests, self._requesting = client(REQUESTS_AT_ONCE // 4), asyncio.Semaphore(REQUESTS_AT_ONCE)
+        self._watches, self._listing = client(LISTS_AT_ONCE), asyncio.Semaphore(LISTS_AT_ONCE)
         logging.getLogger(httpx.__name__).setLevel(logging.WARNING)  # it logs each request
 
     @staticmethod
@@ -181,25 +183,29 @@ class Api:
         """Return the JSON response to any request. form: the media type of the body, after "application/"."""
         content = None if body is None else msgspec.json.encode(body)
         headers = {} if body is None else {"Content-Type": f"application/{form}"}
-        async with _failures(REQUEST_TIMEOUT_S):
+        async with _failures(REQUEST_TIMEOUT_S), self._requesting:
             response = await self._requests.request(
                 method, path, content=content, headers=headers, params=dict(query)
             )
             document: Json = msgspec.json.decode(_checked(response), type=dict)
         return document
 
-    async def page(self, path: str, query: Mapping[str, Any], timeout_s: float = PAGE_TIMEOUT_S) -> Page:
-        """Return one page of a list."""
+    async def version(self, path: str, query: Mapping[str, str], timeout_s: float) -> str:
+        """Return the present `resourceVersion` of a list."""
         async with _failures(timeout_s):
-            return msgspec.json.decode(
-                _checked(await self._requests.get(path, params=dict(query))), type=Page
-            )
+            response = await self._requests.get(path, params={**query, "limit": 1})
+            return msgspec.json.decode(_checked(response), type=Page).metadata.version
 
     async def pages(self, path: str, query: Mapping[str, str]) -> AsyncIterator[Page]:
         """Yield the pages of a consistent list: it includes every write that was acknowledged before."""
         following: dict[str, str] = {}
         while True:
-            yield (page := await self.page(path, {**query, **following, "limit": PAGE_OBJECTS_MAX}))
+            async with self._listing, _failures(PAGE_TIMEOUT_S):
+                response = await self._watches.get(
+                    path, params={**query, **following, "limit": PAGE_OBJECTS_MAX}
+                )
+                page = msgspec.json.decode(_checked(response), type=Page)
+            yield page
             if not page.metadata.next:
                 return
             following = {"continue": page.metadata.next}

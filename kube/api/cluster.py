@@ -124,13 +124,13 @@ class Cluster:
     async def _probe(self, probed: Reflector[Any]) -> Failure | None:
         reached = revision_of(probed.version)
         try:
-            page = await self.api.page(probed.path, probed.query | {"limit": "1"}, PROBE_TIMEOUT_S)
+            version = await self.api.version(probed.path, probed.query, PROBE_TIMEOUT_S)
         except ApiFailure as error:
             if error.code in (403, 404):  # this concerns only that kind
                 probed.interrupt(Failure("forbidden" if error.code == 403 else "absent", str(error)))
                 return None
             return Failure("forbidden" if error.code == 401 else "unreachable", str(error))
-        if (present := revision_of(page.metadata.version)) < reached:
+        if (present := revision_of(version)) < reached:
             log.warning(
                 "the API server has gone back from revision %d to %d; listing again", reached, present
             )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import secrets
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -26,6 +27,7 @@ from tests.support.kubernetes.cluster import Kubernetes
 from tests.support.kubernetes.custom_resources import ALL, custom, timeout
 from tests.support.waiting import eventually
 
+POLL_S = 0.1  # between requests
 CRD = ApiKind("apiextensions.k8s.io", "v1", "CustomResourceDefinition", "customresourcedefinitions", False)
 ACCOUNT = ApiKind("", "v1", "ServiceAccount", "serviceaccounts")
 _RBAC = "rbac.authorization.k8s.io"
@@ -72,6 +74,7 @@ class Follower(worker.Api):
 
         async def has() -> bool:
             nonlocal found
+            await asyncio.sleep(POLL_S)
             return (found := await self.problems()).keys() == set(codes)
 
         try:
@@ -124,11 +127,11 @@ class Scene:
 
     async def install_crds(self) -> None:
         """Install those that are absent, and wait until they are served."""
-        for definition in definitions():
-            kind = KINDS.get(definition["spec"]["names"]["kind"])
-            if kind is not None and not await self._is_served(kind):
+        absent = [kind for kind in CUSTOM_KINDS.values() if not await self._is_served(kind)]
+        for definition in definitions() if absent else ():
+            if KINDS.get(definition["spec"]["names"]["kind"]) in absent:
                 await self.apply(definition)
-        for kind in CUSTOM_KINDS.values():
+        for kind in absent:
             await eventually(lambda kind=kind: self._is_served(kind), f"{kind.full_name} are served")
 
     async def _is_served(self, kind: ApiKind) -> bool:
@@ -225,6 +228,7 @@ class Scene:
 
         async def find() -> Json | None:
             nonlocal seen
+            await asyncio.sleep(POLL_S)
             found = await self.read(obj)
             seen = found.get("status", {}).get("conditions", ())
             wanted = type_, reason, found["metadata"]["generation"]
