@@ -191,7 +191,7 @@ class Call:
         if self._is_closed:
             return
         self.closed()
-        text = quote(detail.strip().encode(errors="replace")[:STATUS_BYTES_MAX], _UNESCAPED)
+        text = quote(detail.encode(errors="replace")[:STATUS_BYTES_MAX].strip(), _UNESCAPED)
         status = (("grpc-status", str(_CODES.index(code))), ("grpc-message", text))
         h2 = self._connection.h2
         with contextlib.suppress(ProtocolError):  # the client has closed the stream, too

@@ -10,7 +10,10 @@ from h2.settings import ChangedSetting, SettingCodes, Settings
 
 from xds import limits
 
-_CONFIG = H2Configuration(client_side=False)
+# The headers of responses are constants, and a status whose text is escaped.
+_CONFIG = H2Configuration(
+    client_side=False, validate_outbound_headers=False, normalize_outbound_headers=False
+)
 # They never change, so all connections share them.
 _OWN_SETTINGS = Settings(
     client=False,

@@ -23,6 +23,9 @@ METHOD = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export"
 NODE_HEADER, TYPE_HEADER, INTERVAL_HEADER = "x-raftmesh-node", "x-raftmesh-proxy-type", "x-raftmesh-interval"
 _OWN = f"{STAT_SCOPE}.".encode()
 _HISTOGRAM = _OWN + b"time"
+# Proxies that report this seldom are those of a large zone. Their reports are served together, at multiples of _STEP_S:
+# one by one, each finds the processor's caches cold, and costs several times as much.
+_SELDOM_S, _STEP_S = 15.0, 0.5
 
 Authenticate = Callable[[NodeInfo, Mapping[str, str]], Awaitable[None]]
 """Checks the token of one call. Raises StreamRefused."""
@@ -61,6 +64,14 @@ async def read_request(call: Call, bytes_max: int, timeout_s: float) -> bytes:
         raise StreamRefused("DEADLINE_EXCEEDED", NO_REQUEST) from None
 
 
+def _interval_in(headers: Mapping[str, str]) -> float:
+    """Raises StreamRefused."""
+    try:
+        return float(headers.get(INTERVAL_HEADER, ""))
+    except ValueError:
+        raise StreamRefused("INVALID_ARGUMENT", f"{INTERVAL_HEADER}: must be a number of seconds") from None
+
+
 class StatReports:
     """Serves METHOD. Without a sink, reports are acknowledged and discarded: Envoy would log each refusal."""
 
@@ -71,7 +82,9 @@ class StatReports:
 
     async def serve(self, call: Call, on_admitted: Callable[[str], None]) -> None:
         """Serve one call. Raises StreamRefused."""
-        node = node_in(call.headers)
+        node, interval_s = node_in(call.headers), _interval_in(call.headers)
+        if interval_s >= _SELDOM_S:
+            await asyncio.sleep(_STEP_S - asyncio.get_running_loop().time() % _STEP_S)
         await self._authenticate(node, call.headers)
         on_admitted(node.id)
         if self._sink is not None and not self._sink.accepts(node):
@@ -79,7 +92,7 @@ class StatReports:
         data = await read_request(call, STAT_REPORT_BYTES_MAX, self._timeout_s)
         if self._sink is not None and data:
             try:
-                interval_s, report = float(call.headers.get(INTERVAL_HEADER, "")), decode_report(data)
+                report = decode_report(data)
             except ValueError as error:
                 raise StreamRefused("INVALID_ARGUMENT", f"not a report of traffic: {error!s:.200}") from None
             self._sink.receive(node, interval_s, report)

@@ -106,17 +106,24 @@ async def test_an_answer_says_that_reports_are_disabled(make_api: ApiFactory) ->
     assert "traffic.enabled is false" in (await disabled.get("/traffic")).json["warnings"][0]
 
 
-async def test_statistics_count_only_for_the_proxy_of_the_token(api: Api, tmp_path: Path) -> None:
+@pytest.mark.parametrize("interval_s", [10, 28])  # the reports of a large zone are served together
+async def test_statistics_count_only_for_the_proxy_of_the_token(
+    api: Api, tmp_path: Path, interval_s: int
+) -> None:
     credentials = grpc.ssl_channel_credentials((tmp_path / "tls" / "server.pem").read_bytes())
     async with grpc.aio.secure_channel(
         f"localhost:{api.worker.ports['dpServer.port']}", credentials
     ) as channel:
 
         async def export(given: str, data: bytes) -> grpc.StatusCode:
-            headers = (("authorization", given), (NODE_HEADER, "default.web"), (INTERVAL_HEADER, "10"))
+            headers = (
+                ("authorization", given),
+                (NODE_HEADER, "default.web"),
+                (INTERVAL_HEADER, str(interval_s)),
+            )
             return await channel.unary_unary(METHOD)(data, metadata=headers, timeout=60).code()
 
-        data = encode_report(sent("web", 50))
+        data = encode_report(sent("web", 5 * interval_s))
         expired = tokens.sign(
             PEM, "1", tokens.dataplane_claims("web", "default", {}, "dataplane"), 1_000_000, 600
         )
