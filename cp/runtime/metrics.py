@@ -6,6 +6,7 @@ replica can use several.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
@@ -184,6 +185,18 @@ class Metrics:
     def expose(self) -> bytes:
         """All metrics in the text format of Prometheus."""
         return generate_latest(self.registry)
+
+    async def expose_in_thread(self) -> bytes:
+        """As `expose`, but only their values are read on the event loop: a large zone has some 20,000 lines."""
+        return await asyncio.to_thread(generate_latest, _Collected(self.registry.collect()))
+
+
+class _Collected(Collector):
+    def __init__(self, metrics: Iterable[Metric]) -> None:
+        self._metrics = list(metrics)
+
+    def collect(self) -> Iterable[Metric]:
+        return self._metrics
 
 
 class ProcessRestarts(Collector):

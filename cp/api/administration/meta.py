@@ -53,7 +53,7 @@ async def current_metrics(context: Context) -> bytes:
     context.metrics.dataplanes.clear()
     for mesh in MESH.list(view):
         context.metrics.dataplanes.labels(mesh.name).set(view.count("Dataplane", mesh.name))
-    return context.metrics.expose()
+    return await context.metrics.expose_in_thread()
 
 
 @route(
