@@ -107,7 +107,9 @@ class Diagnostician:
     async def _ask_workers(self) -> None:
         traffic, began = self._context.traffic, time.monotonic()
         is_large = traffic.collector.is_large()
-        self._traffic = await traffic.summary(Query(traffic.clock() - HOUR_S, window_s=self._window_s))
+        self._traffic = await traffic.summary(
+            Query(traffic.clock() - HOUR_S, window_s=self._window_s, finds_trouble=True)
+        )
         if began >= self._usual_until:
             self._usual = {}
             if await asyncio.to_thread(needs_usual_latency, self._traffic):
@@ -130,8 +132,10 @@ class Diagnostician:
     ) -> Problems:
         of_state = diagnose_state(self._context, view, topology, time.time_ns() // 1_000_000, expiring)
         evidence = Evidence(view, topology, own_zone(self._context), traffic, self._window_s, usual, changes)
-        errors = [each.error_rate for each in traffic.edges.values() if each.rate]
-        return Problems(diagnose(evidence, of_state), of_state, sum(map(bool, errors)), len(errors))
+        failing = sum(bool(each.error_rate) for each in traffic.edges.values())
+        since = traffic.now - self._window_s
+        calls = sum(each > since for callers in traffic.last_calls().values() for each in callers.values())
+        return Problems(diagnose(evidence, of_state), of_state, failing, calls)
 
 
 def _changes_in(commits: Iterable[tuple[View, Entry]]) -> list[Noted]:

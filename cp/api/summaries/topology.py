@@ -148,17 +148,21 @@ def diagnose_state(
             *unserved_inbounds(view),
             *mismatched_references(view),
             *ineffective_policies(view, zone),
-            *_of_cluster(config, view),
+            *_of_meshes(view),
+            *diagnose_links(config, view),
         ]
     )
 
 
-def _of_cluster(config: Config, view: View) -> Iterator[Diagnostic]:
-    """The diagnostics of whole meshes, and of the links to zones."""
+def _of_meshes(view: View) -> Iterator[Diagnostic]:
     for mesh in view.list("Mesh"):
         if denies_everything(mesh.name, view):
             message = "has mTLS and no MeshTrafficPermission: all requests are denied"
             yield diagnostic("traffic-denied", ("Mesh", mesh.name, mesh.name, ""), message)
+
+
+def diagnose_links(config: Config, view: View) -> Iterator[Diagnostic]:
+    """Yield the problems of the links between Global and its zones."""
     for link in known_links(config, view):
         subject = "Zone", "", link.zone, link.zone
         if not link.connected:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -41,19 +41,19 @@ CALLED_S, WANTED_S = 20.0, 900.0
 
 def dead_ends(evidence: Evidence) -> Iterator[Finding]:
     """Yield a finding for each caller whose destination, or whose route's backend, does not exist."""
-    seen = {edge: values.last_seen for edge, values in evidence.traffic.calls()}
-    called = {
-        (target.mesh, service_name(target)): seen[source, target]
-        for source, target in sorted(seen, key=seen.__getitem__)
-    }
-    edges: dict[Edge, None] = dict.fromkeys(seen)
+    seen = evidence.traffic.last_calls()
+    called: dict[tuple[str, str], float] = defaultdict(float)
+    for target, callers in seen.items():
+        key = target.mesh, service_name(target)
+        called[key] = max(called[key], *callers.values())
+    declared: dict[Edge, None] = {}
     for (source, _), (dataplane, outbound) in _declared(evidence).items():
         target, fault = _resolve(evidence, dataplane, outbound)
         last_seen = called.get((target.mesh, target.name), 0.0)
         # The outbound of a tag has a listener in any case, so it is known whether it is used.
         is_unused = target.kind == TAGGED and evidence.traffic.now > last_seen + WANTED_S
         if not fault:
-            edges[source, target] = None
+            declared[source, target] = None
         elif last_seen and not is_unused and evidence.service(target) is None:
             yield _uncounted(without_instances(evidence, target), source, target)
         elif evidence.zone:  # Global does not know all that a name can mean in a zone of Kuma
@@ -69,14 +69,18 @@ def dead_ends(evidence: Evidence) -> Iterator[Finding]:
             yield _uncounted(
                 Finding(problem, suspects, is_configured=True, covers={dataplane.key}), source, target
             )
-    for (source, target), last_seen in seen.items():
-        if evidence.service(target) is None and _is_still_wanted(evidence, source, target, last_seen):
+    for source, target in _edges(each for each in seen.items() if evidence.service(each[0]) is None):
+        if _is_still_wanted(evidence, source, target, seen[target][source]):
             yield _uncounted(without_instances(evidence, target), source, target)
     suspected = _routes_with_missing_backends(evidence)
-    for source, target in edges if suspected else ():
+    for source, target in dict.fromkeys(_edges(seen.items())) | declared if suspected else ():
         is_suspected = not suspected[source.mesh].isdisjoint((target.name, ""))
         if is_suspected and (finding := broken_route(evidence, source, target, of_all_requests=True)):
             yield _uncounted(finding, source, target)
+
+
+def _edges(seen: Iterable[tuple[Target, Iterable[Source]]]) -> list[Edge]:
+    return sorted((source, target) for target, callers in seen for source in callers)
 
 
 def _uncounted(finding: Finding, source: Source, target: Target) -> Finding:
@@ -129,16 +133,21 @@ def _is_still_wanted(evidence: Evidence, source: Source, target: Target, last_se
 
 def _declared(evidence: Evidence) -> dict[tuple[Source, str], tuple[Resource, Outbound]]:
     """The outbounds of connected proxies; equal ones of one service once."""
-    outbounds = {}
+    declaring: dict[tuple[Source, str], list[Resource]] = defaultdict(list)
     for key, proxy in evidence.topology.proxies.items():
-        if key.kind == "Dataplane" and proxy.status != "offline":
-            dataplane = evidence.resource(proxy)
-            for each in dataplane.spec.networking.outbound if dataplane.spec.networking else ():
-                if (each.tags or {}).get(MESH, key.mesh) == key.mesh:
-                    outbounds[
-                        Source(key.mesh, proxy.caller), repr((proxy.zone, each.backend_ref or each.tags))
-                    ] = dataplane, each
-    return outbounds
+        dataplane = evidence.resource(proxy)
+        if key.kind == "Dataplane" and proxy.status != "offline" and dataplane.spec.networking:
+            others = declaring[Source(key.mesh, proxy.caller), proxy.zone]
+            if others and others[-1].spec.networking.outbound == dataplane.spec.networking.outbound:
+                others.pop()
+            others.append(dataplane)
+    return {
+        (source, repr((zone, each.backend_ref or each.tags))): (dataplane, each)
+        for (source, zone), dataplanes in declaring.items()
+        for dataplane in dataplanes
+        for each in dataplane.spec.networking.outbound
+        if (each.tags or {}).get(MESH, source.mesh) == source.mesh
+    }
 
 
 def _resolve(evidence: Evidence, dataplane: Resource, outbound: Outbound) -> tuple[Target, str]:

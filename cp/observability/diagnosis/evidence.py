@@ -114,7 +114,8 @@ class Evidence:
 
     Attributes:
         zone: Its own; "" on Global.
-        traffic: The rates during the last `window_s`, of all edges that were seen in the last hour.
+        traffic: The rates during the last `window_s`, of the edges that were seen in the last hour; at least of
+            the troubled ones.
         usual: The same during the last hour; it is only needed if `needs_usual_latency` says so.
         changes: The oldest first.
     """

@@ -21,6 +21,7 @@ from cp.observability.diagnosis.evidence import Call, Evidence, Finding, Rates, 
 from cp.observability.traffic.coverage import format_names
 from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Edge, Values, timestamp
 from cp.observability.traffic.failures import Failure, Reason
+from cp.observability.traffic.limits import SLOW_MS
 from cp.observability.traffic.summary import Summary
 from mesh.health.diagnostic import Diagnostic, FailingCall, Severity, by_urgency
 from mesh.registry import KINDS
@@ -33,7 +34,7 @@ RETRIED_ERROR_SHARE, RETRIED_WARNING_SHARE = 0.2, 0.05
 CANCELLED_SHARE = 0.25
 # A quantile of the latency is a problem above SLOW_MS and SLOW_FACTOR times that of the last hour. By quantile:
 # how many requests it takes to tell.
-SLOW_MS, SLOW_FACTOR, SLOW_QUANTILES = 500.0, 5.0, {0.1: 5, 0.75: 40}
+SLOW_FACTOR, SLOW_QUANTILES = 5.0, {0.1: 5, 0.75: 40}
 # A service's failures are put down to those of its own calls, if these are at least this share of them.
 EXPLAINED_SHARE = 0.5
 # Failures that retries hide have no known beginning. A change is named for them only while it is this recent.

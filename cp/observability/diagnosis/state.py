@@ -18,7 +18,9 @@ from cp.observability.diagnosis.evidence import (
     of_resources,
     of_service,
 )
+from cp.observability.traffic.counting.collector import default_interval_s
 from cp.observability.traffic.coverage import format_names
+from cp.observability.traffic.limits import REPORT_LATE_S
 from mesh.health.diagnostic import Diagnostic, diagnostic
 from mesh.health.proxies import ProxySummary
 from mesh.kinds.proxies.pods import name_in_zone
@@ -26,7 +28,7 @@ from mesh.proxies.serving import said_goodbye
 from mesh.registry import POLICY_KINDS
 from mesh.resource import CANARY, LEAVING, ResourceKey
 
-# A new proxy has no users yet, and gets this long for its first report.
+# A new proxy has no users yet, and gets this long for its first report; in a large zone, until that is overdue.
 FIRST_REPORT_S = 30.0
 START_S = 60.0  # for an Envoy to accept its listeners
 # For so long after its stream has ended, with a goodbye and without, a proxy is a problem only if calls fail.
@@ -361,4 +363,5 @@ def _is_new(evidence: Evidence, key: ResourceKey) -> bool:
     before = insight.spec.subscriptions[-2:-1] if insight is not None else ()
     if any(each.state in ("draining", "goodbye") for each in before):
         started_s = _since_s(evidence.topology.proxies[key])
-    return evidence.traffic.now - started_s < FIRST_REPORT_S and (known is None or known.heard_at < started_s)
+    first_s = max(FIRST_REPORT_S, default_interval_s(len(evidence.topology.proxies)) + REPORT_LATE_S)
+    return evidence.traffic.now - started_s < first_s and (known is None or known.heard_at < started_s)

@@ -69,7 +69,7 @@ ProxyKey = tuple[str, str, str]
 """The kind, mesh and name of a Dataplane, ZoneIngress or ZoneEgress."""
 
 
-class Values(msgspec.Struct, array_like=True, gc=False):
+class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
     """What is known of one edge, or of a share of it. All counts are per second. New fields go to the end.
 
     Attributes:
@@ -216,8 +216,7 @@ class Reporting(msgspec.Struct, array_like=True, gc=False):
         due: After this time without another report, it is silent.
         detailed: False if it only sends load reports, which lack reasons, latencies and most failures.
         observed_s: How much of the window its reports cover, from `since` on.
-        rate: Its outgoing requests and connections per second, in its newest report.
-        error_rate: Those that failed, as far as the proxy itself knows.
+        rate, error_rate: Unused. They keep the positions of the other fields for earlier builds.
         capped_at: When it last counted more distinct series than it, or the control plane, keeps.
         interval_s: How often it reports.
     """
@@ -245,6 +244,8 @@ class Query(msgspec.Struct, frozen=True):
     until which the newest report of each proxy then holds.
     series: asks for the time series of these edges instead, from step `first_step`.
     slot: the time of asking, in units of SHARED_S; 0 if the asker is of a build that does not ask again (ADR 94).
+    finds_trouble: asks only for `Part.troubled`.
+    troubled: asks only for the edges to these names, and those of `service`; without a service, for `Part.seen` too.
     """
 
     seen_after: float = 0.0
@@ -255,10 +256,15 @@ class Query(msgspec.Struct, frozen=True):
     series: tuple[Edge, ...] = ()
     first_step: int = 0
     slot: int = 0
+    finds_trouble: bool = False
+    troubled: frozenset[str] | None = None
 
     def is_of_service(self, source: Source, target: Target) -> bool:
         """Return whether an edge has the service at one of its ends; True if the query names none."""
         return self.service in ("", source.name, target.name)
+
+
+_Rows = tuple[Source, list[tuple[int, Values]]]
 
 
 class Part(msgspec.Struct):
@@ -269,6 +275,8 @@ class Part(msgspec.Struct):
     series: (rates, error rates) of each edge of the query; empty for all zeros.
     has_restarted: an earlier process of this worker knew traffic, and its counts are lost.
     reporting: the proxies that were heard lately; only if the query asks for rates.
+    troubled: if the query asks for them, the names of the destinations and inbounds of which some calls in the window
+    failed, were retried or were slow. seen: when each edge was last seen, by position in `targets`.
     """
 
     workers: int = 1
@@ -276,16 +284,27 @@ class Part(msgspec.Struct):
     has_restarted: bool = False
     dropped_at: float = 0.0
     targets: list[Target] = []
-    rows: list[tuple[Source, list[tuple[int, Values]]]] = []
+    rows: list[_Rows] = []
     observed: list[tuple[Source, list[Span]]] = []
     proxies: list[tuple[Source, int]] = []
     series: list[tuple[list[float], list[float]]] = []
     reporting: list[tuple[ProxyKey, Reporting]] = []
+    troubled: set[str] | None = None
+    seen: list[tuple[Source, dict[int, float]]] = []
 
     def edges(self) -> Iterator[tuple[Source, Target, Values]]:
         for source, rows in self.rows:
             for position, values in rows:
                 yield source, self.targets[position], values
+
+
+class _EncodedPart(Part):
+    """Its rows are decoded one source at a time: no other thread runs during a call of the decoder."""
+
+    rows: list[msgspec.Raw] = []  # type: ignore[assignment]
+
+
+_ROWS = msgspec.msgpack.Decoder(_Rows)
 
 
 def encode_part(part: Part) -> bytes:
@@ -296,7 +315,9 @@ def encode_part(part: Part) -> bytes:
 def decode_part(data: bytes) -> Part:
     """Return the inverse of `encode_part`. Raises ValueError."""
     try:
-        return msgspec.msgpack.decode(zlib.decompress(data), type=Part)
+        fields = msgspec.structs.asdict(msgspec.msgpack.decode(zlib.decompress(data), type=_EncodedPart))
+        fields["rows"] = [_ROWS.decode(each) for each in fields["rows"]]
+        return Part(**fields)
     except (zlib.error, msgspec.DecodeError) as error:
         raise ValueError(str(error)) from None
 

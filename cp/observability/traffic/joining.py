@@ -47,7 +47,7 @@ def join_zone(edges: Mapping[Edge, Values]) -> None:
             for each in (values, *values.versions.values()):
                 _use_attempts(each, has_retries=target.kind != INBOUND)
     _join(edges, _ends(edges, (INBOUND, "ZoneEgress")))
-    for values in edges.values():
+    for values in (each for each in edges.values() if each.failures):
         for each in (values, *values.versions.values(), *values.instances.values(), *values.callers.values()):
             if len(each.failures) > 1:
                 each.failures = added_up(each.failures)

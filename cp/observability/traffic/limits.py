@@ -31,8 +31,9 @@ SHARES_MAX = 32
 # How often proxies report, unless the settings say it. The first proxies of a zone cost little, and report sooner.
 INTERVAL_S = 15.0
 SMALL_ZONE_PROXIES, SMALL_ZONE_INTERVAL_S = 100, 5.0
-# Most of the cost of a report is that of its call. With the pause of the diagnosis, this still fits into 45 s.
-LARGE_ZONE_PROXIES, LARGE_ZONE_INTERVAL_S = 500, 20.0
+# Most of the cost of a report is that of its call. With the pause of the diagnosis, this still fits into 45 s. It is
+# shorter than the silence after which a connection is pinged.
+LARGE_ZONE_PROXIES, LARGE_ZONE_INTERVAL_S = 500, 28.0
 # What one proxy may cause: reports, and units of work. A series of a report is one unit; a new name costs more.
 REPORTS_PER_S_MAX, REPORTS_AT_ONCE = 2.0, 10
 WORK_PER_S, WORK_AT_ONCE, WORK_OF_NEW_NAME = 400, 8_000, 4
@@ -67,6 +68,9 @@ SHARED_S = 5.0
 RESPONSE_S = 30.0
 RESPONSES_PENDING_MAX, RESPONSES_MAX = 4, 32
 SUMMARIES_SHARED_MAX = 8
+
+# No diagnosis calls a faster response slow.
+SLOW_MS = 500.0
 
 # Edges with a time series in one answer: 120 numbers each.
 SERIES_MAX = 1_000

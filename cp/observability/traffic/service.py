@@ -5,6 +5,7 @@ worker of each replica also copies the calls of all others, so they outlive the 
 
 A large worker computes its responses in a thread, one at a time, and says "pending" until they are ready; the asker
 then asks again. So they neither block the event loop, nor have to fit into the time that the store allows a query.
+The diagnosis, and readers of one service, first ask which destinations are troubled, and then only for their rates.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from msgspec.structs import replace
 from cp.observability.traffic import limits
 from cp.observability.traffic.counting.collector import Collector
 from cp.observability.traffic.edges import Query, decode_part, encode_part
-from cp.observability.traffic.summary import Summary, summarise
+from cp.observability.traffic.summary import Summary, summarise, troubled_in
 from cp.runtime.background_tasks import BackgroundTasks
 from cp.runtime.settings.schema import Config
 from mesh.view import View
@@ -109,6 +110,7 @@ class Traffic:
         """Return the response for all workers of all replicas; those that do not answer are named in its warnings.
 
         within_s: unless all have answered by then, return only what this worker knows.
+        With `query.finds_trouble`, edges without a failure, a retry or a slow response may be missing.
         In a large zone, readers share the present rates for SHARED_S, so they must not change the values of edges.
         """
         if self.unavailable:
@@ -127,9 +129,15 @@ class Traffic:
             return dataclasses.replace(shared.summary, warnings=[*shared.summary.warnings])
 
     async def _summarise(self, query: Query, within_s: float | None) -> Summary:
+        is_narrow = query.window_s is not None and (query.finds_trouble or query.service)
+        query = replace(query, finds_trouble=False)
         async with self._asking:
             if self.of_zones is not None:
                 return await self.of_zones(query, within_s)
+            if is_narrow and within_s is None and self.collector.is_large():
+                with contextlib.suppress(StoreError):
+                    found = await self._ask_all(msgspec.msgpack.encode(replace(query, finds_trouble=True)))
+                    query = replace(query, troubled=troubled_in(found))
             began, warnings = self.clock(), []
             try:
                 async with asyncio.timeout(within_s):
@@ -179,10 +187,9 @@ class Traffic:
 
     async def save(self) -> None:
         """Write the calls to this worker's file. A failure is logged, and the former file stays."""
-        part = self.collector.respond(Query())
-        if self._saves and part.observed:
+        if self._saves:
             try:
-                await asyncio.to_thread(self._write, encode_part(part))
+                await asyncio.to_thread(self._write, self.collector.snapshot())
             except OSError as error:
                 log.warning(
                     "traffic: cannot write %s; recent calls will be lost on restart: %s", self._file, error
@@ -247,8 +254,10 @@ class Traffic:
             saved = table.added
             await self.save()
 
-    def _write(self, data: bytes) -> None:
+    def _write(self, snapshot: Collector) -> None:
         with self._writing:
+            if not (part := snapshot.respond(Query())).observed:
+                return
             self._file.parent.mkdir(mode=0o700, exist_ok=True)
             remove_unfinished(self._file)
-            write_private(self._file, data)
+            write_private(self._file, encode_part(part))

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain, zip_longest
+from operator import itemgetter
 
 from cp.observability.traffic import limits
 from cp.observability.traffic.edges import (
@@ -36,6 +37,7 @@ class Summary:
     started: since when all workers count. restarted: when one last lost its counts.
     warnings: why edges may be missing, as sentences for users.
     zones, unknown_zones: at Global, whose Summary is the sum of these, and why each other zone is missing (ADR 103).
+    seen: if `edges` only has the troubled ones, when each of all was last seen. See `last_calls`.
     """
 
     since: float
@@ -51,6 +53,7 @@ class Summary:
     reporting: dict[ProxyKey, Reporting] = field(default_factory=dict)
     zones: dict[str, Summary] = field(default_factory=dict)
     unknown_zones: dict[str, str] = field(default_factory=dict)
+    seen: dict[Target, dict[Source, float]] = field(default_factory=dict)
 
     def add(self, query: Query, part: Part) -> None:
         """Add the response of one worker."""
@@ -62,6 +65,11 @@ class Summary:
         for source, target, values in part.edges():
             if (known := self.edges.setdefault((source, target), values)) is not values:
                 known.add(values)
+        callers = [self.seen.setdefault(each, {}) for each in part.targets] if part.seen else []
+        for source, times in part.seen:
+            for position, time in times.items():
+                if time > callers[position].get(source, 0.0):
+                    callers[position][source] = time
         for source, spans in part.observed:
             self.observed.setdefault(source, []).extend(spans)
         for key, heard in part.reporting:
@@ -91,6 +99,20 @@ class Summary:
         """Yield the edges between services, sorted."""
         return (each for each in self.outbounds() if each[0][1].kind not in (PASSTHROUGH, UNROUTED))
 
+    def last_calls(self) -> dict[Target, dict[Source, float]]:
+        """Return when each service last called each other one, also if it is not among the troubled edges."""
+        seen = self.seen or _last_seen(self.edges)
+        return {
+            target: callers
+            for target in sorted(seen)
+            if target.kind not in (INBOUND, PASSTHROUGH, UNROUTED)
+            and (
+                callers := {
+                    each: time for each, time in seen[target].items() if each.kind not in ZONE_PROXIES
+                }
+            )
+        }
+
     def outbounds(self) -> Iterator[tuple[Edge, Values]]:
         """Yield all that services and gateways sent, sorted: the calls, passthrough and requests without a route."""
         return self._edges(lambda source, target: target.kind != INBOUND and source.kind not in ZONE_PROXIES)
@@ -108,7 +130,7 @@ class Summary:
         return proxy not in self.reporting or self.reporting[proxy].due < self.now
 
     def _edges(self, is_wanted: Callable[[Source, Target], bool]) -> Iterator[tuple[Edge, Values]]:
-        return ((edge, self.edges[edge]) for edge in sorted(self.edges) if is_wanted(*edge))
+        return (each for each in sorted(self.edges.items(), key=itemgetter(0)) if is_wanted(*each[0]))
 
     def spans(self, source: Source | None = None) -> list[Span]:
         """When at least one proxy of a service reported; without one, of any service."""
@@ -151,6 +173,27 @@ def summarise(query: Query, answers: Mapping[str, Sequence[bytes]], now: float) 
             f"pairs of caller and destination, and {limits.EDGES_PER_SOURCE_MAX} per caller"
         )
     return summary
+
+
+def troubled_in(answers: Mapping[str, Sequence[bytes]]) -> frozenset[str] | None:
+    """Return the names that all workers have found troubled; None unless each of them has said so."""
+    names: set[str] = set()
+    for encoded in answers.values():
+        try:
+            parts = [decode_part(data) for data in encoded]
+        except ValueError:
+            return None
+        if not parts or len(parts) < parts[0].workers or any(each.troubled is None for each in parts):
+            return None
+        names.update(*(each.troubled or () for each in parts))
+    return frozenset(names)
+
+
+def _last_seen(edges: Mapping[Edge, Values]) -> dict[Target, dict[Source, float]]:
+    seen: dict[Target, dict[Source, float]] = {}
+    for (source, target), values in edges.items():
+        seen.setdefault(target, {})[source] = values.last_seen
+    return seen
 
 
 def _sums(one: list[float], other: list[float]) -> list[float]:

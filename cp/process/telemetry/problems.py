@@ -12,19 +12,20 @@ from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from cp.api.context import Context
-from cp.api.summaries.problems import Diagnostician
+from cp.api.summaries.problems import WINDOW_S, Diagnostician
+from cp.api.summaries.topology import diagnose_links
 from cp.runtime.reconciliation.leadership import Leadership
-from mesh.health.diagnostic import Diagnostic
+from mesh.health.diagnostic import Diagnostic, by_urgency
 
 LABELS = ("severity", "code", "zone", "mesh", "type", "name", "service")
-OF_GLOBAL = ("zone-disconnected", "zone-not-synchronised", "kubernetes-")
 SERIES_MAX = 200  # the most urgent ones
 # The pause after a diagnosis is PAUSE_FACTOR times as long as it took, within these bounds.
-PAUSE_MIN_S, PAUSE_MAX_S, PAUSE_FACTOR = 3.0, 15.0, 30.0
-# Once most edges fail, and at least this many, the alerts are firing and each diagnosis takes seconds. It then rests.
-OUTAGE_EDGES, OUTAGE_PAUSE_S = 1_000, 60.0
+PAUSE_MIN_S, PAUSE_MAX_S, PAUSE_FACTOR = 3.0, 10.0, 30.0
+# Once most edges fail, and at least this many, the alerts are firing and each diagnosis takes seconds. It rests
+# when that has lasted for WINDOW_S, so that all proxies have reported it.
+OUTAGE_EDGES, OUTAGE_PAUSE_S = 1_000, 90.0
 # Nothing is computed if nobody has read the metrics for this long, and a list of this age is not published.
-READ_WITHIN_S, STALE_S = 600.0, 120.0
+READ_WITHIN_S, STALE_S = 600.0, 150.0
 
 
 class ProblemMetrics(Collector):
@@ -38,14 +39,23 @@ class ProblemMetrics(Collector):
 
     async def run(self) -> None:
         """Keep the list current while this replica is in charge of it, until cancelled."""
+        outage_since = math.inf
         while True:
-            began, pause_max_s = time.monotonic(), PAUSE_MAX_S
+            began, is_outage = time.monotonic(), False
             if self._is_in_charge() and began - self._read_at < READ_WITHIN_S:
-                problems = await self._context.state(Diagnostician, self._context).now()
-                self._problems, self._computed_at = problems.listed, time.monotonic()
-                if problems.failing >= max(OUTAGE_EDGES, problems.calls / 2):
-                    pause_max_s = OUTAGE_PAUSE_S
-            await asyncio.sleep(min(max(PAUSE_FACTOR * (time.monotonic() - began), PAUSE_MIN_S), pause_max_s))
+                self._problems, is_outage = await self._diagnose()
+                self._computed_at = time.monotonic()
+            outage_since = min(outage_since, began) if is_outage else math.inf
+            pause_s = min(max(PAUSE_FACTOR * (time.monotonic() - began), PAUSE_MIN_S), PAUSE_MAX_S)
+            await asyncio.sleep(OUTAGE_PAUSE_S if began - outage_since >= WINDOW_S else pause_s)
+
+    async def _diagnose(self) -> tuple[Sequence[Diagnostic], bool]:
+        """The problems, and whether most calls of a large zone fail."""
+        context = self._context
+        if context.config.mode == "global":  # each zone publishes its own problems
+            return by_urgency(diagnose_links(context.config, context.live.view)), False
+        problems = await context.state(Diagnostician, context).now()
+        return problems.listed, problems.failing >= max(OUTAGE_EDGES, problems.calls / 2)
 
     def _is_in_charge(self) -> bool:
         """The leader is. Calls can fail without a quorum too; then it is the first replica that this one reaches."""
@@ -63,9 +73,7 @@ class ProblemMetrics(Collector):
         self._read_at = time.monotonic()
         if not self._is_in_charge() or self._read_at - self._computed_at > STALE_S:
             return
-        # Each zone publishes its own problems. Only Global knows those of its links, and of its Kubernetes cluster.
-        is_global = self._context.config.mode == "global"
-        problems = [each for each in self._problems if not is_global or each.code.startswith(OF_GLOBAL)]
+        problems = self._problems
         series = GaugeMetricFamily(
             "mesh_problems", "Problems, as `raftmesh doctor` lists them.", labels=LABELS
         )

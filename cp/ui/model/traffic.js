@@ -13,7 +13,7 @@ const NAMELESS = { Passthrough: "passthrough", Unrouted: "no route" };
 export const PERCENTILES = ["p50", "p95", "p99"];
 
 /** The proxies of a large zone report less often, and its traffic is costly to sum up. */
-const pollSeconds = ({ allProxies }) => (allProxies.size > 100 ? 10 : 3);
+const pollSeconds = ({ allProxies }) => (allProxies.size > 500 ? 20 : allProxies.size > 100 ? 10 : 3);
 
 /**
  * `{calls, inbounds, data, notes, isKnown}` at the page's moment. params: of the API. data: its response, if any.

@@ -11,7 +11,7 @@ from functools import cache, partial
 from itertools import chain, islice
 
 from cp.observability.traffic import limits
-from cp.observability.traffic.counting.counts import COUNT_MAX, LANE, Sample, Series, pack_histogram
+from cp.observability.traffic.counting.counts import COUNT_MAX, Sample, Series, pack_histogram
 from cp.observability.traffic.counting.outcomes import FAILURES, Outcome
 from cp.observability.traffic.counting.series import Key, Reader
 from cp.observability.traffic.counting.table import Table
@@ -101,12 +101,6 @@ class Reporter:
             sum(last - first for first, last in spans),
             spans[0][0] if spans else 0.0,
         )
-        if (sample := self.sample) is not None:
-            for series, count in zip(sample.series, sample.counts, strict=True):
-                if series.total is not None and series.total.counts and series.key.target.kind != INBOUND:
-                    rate = (count & LANE) / (sample.end - sample.start)
-                    heard.rate += rate
-                    heard.error_rate += rate if series.failing else 0.0
         return heard
 
 
@@ -362,6 +356,8 @@ class Collector:
         # Once its next report is late, another worker may have got it.
         punctual = (each for each in current if now < each.due - limits.REPORT_LATE_S + limits.SPAN_GAP_S)
         newest = [each.sample for each in punctual if each.sample is not None]
+        if query.finds_trouble:
+            return Part(troubled=self._troubled(query, newest))
         part = self.table.respond(query, newest, chain(*(each.active for each in current)), now)
         part.started = self._started
         sources = (each.source for each in current if each.source is not None)
@@ -376,13 +372,29 @@ class Collector:
             self._add_names(part)
         return part
 
-    def _add_names(self, part: Part) -> None:
-        """Add what the view knows, and the join needs: who has an address, who serves what, who has which identity."""
-        view = self._view()
-        placed = cache(partial(self._names.placed, Names(view, self._zone)))
+    def _troubled(self, query: Query, newest: Iterable[Sample]) -> set[str]:
+        """A caller may not notice what fails at an inbound, so all destinations that lead there are troubled, too."""
+        since = min([(query.at or self.clock()) - (query.window_s or 0), *(each.end for each in newest)])
+        if since < self.clock() - limits.RECENT_S:
+            since -= limits.STEP_S  # such counts are kept by whole minutes
+        names, view, proxies = set(), self._view(), self._proxies()
+        for source, target in self.table.troubled(since):
+            names.add(target.name)
+            if target.kind == INBOUND:
+                served = self._names.served_by(_dataplanes(view, proxies.get(source, ())), target.port)
+                names.update(each.name for each in served)
+        return names
+
+    def _proxies(self) -> dict[Source | None, list[ProxyKey]]:
         proxies: dict[Source | None, list[ProxyKey]] = {}
         for key, reporter in self.reporters.items():
             proxies.setdefault(reporter.source, []).append(key)
+        return proxies
+
+    def _add_names(self, part: Part) -> None:
+        """Add what the view knows, and the join needs: who has an address, who serves what, who has which identity."""
+        view, proxies = self._view(), self._proxies()
+        placed = cache(partial(self._names.placed, Names(view, self._zone)))
         identities: dict[Source, list[str]] = {}
         for source, target, values in part.edges():
             if target.kind == INBOUND:

@@ -12,8 +12,9 @@ from __future__ import annotations
 import copy
 import zlib
 from array import array
+from bisect import bisect_right
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -21,13 +22,14 @@ import msgspec
 from cp.observability.traffic.counting.outcomes import ATTEMPTS, FAILURES
 from cp.observability.traffic.counting.series import Key
 from cp.observability.traffic.edges import LATENCY_BOUNDS_MS
-from cp.observability.traffic.limits import RECENT_S, STEP_S, STEPS
+from cp.observability.traffic.limits import RECENT_S, SLOW_MS, STEP_S, STEPS
 
 LANE = (1 << 64) - 1
 COUNT_MAX = (1 << 32) - 1
 _BUCKETS = len(LATENCY_BOUNDS_MS) + 1
 _BEYOND = sum((LANE - COUNT_MAX) << 64 * lane for lane in range(_BUCKETS))
 _SUM_US_MAX = float(1 << 60)
+_SLOW = 1 << 64 * (3 + bisect_right(LATENCY_BOUNDS_MS, SLOW_MS))  # one request in the first slow bucket
 _WHOLE = 1 << 26  # the weight of a report that is wholly within a window
 
 
@@ -38,15 +40,17 @@ class Series:
         row: Of its edge in the table.
         failing: FAILURES or ATTEMPTS if it counts these, else "".
         total: As which outcome it counts in the totals of its edge; None if it does not.
+        notable: The least count that shows trouble, although nothing failed: a retry, or a slow response.
     """
 
-    __slots__ = ("__weakref__", "failing", "key", "row", "total")
+    __slots__ = ("__weakref__", "failing", "key", "notable", "row", "total")
 
     def __init__(self, key: Key, row: int) -> None:
         self.key = key
         self.row = row
         outcome = key.outcome
         self.failing = outcome.shares if outcome.shares in (FAILURES, ATTEMPTS) else ""
+        self.notable = 1 if outcome.retried else _SLOW
         self.total = None
         if key.part is None and outcome.shares != ATTEMPTS:
             self.total = outcome if outcome.failure is None else outcome.without_facts()
@@ -79,11 +83,12 @@ class Sample(NamedTuple):
     series: Sequence[Series]
     counts: Sequence[int]
 
-    def add_to(self, sums: Sums, weight: int) -> None:
+    def add_to(self, sums: Sums, weight: int, rows: Container[int]) -> None:
+        """Add the counts of some rows."""
         get = sums.get
-        counts = self.counts if weight == 1 else map(weight.__mul__, self.counts)
-        for series, count in zip(self.series, counts, strict=True):
-            sums[series] = get(series, 0) + count
+        for series, count in zip(self.series, self.counts, strict=True):
+            if series.row in rows:
+                sums[series] = get(series, 0) + count * weight
 
 
 class _Minute(NamedTuple):
@@ -108,7 +113,9 @@ class Counts:
     def add(self, sample: Sample) -> None:
         """Count a report."""
         self.expire(sample.end)
-        sample.add_to(self.open, 1)
+        sums, get = self.open, self.open.get
+        for series, count in zip(sample.series, sample.counts, strict=True):
+            sums[series] = get(series, 0) + count
         self._recent.append(sample)
 
     def expire(self, now: float) -> None:
@@ -133,8 +140,10 @@ class Counts:
         counts.open, counts._recent, counts._minutes = {}, self._recent.copy(), self._minutes.copy()
         return counts
 
-    def between(self, start: float, end: float, holding: Iterable[Sample] = ()) -> tuple[Sums, float]:
-        """Return the counts between two times, and the factor that makes them rates.
+    def between(
+        self, start: float, end: float, holding: Iterable[Sample], rows: Container[int]
+    ) -> tuple[Sums, float]:
+        """Return the counts of some rows between two times, and the factor that makes them rates.
 
         holding: the reports that stand for the time after them, too.
         """
@@ -144,22 +153,25 @@ class Counts:
             inside_s = min(end, (step + 1) * STEP_S, recent_from) - max(start, step * STEP_S)
             if inside_s > 0:
                 counts = list(map(int.from_bytes, msgspec.msgpack.decode(zlib.decompress(minute.counts))))
-                Sample(0, 0, minute.series, counts).add_to(sums, round(_WHOLE * inside_s / STEP_S))
+                Sample(0, 0, minute.series, counts).add_to(sums, round(_WHOLE * inside_s / STEP_S), rows)
         held = set(map(id, holding))
         for sample in self._recent if end > recent_from else ():
             inside_s = (end if id(sample) in held else min(end, sample.end)) - max(start, sample.start)
             if inside_s > 0:
-                sample.add_to(sums, round(_WHOLE * inside_s / (sample.end - sample.start)))
+                sample.add_to(sums, round(_WHOLE * inside_s / (sample.end - sample.start)), rows)
         return sums, 1 / _WHOLE / (end - start)
 
     def by_step(
-        self, step: int, now: float, holding: Sequence[Sample]
+        self, step: int, now: float, holding: Sequence[Sample], rows: Container[int]
     ) -> tuple[Sequence[float], Sequence[float]]:
-        """Return the requests and the errors per second in one step, by row; rows at the end may be missing."""
+        """Return the requests and the errors per second in one step, by row; only `rows` are certain to be complete,
+        and rows at the end may be missing."""
         start = step * STEP_S
         if start >= self._recent_from():
             return (
-                _by_row(*self.between(start, min(start + STEP_S, now), holding)) if start < now else ((), ())
+                _by_row(*self.between(start, min(start + STEP_S, now), holding, rows))
+                if start < now
+                else ((), ())
             )
         minute = self._minutes.get(step)
         return (
@@ -172,11 +184,11 @@ class Counts:
         return self._step * STEP_S - RECENT_S
 
 
-def newest_rates(samples: Iterable[Sample]) -> tuple[Sums, float]:
+def newest_rates(samples: Iterable[Sample], rows: Container[int]) -> tuple[Sums, float]:
     """Return the sum of the rates of some reports, as `Counts.between` does."""
     sums: Sums = {}
     for sample in samples:
-        sample.add_to(sums, round(_WHOLE / (sample.end - sample.start)))
+        sample.add_to(sums, round(_WHOLE / (sample.end - sample.start)), rows)
     return sums, 1 / _WHOLE
 
 

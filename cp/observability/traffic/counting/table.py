@@ -10,7 +10,6 @@ import copy
 from array import array
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain
 from weakref import WeakValueDictionary
 
 from cp.observability.traffic import limits
@@ -28,6 +27,7 @@ from cp.observability.traffic.counting.series import Key
 from cp.observability.traffic.edges import (
     INBOUND,
     ZONE_PROXIES,
+    Edge,
     Part,
     Query,
     Shares,
@@ -54,6 +54,7 @@ class Table:
         self._free: list[int] = []
         self._first, self._last, self._last_error, self._errors_until = (array("d") for _ in range(4))
         self._errors_since, self._errors_by = array("d"), array("d")  # the first report of a run of errors
+        self._last_notable = array("d")  # see Series.notable
         self._totals: Totals = {}
         self._counts = Counts(lambda sums: _add_totals(self._totals, sums))
         self._series: dict[Source, WeakValueDictionary[Key, Series]] = {}  # they live as long as their counts
@@ -104,16 +105,26 @@ class Table:
         start, end, last = sample.start, sample.end, self._last
         if source is not None:
             self._observe(source, [(start, end)])
-        for series in chain(active, sample.series):
+        for series in active:
             last[series.row] = end
-        for series in sample.series:
+        for series, count in zip(sample.series, sample.counts, strict=True):
+            last[row := series.row] = end
             if series.failing:
-                self._last_error[row := series.row] = end
+                self._last_error[row] = end
                 if series.failing == FAILURES:
                     if start - self._errors_until[row] > limits.ERROR_GAP_S:
                         self._errors_since[row], self._errors_by[row] = start, end
                     self._errors_until[row] = end
+            elif count >= series.notable:
+                self._last_notable[row] = end
         self._counts.add(sample)
+
+    def troubled(self, since: float) -> Iterator[Edge]:
+        """Yield the edges with a failure, a retry or a slow response in a report since a time."""
+        for source, rows in self._rows.items():
+            for target, row in rows.items():
+                if self._last_error[row] >= since or self._last_notable[row] >= since:
+                    yield source, target
 
     def totals(self) -> Totals:
         """Return the counts since the start."""
@@ -171,23 +182,19 @@ class Table:
         positions: dict[Target, int] = {}
         rows: dict[Source, list[tuple[int, Values]]] = {}
         by_row: dict[int, Values] = {}
-        for source, target, row in self.edges(query.seen_after):
-            # The other ends of a service's calls explain them, whatever their names.
-            explains = query.window_s is not None and (target.kind == INBOUND or source.kind in ZONE_PROXIES)
-            if query.mesh in ("", source.mesh, target.mesh) and (
-                explains or query.is_of_service(source, target)
-            ):
-                values = by_row[row] = Values(self._first[row], self._last[row])
-                rows.setdefault(source, []).append((positions.setdefault(target, len(positions)), values))
-        if query.window_s is not None:
+        for source, target, row in self._asked(query):
+            values = by_row[row] = Values(self._first[row], self._last[row])
+            rows.setdefault(source, []).append((positions.setdefault(target, len(positions)), values))
+        seen = self._seen(query, positions) if query.troubled is not None and not query.service else []
+        if query.window_s is not None and by_row:
             end = query.at or now
             holding = () if query.at else newest
             _fill(
                 by_row,
                 *(
-                    self._counts.between(end - query.window_s, end, holding)
+                    self._counts.between(end - query.window_s, end, holding, by_row)
                     if query.window_s
-                    else newest_rates(newest)
+                    else newest_rates(newest, by_row)
                 ),
             )
             for series, level in active:
@@ -201,18 +208,54 @@ class Table:
             dropped_at=self._dropped_at,
             targets=list(positions),
             rows=list(rows.items()),
+            seen=seen,
             observed=[each for each in self._observed.items() if query.mesh in ("", each[0].mesh)],
         )
 
+    def _asked(self, query: Query) -> Iterator[tuple[Source, Target, int]]:
+        troubled = None if query.troubled is None else query.troubled | {query.service}
+        for source, rows in self._rows.items():
+            is_whole = troubled is None or source.name == query.service
+            for target in rows if is_whole else [each for each in rows if each.name in (troubled or ())]:
+                # The other ends of a service's calls explain them, whatever their names.
+                explains = query.window_s is not None and (
+                    target.kind == INBOUND or source.kind in ZONE_PROXIES
+                )
+                if (
+                    self._last[row := rows[target]] > query.seen_after
+                    and query.mesh in ("", source.mesh, target.mesh)
+                    and (explains or query.is_of_service(source, target))
+                ):
+                    yield source, target, row
+
+    def _seen(self, query: Query, positions: dict[Target, int]) -> list[tuple[Source, dict[int, float]]]:
+        """When each call was last seen. New targets are added to `positions`."""
+        last, after = self._last, query.seen_after
+        return [
+            (
+                source,
+                {
+                    positions.setdefault(each, len(positions)): last[row]
+                    for each, row in rows.items()
+                    if last[row] > after
+                },
+            )
+            for source, rows in self._rows.items()
+            if query.mesh in ("", source.mesh)
+        ]
+
     def _by_step(self, query: Query, newest: Sequence[Sample], now: float) -> Part:
-        steps = [self._counts.by_step(query.first_step + step, now, newest) for step in range(limits.STEPS)]
+        rows = [self._rows.get(source, {}).get(target) for source, target in query.series]
+        wanted = {row for row in rows if row is not None}
+        steps = [
+            self._counts.by_step(query.first_step + step, now, newest, wanted) for step in range(limits.STEPS)
+        ]
 
         def points(measure: int, row: int | None) -> list[float]:
             columns = () if row is None else (step[measure] for step in steps)
             means = [column[row] if row is not None and row < len(column) else 0.0 for column in columns]
             return means if any(means) else []
 
-        rows = (self._rows.get(source, {}).get(target) for source, target in query.series)
         return Part(series=[(points(0, row), points(1, row)) for row in rows])
 
     def _row(self, source: Source, target: Target, first: float, last: float) -> int | None:
@@ -233,6 +276,7 @@ class Table:
             self._errors_until,
             self._errors_since,
             self._errors_by,
+            self._last_notable,
         )
         self._totals.pop(row, None)
         for column in times:
@@ -255,8 +299,7 @@ def _fill(by_row: dict[int, Values], sums: Sums, factor: float) -> None:
     latencies: dict[int, tuple[Values, int]] = {}
     crowded: dict[int, Values] = {}
     for series, count in sums.items():
-        if (edge := by_row.get(series.row)) is None:
-            continue
+        edge = by_row[series.row]
         _, _, outcome, version, part, requested = series.key
         rate = (count & LANE) * factor
         wanted: tuple[Values, ...] = (edge,)

@@ -12,6 +12,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from bench.xds.traffic_reports import DENIED, received, sent
 from cp.observability.traffic import limits
 from cp.observability.traffic.edges import Query
 from cp.observability.traffic.service import Traffic
@@ -23,14 +24,17 @@ from raftstore.service.server import Service
 from tests.support.cp.observability.traffic.zone import API, START, Zone, load
 from tests.support.raftstore.replicas import Replicas, put
 from tests.support.waiting import eventually
+from xds.config_source import NodeInfo
+from xds.server.stat_reports import Report
 
 Cluster = tuple[Replicas, list[Traffic]]
 NOW = Query(window_s=0)
+NEXT = "default_next___msvc_80"
 
 
 def worker(directory: Path, store: SocketStore | None = None, number: int = 0, now: float = START) -> Traffic:
     view = Zone().view
-    config = Config(raft=Raft(data_dir=str(directory)), workers=2 if store else 1)
+    config = Config(raft=Raft(data_dir=str(directory), node_id=directory.name), workers=2 if store else 1)
     return Traffic(config, lambda: view, store, number, lambda: now)
 
 
@@ -162,6 +166,50 @@ async def test_a_large_worker_asks_again_when_its_store_is_late(
     found = await workers[0].summary(NOW)
     assert [round(values.rate, 3) for values in found.edges.values()] == [rate]
     assert bool(found.warnings) == (rate == 1)
+
+
+def count(traffic: Traffic, **reports: Report) -> None:
+    for name, each in reports.items():
+        traffic.collector.receive(NodeInfo(f"default.{name}"), 30, each)
+
+
+DENIED_AT_API = received(80, 30, peer="spiffe://default/web", status=403, details=DENIED)
+TROUBLES = {
+    "errors": {"web": sent(API, 30, status=500)},
+    "a retry": {"web": sent(API, 30, attempts=2)},
+    "slow responses": {"web": sent(API, 30, ms=200)},  # a tenth takes 600 ms
+    "what only the destination knows": {"api": DENIED_AT_API},
+}
+
+
+@pytest.mark.usefixtures("large")
+@pytest.mark.parametrize("trouble", TROUBLES)
+async def test_trouble_at_one_worker_brings_the_rates_of_all_and_none_of_other_destinations(
+    cluster: Cluster, trouble: str
+) -> None:
+    _, workers = cluster
+    count(workers[0], web=sent(API, 90, status=403), job=sent(NEXT, 30, ms=150))
+    count(workers[3], **TROUBLES[trouble])
+    whole = await workers[0].summary(Query(window_s=30))
+    found = await workers[0].summary(Query(window_s=30, finds_trouble=True))
+    assert found.edges == {edge: values for edge, values in whole.edges.items() if edge[1].name == "api"}
+    assert len(found.edges) == len(whole.edges) - 1
+    assert (found.last_calls(), found.reporting) == (whole.last_calls(), whole.reporting)
+    for name in ("web", "job", "api", "next"):
+        of_service = await workers[0].summary(Query(service=name, window_s=30))
+        ends = (
+            (edge, values) for edge, values in whole.edges.items() if name in (edge[0].name, edge[1].name)
+        )
+        assert of_service.edges == dict(ends)
+
+
+@pytest.mark.usefixtures("large")
+async def test_all_rates_are_asked_for_unless_each_worker_has_named_its_trouble(cluster: Cluster) -> None:
+    replicas, workers = cluster
+    count(workers[0], web=sent(API, 30))
+    assert not (await workers[0].summary(Query(window_s=30, finds_trouble=True))).edges
+    replicas.running["n2"].queries.workers.pop()
+    assert (await workers[0].summary(Query(window_s=31, finds_trouble=True))).edges
 
 
 async def test_queries_leave_the_frames_of_forwarded_writes_alone(cluster: Cluster) -> None:
