@@ -8,15 +8,11 @@ all of them are.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 
 import aiohttp
 import orjson
 from aiohttp import web
-from prometheus_client import CollectorRegistry, generate_latest
-from prometheus_client.metrics_core import Metric
-from prometheus_client.parser import text_string_to_metric_families
-from prometheus_client.registry import Collector
 
 from cp.api.administration.meta import HEALTH_PATHS
 from cp.api.context import Context
@@ -31,28 +27,21 @@ CHECK_TIMEOUT_S = 120.0
 RESPONSE_BYTES_MAX = 256 << 20
 
 
-class _Merged(Collector):
-    """The metrics of several processes, each sample with the label of its process."""
-
-    def __init__(self, texts: Iterable[tuple[str, str]]) -> None:
-        self._texts = list(texts)
-
-    def collect(self) -> Iterator[Metric]:
-        merged: dict[str, Metric] = {}
-        for worker, text in self._texts:
-            for family in text_string_to_metric_families(text):
-                into = merged.setdefault(family.name, Metric(family.name, family.documentation, family.type))
-                for sample in family.samples:
-                    labels = {"worker": worker} | sample.labels
-                    into.samples.append(sample._replace(labels=labels))
-        yield from merged.values()
-
-
 def merge(texts: Iterable[tuple[str, str]]) -> bytes:
-    """Merge the metrics of several processes. texts: (worker, its metrics in the text format)."""
-    registry = CollectorRegistry()
-    registry.register(_Merged(texts))
-    return generate_latest(registry)
+    """Merge the metrics of several processes. texts: (worker, its metrics as prometheus_client formats them).
+
+    They are merged as text: to parse and format those of a large zone again would take seconds.
+    """
+    families: dict[str, list[str]] = {}
+    for worker, text in texts:
+        for family in f"\n{text}".split("\n# HELP ")[1:]:
+            help_line, type_line, *samples = family.rstrip("\n").split("\n")
+            lines = families.setdefault(type_line, [f"# HELP {help_line}", type_line])
+            for sample in samples:
+                series, _, value = sample.rpartition(" ")
+                head = f"{series[:-1]}," if series.endswith("}") else f"{series}{{"
+                lines.append(f'{head}worker="{worker}"}} {value}')
+    return "".join(f"{line}\n" for lines in families.values() for line in lines).encode()
 
 
 def diagnostics_of(context: Context) -> web.Application:

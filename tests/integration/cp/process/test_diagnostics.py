@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import pytest
+from prometheus_client.parser import text_string_to_metric_families
+from prometheus_client.samples import Sample
 
 from cp.process.diagnostics import merge
 from cp.runtime.metrics import Metrics
@@ -65,3 +67,15 @@ def test_each_sample_is_under_its_worker() -> None:
     assert 'store_conflicts_total{worker="1"} 1.0' in merged
     assert 'store_bucket{le="0.005",operation="submit",worker="0"} 1.0' in merged
     assert merged.count("# TYPE view_index gauge") == 1
+
+
+def test_merging_keeps_each_sample_whatever_its_labels_contain() -> None:
+    metrics = Metrics()
+    metrics.store.labels('a "b"} 1\n# HELP c\\').observe(0.003)
+    text = metrics.expose().decode()
+
+    def samples(exposed: str) -> list[Sample]:
+        return [each for family in text_string_to_metric_families(exposed) for each in family.samples]
+
+    expected = [each._replace(labels=each.labels | {"worker": "0"}) for each in samples(text)]
+    assert samples(merge([("0", text)]).decode()) == expected
