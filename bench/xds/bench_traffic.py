@@ -14,7 +14,7 @@ import random
 import resource
 import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -34,22 +34,23 @@ from mesh.formats import yaml_loader
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Replica
 from raftmesh.demo.scenario import until
+from xds.limits import KEEPALIVE_INTERVAL_S
 from xds.proto import msg, serialize
 from xds.server import stat_reports
 from xds.server.ads_server import HEALTH_METHOD, HEALTH_SERVICE
 from xds.server.stat_reports import INTERVAL_HEADER, METHOD, NODE_HEADER
 
 PROXIES, PER_SERVICE, CALLED, REQUESTS = 2000, 5, 20, 150
-CORES_MAX = 0.15
+CORES_MAX, NAMED_S = 0.15, 45.0
 BATCH = 100
 HEALTH_REQUEST = "envoy.service.health.v3.HealthCheckRequestOrEndpointHealthResponse"
 
 
 class Proxy:
-    """report: what it sends in each interval, if anything. failed: how many of them were not accepted."""
+    """report: what it sends in each interval, if anything. accepted, failed: how many of them."""
 
     def __init__(self, number: int, services: int, cluster: Cluster, token: str) -> None:
-        self.report, self.failed = b"", 0
+        self.report, self.accepted, self.failed = b"", 0, 0
         self._number, self._services = number, services
         self._headers = (("authorization", token),)
         self.channel: Any = grpc.aio.secure_channel(
@@ -73,6 +74,7 @@ class Proxy:
             await asyncio.sleep(due - time.monotonic())
             try:
                 await export(self.report, metadata=(*self._headers, *named))
+                self.accepted += 1
             except grpc.aio.AioRpcError:  # Envoy goes on, too
                 self.failed += 1
             due += interval_s
@@ -145,18 +147,39 @@ async def _read_metrics(cluster: Cluster) -> None:
                 await response.read()
 
 
-async def _get(report: Report, cluster: Cluster, api: Api, path: str, name: str, busy: float) -> Any:
+async def _probe(api: Api, replica: Replica, delays: list[float]) -> None:
+    """Keep asking a replica whether it is ready, and note how long that takes."""
+    while True:
+        started = time.monotonic()
+        await api.ready(replica.api)
+        delays.append(time.monotonic() - started)
+        await asyncio.sleep(0.2)
+
+
+async def _cost(report: Report, cluster: Cluster, name: str, busy: float, request: Awaitable[Any]) -> Any:
     """Report the cost of one request. busy: the cores that the replicas take without it."""
     before_s, started = _cpu_s(cluster), time.monotonic()
-    answer = await api.get(cluster.replicas[0].api, path)
+    answer = await request
     took_s = time.monotonic() - started
-    report.figure(f"time of GET {path} in {name}", took_s, "s")
+    report.figure(f"time of {name}", took_s, "s")
     report.figure("CPU of all replicas for it", _cpu_s(cluster) - before_s - busy * took_s, "s")
     return answer
 
 
 async def _ask(report: Report, cluster: Cluster, api: Api, name: str, busy: float) -> None:
-    answer = await _get(report, cluster, api, "/traffic?window=30s", name, busy)
+    async def get(path: str) -> Any:
+        return await _cost(
+            report, cluster, f"GET {path} in {name}", busy, api.get(cluster.replicas[0].api, path)
+        )
+
+    delays: list[float] = []
+    probing = asyncio.create_task(_probe(api, cluster.replicas[0], delays))
+    report.note(_failing(await get("/problems")))
+    await get("/traffic?service=s1")
+    await _cost(report, cluster, "GET /metrics of all replicas", busy, _read_metrics(cluster))
+    answer = await get("/traffic?window=30s")
+    probing.cancel()
+    report.figure("slowest GET /ready meanwhile", max(delays, default=0.0), "s")
     failing = sum(
         any(each["reason"] == "application-refused" for each in edge["failures"]) for edge in answer["edges"]
     )
@@ -165,40 +188,63 @@ async def _ask(report: Report, cluster: Cluster, api: Api, name: str, busy: floa
     )
     for warning in answer["warnings"]:
         report.note(warning)
-    problems = (await _get(report, cluster, api, "/problems", name, busy))["items"]
-    report.note(
-        f"problems with failing calls: {dict(Counter(each['code'] for each in problems if each.get('calls')))}"
-    )
+
+
+def _failing(problems: Any) -> str:
+    codes = Counter(each["code"] for each in problems["items"] if each.get("calls"))
+    return f"problems with failing calls: {dict(codes)}"
+
+
+async def _name_outage(report: Report, cluster: Cluster, api: Api, interval_s: float) -> None:
+    """Ask for the problems when each proxy has reported an outage that begins now."""
+    started = time.monotonic()
+    await asyncio.sleep(interval_s + 1)
+    problems = await api.get(cluster.replicas[0].api, "/problems")
+    report.figure("time from the outage to its problems", time.monotonic() - started, "s", NAMED_S, "the aim")
+    report.note(_failing(problems))
+
+
+def _reports(count: int, *, is_outage: bool) -> list[bytes]:
+    simulated = (simulated_report(each, count // PER_SERVICE, is_outage=is_outage) for each in range(count))
+    return list(map(reports.encode_report, simulated))
 
 
 async def _measure(report: Report, cluster: Cluster, api: Api, proxies: Sequence[Proxy]) -> None:
     interval_s = 2.0 if report.quick else default_interval_s(len(proxies))
+    normal, outage = (_reports(len(proxies), is_outage=each) for each in (False, True))
     await asyncio.sleep(interval_s)  # for the work that follows the new Dataplanes
-    idle, without_mb = await _cores(cluster, 2 * interval_s), _memory_mb(cluster)
+    idle = await _cores(cluster, interval_s if report.quick else KEEPALIVE_INTERVAL_S)
+    without_mb = _memory_mb(cluster)
     report.figure("CPU of all replicas without reports", idle, "cores")
-    for name, is_outage in (("normal traffic", False), ("a total outage", True)):
-        for number, proxy in enumerate(proxies):
-            simulated = simulated_report(number, len(proxies) // PER_SERVICE, is_outage=is_outage)
-            proxy.report = reports.encode_report(simulated)
-        async with asyncio.TaskGroup() as group:
-            tasks = [group.create_task(each.keep_reporting(interval_s)) for each in proxies]
-            first = await _cores(cluster, interval_s)
+    await _read_metrics(cluster)
+    async with asyncio.TaskGroup() as group:
+        tasks = [group.create_task(each.keep_reporting(interval_s)) for each in proxies]
+        # In an outage the leader repeats its diagnosis until all proxies have reported it, and then rests.
+        for name, sent, first_s, steady_s in (
+            ("normal traffic", normal, interval_s + 2, 2 * interval_s),
+            ("a total outage", outage, 2.5 * interval_s, OUTAGE_PAUSE_S + 5),
+        ):
+            for proxy, data in zip(proxies, sent, strict=True):
+                proxy.report = data
+            if sent is outage:
+                group.create_task(_name_outage(report, cluster, api, interval_s))
+            first = await _cores(cluster, interval_s if report.quick else first_s)
+            report.figure(f"CPU when {name} begins, with only new series", first - idle, "cores")
+            accepted, started = sum(each.accepted for each in proxies), time.monotonic()
+            busy = await _cores(cluster, interval_s if report.quick else steady_s)
+            rate = (sum(each.accepted for each in proxies) - accepted) / (time.monotonic() - started)
+            # With fewer, the replicas did not get the CPU that they needed, and the next figure is too low.
             report.figure(
-                f"CPU in the first interval of {name}, which has only new series", first - idle, "cores"
+                "accepted reports", rate, "per second", len(proxies) / interval_s, "those that are due"
             )
-            if not is_outage:
-                alone = await _cores(cluster, 2 * interval_s)
-                report.figure(f"CPU for reports of {name} alone", alone - idle, "cores")
-                await _read_metrics(cluster)
-            busy = await _cores(cluster, 2 * interval_s if report.quick else OUTAGE_PAUSE_S + 5)
             report.figure(
                 f"CPU for reports and diagnosis of {name}", busy - idle, "cores", CORES_MAX, "the budget"
             )
             await _ask(report, cluster, api, name, busy)
-            for task in tasks:
-                task.cancel()
-        report.figure(f"memory of a replica for {name}", _memory_mb(cluster) - without_mb, "MB")
-        report.note(f"{sum(each.failed for each in proxies)} reports have failed so far")
+            report.figure(f"memory of a replica for {name}", _memory_mb(cluster) - without_mb, "MB")
+            report.note(f"{sum(each.failed for each in proxies)} reports have failed so far")
+        for task in tasks:
+            task.cancel()
 
 
 async def _run(report: Report, directory: Path) -> None:
