@@ -16,6 +16,7 @@ from cp.api.summaries.problems import WINDOW_S, Diagnostician
 from cp.api.summaries.topology import diagnose_links
 from cp.runtime.reconciliation.leadership import Leadership
 from mesh.health.diagnostic import Diagnostic, by_urgency
+from mesh.health.kubernetes import kubernetes_problems
 
 LABELS = ("severity", "code", "zone", "mesh", "type", "name", "service")
 SERIES_MAX = 200  # the most urgent ones
@@ -53,7 +54,9 @@ class ProblemMetrics(Collector):
         """The problems, and whether most calls of a large zone fail."""
         context = self._context
         if context.config.mode == "global":  # each zone publishes its own problems
-            return by_urgency(diagnose_links(context.config, context.live.view)), False
+            config, view = context.config, context.live.view
+            of_kubernetes = kubernetes_problems(view, "") if config.on_kubernetes else ()
+            return by_urgency([*diagnose_links(config, view), *of_kubernetes]), False
         problems = await context.state(Diagnostician, context).now()
         return problems.listed, problems.failing >= max(OUTAGE_EDGES, problems.calls / 2)
 
