@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from importlib.metadata import files
 from pathlib import Path
 from typing import Any
@@ -12,17 +13,38 @@ import click
 
 from raftmesh.cli.command import command
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.parameters import flag, pass_flags
 
 RELEASE = "raftmesh"
 FILE_BYTES_MAX = 1 << 20
-# Flags of kumactl, and the values that they set.
-_FLAGS = {
-    "mode": "controlPlane.mode",
-    "zone": "controlPlane.zone",
-    "kds_global_address": "controlPlane.kdsGlobalAddress",
-    "registry": "global.image.registry",
-    "version": "global.image.tag",
-}
+
+
+@dataclass(frozen=True)
+class ValueFlags:
+    """The flags of kumactl that set a value."""
+
+    mode: str | None = flag("--mode", type=click.Choice(("zone", "global")), help="sets controlPlane.mode")
+    zone: str = flag("--zone", default="", metavar="NAME", help="sets controlPlane.zone")
+    global_address: str = flag(
+        "--kds-global-address", default="", metavar="URL", help="sets controlPlane.kdsGlobalAddress"
+    )
+    registry: str = flag("--registry", default="", metavar="REGISTRY", help="sets global.image.registry")
+    tag: str = flag("--version", default="", metavar="TAG", help="sets global.image.tag")
+    has_ingress: bool = flag("--ingress-enabled", is_flag=True, help="sets ingress.enabled")
+    has_egress: bool = flag("--egress-enabled", is_flag=True, help="sets egress.enabled")
+
+
+def _values_of(flags: ValueFlags) -> list[dict[str, Any]]:
+    values = {
+        "controlPlane.mode": flags.mode,
+        "controlPlane.zone": flags.zone,
+        "controlPlane.kdsGlobalAddress": flags.global_address,
+        "global.image.registry": flags.registry,
+        "global.image.tag": flags.tag,
+        "ingress.enabled": flags.has_ingress,
+        "egress.enabled": flags.has_egress,
+    }
+    return [_nested(name.split("."), value) for name, value in values.items() if value]
 
 
 @command("control-plane")
@@ -33,14 +55,14 @@ _FLAGS = {
 @click.option(
     "--set", "assignments", multiple=True, metavar="KEY=VALUE", help="a value, as for Helm; repeatable"
 )
-@click.option("--mode", type=click.Choice(("zone", "global")), help="sets controlPlane.mode")
-@click.option("--zone", metavar="NAME", help="sets controlPlane.zone")
-@click.option("--kds-global-address", metavar="URL", help="sets controlPlane.kdsGlobalAddress")
-@click.option("--registry", metavar="REGISTRY", help="sets global.image.registry")
-@click.option("--version", metavar="TAG", help="sets global.image.tag")
 @click.option("--dump-values", is_flag=True, help="print the default values instead")
+@pass_flags(ValueFlags)
 def control_plane(
-    namespace: str, paths: Sequence[str], assignments: Sequence[str], dump_values: bool, **flags: str | None
+    namespace: str,
+    paths: Sequence[str],
+    assignments: Sequence[str],
+    dump_values: bool,
+    flags: ValueFlags,
 ) -> None:
     """Print the Kubernetes manifests of a control plane, for `kubectl apply --server-side -f -`."""
     if dump_values:
@@ -49,7 +71,7 @@ def control_plane(
     if not re.fullmatch(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?", namespace):
         raise CommandError(f"--namespace: {namespace!r} must be 1 to 63 lower case letters, digits or '-'")
     given = [*map(_read_values, paths), *(each for text in assignments for each in parse_assignments(text))]
-    given += [_nested(_FLAGS[name].split("."), value) for name, value in flags.items() if value is not None]
+    given += _values_of(flags)
     manifests = render(given, namespace)
     print(f'apiVersion: v1\nkind: Namespace\nmetadata:\n  name: "{namespace}"', *manifests, sep="\n---\n")
 

@@ -29,16 +29,14 @@ def _refused(reason: str, *names: str) -> dict[str, Verdict]:
     return dict.fromkeys(names, Verdict("refused", reason))
 
 
-_KUBERNETES = "it is for Kubernetes, where raftmesh does not run; use kumactl for a Kubernetes zone of Kuma"
+_NO_CNI = "raftmesh has no CNI plugin; an init container redirects the traffic of a pod"
 COMMANDS: Mapping[str, Verdict] = {
     **_refused(
-        _KUBERNETES,
-        "kumactl install control-plane",
-        "kumactl install crds",
-        "kumactl install transparent-proxy-validator",
-        "kumactl uninstall ebpf",
+        "the CRDs are among the manifests of `raftmesh install control-plane`", "kumactl install crds"
     ),
-    **_refused("it is for Kubernetes; run `raftmesh up` for a demo", "kumactl install demo"),
+    **_refused(_NO_CNI, "kumactl install transparent-proxy-validator"),
+    **_refused("use the kumactl that installed the eBPF programs", "kumactl uninstall ebpf"),
+    **_refused("it is Kuma's demo; run `raftmesh up` for ours", "kumactl install demo"),
     **_refused("use `raftmesh completion`, which covers `raftmesh dp` too", "kuma-dp completion"),
 }
 """The verdicts on commands. They hold for subcommands, too."""
@@ -101,6 +99,61 @@ ENTRIES: Mapping[str, Mapping[str, Verdict]] = {
     "kumactl generate tls-certificate": _OFFLINE,
     "kumactl inspect": {"--config-dump": Verdict("renamed", "--type=config-dump")},
     "kumactl install": _OFFLINE,
+    "kumactl install control-plane": {
+        **_no_effect(
+            "the manifests do not depend on the cluster, and have no hooks",
+            *("--api-versions", "--hooks-node-selector", "--without-kubernetes-connection"),
+        ),
+        **_refused(
+            _NO_CNI,
+            *(
+                f"--cni-{each}"
+                for each in ("bin-dir", "chained", "conf-name", "enabled", "net-dir", "node-selector")
+            ),
+        ),
+        **_refused(
+            "there is one image for everything; use --registry, --version or --set global.image.repository",
+            *(
+                f"--{image}-{part}"
+                for image in ("control-plane", "dataplane", "dataplane-init")
+                for part in ("registry", "repository", "version")
+            ),
+        ),
+        **_refused(
+            "use --set; `raftmesh docs reference/chart-values` lists the values",
+            *(
+                "--control-plane-node-selector",
+                "--control-plane-service-name",
+                "--env-var",
+                "--image-pull-policy",
+            ),
+            *(
+                "--egress-node-selector",
+                "--egress-service-type",
+                "--ingress-node-selector",
+                "--ingress-use-node-port",
+            ),
+            *("--injector-failure-policy", "--skip-crds", "--tls-kds-zone-client-secret", "--use-node-port"),
+        ),
+        **_refused(
+            "all servers present one certificate; use --set controlPlane.tls.general.secretName, with ca.crt in it",
+            *(
+                "--tls-api-server-secret",
+                "--tls-general-ca-bundle",
+                "--tls-general-ca-secret",
+                "--tls-general-secret",
+            ),
+            "--tls-kds-global-server-secret",
+        ),
+        **_refused(
+            "mount it with controlPlane.extraSecrets, and set apiServer.auth.clientCertsDir in controlPlane.config",
+            "--tls-api-server-client-certs-secret",
+        ),
+        **_refused(
+            "zone proxies drain for the runner's default time", "--egress-drain-time", "--ingress-drain-time"
+        ),
+        **_refused("use --set installCrds=false or skipRBAC=true, or filter the output", "--skip-kinds"),
+    },
     "kumactl install observability": {
         "--prometheus-address": Verdict("renamed", "--prometheus-url"),
         **_refused(

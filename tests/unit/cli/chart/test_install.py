@@ -1,0 +1,53 @@
+"""`raftmesh install control-plane`. tests/kubernetes/test_chart_rendering.py compares it with Helm."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import yaml
+
+from raftmesh.cli import main
+from raftmesh.cli.chart.install import chart_folder
+from raftstore.build import RELEASE
+
+COMMAND = ["install", "control-plane", "--set", "installCrds=false"]
+
+
+@pytest.mark.slow
+def test_flags_win_over_assignments_and_these_over_files(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "values.yaml").write_text("{global: {image: {registry: a, repository: a, tag: a}}}")
+    assignments = "global.image.repository=b,global.image.tag=b"
+    flags = ["--namespace=mesh", "--version=c", "--ingress-enabled", "--set", assignments]
+    assert main([*COMMAND, *flags, "-f", str(tmp_path / "values.yaml")]) == 0
+    first, *others = yaml.safe_load_all(capsys.readouterr().out)
+    assert (first["kind"], first["metadata"]["name"]) == ("Namespace", "mesh")
+    pods = [
+        each["spec"]["template"]["spec"] for each in others if each["kind"] in ("StatefulSet", "Deployment")
+    ]
+    assert [each["containers"][0]["image"] for each in pods] == ["a/b:c", "a/b:c"]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["--set", "controlPlane.replica=1"], "unknown field `replica` - at `controlPlane`"),
+        (["--set", "controlPlane.replicas"], "must be KEY=VALUE"),
+        (["--namespace", "Mesh"], "--namespace: 'Mesh' must be"),
+        (["--values", "/absent.yaml"], "--values: cannot read /absent.yaml"),
+    ],
+)
+def test_errors_name_what_is_wrong(
+    arguments: list[str], message: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main([*COMMAND, *arguments]) == 1
+    printed = capsys.readouterr()
+    assert message in printed.err
+    assert not printed.out
+
+
+def test_the_chart_has_the_version_of_this_release() -> None:
+    chart = yaml.safe_load((chart_folder() / "Chart.yaml").read_text())
+    assert chart["version"] == chart["appVersion"] == RELEASE
