@@ -6,11 +6,14 @@ import asyncio
 import json
 import os
 import signal
+import time
 from collections.abc import Mapping
 from typing import Any
 
 import pytest
 
+from chaos.trials import merged
+from cp.pki.certificates.x509 import self_signed
 from tests.support.kubernetes import chart
 from tests.support.kubernetes.cluster import BUSYBOX, Kubernetes
 from tests.support.kubernetes.images import APP_PORT
@@ -175,3 +178,46 @@ async def test_only_probes_bypass_mtls_also_after_a_restart_of_both_containers(z
         paths = (f"{APP_PORT}/index.html", f"9001/{APP_PORT}/index.html", f"9001/{APP_PORT}/other")
         statuses = [(await get(stranger, f"http://{backend.address}:{path}"))[0] for path in paths]
     assert statuses == [NO_RESPONSE, 200, 403]
+
+
+@pytest.mark.long
+async def test_the_first_call_of_a_job_succeeds_and_its_sidecar_exits(zone: Kubernetes) -> None:
+    namespace = await meshed_namespace(zone)
+    await zone.apply(*application("backend", namespace))
+    await zone.pod(namespace, "app=backend")
+    job = pod("", restartPolicy="OnFailure")["spec"]
+    job["containers"][0]["command"] = ["wget", "-qO-", f"http://backend:{APP_PORT}/"]
+    template = {"template": {"spec": job}}
+    call = {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "call"}, "spec": template}
+    await zone.apply(call, namespace=namespace)
+    await zone.kubectl("wait", "--for=condition=Complete", "--timeout=2m", "-n", namespace, "job/call")
+    (ended,) = (
+        each
+        for each in (await zone.get("pods", namespace=namespace))["items"]
+        if "call" in each["metadata"]["name"]
+    )
+    assert ended["status"]["initContainerStatuses"][1]["state"]["terminated"]["exitCode"] == 0
+    assert ended["status"]["containerStatuses"][0]["restartCount"] == 0
+
+
+@pytest.mark.long
+@pytest.mark.last
+async def test_a_running_sidecar_follows_a_ca_that_is_replaced_at_once(zone: Kubernetes) -> None:
+    namespace = await meshed_namespace(zone)
+    await zone.apply(*application("web", namespace))
+    web = await zone.pod(namespace, "app=web")
+    pair = self_signed("new", [f"{chart.CONTROL_PLANE}.{chart.SYSTEM_NAMESPACE}.svc"], time.time())
+    files = {"tls.crt": pair.certificate, "tls.key": pair.key, "ca.crt": pair.certificate}
+    secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "new-ca"}}
+    data = {name: pem.decode() for name, pem in files.items()}
+    await zone.apply(secret | {"stringData": data}, namespace=chart.SYSTEM_NAMESPACE)
+    tls = {"controlPlane": {"tls": {"general": {"secretName": "new-ca"}}}}
+    await chart.install(zone, merged(chart.values_of_the_guide(zone), tls))
+
+    await zone.apply(*abrupt_backend(namespace, "v1"))
+    await zone.pods(namespace, "app=backend", 2)
+    await zone.kubectl(
+        "annotate", "-n", namespace, "pod", web.name, "a=b"
+    )  # the kubelet updates its volumes now
+    await until_reached(web, f"http://backend:{APP_PORT}/")
+    assert (await zone.pod(namespace, "app=web")).pids == web.pids
