@@ -13,7 +13,13 @@ from kube.api.objects import Fields, Json
 
 WARNINGS_MAX = 50
 MESSAGE_CHARS_MAX = 8_192
-_REASONS = {400: "BadRequest", 403: "Forbidden", 500: "InternalError", 503: "ServiceUnavailable"}
+_REASONS = {
+    400: "BadRequest",
+    403: "Forbidden",
+    404: "NotFound",
+    500: "InternalError",
+    503: "ServiceUnavailable",
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

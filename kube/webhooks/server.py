@@ -28,6 +28,8 @@ from kube.api.cluster import Cluster
 from kube.webhooks.pods import InjectorWebhook
 from kube.webhooks.resources import ResourceWebhooks
 from kube.webhooks.reviews import Handler, Request, Response, decode_review, encode_review
+from xds.server.addresses import network_of
+from xds.server.budgets import CpuBudget
 
 log = logging.getLogger(__name__)
 
@@ -36,6 +38,9 @@ SETTING = "runtime.kubernetes.admissionServer"
 REVIEW_BYTES_MAX = 7 << 20
 # Less than the API server waits, so that the user learns the reason.
 HANDLER_TIMEOUT_S = 8.0
+# The API server usually does not authenticate itself, so each address has a budget: some 80 pods per second and worker.
+CPU_SHARE, CPU_BURST_S = 0.5, 10.0
+REVIEW_CPU_S, BYTE_CPU_S = 0.001, 0.5 / (1 << 20)
 
 
 def _handlers(worker: Worker) -> dict[str, Handler]:
@@ -71,9 +76,12 @@ def create_app(
     handlers: Mapping[str, Handler], observe: Callable[[str, int, float], None]
 ) -> web.Application:
     """Return the application with a handler for each path. observe: gets path, status and seconds of each review."""
+    budget = CpuBudget(CPU_SHARE, CPU_BURST_S)
 
     async def review(http: web.Request) -> web.Response:
         started = time.monotonic()
+        size_bytes = http.content_length or REVIEW_BYTES_MAX
+        await budget.turn(network_of(http.remote or ""), REVIEW_CPU_S + size_bytes * BYTE_CPU_S)
         try:
             body = await read_json(http, REVIEW_BYTES_MAX)
             uid, request = decode_review(body, is_verified=bool(http.get_extra_info("peercert")))

@@ -9,12 +9,13 @@ import msgspec
 
 from kube.api.cache import Objects
 from kube.api.objects import Ref
-from kube.gateway_api.objects import GRANTS, GROUP
+from kube.gateway_api.objects import GRANTS, GROUP, GRPC_ROUTE, HTTP_ROUTE, REFERENCE_GRANT
 from kube.gateway_api.routes import OF_GRPC_ROUTES, OF_HTTP_ROUTES
 from kube.pods.translators import NAMESPACES, SERVICES
 from kube.source.translation import Inputs
 from mesh.reader import Reader
 from mesh.resource import Resource
+from tests.support.kubernetes.cluster import Kubernetes
 from tests.support.kubernetes.derived import Json, settings
 
 
@@ -82,3 +83,29 @@ def translated(objects: Iterable[Json], reader: Reader) -> Translated:
             if patch := translator.report(kept, {}, inputs):
                 result.patches[kept.metadata.name] = patch.body
     return result
+
+
+async def install_gateway_api(cluster: Kubernetes) -> None:
+    """Install CRDs without schemas for the kinds of the mesh, unless the cluster has the real ones."""
+    if GROUP in await cluster.kubectl("get", "crds", "-oname"):
+        return
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    served = {"served": True, "storage": True, "schema": schema, "subresources": {"status": {}}}
+    approved = {"api-approved.kubernetes.io": "unapproved, for tests"}
+    await cluster.apply(
+        *(
+            {
+                "apiVersion": "apiextensions.k8s.io/v1",
+                "kind": "CustomResourceDefinition",
+                "metadata": {"name": each.full_name, "annotations": approved},
+                "spec": {
+                    "group": GROUP,
+                    "scope": "Namespaced",
+                    "names": {"kind": each.kind, "plural": each.plural},
+                    "versions": [{"name": each.version} | served],
+                },
+            }
+            for each in (HTTP_ROUTE, GRPC_ROUTE, REFERENCE_GRANT)
+        )
+    )
+    await cluster.kubectl("wait", "--for=condition=Established", f"crd/{HTTP_ROUTE.full_name}")
