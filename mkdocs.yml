@@ -74,6 +74,7 @@ nav:
     - kubernetes-operations.md
     - zones.md
     - kubernetes.md
+    - kubernetes-resources.md
     - kubernetes-sidecars.md
     - kubernetes-pods.md
     - observability.md
