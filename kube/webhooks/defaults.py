@@ -27,10 +27,10 @@ def patch_for(request: Request, control_plane: ControlPlane, reader: Reader) -> 
     obj, old = request.object, request.old_object
     labels = dict(labels_of(obj))
     if not label_refusal(request, control_plane):
-        was, were = labels_of(old), computed_labels(old, control_plane, reader) if old else {}
+        was, managed = labels_of(old), _managed_labels(obj)
         for label, value in computed_labels(obj, control_plane, reader).items():
-            # A label that was right, and that this request leaves alone, follows the object.
-            if label not in labels or labels[label] == was.get(label) == were.get(label):
+            # What a webhook has added has no field manager, and follows the object.
+            if label not in labels or (labels[label] == was.get(label) and f"f:{label}" not in managed):
                 labels[label] = value
     annotations = dict(obj["metadata"].get("annotations") or {})
     annotations.pop(CHANGED_BY, None)
@@ -86,6 +86,11 @@ def label_warnings(obj: Json, control_plane: ControlPlane, reader: Reader) -> It
         if label in (*COMPUTED_LABELS, DISPLAY_NAME) and value != computed.get(label):
             sets = f"sets it to {computed[label]!r}" if label in computed else "does not set it on this kind"
             yield f'metadata.labels["{label}"]: has no effect: the control plane {sets}; remove it'
+
+
+def _managed_labels(obj: Json) -> set[str]:
+    fields = (each.get("fieldsV1") or {} for each in obj["metadata"].get("managedFields") or ())
+    return {name for each in fields for name in (each.get("f:metadata") or {}).get("f:labels") or ()}
 
 
 def _content(obj: Json) -> Json:

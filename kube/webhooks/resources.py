@@ -37,7 +37,7 @@ from mesh.view import View
 
 Get = Callable[[ApiKind, str, str], Awaitable[Json | None]]
 
-LOOKUP_TIMEOUT_S = 2.0
+LOOKUP_TIMEOUT_S = 3.0
 _LEFT_BY_KUMA = (
     "its labels say that a control plane has generated or copied it, so it is ignored; "
     "change its source, or remove the labels kuma.io/managed-by and kuma.io/origin"

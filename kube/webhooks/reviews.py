@@ -71,6 +71,10 @@ class _User(Fields, frozen=True):
     username: str = ""
 
 
+class _Manager(Fields, frozen=True):
+    fields_v1: dict[str, dict[str, dict[str, Any]]] | None = None
+
+
 class _Metadata(Fields, frozen=True):
     """What handlers may rely on."""
 
@@ -79,7 +83,7 @@ class _Metadata(Fields, frozen=True):
     labels: dict[str, str] | None = None
     annotations: dict[str, str] | None = None
     owner_references: list[dict[str, Any]] | None = None
-    managed_fields: list[dict[str, Any]] | None = None
+    managed_fields: list[_Manager] | None = None
 
 
 class _Request(Fields, frozen=True):

@@ -1,4 +1,4 @@
-"""The CRDs and webhooks with a real API server: as kubectl and the tools of GitOps meet them."""
+"""The CRDs, webhooks and routes with a real API server: as kubectl and the tools of GitOps meet them."""
 
 from __future__ import annotations
 
@@ -6,57 +6,55 @@ import base64
 import json
 import ssl
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import aiohttp
 import pytest
 import yaml
 
 from chaos.commands import CommandFailed
+from kube.api.objects import ApiKind
 from kube.gateway_api.objects import GROUP, HTTP_ROUTE
-from kube.resources.crds import CUSTOM_KINDS, definitions
 from raftmesh.cli.chart.install import render
 from tests.support.certificates import make_certificate
-from tests.support.cp.worker import Api, ApiFactory, make_api
 from tests.support.kubernetes import derived
 from tests.support.kubernetes.cluster import Kubernetes
-from tests.support.kubernetes.custom_resources import ALL, EAST, SYSTEM, Json, custom, service, timeout
+from tests.support.kubernetes.custom_resources import ALL, Json, service, timeout
+from tests.support.kubernetes.load import until_reached
 from tests.support.kubernetes.routes import install_gateway_api, parent, route
+from tests.support.kubernetes.source import KINDS, Follower, Scene, scene_in
+from tests.support.kubernetes.workloads import INJECTED, application, mesh_without_retries
 from tests.support.waiting import eventually
 
-__all__ = ["make_api"]
-
 SERVER = "RAFTMESH_RUNTIME_KUBERNETES_ADMISSION_SERVER"
-CONFIGURATIONS = "mutatingwebhookconfigurations,validatingwebhookconfigurations"
+PORT = "runtime.kubernetes.admissionServer.port"
 
 
-@dataclass
-class Answer:
+class Answer(NamedTuple):
     status: int
     body: Json
     warnings: str
 
 
-@dataclass
-class Zone:
-    """A control plane in this process, which the API server calls by the rules of the chart."""
+class Tool(NamedTuple):
+    """A client that sees warnings."""
 
-    cluster: Kubernetes
-    api: Api
+    scene: Scene
     session: aiohttp.ClientSession
 
-    def url(self, obj: Json) -> str:
-        namespace = obj["metadata"].get("namespace")
-        plural = (CUSTOM_KINDS | {"HTTPRoute": HTTP_ROUTE})[obj["kind"]].plural
-        place = f"namespaces/{namespace}/" if namespace else ""
-        return f"{self.cluster.api_url}/apis/{obj['apiVersion']}/{place}{plural}/{obj['metadata']['name']}"
-
-    async def call(self, method: str, url: str, **options: Any) -> Answer:
+    async def call(self, method: str, obj: Json, **options: Any) -> Answer:
+        namespace, name = obj["metadata"].get("namespace"), obj["metadata"]["name"]
+        path = [
+            obj["apiVersion"],
+            *(["namespaces", namespace] if namespace else []),
+            KINDS[obj["kind"]].plural,
+        ]
+        url = "/".join([self.scene.cluster.api_url, "apis", *path, *([] if method == "POST" else [name])])
         async with self.session.request(method, url, **options) as response:
-            warnings = " ".join(response.headers.getall("Warning", ()))
-            return Answer(response.status, await response.json(), warnings)
+            return Answer(
+                response.status, await response.json(), " ".join(response.headers.getall("Warning", ()))
+            )
 
     async def apply(self, obj: Json, user: str = "flux", **params: str) -> Answer:
         """Server-side, as an administrator of that name."""
@@ -66,132 +64,182 @@ class Zone:
             "Impersonate-Group": "system:masters",
         }
         params = {"fieldManager": "gitops", "force": "true", "fieldValidation": "Strict"} | params
-        return await self.call("PATCH", self.url(obj), data=json.dumps(obj), headers=headers, params=params)
-
-    async def accepted(self, obj: Json, reason: str) -> None:
-        async def has_reason() -> bool:
-            status = (await self.call("GET", self.url(obj))).body.get("status", {})
-            return any(
-                (each["type"], each["reason"]) == ("Accepted", reason)
-                for each in status.get("conditions", ())
-            )
-
-        await eventually(has_reason, f"{obj['kind']} has the reason {reason}")
+        return await self.call("PATCH", obj, data=json.dumps(obj), headers=headers, params=params)
 
 
 @pytest.fixture
-async def called(api_server: Kubernetes, make_api: ApiFactory, tmp_path: Path) -> AsyncIterator[Zone]:
-    await api_server.apply(derived.namespace(SYSTEM, {}), *definitions())
+async def scene(api_server: Kubernetes, tmp_path: Path) -> AsyncIterator[Scene]:
+    async with scene_in(api_server, tmp_path) as made:
+        yield made
+
+
+@pytest.fixture
+async def tool(scene: Scene) -> AsyncIterator[Tool]:
+    async with scene.cluster.api() as session:
+        yield Tool(scene, session)
+
+
+@pytest.fixture
+async def cp(scene: Scene, tool: Tool, tmp_path: Path) -> AsyncIterator[Follower]:
+    """A control plane that the API server calls by the rules of the chart."""
     cert, key = make_certificate(tmp_path)
-    tls = {f"{SERVER}_TLS_CERT_FILE": cert, f"{SERVER}_TLS_KEY_FILE": key}
-    api = await make_api(RAFTMESH_ENVIRONMENT="kubernetes", **EAST, **tls)
-    port = api.worker.ports["runtime.kubernetes.admissionServer.port"]
-    rendered = render([{"installCrds": False, "global": {"image": {"registry": "rig.test"}}}], SYSTEM)
-    configurations = [yaml.safe_load(each) for each in rendered if "WebhookConfiguration\n" in each]
-    for webhook in (webhook for each in configurations for webhook in each["webhooks"]):
-        url = f"https://127.0.0.1:{port}{webhook['clientConfig']['service']['path']}"
-        webhook["clientConfig"] = {"url": url, "caBundle": base64.b64encode(Path(cert).read_bytes()).decode()}
-    await api_server.apply(*configurations)
+    started = await scene.start(**{f"{SERVER}_TLS_CERT_FILE": cert, f"{SERVER}_TLS_KEY_FILE": key})
+    rendered = render([{"installCrds": False, "global": {"image": {"registry": "rig.test"}}}], scene.system)
+    kinds, bundle = [], base64.b64encode(Path(cert).read_bytes()).decode()
     try:
-        async with api_server.api() as session:
-            zone = Zone(api_server, api, session)
+        for each in (yaml.safe_load(text) for text in rendered if "WebhookConfiguration\n" in text):
+            for webhook in each["webhooks"]:
+                url = f"https://127.0.0.1:{started.worker.ports[PORT]}{webhook['clientConfig']['service']['path']}"
+                webhook["clientConfig"] = {"url": url, "caBundle": bundle}
+            kinds.append(
+                ApiKind("admissionregistration.k8s.io", "v1", each["kind"], f"{each['kind'].lower()}s", False)
+            )
+            await scene.admin.apply(kinds[-1], each)
 
-            async def is_called() -> bool:
-                answer = await zone.apply(timeout(SYSTEM, ALL, typo=1), dryRun="All")
-                return "spec.typo" in answer.warnings and "annotations" in answer.body["metadata"]
+        async def is_called() -> bool:
+            answer = await tool.apply(timeout(scene.system, ALL, typo=1), dryRun="All")
+            return "spec.typo" in answer.warnings and "annotations" in answer.body["metadata"]
 
-            await eventually(is_called, "the webhooks are called")
-            yield zone
+        await eventually(is_called, "the webhooks are called")
+        yield started
     finally:
-        await api_server.kubectl("delete", CONFIGURATIONS, "raftmesh-admission")
+        for kind in kinds:
+            await scene.admin.delete(kind, "", "raftmesh-admission")
 
 
-async def test_a_set_of_manifests_is_applied_in_any_order_and_does_not_drift(called: Zone) -> None:
-    shop = await called.cluster.namespace("shop", {"kuma.io/mesh": "retail"})
-    mesh, policy = custom("Mesh", shop), timeout(shop, service("web"), labels={"kuma.io/mesh": shop}, typo=1)
-    assert (await called.call("POST", called.url(policy).removesuffix("/slow"), json=policy)).status == 422
-    assert (await called.apply(policy, dryRun="All")).status == 201
-    answer = await called.apply(policy, "alice")
-    for expected in ("has no effect yet", "spec.typo: unknown field", "set the label kuma.io/mesh: retail"):
-        assert expected in answer.warnings
+async def label(scene: Scene, labels: Json) -> None:
+    await scene.apply({"kind": "Namespace", "metadata": {"name": scene.shop, "labels": labels}})
+
+
+async def test_manifests_are_applied_in_any_order_and_do_not_drift(
+    scene: Scene, tool: Tool, cp: Follower
+) -> None:
+    await label(scene, {"kuma.io/mesh": "retail"})
+    mesh, policy = scene.the_mesh(), scene.policy("slow", scene.shop, service("web"))
+    policy["spec"]["typo"] = 1
+
+    async def is_only_accepted_if_applied() -> (
+        bool
+    ):  # a busy API server may not say in time that the Mesh is absent
+        created = await tool.call("POST", policy, json=policy, params={"dryRun": "All"})
+        applied = await tool.apply(policy, dryRun="All")
+        expected = ("has no effect yet", "spec.typo: unknown field", "set the label kuma.io/mesh: retail")
+        return created.status == 422 and all(each in applied.warnings for each in expected)
+
+    await eventually(is_only_accepted_if_applied)
+    answer = await tool.apply(policy, "alice")
     assert answer.body["spec"] == policy["spec"]
-    await called.accepted(policy, "MeshNotFound")
-    assert (await called.apply(mesh)).status == 201
-    await called.accepted(policy, "Accepted")
+    assert (await tool.apply(mesh)).status == 201
+    await scene.until_condition(policy, "Effective", "NoProxies")
 
-    stored = (await called.call("GET", called.url(policy))).body
-    assert (await called.apply(policy, dryRun="All")).body == (await called.apply(policy)).body == stored
-    table = await called.cluster.kubectl("get", "mt", "-n", shop)
-    assert table.splitlines()[1].split()[:5] == ["slow", shop, "producer", "True", "Accepted"]
-    history = await called.api.get(f"/meshes/{shop}/meshtimeouts/slow.{shop}/_history")
-    assert "alice" in history.text
+    stored = await scene.read(policy)
+    assert (await tool.apply(policy, dryRun="All")).body == (await tool.apply(policy)).body == stored
+    table = await scene.cluster.kubectl("get", "mt", "-n", scene.shop)
+    assert table.splitlines()[1].split()[:5] == ["slow", scene.mesh, "producer", "True", "Accepted"]
+    history = (await cp.get("/history", params={"type": "MeshTimeout", "name": f"slow.{scene.shop}"})).json
+    assert [each["actor"] for each in history["items"]] == ["kubernetes:alice"]
 
-    changed = policy | {"spec": timeout(shop, ALL)["spec"]}
-    operations = {"operations": [{"op": "put", "resource": changed, "asKubectl": True}]}
-    (planned,) = (await called.api.call("POST", "/transactions?dryRun=true", operations)).json["results"]
-    assert (planned["name"], planned["outcome"]) == (f"slow.{shop}", "updated")
-    assert (await called.apply(changed)).body["metadata"]["labels"]["kuma.io/policy-role"] == "consumer"
+    changed = scene.policy("slow")
+    for obj, outcome in ((policy, "unchanged"), (changed, "updated")):
+        operations = {"operations": [{"op": "put", "resource": obj, "asKubectl": True}]}
+        (planned,) = (await cp.call("POST", "/transactions?dryRun=true", operations)).json["results"]
+        assert (planned["name"], planned["outcome"]) == (f"slow.{scene.shop}", outcome)
+    assert (await tool.apply(changed)).body["metadata"]["labels"]["kuma.io/policy-role"] == "consumer"
+    changed["metadata"]["labels"]["kuma.io/policy-role"] = "system"
+    for _ in range(2):
+        answer = await tool.apply(changed)
+        assert answer.body["metadata"]["labels"]["kuma.io/policy-role"] == "system"
 
-    assert (await called.call("DELETE", called.url(mesh))).status == 200
-    await called.accepted(policy, "MeshNotFound")
-    assert (await called.call("DELETE", called.url(policy))).status == 200
-
-
-async def test_kubectl_shows_all_errors(called: Zone, tmp_path: Path) -> None:
-    wrong = custom("MeshTimeout", "wrong", SYSTEM, to=[{"targetRef": {"kind": "Pod"}}])
-    (tmp_path / "wrong.json").write_text(json.dumps(wrong))
-    with pytest.raises(
-        CommandFailed, match=r"denied the request: (spec.to\[0\].(default|targetRef.kind): .*){2}"
-    ):
-        await called.cluster.kubectl("apply", "-f", str(tmp_path / "wrong.json"))
-    assert "One of: " in await called.cluster.kubectl("explain", "meshtimeout.spec.targetRef.kind")
+    assert (await tool.call("DELETE", mesh)).status == 200
+    await scene.until_condition(policy, "Accepted", "MeshNotFound")
+    await cp.worker.stop()
+    assert (await tool.apply(policy)).status == 500
+    assert (await tool.call("DELETE", policy)).status == 200
 
 
-async def test_a_route_gets_its_conditions_when_its_crd_comes_later(called: Zone) -> None:
-    cluster = called.cluster
-    await install_gateway_api(cluster)
-    shop = await cluster.namespace("shop", {"kuma.io/sidecar-injection": "enabled", "kuma.io/mesh": "routed"})
-    await called.api.put(
-        "/meshes/routed", {"type": "Mesh", "name": "routed", "meshServices": {"mode": "Exclusive"}}
+@pytest.mark.long
+async def test_kubectl_shows_all_errors_and_a_namespace_can_go(
+    scene: Scene, cp: Follower, tmp_path: Path
+) -> None:
+    kubectl, file = scene.cluster.kubectl, tmp_path / "policy.json"
+    file.write_text(json.dumps(timeout(scene.shop, {"kind": "Pod"}, {"kind": "Node"})))
+    with pytest.raises(CommandFailed, match=r"denied the request: (spec.to\[.\].targetRef.kind: .*){2}"):
+        await kubectl("apply", "-f", str(file))
+    file.write_text(json.dumps(scene.policy("slow")))
+    assert "created" in await kubectl("apply", "-f", str(file))
+    assert "unchanged" in await kubectl("apply", "-f", str(file))
+    assert "One of: " in await kubectl("explain", "meshtimeout.spec.targetRef.kind")
+    await kubectl("delete", "namespace", scene.shop, "--timeout=120s")
+
+
+async def test_a_route_gets_its_conditions_beside_those_of_another_controller(scene: Scene) -> None:
+    await install_gateway_api(scene.cluster)
+    await label(scene, INJECTED | {"kuma.io/mesh": scene.mesh})
+    edge, here = {"group": GROUP, "kind": "Gateway", "name": "edge"}, {"namespace": scene.shop}
+    obj = route(
+        "split", {"backendRefs": [{"name": "next", "port": 80}]}, parents=[edge, parent("web")], **here
     )
-    edge = {"group": GROUP, "kind": "Gateway", "name": "edge"}
-    rule = {"backendRefs": [{"name": "next", "port": 80}]}
-    obj = route("split", rule, parents=[edge, parent("web")], namespace=shop)
-    await cluster.apply(derived.service("web", "", {"namespace": shop}), obj)
+    await scene.apply(
+        scene.the_mesh(meshServices={"mode": "Exclusive"}), derived.service("web", "", here), obj
+    )
     since = {"lastTransitionTime": "2026-01-01T00:00:00Z", "message": ""}
     condition = {"type": "Accepted", "status": "True", "reason": "Accepted"} | since
     theirs = {"parentRef": edge, "controllerName": "example.com/edge", "conditions": [condition]}
-    merge = {"Content-Type": "application/merge-patch+json"}
-    await called.call(
-        "PATCH", f"{called.url(obj)}/status", json={"status": {"parents": [theirs]}}, headers=merge
-    )
+    await scene.admin.patch(HTTP_ROUTE, scene.shop, "split", {"status": {"parents": [theirs]}}, "status")
+    cp = await scene.start()
 
     async def reasons_are(*wanted: str) -> bool:
-        parents = (await called.call("GET", called.url(obj))).body["status"]["parents"]
+        parents = (await scene.read(obj))["status"]["parents"]
         assert parents[0] == theirs
         return tuple(each["reason"] for parent in parents[1:] for each in parent["conditions"]) == wanted
 
-    await eventually(lambda: reasons_are("Accepted", "BackendNotFound"), within_s=90)
-    await cluster.apply(derived.service("next", "", {"namespace": shop}))
+    await eventually(lambda: reasons_are("Accepted", "BackendNotFound"))
+    await scene.apply(derived.service("next", "", here))
     await eventually(lambda: reasons_are("Accepted", "ResolvedRefs"))
-    (made,) = called.api.worker.live.view.list("MeshHTTPRoute", "routed")
+    (made,) = cp.worker.live.view.list("MeshHTTPRoute", scene.mesh)
     assert made.spec.to[0].rules[0].default.backend_refs[0].name == "next"
-    await called.call("DELETE", called.url(obj))
-    await eventually(lambda: not called.api.worker.live.view.list("MeshHTTPRoute", "routed"))
+    await scene.delete(obj)
+    await cp.until_lacks(*made.key)
 
 
-async def test_with_a_ca_for_clients_strangers_are_not_served(
-    api_server: Kubernetes, make_api: ApiFactory, tmp_path: Path
-) -> None:
+@pytest.mark.long
+async def test_with_a_ca_for_clients_strangers_are_not_served(scene: Scene, tmp_path: Path) -> None:
     cert, key = make_certificate(tmp_path, is_client=True)
-    environ = {f"{SERVER}_CLIENT_CA_FILE": cert, "RAFTMESH_GENERAL_WORK_DIR": str(tmp_path)}
-    api = await make_api(RAFTMESH_ENVIRONMENT="kubernetes", **environ)
-    url = (
-        f"https://127.0.0.1:{api.worker.ports['runtime.kubernetes.admissionServer.port']}/validate-v1-secret"
-    )
+    cp = await scene.start(**{f"{SERVER}_CLIENT_CA_FILE": cert, "RAFTMESH_GENERAL_WORK_DIR": str(tmp_path)})
+    url = f"https://127.0.0.1:{cp.worker.ports[PORT]}/validate-v1-secret"
     with pytest.raises(aiohttp.ClientError):
-        await api.session.post(url, json={}, ssl=False)
+        await cp.session.post(url, json={}, ssl=False)
     context = ssl.create_default_context(cafile=tmp_path / "tls/server.pem")
     context.load_cert_chain(cert, key)
-    async with api.session.post(url, json={}, ssl=context) as response:
+    async with cp.session.post(url, json={}, ssl=context) as response:
         assert response.status == 400
+
+
+@pytest.mark.long
+async def test_requests_follow_a_route(zone: Kubernetes) -> None:
+    await install_gateway_api(zone)
+    await zone.apply_when_ready(*mesh_without_retries("routed"))
+    shop = await zone.namespace("shop", INJECTED | {"kuma.io/mesh": "routed"})
+    await zone.apply(*application("web", shop), *application("next", shop, version="v2"))
+    client, url = await zone.pod(shop, "app=next"), f"http://web.{shop}:8080/"
+    await until_reached(client, url)
+    header = {
+        "type": "ResponseHeaderModifier",
+        "responseHeaderModifier": {"set": [{"name": "X-A", "value": "5%"}]},
+    }
+    backends = [{"name": "next", "port": 8080}, {"name": "gone", "port": 8080}]
+    canary = {"matches": [{"headers": [{"name": "X-Canary", "value": "yes"}]}], "filters": [header]}
+    rules = [
+        canary | {"backendRefs": backends[:1]},
+        {"matches": [{"path": {"value": "/gone"}}], "backendRefs": backends[1:]},
+        {"matches": [{"queryParams": [{"name": "half", "value": "1"}]}], "backendRefs": backends},
+    ]
+    await zone.apply(route("split", *rules, parents=[parent("web")], namespace=shop))
+    await until_reached(client, f"{url}gone", 500)
+    assert {(await client.request(f"{url}?half=1"))[0] for _ in range(40)} == {200, 500}
+    assert json.loads((await client.request(url))[1])["service"] == "web"
+    async with client.session() as session, session.get(url, headers={"X-Canary": "yes"}) as response:
+        assert ((await response.json(content_type=None))["service"], response.headers["X-A"]) == (
+            "next",
+            "5%",
+        )

@@ -19,6 +19,7 @@ from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 from kube.api.client import Api, ApiFailure
 from kube.api.objects import NAMESPACE, SECRET, SERVICE, ApiKind, Json
+from kube.gateway_api.objects import HTTP_ROUTE
 from kube.resources.crds import CUSTOM_KINDS, definitions
 from mesh.records import KUBERNETES_COPIED
 from mesh.resource import Resource
@@ -35,7 +36,7 @@ KINDS = {
     kind.kind: kind
     for kind in (
         *CUSTOM_KINDS.values(),
-        *(CRD, ACCOUNT, NAMESPACE, SECRET, SERVICE),
+        *(CRD, ACCOUNT, NAMESPACE, SECRET, SERVICE, HTTP_ROUTE),
         ApiKind(_RBAC, "v1", "RoleBinding", "rolebindings"),
         ApiKind(_RBAC, "v1", "ClusterRole", "clusterroles", False),
         ApiKind(_RBAC, "v1", "ClusterRoleBinding", "clusterrolebindings", False),

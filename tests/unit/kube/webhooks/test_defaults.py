@@ -43,11 +43,13 @@ def test_labels_and_author_follow_a_change() -> None:
     metadata = written(stored | {"spec": timeout("shop", service("web"))["spec"]}, stored, "bob")["metadata"]
     assert (metadata["labels"][ROLE], metadata["annotations"][AUTHOR]) == ("producer", "bob")
     renamed = written(stored, stored, "bob", RAFTMESH_MULTIZONE_ZONE_NAME="west")["metadata"]
-    assert renamed["annotations"][AUTHOR] == "alice"
+    assert (renamed["labels"]["kuma.io/zone"], renamed["annotations"][AUTHOR]) == ("west", "alice")
 
 
 def test_a_label_of_the_manifest_stays() -> None:
-    stored = written(timeout("shop", ALL, labels={ROLE: "system"}))
+    manifest = timeout("shop", ALL, labels={ROLE: "system"})
+    manifest["metadata"]["managedFields"] = [{"fieldsV1": {"f:metadata": {"f:labels": {f"f:{ROLE}": {}}}}}]
+    stored = written(manifest)
     assert stored["metadata"]["labels"][ROLE] == "system"
     assert written(stored, stored) == stored
 
