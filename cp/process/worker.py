@@ -223,13 +223,13 @@ class Worker:
         self._stops.append(stop)
 
     async def stop(self) -> None:
-        """Stop accepting connections, finish requests in flight, then close the feed."""
+        """Stop accepting connections, finish requests in flight, then close the feed. Idempotent."""
         self.live.close()
         self.context.source_files.close()
-        for stop in reversed(self._stops):
+        while self._stops:
             try:
                 async with asyncio.timeout(STOP_TIMEOUT_S):
-                    await stop()
+                    await self._stops.pop()()
             except TimeoutError:
                 log.warning("worker: a service did not stop within %g s", STOP_TIMEOUT_S)
         await self.background.stop()
