@@ -53,10 +53,14 @@ class Leadership:
         Runs until it is cancelled or the work raises. The work should not return; if it does, it is not started again
         until the next period of leadership.
         """
+
+        async def once() -> None:
+            await work()
+            await asyncio.Event().wait()
+
         while True:
             await self.until(is_leader=True)
-            await race(work(), self.until(is_leader=False))
-            await self.until(is_leader=False)
+            await race(once(), self.until(is_leader=False))  # the replica may lead again when this returns
 
     async def run(self) -> None:
         """Follow the status of the store until cancelled."""
