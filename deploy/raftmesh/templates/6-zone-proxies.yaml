@@ -105,8 +105,10 @@ spec:
           terminationMessagePolicy: FallbackToLogsOnError
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
+            - {name: work, mountPath: /var/lib/raftmesh}
             - {name: proxy, mountPath: /etc/raftmesh/proxy, readOnly: true}
       volumes:
+        - {name: work, emptyDir: {}}
         - {name: tmp, emptyDir: {}}
         - name: proxy
           projected:
