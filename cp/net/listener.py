@@ -39,6 +39,7 @@ from xds.server.budgets import CpuBudget
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
 # Go's ReadHeaderTimeout of Kuma's dp-server: a connection that sends nothing is closed.
+ALPN = ("http/1.1", "h2")
 FIRST_BYTES_TIMEOUT_S = 5.0
 HANDSHAKE_TIMEOUT_S = 10.0
 # A header may hold a token.
@@ -110,7 +111,7 @@ class DpServer:
         )
         self._timeouts: ClientTimeouts | None = None
         if tls is not None:
-            tls.set_alpn_protocols(["http/1.1", "h2"])
+            tls.set_alpn_protocols(ALPN)
         self._grpc = grpc
         self._tls = tls
         self._runner = web.AppRunner(

@@ -37,6 +37,7 @@ controlPlane:
     runAsGroup: 5678
     fsGroup: 5678
   extraSecrets: []
+  exemptServiceAccounts: []
   service:
     name: ''
     type: ClusterIP

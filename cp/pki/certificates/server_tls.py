@@ -17,7 +17,9 @@ from pathlib import Path
 from typing import Any
 
 from cryptography import x509
+from msgspec.structs import replace
 
+from cp.net.listener import ALPN
 from cp.net.tls.alerts import AlertingContext
 from cp.pki.certificates.own_names import own_names
 from cp.pki.certificates.x509 import Pair, host_names, is_issued_by, self_signed
@@ -187,6 +189,26 @@ def api_context(config: Config) -> ssl.SSLContext:
     context.verify_mode = ssl.CERT_REQUIRED if https.require_client_cert else ssl.CERT_OPTIONAL
     # Each certificate in the directory is trusted itself, not only as a CA.
     context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
+    return context
+
+
+def proxies_context(config: Config) -> ssl.SSLContext:
+    """The TLS context of the port for proxies. A client that asks for a name of the certificate in
+    `dpServer.additionalCertDir` gets that one. Raises Unusable."""
+    server = config.dp_server
+    context = server_context(config, server)
+    if not server.additional_cert_dir:
+        return context
+    cert, key = (Path(server.additional_cert_dir, f"tls.{end}") for end in ("crt", "key"))
+    additional = server_context(config, replace(server, tls_cert_file=str(cert), tls_key_file=str(key)))
+    additional.set_alpn_protocols(ALPN)
+    names = {name.lower() for name in host_names(x509.load_pem_x509_certificate(cert.read_bytes()))}
+
+    def choose(connection: ssl.SSLSocket | ssl.SSLObject, name: str | None, _: ssl.SSLContext) -> None:
+        if name and name.lower() in names:
+            connection.context = additional
+
+    context.sni_callback = choose
     return context
 
 

@@ -12,7 +12,7 @@ from aiohttp import web
 from cp.auth.pod_tokens import PodTokens
 from cp.auth.token_watch import TokenWatch
 from cp.net.listener import DpServer
-from cp.pki.certificates.server_tls import server_context, server_files, trust_anchors
+from cp.pki.certificates.server_tls import proxies_context, server_files, trust_anchors
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.lifecycle.health_checks import HealthChecks
 from cp.proxies.lifecycle.listening import ListeningObserver
@@ -153,7 +153,7 @@ class Proxies:
         """Serve on a bound socket."""
         server = self._config.dp_server
         cert, _ = server_files(self._config, server.tls_cert_file, server.tls_key_file)
-        tls = server_context(self._config, server)
+        tls = proxies_context(self._config)
         params = self._config.bootstrap_server.params
         settings = Settings(
             cert_pem=Path(cert).read_bytes(),

@@ -372,10 +372,13 @@ class DpServer(Section, frozen=True):
     """interface: "" for all addresses, IPv4 and IPv6. Envoy may resolve `localhost` to ::1 only.
     graceful_shutdown_timeout: how long streams may take to end when the replica stops.
     local_addresses: which proxies may register a loopback or link-local address: those that connect from loopback;
-    `never`, for a load balancer on this machine; `always`, as in Kuma."""
+    `never`, for a load balancer on this machine; `always`, as in Kuma.
+    additional_cert_dir: has `tls.crt` and `tls.key` of a second certificate, for proxies that connect to one of its
+    host names, such as those of a control plane that this one has replaced."""
 
     interface: str = ""
     port: Port = 5678
+    additional_cert_dir: str = ""
     tls_cert_file: str = ""
     tls_key_file: str = ""
     tls_min_version: TlsVersion = ""

@@ -15,8 +15,11 @@
 {{- with .Values.namespaceAllowList }}
 {{- $scope = dict "key" "kubernetes.io/metadata.name" "operator" "In" "values" (append . $system | uniq) }}
 {{- end }}
-{{- $account := printf "system:serviceaccount:%s:%s" $system (include "name" .) }}
-{{- $users := dict "name" "not-the-control-plane" "expression" (printf "request.userInfo.username != '%s'" $account) }}
+{{- $accounts := list }}
+{{- range append .Values.controlPlane.exemptServiceAccounts (include "name" .) }}
+{{- $accounts = append $accounts (printf "system:serviceaccount:%s:%s" $system .) }}
+{{- end }}
+{{- $users := dict "name" "not-the-control-plane" "expression" (printf "!(request.userInfo.username in %s)" (toJson $accounts)) }}
 {{- $alive := dict "name" "not-being-deleted" "expression" "!has(object.metadata.deletionTimestamp)" }}
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration

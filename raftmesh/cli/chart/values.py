@@ -132,7 +132,8 @@ class ControlPlane(Section, frozen=True):
     replicas. injector_failure_policy: with `Ignore`, pods start without a sidecar while no replica responds.
     pod_anti_affinity: whether replicas should, or must, run on different nodes. termination_grace_period_seconds: the
     longest time that a replica waits until the others can spare it. pod_security_context: of the pods.
-    extra_secrets: Secrets to mount, for files that `config` names."""
+    extra_secrets: Secrets to mount, for files that `config` names. exempt_service_accounts: accounts of the system
+    namespace whose writes the webhooks do not check, such as that of Kuma during a takeover."""
 
     mode: Literal["zone", "global"] = "zone"
     environment: Literal["kubernetes", "universal"] = "kubernetes"
@@ -155,6 +156,7 @@ class ControlPlane(Section, frozen=True):
         default_factory=lambda: {"runAsUser": 5678, "runAsGroup": 5678, "fsGroup": 5678}
     )
     extra_secrets: tuple[MountedSecret, ...] = ()
+    exempt_service_accounts: tuple[Name, ...] = ()
     service: Service = field(default_factory=Service)
     global_zone_sync_service: ZoneSyncService = field(default_factory=ZoneSyncService)
     persistence: Persistence = Persistence()

@@ -11,7 +11,7 @@ from __future__ import annotations
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, TargetConnection
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.migration import return_to_kuma, takeover
+from raftmesh.cli.migration import in_place, return_to_kuma, takeover
 from raftmesh.cli.migration.kept_settings import kept_settings
 from raftmesh.cli.migration.kuma import take_inventory
 from raftmesh.cli.migration.reports import (
@@ -45,7 +45,9 @@ def migrate() -> None:
 def kuma(flags: MigrateFlags, output: str, connection: Connection) -> int:
     """Copy a running Kuma, by its HTTP API."""
     addresses, target = tuple(map(address_of, flags.addresses)), connection.client()
-    if set(addresses) & set(target.addresses):
+    if flags.in_place and flags.take_over:
+        raise CommandError("--in-place: is for a zone, and cannot be combined with --global")
+    if set(addresses) & set(target.addresses) and not (flags.in_place and flags.settings):
         raise CommandError("--address: the source is the target itself; expected the API of Kuma")
     if flags.output_dir and not flags.back:
         raise CommandError("--output-dir: requires --global --back")
@@ -56,7 +58,7 @@ def kuma(flags: MigrateFlags, output: str, connection: Connection) -> int:
     )
     run = return_to_kuma.copy_back if flags.back else takeover.take_over if flags.take_over else _copy
     with narration(output):
-        result = run(flags, source, target)
+        result = (in_place.take_over_in_place if flags.in_place else run)(flags, source, target)
     show(output, result._asdict())
     return result.status
 

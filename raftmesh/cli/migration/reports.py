@@ -46,7 +46,12 @@ class MigrateFlags:
         "--settings",
         type=PATH,
         metavar="FILE",
-        help="save the source's settings for `raftmesh cp run --config FILE`",
+        help="save the source's settings for `raftmesh cp run --config FILE`; with --in-place, as Helm values",
+    )
+    in_place: bool = flag(
+        "--in-place",
+        is_flag=True,
+        help="replace the control plane of a zone on Kubernetes, step by step; begin with --settings",
     )
     take_over: bool = flag(
         "--global",
@@ -132,11 +137,7 @@ def settings_lines(kept: dict[str, Any], present: dict[str, Any], file: Path | N
     Raises CommandError if the file exists, or cannot be written.
     """
     if file is not None:
-        try:
-            with open(file, "x") as opened:
-                opened.write(render(kept, "yaml"))
-        except OSError as error:
-            raise CommandError(f"--settings {file}: cannot write: {error.strerror}") from None
+        save_settings(kept, file)
         yield f"settings of the source saved in {file}; copy the certificates that it names, which proxies trust"
     elif missing := _missing_settings(kept, present):
         yield "this control plane lacks these settings of the source (--settings FILE saves them):"
@@ -145,6 +146,15 @@ def settings_lines(kept: dict[str, Any], present: dict[str, Any], file: Path | N
         return
     yield f"with these settings, {what_they_allow(kept)}"
     yield "to require tokens, omit apiServer.authn.openToNetwork and localhostIsAdmin; see `raftmesh docs tokens`"
+
+
+def save_settings(tree: dict[str, Any], file: Path) -> None:
+    """Write the file of --settings. Raises CommandError if it exists, or cannot be written."""
+    try:
+        with open(file, "x") as opened:
+            opened.write(render(tree, "yaml"))
+    except OSError as error:
+        raise CommandError(f"--settings {file}: cannot write: {error.strerror}") from None
 
 
 def _missing_settings(kept: dict[str, Any], present: dict[str, Any]) -> dict[str, Any]:

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
+import ssl
+import time
 from pathlib import Path
 
 import pytest
 
-from cp.pki.certificates.server_tls import server_files, trust_anchors
+from cp.pki.certificates.server_tls import proxies_context, server_files, trust_anchors, write_pair
+from cp.pki.certificates.x509 import self_signed
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.schema import Config
 from raftstore.net.certificates import create_ca, issue
@@ -53,3 +57,28 @@ def test_a_self_signed_certificate_that_clients_trust_is_kept(
     before = server_files(config(settings, RAFTMESH_RAFT_TLS_DIR=""))
     assert before[0] == tmp_path / "data" / "tls" / "server.pem"
     assert server_files(config(settings)) == before
+
+
+@pytest.mark.parametrize(
+    ("asked", "is_additional"), [("OLD.mesh", True), ("localhost", False), (None, False)]
+)
+def test_proxies_that_ask_for_its_name_get_the_additional_certificate(
+    tmp_path: Path, asked: str | None, is_additional: bool
+) -> None:
+    pair = self_signed("old", ["old.mesh"], time.time())
+    write_pair(tmp_path / "tls.crt", tmp_path / "tls.key", pair)
+    environ = {
+        f"RAFTMESH_{name}_DIR": str(tmp_path) for name in ("GENERAL_WORK", "DP_SERVER_ADDITIONAL_CERT")
+    }
+    context, trusting = proxies_context(load(None, environ).config), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
+    for each in (context, trusting):
+        each.set_alpn_protocols(["h2"])
+    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    client = trusting.wrap_bio(down, up, server_hostname=asked)
+    for side in (client, context.wrap_bio(up, down, server_side=True)) * 2:
+        with contextlib.suppress(ssl.SSLWantReadError):
+            side.do_handshake()
+    presented = client.getpeercert(binary_form=True)
+    assert (presented == ssl.PEM_cert_to_DER_cert(pair.certificate.decode())) is is_additional
+    assert client.selected_alpn_protocol() == "h2"
