@@ -53,10 +53,11 @@ def page() -> list[str]:
     unsupported = ((_combination(each), each.reason, f"`{each.says}`") for each in RULES if each.says)
     impossible = ((_combination(each), each.reason) for each in RULES if not each.says)
     of_kuma = ", ".join(sorted(map(str, covering.OF_KUMA)))
+    of_kubernetes = ", ".join(sorted(map(str, covering.OF_KUBERNETES)))
     return [
         _INTRODUCTION,
         _table(("dimension", "values"), dimensions),
-        f"Only tested where the programs of Kuma are given: {of_kuma}.",
+        f"Only tested where the programs of Kuma are given: {of_kuma}. Only with a cluster: {of_kubernetes}.",
         _UNSUPPORTED,
         _table(("combination", "reason", "text"), unsupported),
         _IMPOSSIBLE,

@@ -52,7 +52,7 @@ def _choice(text: str) -> Choice:
 
 
 def _case(text: str) -> Case:
-    case = covering.completed({name: values[0] for name, values in _choice(text).items()}, covering.OF_KUMA)
+    case = covering.completed({name: values[0] for name, values in _choice(text).items()}, covering.OPTIONAL)
     if case is None:
         raise argparse.ArgumentTypeError(f"no valid case has {text}; see docs/reference/crossings.md")
     return case
@@ -79,11 +79,14 @@ def _parsed(arguments: Sequence[str]) -> argparse.Namespace:
 
 def _left_out() -> tuple[frozenset[Value], str]:
     """The values that this machine cannot run, and why."""
-    if missing := [each for each in PROGRAMS if each not in os.environ]:
-        return covering.OF_KUMA, f"these variables are not set: {', '.join(missing)}"
-    missing = [each for each in INSTALLERS if each not in os.environ]
-    reason = f"these variables are not set: {', '.join(missing)}" if missing else cluster.unavailable()
-    return frozenset({OtherZone.KUBERNETES} if reason else ()), reason
+    without: frozenset[Value] = frozenset()
+    reasons = []
+    if reason := cluster.unavailable():
+        without, reasons = covering.OF_KUBERNETES, [reason]
+    if missing := [each for each in (*PROGRAMS, *(() if reason else INSTALLERS)) if each not in os.environ]:
+        without |= covering.OF_KUMA if set(missing) & set(PROGRAMS) else {OtherZone.KUBERNETES}
+        reasons.append(f"these variables are not set: {', '.join(missing)}")
+    return without, "; ".join(reasons)
 
 
 def _plan(options: argparse.Namespace) -> Plan:
@@ -92,7 +95,7 @@ def _plan(options: argparse.Namespace) -> Plan:
     )
     if options.case:
         return plan
-    without = covering.OF_KUMA if options.build else _left_out()[0]
+    without = covering.OPTIONAL if options.build else _left_out()[0]
     caught_by = BROKEN[options.build].caught_by if options.build else ""
     only = [*options.only, *([_choice(caught_by)] if caught_by else [])]
 

@@ -16,7 +16,10 @@ from tests.crossings.rules import Rule
 
 OF_KUMA: frozenset[Value] = frozenset({Proxy.KUMA_DP, OtherZone.KUMA, OtherZone.KUBERNETES})
 """Values that need programs of Kuma."""
-LEFT_OUT: tuple[frozenset[Value], ...] = (OF_KUMA, frozenset({OtherZone.KUBERNETES}), frozenset())
+OF_KUBERNETES: frozenset[Value] = frozenset({OtherZone.KUBERNETES, OtherZone.PODS})
+"""Values that need a cluster."""
+OPTIONAL = OF_KUMA | OF_KUBERNETES
+LEFT_OUT: tuple[frozenset[Value], ...] = (OPTIONAL, OF_KUBERNETES, OF_KUMA, frozenset())
 """The values that a run may have to leave out. Its cases still cover all valid pairs of the others."""
 STORED = Path(__file__).with_name("pairs.txt")  # computing it takes half a minute
 TRIPLE = ("destination", "identity", "policy")
@@ -65,9 +68,9 @@ def pairs(without: frozenset[Value] = frozenset()) -> list[Case]:
 
 def store() -> None:
     """Add cases until all valid pairs are covered. The others stay, so a new value or rule changes few."""
-    cases: list[Case] = []
+    cases = dict.fromkeys(_stored())
     for without in LEFT_OUT:
-        cases = _array(without, list(dict.fromkeys([*cases, *pairs(without)])))
+        cases |= dict.fromkeys(_array(without, [each for each in cases if without.isdisjoint(each)]))
     head = (
         "# Made by `python -m tests.crossings.covering`, which keeps the valid lines. Empty it to get fewer."
     )
@@ -123,7 +126,7 @@ def witnesses() -> dict[Case, Rule]:
         ]
         for policy in sorted(rule.values["policy"]):
             tries = ({"policy": policy, "by": By.SECTION}, {"policy": policy})
-            if case := next(filter(None, (completed(each, OF_KUMA, others) for each in tries)), None):
+            if case := next(filter(None, (completed(each, OPTIONAL, others) for each in tries)), None):
                 found[case] = rule
     return found
 

@@ -131,6 +131,15 @@ class OtherZone(StrEnum):
     RAFTMESH = "raftmesh"
     KUMA = "Kuma on VMs"
     KUBERNETES = "Kuma on Kubernetes"
+    PODS = "raftmesh on Kubernetes"
+
+    @property
+    def is_kuma(self) -> bool:
+        return self in (OtherZone.KUMA, OtherZone.KUBERNETES)
+
+    @property
+    def is_on_kubernetes(self) -> bool:
+        return self in (OtherZone.KUBERNETES, OtherZone.PODS)
 
 
 class Case(NamedTuple):

@@ -1,4 +1,4 @@
-"""A zone of Kuma on Kubernetes. Each world has a namespace there, with a pod that all its Services select.
+"""A zone on Kubernetes, of Kuma or raftmesh. Each world has a namespace there, with a pod that all its Services select.
 
 The applications of the pod run in this process, like all others: their sockets are in its network namespace.
 """
@@ -18,10 +18,9 @@ from chaos.processes.namespaces import entered
 from chaos.trials import until
 from dp.workdir import BOOTSTRAP
 from tests.crossings.applications import serve
-from tests.crossings.dimensions import Line
 from tests.crossings.parties import Party
-from tests.crossings.services import EAST, PORT, SECTION, ZONE, Json, Target, namespace_of
-from tests.support.kubernetes import kuma
+from tests.crossings.services import EAST, PODS, PORT, SECTION, ZONE, Json, Target, namespace_of
+from tests.support.kubernetes import chart, images, kuma
 from tests.support.kubernetes.cluster import BUSYBOX, POLL_S, Kubernetes
 from tests.support.kubernetes.pods import Pod
 
@@ -59,26 +58,31 @@ class PodParty(Party):
 class KubernetesZone:
     """All methods raise CommandFailed and RigFailed."""
 
-    def __init__(self, name: str, line: Line, node: Machine) -> None:
-        self.name, self.line, self.node = name, line, node
+    def __init__(self, name: str, node: Machine) -> None:
+        self.name, self.node, self.is_kuma = name, node, name != PODS
         self.cluster = Kubernetes(node.directory, node)
 
-    async def start(self, programs: kuma.Programs, global_: Cluster) -> None:
-        """Start the cluster and its control plane; in 2.14 also the ingress for all meshes."""
+    async def start(self, global_: Cluster, programs: kuma.Programs | None, *, has_ingress: bool) -> None:
+        """Start the cluster and its control plane: Kuma with `programs`, else raftmesh."""
         link = {
             "zone": self.name,
             "kdsGlobalAddress": f"grpcs://{global_.replicas[0].address}:{KDS_PORT}",
             "tls": {"kdsZoneClient": {"create": True, "cert": global_.ca_path.read_text()}},
         }
-        ingress = {"ingress": {"enabled": True, "service": {"type": "NodePort"}}}
+        ingress = {"enabled": has_ingress, "replicas": 1, "service": {"type": "NodePort"}}
+        values = {"controlPlane": link | {"replicas": 1}, "ingress": ingress}
         await self.cluster.start()
-        await kuma.install(
-            self.cluster, programs, {"controlPlane": link} | (ingress if self.line is Line.V2 else {})
-        )
+        if programs:
+            await kuma.install(self.cluster, programs, values)
+        else:
+            await images.build(self.cluster)
+            await chart.install(self.cluster, values)
 
     async def until_has_mesh(self, mesh: str) -> None:
-        async def has() -> str:
-            return await self.cluster.kubectl("get", "mesh", mesh, "--ignore-not-found", "-oname")
+        async def has() -> bool:
+            if self.is_kuma:
+                return bool(await self.cluster.kubectl("get", "mesh", mesh, "--ignore-not-found", "-oname"))
+            return mesh in (await chart.raftmesh(self.cluster, "get", "meshes")).split()
 
         await until(f"{self.name} has the mesh {mesh}", has, poll_s=POLL_S)
 
@@ -101,8 +105,10 @@ class KubernetesZone:
 
     async def ingress(self) -> Party:
         """The ZoneIngress."""
-        pod = await self.cluster.pod(kuma.SYSTEM_NAMESPACE, "app=kuma-ingress")
-        return PodParty(pod.name, PodHost(pod, self.node), root=pod.root("ingress"))
+        pod = await self.cluster.pod(
+            kuma.SYSTEM_NAMESPACE, "app=kuma-ingress" if self.is_kuma else "app=raftmesh-ingress"
+        )
+        return PodParty(pod.name, PodHost(pod, self.node), root=pod.root(next(iter(pod.pids))))
 
     async def ingress_of(self, mesh: str) -> Party:
         """Start the ingress of one mesh, which is a Dataplane."""

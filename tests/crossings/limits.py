@@ -12,7 +12,9 @@ from tests.crossings.rules import Rule, but, fields, impossible, unsupported
 from tests.crossings.services import DOOR, NAME, SERVICE, ZONE, ZONE_PROXIES, Json, resource
 from tests.support.zones.documents import IDENTITY
 
-_KUMA = but(OtherZone.RAFTMESH)
+_KUMA = {each for each in OtherZone if each.is_kuma}
+_ON_KUBERNETES = {each for each in OtherZone if each.is_on_kubernetes}
+_TAKES_PART = but(OtherZone.RAFTMESH)  # that value also stands for a case without another zone
 _INBOUND = fields("from", "rules")
 _NOT_BUILTIN = but(Via.BUILTIN_GATEWAY)
 _MESH = {"type": "Mesh", "name": "example"}
@@ -59,11 +61,11 @@ _PATHS = (
         path={Via.BUILTIN_GATEWAY},
         proxy={Proxy.DECLARED, Proxy.REDIRECTED},
     ),
-    impossible("No other zone takes part in a direct call.", path={Via.DIRECT}, other_zone=_KUMA),
+    impossible("No other zone takes part in a direct call.", path={Via.DIRECT}, other_zone=_TAKES_PART),
     impossible(
         "No other zone takes part in a call to these destinations.",
         destination={To.MESH_SERVICE, To.EXTERNAL, To.OTHER_MESH},
-        other_zone=_KUMA,
+        other_zone=_TAKES_PART,
     ),
 )
 
@@ -83,7 +85,7 @@ _IDENTITIES = (
         identity={Id.NONE},
         destination={To.OTHER_ZONE},
     ),
-    impossible("Without certificates, no other zone is called.", identity={Id.NONE}, other_zone=_KUMA),
+    impossible("Without certificates, no other zone is called.", identity={Id.NONE}, other_zone=_TAKES_PART),
     unsupported(
         "The gateway of another mesh accepts only certificates of `Mesh.mtls`.",
         says="accepts only certificates of Mesh.mtls",
@@ -196,14 +198,14 @@ _OF_KUMA = (
     ),
     impossible(
         "In Kuma 2.14, a policy that selects a service by labels is not a producer's.",
-        other_zone={OtherZone.KUBERNETES},
+        other_zone=_ON_KUBERNETES,
         line={Line.V2},
         written={Written.PRODUCER},
         by={By.LABELS},
     ),
     impossible(
         "Kuma 3.0 does not select services by name.",
-        other_zone={OtherZone.KUBERNETES},
+        other_zone=_ON_KUBERNETES,
         line={Line.V3},
         written={Written.PRODUCER},
         by={By.NAME},

@@ -21,7 +21,7 @@ from chaos.trials import RigFailed, path_of
 from tests.crossings import clients, parties
 from tests.crossings.behaviours import BEHAVIOURS
 from tests.crossings.behaviours.judge import SERVED, identities, outcome, sees
-from tests.crossings.dimensions import Case, OtherZone, Protocol, Proxy
+from tests.crossings.dimensions import Case, Protocol, Proxy
 from tests.crossings.dimensions import Path as Via
 from tests.crossings.kubernetes import ACCOUNT
 from tests.crossings.rules import Rule
@@ -94,7 +94,7 @@ class Run:
                 scenes += [scene] * (rule is None)
             if scenes and not self.plan.build and not self.failures and behave is not _stop_zone_proxies:
                 await self._attempt(f"{world.mesh}: no warning", partial(_has_no_warning, scenes))
-            if scene.case.other_zone is OtherZone.KUBERNETES:
+            if scene.case.other_zone.is_on_kubernetes:
                 await self._attempt(f"{world.mesh}: calls from a pod", partial(_call_from_pod, scene))
 
     async def _attempt(self, name: str, play: Callable[[], Awaitable[None]]) -> None:

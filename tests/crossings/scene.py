@@ -137,7 +137,7 @@ class Scene:
         zone = self._zone if zone is None else zone
         policy = resource(kind or self.case.policy.kind, self.mesh, "a-case", dict(spec))
         warnings: Sequence[str] = ()
-        if zone not in KUBERNETES_ZONES.values():
+        if zone not in KUBERNETES_ZONES:
             warnings = await self._put(zone, policy)
         elif refusal := await (await self.world.site.kubernetes(zone)).write(policy):
             raise Declined(refusal)
@@ -163,7 +163,7 @@ class Scene:
         """Delete all policies that were written."""
         while self._written:
             path, (zone, policy) = self._written.popitem()
-            if zone in KUBERNETES_ZONES.values():
+            if zone in KUBERNETES_ZONES:
                 await (await self.world.site.kubernetes(zone)).delete(policy)
             else:
                 await (await self.world.site.zone(zone)).call("DELETE", path)

@@ -12,7 +12,9 @@ Json = dict[str, Any]
 
 EAST, WEST = "east", "west"
 KUMA_ZONES = {Line.V2: "north", Line.V3: "south"}
-KUBERNETES_ZONES = {Line.V2: "kube2", Line.V3: "kube3"}
+KUMA_ON_KUBERNETES = {Line.V2: "kube2", Line.V3: "kube3"}
+PODS = "pods"  # raftmesh on Kubernetes, for both lines
+KUBERNETES_ZONES = (*KUMA_ON_KUBERNETES.values(), PODS)
 ZONE_PROXIES = (Path.INGRESS, Path.EGRESS, Path.ZONE_DATAPLANES)
 DOOR, DOOR_PORT = "door", 8000  # the other mesh, its gateway, and the port of its cross-mesh listener
 SERVICE, ORIGIN, ZONE, NAME = (f"kuma.io/{each}" for each in ("service", "origin", "zone", "display-name"))
@@ -40,9 +42,9 @@ class Sort(NamedTuple):
 
 def other_zone_of(case: Case) -> str:
     """The name of the other zone of a case."""
-    if case.other_zone is OtherZone.RAFTMESH:
-        return WEST
-    return (KUMA_ZONES if case.other_zone is OtherZone.KUMA else KUBERNETES_ZONES)[case.line]
+    if not case.other_zone.is_kuma:
+        return PODS if case.other_zone.is_on_kubernetes else WEST
+    return (KUMA_ZONES if case.other_zone is OtherZone.KUMA else KUMA_ON_KUBERNETES)[case.line]
 
 
 def namespace_of(mesh: str) -> str:
@@ -93,7 +95,7 @@ class Target:
 
     @property
     def is_on_kubernetes(self) -> bool:
-        return self.sort.zone in KUBERNETES_ZONES.values()
+        return self.sort.zone in KUBERNETES_ZONES
 
     @property
     def namespace(self) -> str:

@@ -25,6 +25,7 @@ from tests.crossings.services import (
     DOOR_PORT,
     EAST,
     KUBERNETES_ZONES,
+    KUMA_ON_KUBERNETES,
     KUMA_ZONES,
     ORIGIN,
     SERVICE,
@@ -36,7 +37,7 @@ from tests.support.kubernetes.kuma import Programs
 
 T = TypeVar("T")
 _LINES = {zone: line for line, zone in KUMA_ZONES.items()}
-_ON_KUBERNETES = {zone: line for line, zone in KUBERNETES_ZONES.items()}
+_LINES_ON_KUBERNETES = {zone: line for line, zone in KUMA_ON_KUBERNETES.items()}
 
 
 class Once:
@@ -78,14 +79,14 @@ class Site:
         """A zone on Kubernetes. The stranger reaches its pods."""
 
         async def start() -> KubernetesZone:
-            line, node = _ON_KUBERNETES[name], await self.rig.machine(Machine, name)
-            zone = KubernetesZone(name, line, node)
+            line, node = _LINES_ON_KUBERNETES.get(name), await self.rig.machine(Machine, name)
+            zone = KubernetesZone(name, node)
             self._exits.push_async_callback(zone.cluster.aclose)
             permissions = {"withoutToken": True, "from": [f"{node.address}/32"], "producerPolicies": True}
             await self.top.call("PUT", f"/zone-links/{name}/permissions", permissions)
             await parties.route(self.stranger, zone.cluster.pod_range, node)
-            programs = Programs(*(program(each, line) for each in ("KUMA_CP", "KUMA_DP", "KUMACTL")))
-            await zone.start(programs, self.top)
+            programs = line and Programs(*(program(each, line) for each in ("KUMA_CP", "KUMA_DP", "KUMACTL")))
+            await zone.start(self.top, programs, has_ingress=line is not Line.V3)
             return zone
 
         return await self._once(name, start)
@@ -118,7 +119,7 @@ class Site:
 
     async def until_has(self, zone: str, document: Json) -> None:
         """Wait until a zone has a resource under this name; on Kubernetes, a Mesh. Raises RigFailed."""
-        if zone in _ON_KUBERNETES:
+        if zone in KUBERNETES_ZONES:
             await (await self.kubernetes(zone)).until_has_mesh(document["name"])
             return
         (replica,) = (await self.zone(zone)).replicas
@@ -164,7 +165,7 @@ class Site:
         name = f"{kind}-{zone}-{number}"
 
         async def start() -> Party:
-            if zone in _ON_KUBERNETES:
+            if zone in KUBERNETES_ZONES:
                 return await (await self.kubernetes(zone)).ingress()
             proxy = await self.rig.proxy(await self.zone(zone), name, start=False)
             await self._start(zone, proxy)

@@ -80,7 +80,9 @@ class World:
     def __init__(self, site: Site, cases: Sequence[Case], mesh: str = "") -> None:
         self.site, self.identity, self.line = site, cases[0].identity, cases[0].line
         self.mesh = mesh or f"{self.identity.name.lower().replace('_', '-')}-{self.line[0]}"
-        self.mesh += {OtherZone.KUMA: "k", OtherZone.KUBERNETES: "p"}.get(cases[0].other_zone, "")
+        self.mesh += {OtherZone.KUMA: "k", OtherZone.KUBERNETES: "p", OtherZone.PODS: "q"}.get(
+            cases[0].other_zone, ""
+        )
         # The zone proxies of a mesh take precedence as soon as they exist, so their cases are the last.
         self.cases = sorted(
             cases, key=lambda case: (case.path is Path.ZONE_DATAPLANES, case.path is Path.EGRESS)
@@ -88,7 +90,7 @@ class World:
         sorts = dict.fromkeys(sort for case in self.cases for sort in sorts_of(case).values())
         self.targets = {sort: Target(self.mesh, next(site.numbers), sort) for sort in sorts}
         self.zones = sorted({EAST, *(sort.zone for sort in sorts)})
-        self.has_kuma = cases[0].other_zone is not OtherZone.RAFTMESH
+        self.has_kuma = cases[0].other_zone.is_kuma
         self._once, self._machines, self._uses_egress = Once(), list[proxies.Proxy](), False
 
     # --- the mesh ---------------------------------------------------------------------------------
@@ -201,7 +203,7 @@ class World:
     async def _start(self, role: str) -> Party:
         kind, _, style = role.partition("-")
         zone = next((each for each in self.zones if each in (kind, style)), EAST)
-        if zone in KUBERNETES_ZONES.values():
+        if zone in KUBERNETES_ZONES:
             cluster = await self.site.kubernetes(zone)
             if kind == "ingress":
                 return await cluster.ingress_of(self.mesh)

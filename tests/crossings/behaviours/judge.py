@@ -7,7 +7,7 @@ from typing import Any
 
 from tests.crossings.applications import Call, Seen
 from tests.crossings.clients import Response
-from tests.crossings.dimensions import By, Destination, Identity, OtherZone, Path
+from tests.crossings.dimensions import By, Destination, Identity, Path
 from tests.crossings.scene import Scene, Target, Violated
 
 Spec = Mapping[str, Any]
@@ -52,7 +52,7 @@ def identities(*spiffe_ids: str) -> list[Spec]:
 def for_the_caller(scene: Scene) -> dict[str, Any]:
     """The `matches` of an entry of `rules`, if requests can be told apart by their client."""
     is_known = scene.case.identity is not Identity.NONE and has_requests(scene)
-    if scene.case.other_zone is not OtherZone.RAFTMESH:  # its rules match no certificate of Mesh.mtls
+    if scene.case.other_zone.is_kuma:  # its rules match no certificate of Mesh.mtls
         is_known &= scene.case.identity is Identity.MESH_IDENTITY
     if scene.case.policy.field == "rules" and is_known:
         return {"matches": identities(*scene.caller.spiffe_ids)}

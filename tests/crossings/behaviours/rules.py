@@ -134,7 +134,7 @@ RULES: tuple[Rule, ...] = (
         "A permissive inbound of Kuma does not serve a client without TLS that waits for the server.",
         policy=kinds("MeshTLS"),
         protocol={Protocol.SERVER_FIRST},
-        other_zone=but(OtherZone.RAFTMESH),
+        other_zone={OtherZone.KUMA, OtherZone.KUBERNETES},
     ),
     unsupported(
         "Without certificates, a proxy can neither tell its clients apart nor demand TLS.",

@@ -45,7 +45,9 @@ def test_each_value_has_a_case() -> None:
     assert {value for values in DIMENSIONS.values() for value in values} == used, REMEDY
 
 
-@pytest.mark.parametrize("without", LEFT_OUT, ids=["without Kuma", "without Kubernetes", "all"])
+@pytest.mark.parametrize(
+    "without", LEFT_OUT, ids=["without either", "without Kubernetes", "without Kuma", "all"]
+)
 def test_each_valid_pair_is_covered(without: frozenset[Value]) -> None:
     """Without the library: for each pair that no case has, a search through all other values finds no valid case."""
     cases = covering.pairs(without)
