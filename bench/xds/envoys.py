@@ -24,6 +24,8 @@ import struct as structs
 import sys
 from collections.abc import Callable, Iterable
 
+from hpack import Encoder
+
 from chaos.fake_envoy import references
 from tests.support.xds import frames as wire
 from tests.support.xds.ads_frames import HEADERS, SETTINGS
@@ -35,12 +37,15 @@ FEATURES = ["feature-delta-grpc", "feature-dynamic-routes", "feature-strict-inbo
 READ_BYTES = 1 << 18
 
 
-OPENING = (
-    wire.PREFACE
-    + frame(wire.SETTINGS, 0, 0, SETTINGS)
-    + frame(wire.WINDOW_UPDATE, 0, 0, structs.pack(">I", wire.WINDOW_MAX - 65535))
-    + frame(wire.HEADERS, wire.END_HEADERS, 1, HEADERS)
-)
+def opening(token: str = "") -> bytes:
+    """The frames that open a connection and its stream."""
+    authorization = Encoder().encode([("authorization", token)], huffman=False) if token else b""
+    return (
+        wire.PREFACE
+        + frame(wire.SETTINGS, 0, 0, SETTINGS)
+        + frame(wire.WINDOW_UPDATE, 0, 0, structs.pack(">I", wire.WINDOW_MAX - 65535))
+        + frame(wire.HEADERS, wire.END_HEADERS, 1, HEADERS + authorization)
+    )
 
 
 def request(
@@ -67,7 +72,8 @@ def request(
 class Envoy:
     """One simulated proxy; it keeps its resources when it reconnects."""
 
-    def __init__(self, node_id: str, ack_only: bool, secrets: set[str]) -> None:
+    def __init__(self, node_id: str, ack_only: bool, secrets: set[str], token: str = "") -> None:
+        self._opening = opening(token)
         metadata = serialize(struct({"features": FEATURES}))
         self._node = field(1, node_id.encode()) + field(2, b"bench") + field(3, metadata)
         self._ack_only = ack_only
@@ -82,12 +88,12 @@ class Envoy:
         self._frames, self._messages = Frames(), Messages()
         first = request(CLUSTER, node=self._node, versions=self._versions.get(CLUSTER))
         if self._ack_only:
-            return OPENING + first
+            return self._opening + first
         rest = request(LISTENER, versions=self._versions.get(LISTENER))
         for type_url, names in self._subscribed.items():
             if names:
                 rest += request(type_url, subscribe=sorted(names), versions=self._versions.get(type_url))
-        return OPENING + first + rest
+        return self._opening + first + rest
 
     def count(self, type_url: str) -> int:
         """The number of resources of a type that it has."""

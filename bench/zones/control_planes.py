@@ -69,11 +69,11 @@ class ControlPlane:
 
     def pids(self) -> Iterator[int]:
         for root in filter(None, (self.process.pid, self.database)):
-            yield from _tree(root)
+            yield from process_tree(root)
 
     def children(self) -> dict[str, int]:
         """The pids of a replica of raftmesh with several processes, by role: "store", "worker-0", …"""
-        pids = list(_tree(self.process.pid))[1:]
+        pids = list(process_tree(self.process.pid))[1:]
         return {Path(f"/proc/{pid}/cmdline").read_text().split("\0")[-2]: pid for pid in pids}
 
     def cpu_s(self) -> float:
@@ -96,12 +96,12 @@ class ControlPlane:
             return json.loads(answer.read() or b"null")
 
 
-def _tree(pid: int) -> Iterator[int]:
+def process_tree(pid: int) -> Iterator[int]:
     yield pid
     for task in Path(f"/proc/{pid}/task").glob("*/children"):
         with suppress(OSError):  # the thread has just ended
             for child in task.read_text().split():
-                yield from _tree(int(child))
+                yield from process_tree(int(child))
 
 
 def pss_kb(pid: int) -> int:

@@ -1,0 +1,1 @@
+"""raftmesh beside Kuma on a real Kubernetes cluster, each installed by its Helm chart."""
