@@ -219,6 +219,11 @@ test-kubernetes: setup
 .PHONY: kubernetes
 kubernetes: setup ## as root, run all tests on a real Kubernetes cluster, also the long ones: [ARGS="-k rolling"]
 	@$(ON_KUBERNETES) $(BIN)/python -m pytest tests/kubernetes -rs $(ARGS)
+	@$(ON_KUBERNETES) [ -n '$(ARGS)' ] || $(BIN)/python -m tests.crossings --only other_zone=PODS --worlds 2
+
+.PHONY: demo-kubernetes
+demo-kubernetes: setup ## as root, follow the guides for Kubernetes on a real cluster, without a registry: [ARGS=--keep]
+	@$(ON_KUBERNETES) $(BIN)/python -m tests.support.kubernetes.guides $(ARGS)
 
 .PHONY: test-compose
 test-compose: setup
@@ -262,7 +267,7 @@ docs: $(VENV)-docs/.ready ## build the documentation site in build/site, failing
 
 .PHONY: bench
 bench: setup ## run benchmarks: [NAME=peers] [PROXIES=300,1000] [MINUTES=n]; results are also saved in bench/results/
-	$(BENCH) $(NAME)
+	$(if $(filter kubernetes,$(NAME)),@$(ON_KUBERNETES)) $(BENCH) $(NAME)
 
 # The former build runs with the dependencies of this one.
 .PHONY: bench-compare

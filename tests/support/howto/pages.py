@@ -11,7 +11,7 @@ import re
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
@@ -65,10 +65,11 @@ def matches(shown: str, printed: str) -> bool:
 
 
 class Terminal(NamedTuple):
-    """Where a reader pastes. pid: of the `unshare` that holds the namespaces."""
+    """Where a reader pastes. pid: of the `unshare` that holds the namespaces. environ: more variables."""
 
     pid: int
     directory: Path
+    environ: Mapping[str, str] = {}
 
     def run(self, script: str) -> subprocess.CompletedProcess[str]:
         enter = [
@@ -84,23 +85,25 @@ class Terminal(NamedTuple):
             "HOME": str(self.directory),
             "XDG_RUNTIME_DIR": "/run",
             "TMPDIR": "/run",
+            **self.environ,
         }
         return subprocess.run(
             [*enter, "env", f"--chdir={self.directory}", "bash", "-ec", script], env=environment, text=True,
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=BLOCK_S,
         )  # fmt: skip
 
-    def follow(self, step: Step) -> None:
-        """Raises AssertionError if the step does not do what its page says."""
+    def follow(self, step: Step) -> str:
+        """Return what the step prints. Raises AssertionError if it does not do what its page says."""
         deadline = time.monotonic() + OUTPUT_S
         done = self.run(step.script)
         if step.shown is None:
             assert done.returncode == 0, self._failure(step, done.stdout)
-            return
+            return done.stdout
         while not matches(step.shown, done.stdout):
             assert time.monotonic() < deadline, self._failure(step, done.stdout)
             time.sleep(0.3)
             done = self.run(step.script)
+        return done.stdout
 
     def _failure(self, step: Step, printed: str) -> str:
         logs = self.run("tail -n 8 *.log").stdout
