@@ -147,10 +147,8 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
     if options.otel:
         request["features"].append(otel.FEATURE)
         request["otelEnv"] = otel.inventory(options.otel)
-    if options.probe_port:
-        request["appProbeProxyDisabled"] = (
-            True  # the name lies: Kuma's runner sends it if the proxy is enabled
-        )
+    if options.probe_port:  # the name lies: Kuma's runner sends it if the proxy is enabled
+        request["appProbeProxyDisabled"] = True
     if options.spire_socket:
         request["features"] = [*request["features"], "feature-spire"]
         request["spireResources"] = {"socketPath": options.spire_socket}

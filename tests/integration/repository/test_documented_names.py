@@ -23,7 +23,7 @@ from tests.support.paths import ROOT
 
 DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")], key=str)
 # Quoted text that begins so is a command, or part of one; other tests read these.
-COMMANDS = r"(raftmesh|make|docker|curl|pip|apt|compose|python|server:|cluster|etcdutl|-)"
+COMMANDS = r"(raftmesh|make|docker|curl|pip|apt|compose|python|kubectl|helm|server:|cluster|etcdutl|-)"
 # What has brackets, or words in capitals that stand for others, is no message.
 PATTERN = r"[{}\[\]|=$]|\b[A-Z]{4,}\b"
 SECTIONS = {name for name, value in redact_settings(Config()).items() if isinstance(value, dict)}
@@ -48,7 +48,7 @@ def constants() -> str:
     """Every string of the program, one per line; a formatted string is cut where values are put in."""
     found = [
         node.value
-        for package in ("bench", "chaos", "cp", "dp", "mesh", "raftmesh", "raftstore", "xds")
+        for package in ("bench", "chaos", "cp", "dp", "kube", "mesh", "raftmesh", "raftstore", "xds")
         for path in sorted((ROOT / package).rglob("*.py"))
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Constant) and isinstance(node.value, str)
