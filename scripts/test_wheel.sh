@@ -34,6 +34,7 @@ for file in modules:
     importlib.import_module(".".join(file.with_suffix("").parts).removesuffix(".__init__"))
 END
     "$venv/bin/raftmesh" docs howto/allow-only >/dev/null
+    "$venv/bin/raftmesh" install control-plane >/dev/null
     "$venv/bin/raftmesh" up --script "$@"
     echo "the wheel works on Python $version"
 }

@@ -12,7 +12,7 @@ import msgspec
 
 from cp.net.fetch import FetchError, fetch, open_session
 from cp.runtime.settings.ports import Unusable
-from cp.runtime.settings.schema import Config
+from cp.runtime.settings.schema import Config, StatefulSet
 from kube.api.client import Api
 from kube.api.objects import SECRET, ApiKind
 from kube.replicas.formation import Holds, Record
@@ -39,7 +39,7 @@ class Pod:
     def __init__(self, config: Config, api: Api) -> None:
         self.config, self.api = config, api
         self.name, self.namespace = config.raft.node_id, config.system_namespace
-        self.settings = config.raft.stateful_set
+        self.settings: StatefulSet = config.raft.stateful_set
 
     def is_of_stateful_set(self, name: str) -> bool:
         """Return whether a replica is a pod of the StatefulSet, not one that an operator has added elsewhere."""

@@ -57,7 +57,7 @@ async def _keep_record(context: Context, pod: Pod) -> None:
         if record.ca and not status.has_quorum:
             raise RetryLater(f"Secret {pod.settings.secret} belongs to another cluster, {record.cluster_id}")
         wanted = replace(record, ca=own.ca, key=own.key, cluster_id=own.cluster_id)
-    if record.replicas.get(pod.name) is not Holds.REMOVED and status.role != "removed":
+    if record.replicas.get(pod.name) is not Holds.REMOVED:
         wanted = wanted.marked(pod.name, Holds.MEMBER)
     wanted = replace(wanted, ca=certificates.renewed_ca(wanted.ca, wanted.key, _now()))
     if wanted != record:
