@@ -15,7 +15,7 @@ import asyncio
 import contextlib
 import hashlib
 import logging
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from functools import lru_cache
 from typing import Any, NamedTuple
 
@@ -27,7 +27,7 @@ from cp.runtime.view.live import LiveView
 from mesh.kinds.proxies.pods import POD_UID, SERVICE_ACCOUNT
 from mesh.proxies.credential import Credential, credential_in
 from mesh.proxies.types import INSIGHT_OF_KIND
-from mesh.records import SERVICE_ACCOUNT_KEYS
+from mesh.records import KUBERNETES_COPIED, SERVICE_ACCOUNT_KEYS
 from mesh.resource import Resource, ResourceKey
 from xds.config_source import StreamRefused
 from xds.server.stream_admission import Bucket
@@ -189,14 +189,14 @@ class PodTokens:
 
     async def _proxy(self, claimed: PodToken, key: ResourceKey) -> Resource:
         """Wait for the proxy of a token's pod. Raises StreamRefused."""
-        stored = self._live.view.get(*key)
+        stored = self._complete(key)
         if not is_proxy_of(claimed, stored):
             changed = asyncio.Event()
             self._waiting.setdefault(key, set()).add(changed)
             try:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(PROXY_WAIT_S):
-                        while not is_proxy_of(claimed, stored := self._live.view.get(*key)):
+                        while not is_proxy_of(claimed, stored := self._complete(key)):
                             changed.clear()
                             await changed.wait()
             finally:
@@ -207,8 +207,13 @@ class PodTokens:
             raise not_found(key)
         return stored
 
-    def _wake(self, keys: Iterable[ResourceKey]) -> None:
-        for key in keys if self._waiting else ():
+    def _complete(self, key: ResourceKey) -> Resource | None:
+        """A stored proxy; None while a new log lacks other pods, whose endpoints a running proxy would lose."""
+        view = self._live.view
+        return None if KUBERNETES_COPIED.get(view) == "users" else view.get(*key)
+
+    def _wake(self, keys: Collection[ResourceKey]) -> None:
+        for key in self._waiting if not self._waiting or KUBERNETES_COPIED.key() in keys else keys:
             for changed in self._waiting.get(key, ()):
                 changed.set()
 

@@ -20,6 +20,7 @@ from lightkube import ConfigError, KubeConfig, SingleConfig
 from lightkube.config import client_adapter
 from lightkube.config.models import User
 
+from cp.runtime.reconciliation.reconciler import RetryLater
 from kube.api.objects import ApiKind, Json
 
 FIELD_MANAGER = "raftmesh"
@@ -44,7 +45,7 @@ _HEADERS = {
 }
 
 
-class ApiFailure(Exception):
+class ApiFailure(RetryLater):
     """A request that failed. code: the HTTP status; 0 if there was no response, or there are no credentials."""
 
     def __init__(self, code: int, message: str) -> None:

@@ -17,7 +17,7 @@ from functools import partial
 from typing import Any
 
 from cp.runtime.reconciliation.controller import Context, Controller
-from cp.runtime.reconciliation.reconciler import Result, RetryLater, Writes
+from cp.runtime.reconciliation.reconciler import Result, Writes
 from kds.submission import guard_unchanged, put_of
 from kube.api.client import ApiFailure
 from kube.api.cluster import Cluster
@@ -228,7 +228,8 @@ class Follower:
         try:
             allowed = await self._losses.judge(self._cluster.api, self._context.live.view)
         except ApiFailure as failure:
-            raise self._failed(str(Step.MARK), failure) from failure
+            self._note_failure(str(Step.MARK), failure)
+            raise
         self._enqueue(*allowed)
         if self._losses.held != held:
             self._enqueue(Step.RECORD, Step.MARK)
@@ -237,7 +238,8 @@ class Follower:
         try:
             writes = await self._losses.mark(self._cluster.api, self._context.live.view)
         except ApiFailure as failure:
-            raise self._failed(str(Step.MARK), failure) from failure
+            self._note_failure(str(Step.MARK), failure)
+            raise
         self._succeeded(str(Step.MARK))
         return writes
 
@@ -280,14 +282,14 @@ class Follower:
                 )
             except ApiFailure as failure:
                 if failure.code != 404:  # it is gone, or its CRD is Kuma's and has no status of its own
-                    raise self._failed(what, failure) from failure
+                    self._note_failure(what, failure)
+                    raise
             self._succeeded(what)
 
-    def _failed(self, what: str, failure: ApiFailure) -> RetryLater:
+    def _note_failure(self, what: str, failure: ApiFailure) -> None:
         if failure.code == 403 and what not in self._health.unwritable:
             self._health.unwritable[what] = str(failure)
             self._context.enqueue(Step.RECORD)
-        return RetryLater(str(failure))
 
     def _succeeded(self, what: str) -> None:
         if self._health.unwritable.pop(what, None) is not None:

@@ -68,7 +68,7 @@ async def test_objects_are_copied_in_any_order_validated_and_given_a_status(scen
     await scene.apply(valid := scene.policy("valid"))
     await scene.until_condition(valid, "Effective", "NoProxies")
     before = [await scene.read(each) for each in (policy, valid, scene.the_mesh())]
-    await cp.worker.stop()
+    await cp.stop()
     cp = await scene.start(cp.store)
     await scene.apply(last := scene.policy("last"))
     await scene.until_condition(last, "Effective", "NoProxies")
@@ -129,7 +129,7 @@ async def test_an_api_server_that_is_away_or_forbids_a_list_deletes_nothing(scen
     assert 'kubernetes_watches{resource="meshes.kuma.io",state="unreachable"} 1' in await metrics_of(cp)
     await scene.delete(scene.policy("goes"), of_system, scene.rights_in(scene.shop))
     await scene.apply(scene.policy("new"))
-    await cp.worker.stop()
+    await cp.stop()
     cp = await scene.start(cp.store)
     assert cp.stored(*scene.key("global", scene.system)) and "unreachable" in await cp.problems()
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import secrets
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -45,7 +45,9 @@ KINDS = {
 
 
 class Follower(worker.Api):
-    """A control plane, and a client of its API."""
+    """A control plane, and a client of its API. stop: ends it before the test does."""
+
+    stop: Callable[[], Awaitable[None]]
 
     def stored(self, kind: str, mesh: str, name: str) -> Resource | None:
         return self.worker.live.view.get(kind, mesh, name)
@@ -69,7 +71,7 @@ class Follower(worker.Api):
         items = (await self.get("/problems")).json["items"]
         return {each["code"][11:]: each for each in items if each["code"].startswith("kubernetes-")}
 
-    async def until_problems(self, *codes: str, within_s: float = 30) -> dict[str, Json]:
+    async def until_problems(self, *codes: str) -> dict[str, Json]:
         """Wait until it has exactly these."""
         found: dict[str, Json] = {}
 
@@ -79,7 +81,7 @@ class Follower(worker.Api):
             return (found := await self.problems()).keys() == set(codes)
 
         try:
-            await eventually(has, within_s=within_s)
+            await eventually(has)
         except AssertionError:
             raise AssertionError(f"expected the problems {codes}, found {found}") from None
         return found
@@ -171,7 +173,7 @@ class Scene:
         await self.delete(*self._of_cluster)
 
     async def start(self, store: MemoryStore | None = None, **environ: str) -> Follower:
-        """Start a control plane; by default the zone `east`, with a new log. The test may stop its worker."""
+        """Start a control plane; by default the zone `east`, with a new log."""
         settings = {
             "RAFTMESH_ENVIRONMENT": "kubernetes",
             "RAFTMESH_MULTIZONE_ZONE_NAME": "east",
@@ -181,10 +183,15 @@ class Scene:
         }
         store = store or MemoryStore()
         started = Worker(load(None, LOOPBACK | NO_KEYS | settings | environ).config, store)
-        self._stack.push_async_callback(started.stop)
+        running = await self._stack.enter_async_context(AsyncExitStack())
+        running.push_async_callback(started.stop)
         await started.start()
         session = await self._stack.enter_async_context(aiohttp.ClientSession())
-        return Follower(started, store, session, f"http://127.0.0.1:{started.ports['apiServer.http.port']}")
+        follower = Follower(
+            started, store, session, f"http://127.0.0.1:{started.ports['apiServer.http.port']}"
+        )
+        follower.stop = running.aclose
+        return follower
 
     def cut(self) -> Callable[[], None]:
         """End the control planes' connections, and refuse new ones. Returns a function that heals that."""

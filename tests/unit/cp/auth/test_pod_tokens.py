@@ -21,7 +21,7 @@ from cp.proxies.server.stream_authorization import BootstrapAdmission, TokenAdmi
 from cp.proxies.server.token_watch import ProxyTokens
 from cp.runtime.view.live import LiveView
 from mesh.documents.codec import decode
-from mesh.records import SERVICE_ACCOUNT_KEYS
+from mesh.records import KUBERNETES_COPIED, SERVICE_ACCOUNT_KEYS
 from mesh.records.values import ServiceAccountKeys
 from mesh.resource import Resource, ResourceKey
 from tests.support.cp.proxies.server.stream_authorization import KEYS, NOW, PEM, token
@@ -221,5 +221,19 @@ def test_even_an_unbound_token_gives_a_machine_nothing_of_a_pod(name: str, more:
         node = NodeInfo(f"default.{name}", metadata={"dataplane.resource": orjson.dumps(sent).decode()})
         assert await World().verdict(token(), node) == verdict
         assert await World().verdict(token(Name="web-1.shop")) == "UNAUTHENTICATED"
+
+    run(scenario())
+
+
+def test_a_pod_waits_until_a_new_log_has_all_pods() -> None:
+    async def scenario() -> None:
+        world = World()
+        admitted = await world.verdict(of_pod())
+        world.put(KUBERNETES_COPIED.resource("users"))
+        early = asyncio.create_task(world.verdict(of_pod(exp=time.time() + 900)))
+        await asyncio.sleep(PROXY_WAIT_S / 2)
+        assert not early.done()
+        world.put(KUBERNETES_COPIED.resource("all"))
+        assert await early == admitted
 
     run(scenario())
