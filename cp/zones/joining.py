@@ -21,6 +21,7 @@ from cp.auth.tokens import of_dataplanes
 from kds.apply.batch import CopyChange
 from mesh.admission import labels
 from mesh.admission.labels import ControlPlane
+from mesh.admission.ownership import without_source
 from mesh.documents.codec import decode
 from mesh.naming import hashed_name
 from mesh.records import CLUSTER_ID, LINK_POSITION, RETIRED_STATES
@@ -119,7 +120,7 @@ def kept_on_leaving(view: View, control_plane: ControlPlane) -> list[CopyChange]
         if (
             stored.name != CLUSTER_ID.name and not KINDS[stored.kind].read_only
         ):  # those are computed here, too
-            own = {label: value for label, value in stored.labels.items() if label != ORIGIN}
+            own = {label: value for label, value in without_source(stored.labels).items() if label != ORIGIN}
             new = replace(stored, labels=labels.compute_labels(replace(stored, labels=own), control_plane))
         changes.append(CopyChange(stored.key, new, stored.version))
     return changes

@@ -36,6 +36,8 @@ from mesh.view import Changes, View
 log = logging.getLogger(__name__)
 
 PATCHES_AT_ONCE = 4
+# An API server that has just started forbids everything for some seconds.
+FORBIDDEN_WAIT_S = 10.0
 # Copies that are created together share one write of the counter, and refusals one of the record.
 MARK_AFTER_S, RECORD_AFTER_S = 0.5, 0.2
 
@@ -82,6 +84,7 @@ class Follower:
         self._unseen: set[Source] = set()  # a list lacked them
         self._patching = asyncio.Semaphore(PATCHES_AT_ONCE)
         self._is_copied = KUBERNETES_COPIED.get(view) == "all"
+        self._skips_at: float | None = None  # when the first copy goes on without the forbidden kinds
         context.on_stop(self._cluster.subscribe(partial(context.enqueue, Step.RECORD)))
         self._start(of_users_only=not self._is_copied)
 
@@ -108,7 +111,7 @@ class Follower:
             case Report():
                 return self._report(key.source, view)
             case Step.FIRST_COPY:
-                return self._advance(view)
+                return self._advance(view, now)
             case Step.JUDGE:
                 return self._judge()
             case Step.MARK:
@@ -205,7 +208,7 @@ class Follower:
             if not self._is_copied and not self._copies.unwritten:
                 self._context.enqueue(Step.FIRST_COPY)
 
-    def _advance(self, view: View) -> Result:
+    def _advance(self, view: View, now: float) -> Result:
         """Record how far the first copy into this log is, and begin its second part."""
         stage = KUBERNETES_COPIED.get(view)
         self._is_copied = stage == "all"
@@ -215,12 +218,20 @@ class Follower:
             self._start(of_users_only=False)
         if self._is_copied or self._graph.outdated or self._copies.unwritten:
             return None
-        for watch, objects in self._graph.objects.items():
-            # A kind that stays forbidden must not stop the others, but nothing can be told without the Meshes.
-            forbidden = {scope for scope, each in objects.problems.items() if each.cause == "forbidden"}
-            awaited = objects.scopes - (set() if watch.kind.kind == "Mesh" else forbidden)
-            if not all(map(objects.is_listed, awaited)):
-                return None
+        awaited = [
+            (watch, objects.problems.get(scope))
+            for watch, objects in self._graph.objects.items()
+            for scope in objects.scopes
+            if not objects.is_listed(scope)
+        ]
+        # A kind that stays forbidden must not stop the others, but nothing can be told without the Meshes.
+        if any(watch.kind.kind == "Mesh" or not why or why.cause != "forbidden" for watch, why in awaited):
+            self._skips_at = None
+            return None
+        if awaited:
+            self._skips_at = self._skips_at or now + FORBIDDEN_WAIT_S
+            if now < self._skips_at:
+                return self._skips_at
         return _record_of(KUBERNETES_COPIED.resource("users" if stage is None else "all"), view)
 
     async def _judge(self) -> None:

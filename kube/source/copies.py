@@ -21,7 +21,7 @@ from kds.rules.receiver import Refused
 from kds.submission import guard_unchanged, put_of
 from kube.source.graph import Graph, Source
 from mesh.admission.admit import with_available_services, with_serving_kept
-from mesh.admission.ownership import SOURCE_KIND, SOURCE_NAMESPACE, is_from_kubernetes
+from mesh.admission.ownership import SOURCE_KIND, is_from_kubernetes, without_source
 from mesh.admission.validation import validate_delete
 from mesh.documents.codec import encode_value
 from mesh.kinds.services.meshservice import MESH_SERVICE
@@ -190,11 +190,7 @@ class Copies:
     def _hand_over(self, stored: Resource, view: View) -> Writes | None:
         if not all(self._graph.translation(each).hands_over for each in self._graph.claimants(stored.key)):
             return None
-        labels = {
-            name: value
-            for name, value in stored.labels.items()
-            if name not in (SOURCE_KIND, SOURCE_NAMESPACE)
-        }
+        labels = without_source(stored.labels)
         write, guard = put_of(replace(stored, labels=labels)), guard_unchanged(view, stored.key)
         return Writes((write,), (guard,), "handed over by Kubernetes", KUBERNETES)
 

@@ -5,6 +5,8 @@ They can only be changed there. Their labels travel with copies to other control
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from mesh.resource import Resource
 
 SOURCE_KIND = "raftmesh.io/source-kind"
@@ -39,3 +41,8 @@ def where_to_change(resource: Resource) -> str:
     return (
         f"{subject} is a copy from Kubernetes; change or delete it there: kubectl edit {kind} {name}{option}"
     )
+
+
+def without_source(labels: Mapping[str, str]) -> dict[str, str]:
+    """Return the labels for a resource that gets another owner, whose cluster has no object for it."""
+    return {name: value for name, value in labels.items() if name not in (SOURCE_KIND, SOURCE_NAMESPACE)}

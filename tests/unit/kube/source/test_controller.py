@@ -15,12 +15,14 @@ from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
+from cp.zones.joining import kept_on_leaving
 from kds.submission import put_of
 from kube.api.cache import Failure, Objects
 from kube.api.cluster import Cluster
 from kube.api.objects import NAMESPACE, ApiKind, Event, Json, Ref, Watch
-from kube.source.controller import CONTROLLER, Translators
+from kube.source.controller import CONTROLLER, FORBIDDEN_WAIT_S, Translators
 from kube.source.translation import Inputs, Patch, Translation, Translator
+from mesh.admission.labels import ControlPlane
 from mesh.health.kubernetes import kubernetes_problems
 from mesh.records import KUBERNETES_CONFIRMED, KUBERNETES_COPIED, KUBERNETES_STATUS
 from mesh.resource import Resource, ResourceKey
@@ -341,3 +343,28 @@ async def test_kubernetes_takes_a_name_from_the_api_and_repairs_its_copy() -> No
         await world.store.submit(Txn((Delete(Key(*copy.key)),)))
         await world.settle()
         assert [each.spec for each in world.live.view.list("MeshTimeout")] == [copy.spec]
+
+
+@virtual_time
+async def test_a_new_log_waits_a_while_for_policies_that_are_forbidden() -> None:
+    async with running() as world:
+        await world.lead()
+        await world.list(MESHES, mesh())
+        for scope in "ab":
+            world.cluster.caches[POLICIES].set_problem(scope, Failure("forbidden", "no"))
+        await asyncio.sleep(FORBIDDEN_WAIT_S / 2)
+        assert PODS not in world.cluster.caches
+        await world.settle()
+        assert PODS in world.cluster.caches
+
+
+@virtual_time
+async def test_a_zone_that_leaves_a_global_on_kubernetes_keeps_its_meshes() -> None:
+    async with running() as world:
+        await world.start()
+        labels = {"kuma.io/origin": "global", "raftmesh.io/source-kind": "Mesh"}
+        await world.write(resource({"type": "Mesh", "name": "of-global", "labels": labels}, is_global=True))
+        (change,) = kept_on_leaving(world.live.view, ControlPlane(mode="zone", zone="east"))
+        assert change.new is not None
+        await world.write(change.new)
+        assert world.names("Mesh") == {"default", "of-global"}
