@@ -97,7 +97,8 @@ class Follower:
             if self._copies.concerns(key, view):
                 yield key
             if key.kind == "Mesh" or key == GLOBAL_LINK.key():
-                yield from (*self._copies.refused, Step.FIRST_COPY)
+                yield from tuple(self._copies.refused)
+                yield Step.FIRST_COPY
             elif key == KUBERNETES_CONFIRMED.key():
                 yield Step.JUDGE
 
@@ -105,7 +106,8 @@ class Follower:
         """Take one step."""
         match key:
             case Source():
-                return self._translate(key, view, now)
+                self._translate(key, view, now)
+                return None
             case ResourceKey():
                 return self._write(key, view, now)
             case Report():

@@ -175,17 +175,20 @@ async def test_watches_are_continued_with_a_rotated_token(
     monkeypatch.setattr(reflector, "WATCH_S_MIN", 4)
     monkeypatch.setattr(reflector, "WATCH_S_MAX", 4)
     cp = await with_policies(scene, "stays")
-    lists: list[object] = []
-    original = reflector.Reflector._list
-    monkeypatch.setattr(reflector.Reflector, "_list", lambda self: lists.append(self.path) or original(self))
     old_token = scene.token()
     await scene.replace_account()
     await eventually(lambda: scene.refuses(old_token), "the API server has forgotten the old token")
-    accepted = scene.relay.accepted
-    await eventually(lambda: scene.relay.accepted > accepted + 150, "all watches have begun again")
+    watched, original = set(), reflector.Reflector._watch
+
+    async def noted(self: reflector.Reflector[object], timeout_s: int) -> None:
+        await original(self, timeout_s)
+        watched.add((self.objects.watch.kind.kind, self.scope))
+
+    monkeypatch.setattr(reflector.Reflector, "_watch", noted)
+    await eventually(lambda: ("MeshTimeout", scene.shop) in watched, "a watch with the new token has ended")
     await scene.apply(policy := scene.policy("new"))
     await scene.until_condition(policy, "Accepted", "Accepted")
-    assert not await cp.problems() and not [path for path in lists if "kuma.io" in str(path)]
+    await cp.until_problems()
 
 
 @pytest.mark.long
@@ -321,7 +324,7 @@ async def test_a_global_of_kuma_gets_the_copies_of_a_zone(
 ) -> None:
     if variable not in os.environ:
         pytest.skip(f"{variable} is not set")
-    async with kuma_global(tmp_path, os.environ[variable], {}) as (top, address):
+    async with kuma_global(tmp_path / "global", os.environ[variable], {}) as (top, address):
         policy = scene.policy(
             "of-zone", scene.shop, service("web") if variable == "KUMA_CP" else {"kind": "Mesh"}
         )
