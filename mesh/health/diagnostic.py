@@ -177,6 +177,11 @@ CODES: dict[str, tuple[Severity, str]] = {
         "error",
         "declare the protocol that the application speaks (appProtocol or kuma.io/protocol)",
     ),
+    "request-rejected": (
+        "error",
+        "let the caller send HTTP/1.1 or HTTP/2 with at most 100 headers and 60 KiB; for WebSocket and other "
+        "protocols, declare the port as tcp",
+    ),
     "external-unreachable": (
         "error",
         "check that the server is running, its address, and the firewalls on the way",

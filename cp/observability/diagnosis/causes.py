@@ -455,6 +455,13 @@ def _cancelled(symptom: Symptom) -> Finding:
     return Finding(symptom.problem("slow-application", message, "", of_instance=True), symptom.of_servers)
 
 
+def _request_rejected(symptom: Symptom) -> Finding:
+    verb = "receives" if symptom.target.kind == UNROUTED else "is sent"
+    problem = symptom.problem("request-rejected", f"{verb} requests that the mesh cannot pass on")
+    callers = of_service(symptom.source.mesh, symptom.source.name)
+    return Finding(problem, any_of(callers, symptom.of_servers))
+
+
 def _policy(code: str, message: str, kind: str, path: str = "") -> Callable[[Symptom], Finding]:
     return lambda symptom: symptom.by_policy(code, message, symptom.setting(kind, path), kind)
 
@@ -480,6 +487,7 @@ _RULES: Mapping[str, Callable[[Symptom], Finding | None]] = {
     Reason.UNKNOWN_DESTINATION: _no_route,
     Reason.NAME_NOT_RESOLVED: _unresolved_name,
     Reason.PASSTHROUGH_BLOCKED: _passthrough_blocked,
+    Reason.REQUEST_REJECTED: _request_rejected,
     Reason.CIRCUIT_OPEN: _policy(
         "circuit-breaker-open",
         "gets more calls at once than {} allows",

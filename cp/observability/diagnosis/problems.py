@@ -10,6 +10,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from http import HTTPStatus
 
 from msgspec.structs import replace
 
@@ -101,10 +102,7 @@ def _of_edge(
                 if any(each.reason == failure.reason for each, _ in own.failures)
             )
             failure = failure._replace(instance=min(names, default=""))
-        is_usual = failure.reason == Reason.CANCELLED and (
-            edge[1].kind == INBOUND or rates.failed < total * CANCELLED_SHARE
-        )
-        if only in ("", failure.reason) and not is_usual:
+        if only in ("", failure.reason) and not _is_usual(edge, failure, rates):
             finding = _cause(evidence, edge, values, failure)
             finding.calls[call] = rates
             finding.since, finding.by = values.errors_since, values.errors_by or values.last_error
@@ -115,6 +113,15 @@ def _of_edge(
                     finding.problem, severity="warning"
                 )  # so far, it may be a port scan
             yield finding
+
+
+def _is_usual(edge: Edge, failure: Failure, rates: Rates) -> bool:
+    """Whether a healthy mesh has such failures, too. Anybody can send a gateway what is not HTTP/1.1."""
+    if failure.reason == Reason.REQUEST_REJECTED:
+        return edge[0].kind != "Service" and failure.status != HTTPStatus.FORBIDDEN
+    return failure.reason == Reason.CANCELLED and (
+        edge[1].kind == INBOUND or rates.failed < rates.total * CANCELLED_SHARE
+    )
 
 
 def _cause(evidence: Evidence, edge: Edge, values: Values, failure: Failure) -> Finding:

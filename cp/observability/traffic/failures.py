@@ -15,6 +15,7 @@ class Reason(StrEnum):
     UNKNOWN_DESTINATION = "unknown-destination"
     NAME_NOT_RESOLVED = "name-not-resolved"
     PASSTHROUGH_BLOCKED = "passthrough-blocked"
+    REQUEST_REJECTED = "request-rejected"
     CIRCUIT_OPEN = "circuit-open"
     TIMEOUT = "timeout"
     CANCELLED = "cancelled"
@@ -88,6 +89,7 @@ _WORDING: dict[str, str] = {
     Reason.UNKNOWN_DESTINATION: "the route leads to a destination that does not exist",
     Reason.NAME_NOT_RESOLVED: "the host name{named} does not resolve",
     Reason.PASSTHROUGH_BLOCKED: "the address{named} is outside the mesh, and passthrough is not allowed",
+    Reason.REQUEST_REJECTED: "the caller's proxy responded with status {status}, because the request {fault}",
     Reason.CIRCUIT_OPEN: "the circuit breaker is open: too many connections or pending requests",
     Reason.TIMEOUT: "the response did not arrive within the timeout",
     Reason.CANCELLED: "the caller gave up before the response arrived",
@@ -112,6 +114,12 @@ _WORDING: dict[str, str] = {
     Reason.APPLICATION_ERROR: "the application responded with status {status}",
     Reason.GRPC_ERROR: "the application responded with gRPC status {grpc}",
 }
+# By the status with which Envoy rejects a request.
+_FAULTS = {
+    403: "asks for an upgrade, such as to WebSocket",
+    426: "uses HTTP/1.0",
+    431: "has too many or too large headers",
+}
 _SERVERS = {"ZoneIngress": "the zone ingress", "ZoneEgress": "the zone egress"}
 
 
@@ -133,6 +141,7 @@ def describe(failure: Failure) -> str:
         peer=failure.peer and f" {failure.peer}",
         server=_SERVERS.get(failure.via, "the destination"),
         status=failure.status,
+        fault=_FAULTS.get(failure.status, "is not valid HTTP"),
         grpc=grpc_name(failure.grpc_status),
     )
 

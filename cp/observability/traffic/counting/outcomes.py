@@ -13,6 +13,8 @@ _GRPC_ERRORS = frozenset({2, 4, 12, 13, 14, 15})
 # A proxy responds with these when it does not reach its application; so may the application.
 _OF_PROXIES, _GRPC_OF_PROXIES = frozenset({502, 503, 504}), frozenset({14})
 _POLICY = re.compile(r"matched_policy\[kri_[^_]*_[^_]*_[^_]*_([\w.-]{0,63}?)_([a-z0-9.-]{1,253})_")
+# The details of a response to a request that Envoy cannot pass on as it is.
+_UNACCEPTABLE = ("upgrade_failed", "low_version", "missing_host_header", "http1.")
 
 # In each table the first match counts.
 _BY_FLAG = (
@@ -109,6 +111,9 @@ def of_request(logged: Logged, *, is_last_hop: bool, is_inbound: bool = False) -
     status, grpc = logged.status, logged.grpc
     has_left = bool(logged.flags & {"DC", "DR"}) or logged.details.endswith("remote_reset")
     reason = _of_proxy(logged)
+    # At an inbound, such a request is not that of a caller with a proxy, which would have rejected it.
+    if reason is None and not is_inbound and 400 <= status < 500 and logged.details.startswith(_UNACCEPTABLE):
+        reason = Reason.REQUEST_REJECTED
     if reason is None and has_left and status:  # Envoy then infers the gRPC status UNKNOWN
         grpc = None if grpc is None else 1
     elif reason is None and not status:

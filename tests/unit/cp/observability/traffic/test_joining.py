@@ -8,7 +8,7 @@ from bench.xds.traffic_reports import DENIED, REFUSED, attempted, received, repo
 from cp.observability.traffic.counting.outcomes import Logged, of_handshake, of_request
 from cp.observability.traffic.documents import gaps_document
 from cp.observability.traffic.edges import Values
-from cp.observability.traffic.failures import Reason
+from cp.observability.traffic.failures import Reason, describe
 from cp.observability.traffic.joining import join_ends
 from cp.observability.traffic.metrics import TrafficMetrics
 from tests.support.cp.observability.traffic.zone import API, DB, Zone
@@ -187,3 +187,21 @@ def test_a_response_that_breaks_off_is_put_down_to_the_application() -> None:
     details = "upstream_reset_after_response_started{remote_reset}"
     zone.count(web=sent(API, 15, status=200, flags="UR", details=details), api=broken)
     assert reasons(calls(zone)["web api"]) == {"application-closed": 15}
+
+
+@pytest.mark.parametrize(
+    ("status", "flags", "details", "words"),
+    [
+        (426, "-", "low_version", "HTTP/1.0"),
+        (403, "-", "upgrade_failed", "WebSocket"),
+        (431, "DPE", "http1.headers_too_large", "headers"),
+        (400, "DPE", "http1.codec_error", "not valid HTTP"),
+    ],
+)
+def test_a_request_that_the_callers_proxy_does_not_accept_has_failed(
+    status: int, flags: str, details: str, words: str
+) -> None:
+    zone = Zone()
+    zone.count(web=counter(f"rq.k.out;{API};-;-,-,-;;{status};-;{flags};0;{details}"))
+    ((failure, rate),) = calls(zone)["web api"].failures
+    assert (failure.reason, round(rate)) == ("request-rejected", 1) and words in describe(failure)
