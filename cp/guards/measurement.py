@@ -101,6 +101,13 @@ class Period:
         ]
         return tuple(sorted(pairs, key=lambda pair: -pair[1].calls)[: limits.CALLS_MAX])
 
+    def interval_s(self) -> float:
+        """Return the longest interval at which a proxy at either end of the calls reports. Others may claim any."""
+        reporting, proxies = self._summary.reporting, chain(*self._proxies(self._view.index).values())
+        intervals = (reporting[each.key].interval_s for each in proxies if each.key in reporting)
+        longest_s = max(intervals, default=0.0) or limits.INTERVAL_S_UNKNOWN
+        return min(longest_s, limits.DURATION_S_MAX / limits.REPORTS_MIN)
+
     def verdict(self, since_index: int, pause_s: float, *, is_global: bool) -> tuple[Verdict, str]:
         """Return what the calls show, and why that may not be all; "" if it is.
 
@@ -196,19 +203,16 @@ def query_of(plan: GuardPlan, end: float, window_s: float) -> Query:
 
 
 async def with_baseline(traffic: Traffic, view: View, plan: GuardPlan, canary: Canary | None) -> GuardPlan:
-    """Return a plan with how its calls do now, and with the longest interval at which proxies report."""
+    """Return a plan with how its calls do now, and with the longest interval at which their proxies report."""
 
-    async def period(window_s: float) -> tuple[Summary, Period]:
+    async def period(window_s: float) -> Period:
         end = traffic.clock()
         summary = await traffic.summary(query_of(plan, end, window_s))
-        return summary, await asyncio.to_thread(Period, summary, end, window_s, view, plan, canary)
+        return await asyncio.to_thread(Period, summary, end, window_s, view, plan, canary)
 
-    summary, long = await period(limits.BASELINE_S)
-    intervals = (each.interval_s for each in summary.reporting.values())
-    interval_s = min(
-        max(intervals, default=0.0) or limits.INTERVAL_S_UNKNOWN, limits.DURATION_S_MAX / limits.REPORTS_MIN
-    )
-    _, recent = await period(limits.REPORTS_MIN * interval_s)
+    long = await period(limits.BASELINE_S)
+    interval_s = await asyncio.to_thread(long.interval_s)
+    recent = await period(limits.REPORTS_MIN * interval_s)
     return replace(plan, baseline=long.baseline(recent), interval_s=interval_s)
 
 

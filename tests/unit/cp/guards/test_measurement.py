@@ -92,3 +92,10 @@ def test_a_canary_needs_calls_to_its_new_version_which_is_compared_with_the_stab
 def test_a_long_window_begins_at_a_whole_minute_after_the_change() -> None:
     assert exact_window_s(6_015, 100) == 100
     assert exact_window_s(6_015, 200) == 195
+
+
+def test_only_the_proxies_of_its_calls_set_the_pace_of_a_guard() -> None:
+    intervals = {"web": 5, "v1": 15, "db": 300}
+    reporting = {("Dataplane", "default", name): heard(interval_s=each) for name, each in intervals.items()}
+    period = Period(Summary(0, NOW, reporting=reporting), NOW, WINDOW_S, VIEW, GuardPlan(scope=(CALL,)), None)
+    assert period.interval_s() == 15
