@@ -42,6 +42,8 @@ CONFIDENCE = 3.0
 FAILURE_MARGIN = 0.005
 # A rise by this much that may still be chance needs more calls.
 FAILURE_DOUBT = 0.05
+# The same with the application's own 4xx, whose share depends on what users ask for.
+CLIENT_ERROR_MARGIN = 0.25
 # A percentile is worse if it has grown by this factor, and by this many milliseconds.
 LATENCY_FACTOR = 1.5
 P50_MARGIN_MS, P95_MARGIN_MS = 25.0, 50.0

@@ -11,6 +11,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple, get_args
 
+from msgspec.structs import replace
+
 from cp.guards import limits
 from cp.observability.traffic.edges import LATENCY_BOUNDS_MS
 from mesh.records.guards import Call, Evidence, Finding, Sample
@@ -120,12 +122,13 @@ def judge(
 def compare(before: Sample, after: Counted) -> Finding:
     """Return what the errors and the latency of one call show."""
     now = after.sample
-    if _fails_more(before, now):
+    if _fails_more(before, now) or _succeeds_less(before, now, limits.CONFIDENCE):
         return "errors"
     if _is_slower(before, after, limits.CONFIDENCE):
         return "latency"
     usual = _usual_share(before) if before.failures else 0.0
-    if _share(now) > usual + limits.FAILURE_DOUBT or _is_slower(before, after, 1.0):
+    seems_worse = _succeeds_less(before, now, 0.0) or _is_slower(before, after, 1.0)
+    if _share(now) > usual + limits.FAILURE_DOUBT or seems_worse:
         return "doubtful"
     return "ok" if now.calls >= limits.CALLS_MIN else "too-few"
 
@@ -136,8 +139,7 @@ def baseline_of(long: Counted, recent: Counted) -> Sample:
         recent.sample.calls >= limits.CALLS_MIN and compare(recent.sample, long) in HARM
     )
     chosen = recent.sample if differs else long.sample
-    rate = min(long.sample.rate, recent.sample.rate)
-    return Sample(chosen.calls, chosen.failures, rate, chosen.timed, chosen.p50_ms, chosen.p95_ms)
+    return replace(chosen, rate=min(long.sample.rate, recent.sample.rate))
 
 
 def describe(evidence: Evidence) -> str:
@@ -145,6 +147,9 @@ def describe(evidence: Evidence) -> str:
     before, after, named = evidence.before, evidence.after, _named(evidence)
     if evidence.verdict == "too-few":
         return f"{named}: only {after.calls} were made, and {limits.CALLS_MIN} are needed"
+    if after.client_errors > after.failures and _succeeds_less(before, after, 0.0):
+        shares = (f"{each.client_errors / each.calls:.1%} of {each.calls}" for each in (after, before))
+        return "{}: {} got a 4xx status from the application, against {}".format(named, *shares)
     if evidence.verdict == "errors" or (
         evidence.verdict == "doubtful" and _share(after) > limits.FAILURE_DOUBT
     ):
@@ -170,10 +175,11 @@ def _share(sample: Sample) -> float:
 
 
 def _pooled(samples: Sequence[Sample]) -> Sample:
-    """The errors of several calls together, and the latency of the slowest."""
+    """The errors of several calls together, the latency of the slowest, and the highest share of 4xx."""
     slowest = max(samples, key=lambda each: each.p95_ms or 0.0, default=Sample())
     calls, failures = sum(each.calls for each in samples), sum(each.failures for each in samples)
-    return Sample(calls, failures, 0.0, slowest.timed, slowest.p50_ms, slowest.p95_ms)
+    share = max((each.client_errors / each.calls for each in samples if each.calls), default=0.0)
+    return replace(slowest, calls=calls, failures=failures, rate=0.0, client_errors=round(share * calls))
 
 
 def _usual_share(before: Sample) -> float:
@@ -186,6 +192,15 @@ def _usual_share(before: Sample) -> float:
 def _fails_more(before: Sample, after: Sample) -> bool:
     at_least = _bound(after.failures, after.calls, -limits.CONFIDENCE)
     return after.failures >= limits.FAILURES_MIN and at_least > _usual_share(before) + limits.FAILURE_MARGIN
+
+
+def _succeeds_less(before: Sample, after: Sample, confidence: float) -> bool:
+    """Whether far more calls get a 4xx, as after a wrong rewrite. They are not worse than the failures they replace."""
+    if not before.calls or after.client_errors < limits.FAILURES_MIN:
+        return False
+    usual = _bound(before.client_errors + before.failures, before.calls, 1.0)
+    at_least = _bound(after.client_errors + after.failures, after.calls, -confidence)
+    return at_least > usual + limits.CLIENT_ERROR_MARGIN
 
 
 def _is_slower(before: Sample, after: Counted, confidence: float) -> bool:

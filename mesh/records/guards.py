@@ -29,7 +29,10 @@ class Call(NamedTuple):
 
 
 class Sample(_Value, frozen=True):
-    """The requests, or TCP connections, of a period. rate: per second. timed: how many have a latency."""
+    """The requests, or TCP connections, of a period. rate: per second. timed: how many have a latency.
+
+    client_errors: those to which the application responded with 4xx, or its like in gRPC; they are no `failures`.
+    """
 
     calls: int = 0
     failures: int = 0
@@ -37,6 +40,7 @@ class Sample(_Value, frozen=True):
     timed: int = 0
     p50_ms: float | None = None
     p95_ms: float | None = None
+    client_errors: int = 0
 
 
 class Evidence(_Value, frozen=True):

@@ -9,6 +9,7 @@ import pytest
 from cp.guards.measurement import Period, exact_window_s
 from cp.guards.verdict import Verdict
 from cp.observability.traffic.edges import INBOUND, TAGGED, Reporting, Source, Target, Values
+from cp.observability.traffic.failures import Failure, Reason
 from cp.observability.traffic.summary import Summary
 from mesh.records.guards import Call, Canary, GuardPlan, Sample
 from tests.support.xds.envoy.worlds import dataplane, mesh, view_of
@@ -99,3 +100,12 @@ def test_only_the_proxies_of_its_calls_set_the_pace_of_a_guard() -> None:
     reporting = {("Dataplane", "default", name): heard(interval_s=each) for name, each in intervals.items()}
     period = Period(Summary(0, NOW, reporting=reporting), NOW, WINDOW_S, VIEW, GuardPlan(scope=(CALL,)), None)
     assert period.interval_s() == 15
+
+
+def test_a_change_after_which_most_calls_get_a_4xx_is_harmful() -> None:
+    def verdict(not_found: float) -> Verdict:
+        suspects = [(Failure(Reason.APPLICATION_ERROR, 404), not_found)]
+        return judged({OUTBOUND: Values(1, NOW, rate=10, suspects=suspects)})[0]
+
+    assert verdict(2).is_harmless and verdict(10).is_harmful
+    assert "100.0% of 600 got a 4xx status from the application, against 0.0% of 600" in verdict(10).message

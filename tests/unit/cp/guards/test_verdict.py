@@ -119,3 +119,8 @@ def test_the_baseline_is_the_state_just_before_the_change() -> None:
     assert compare(ended, counted(300, 100)) == "errors"
     assert baseline_of(counted(3_000), counted(150)).calls == 3_000
     assert baseline_of(counted(3_000), Counted()).rate == 0
+
+
+@pytest.mark.parametrize("before", [Sample(), Sample(900, 900), Sample(900, client_errors=400)])
+def test_the_usual_4xx_of_a_new_or_repaired_call_are_no_harm(before: Sample) -> None:
+    assert compare(before, Counted(Sample(300, client_errors=150))) == "ok"
