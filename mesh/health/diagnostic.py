@@ -214,6 +214,10 @@ CODES: dict[str, tuple[Severity, str]] = {
     "calls-failing": ("error", "watch the calls with raftmesh tap, and see the logs of both proxies"),
     "proxy-not-starting": ("error", "search the replicas' logs for this proxy and its mesh"),
     "zone-disconnected": ("error", "check the control planes at both ends, and the zone's token"),
+    "client-errors": (
+        "warning",
+        "watch them with raftmesh tap, and check the routes, the callers' credentials and the application's log",
+    ),
     "authority-expiring": ("warning", _ROTATE),
     "admin-ca-expiring": ("warning", "delete this secret; the control plane creates a new one"),
     "token-expiring": ("warning", _REPLACE),

@@ -27,7 +27,7 @@ from cp.observability.diagnosis.evidence import (
     service_name,
 )
 from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Source, Target, Values
-from cp.observability.traffic.failures import CALLER, Failure, Reason, describe
+from cp.observability.traffic.failures import CALLER, Failure, Reason, describe, grpc_name
 from cp.write.denied_traffic import denies_everything
 from mesh.formats.durations import parse_s
 from mesh.health.diagnostic import Diagnostic, diagnostic
@@ -453,6 +453,19 @@ def _timeout(symptom: Symptom) -> Finding:
 def _cancelled(symptom: Symptom) -> Finding:
     message = "does not respond before its callers give up"
     return Finding(symptom.problem("slow-application", message, "", of_instance=True), symptom.of_servers)
+
+
+def client_errors(symptom: Symptom, share: float) -> Finding:
+    """Return the finding for 4xx of an application. A route that alters the requests is suspected."""
+    failure, evidence = symptom.failure, symptom.evidence
+    status = f"gRPC status {grpc_name(failure.grpc_status)}" if failure.grpc_status else failure.status
+    problem = symptom.problem("client-errors", f"now responds to {share:.0%} of the calls with {status}", "")
+    for route, rule in destinations.route_rules(evidence, symptom.source, symptom.target):
+        filters = (rule.get("default") or {}).get("filters") or ()
+        if any(each["type"] in ("URLRewrite", "RequestHeaderModifier") for each in filters):
+            problem = replace(problem, detail=f"{named(route)} alters their URLs or headers")
+            return Finding(problem, of_resources(route.key), is_configured=True, is_counted=False)
+    return Finding(problem, is_counted=False)
 
 
 def _request_rejected(symptom: Symptom) -> Finding:

@@ -15,7 +15,7 @@ from http import HTTPStatus
 from msgspec.structs import replace
 
 from cp.observability.diagnosis import state
-from cp.observability.diagnosis.causes import OF_DESTINATION, Symptom, cause_of
+from cp.observability.diagnosis.causes import OF_DESTINATION, Symptom, cause_of, client_errors
 from cp.observability.diagnosis.changes import Noted
 from cp.observability.diagnosis.destinations import dead_ends
 from cp.observability.diagnosis.evidence import Call, Evidence, Finding, Rates, any_of, nothing, service_name
@@ -36,6 +36,9 @@ CANCELLED_SHARE = 0.25
 # A quantile of the latency is a problem above SLOW_MS and SLOW_FACTOR times that of the last hour. By quantile:
 # how many requests it takes to tell.
 SLOW_FACTOR, SLOW_QUANTILES = 5.0, {0.1: 5, 0.75: 40}
+# An application's own 4xx are a problem if there are CLIENT_ERRORS_MIN, and the share of other responses is less than
+# that of the last hour by this factor. If the latter is below SUCCESS_SHARE_MIN, they are what it usually does.
+CLIENT_ERRORS_MIN, CLIENT_ERROR_FACTOR, SUCCESS_SHARE_MIN = 10, 4.0, 0.1
 # A service's failures are put down to those of its own calls, if these are at least this share of them.
 EXPLAINED_SHARE = 0.5
 # Failures that retries hide have no known beginning. A change is named for them only while it is this recent.
@@ -49,7 +52,7 @@ _PASSED_ON = ("application-errors", "grpc-errors", "application-resets", "slow-a
 
 def diagnose(evidence: Evidence, of_state: Iterable[Diagnostic]) -> list[Diagnostic]:
     """Return all problems, the most urgent first. of_state: those that follow from the log alone."""
-    counted = _merged([*_failures(evidence), *_slow_calls(evidence)])
+    counted = _merged([*_failures(evidence), *_slow_calls(evidence), *_client_errors(evidence)])
     findings = _merged([*state.findings(evidence, of_state), *dead_ends(evidence), *counted])
     findings = _fold_chains(evidence, state.fold(evidence, findings))
     findings.sort(key=lambda each: (-each.failed, each.problem.severity != "error"))
@@ -58,10 +61,11 @@ def diagnose(evidence: Evidence, of_state: Iterable[Diagnostic]) -> list[Diagnos
 
 
 def needs_usual_latency(traffic: Summary) -> bool:
-    """Return whether a diagnosis of this traffic compares its latencies with those of the last hour."""
+    """Return whether a diagnosis of this traffic compares its latencies or statuses with those of the last hour."""
     return any(
         (values.percentile_ms(max(SLOW_QUANTILES)) or 0) > SLOW_MS
         or any(failure.reason == Reason.TIMEOUT for failure, _ in values.failures)
+        or _client_error_share(values) > 1 - 1 / CLIENT_ERROR_FACTOR
         for values in traffic.edges.values()
     )
 
@@ -162,6 +166,24 @@ def _slow_calls(evidence: Evidence) -> Iterator[Finding]:
                 finding.calls[_call(edge)] = Rates(values.rate)
                 yield finding
                 break
+
+
+def _client_errors(evidence: Evidence) -> Iterator[Finding]:
+    """The calls that used to succeed, and to nearly all of which the application now responds with 4xx."""
+    for edge, values in evidence.traffic.calls() if evidence.usual else ():
+        share, usual = _client_error_share(values), evidence.usual.get(edge)
+        if usual is None or not usual.rate or share * values.rate * evidence.window_s < CLIENT_ERRORS_MIN:
+            continue
+        usually_served = 1 - _client_error_share(usual) - usual.error_rate / usual.rate
+        if usually_served > max(CLIENT_ERROR_FACTOR * (1 - share), SUCCESS_SHARE_MIN):
+            commonest, _ = max(values.suspects, key=lambda each: each[1])
+            finding = client_errors(Symptom(evidence, *edge, values, commonest), share)
+            finding.calls[_call(edge)] = Rates(values.rate)
+            yield finding
+
+
+def _client_error_share(values: Values) -> float:
+    return sum(rate for _, rate in values.suspects) / values.rate if values.suspects and values.rate else 0.0
 
 
 def _call(edge: Edge) -> Call:

@@ -11,7 +11,7 @@ import pytest
 from chaos.stored_resources import view_of
 from cp.observability.diagnosis.changes import Noted, causes_among, changes_in
 from cp.observability.diagnosis.evidence import Evidence
-from cp.observability.diagnosis.problems import diagnose
+from cp.observability.diagnosis.problems import diagnose, needs_usual_latency
 from cp.observability.traffic.edges import INBOUND, TAGGED, Edge, Reporting, Source, Target, Values
 from cp.observability.traffic.failures import DESTINATION, Failure, Reason
 from cp.observability.traffic.summary import Summary
@@ -55,6 +55,7 @@ def problems(
     silent: str = "",
     changes: tuple[tuple[float, str, str], ...] = (),
     rejected_at: float = 0,
+    usual: dict[Edge, Values] | None = None,
 ) -> list[Diagnostic]:
     """Those of a mesh with a connected instance of each service. changes: the time, kind and name of each update.
 
@@ -83,7 +84,7 @@ def problems(
         began = Change(1, NOON, "updated", "Dataplane", "default", "a-1", "", False)
         noted = sorted([*noted, Noted(began, rejected_at, (), "rejects")], key=lambda each: each.time_s)
     evidence = Evidence(
-        view, topology, "east", Summary(0, NOW, edges=edges, reporting=reporting), 30, {}, noted
+        view, topology, "east", Summary(0, NOW, edges=edges, reporting=reporting), 30, usual or {}, noted
     )
     return diagnose(evidence, [*diagnose_topology(topology, NOW), *unreachable_external_services(view)])
 
@@ -333,3 +334,16 @@ def test_what_strangers_send_to_a_gateway_is_no_problem(status: int, expected: l
     (((source, target), values),) = call("ab", Failure(Reason.REQUEST_REJECTED, status)).items()
     edge = source._replace(kind="Gateway"), target._replace(kind="Unrouted")
     assert brief(problems({edge: values})) == expected
+
+
+@pytest.mark.parametrize(
+    ("now", "usually", "expected"),
+    [(10, 1, ["warning client-errors b"]), (10, 8, ["warning client-errors b"]), (5, 0, []), (10, 9.5, [])],
+)
+def test_4xx_are_a_problem_if_they_replace_successes(now: float, usually: float, expected: list[str]) -> None:
+    edges, usual = (
+        call("ab", failed=0, suspects=[(Failure(Reason.APPLICATION_ERROR, 404), rate)])
+        for rate in (now, usually)
+    )
+    assert needs_usual_latency(Summary(0, NOW, edges=edges)) == (now == 10)
+    assert brief(problems(edges, usual=usual)) == expected
