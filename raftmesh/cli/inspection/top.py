@@ -27,7 +27,7 @@ REFRESH_S = 2.0
 # Long tables are refreshed less often: a thousand edges cost the control plane a tenth of a second.
 ROWS_PER_S = 1_000
 PROBLEMS_SHOWN_MAX = 5
-COLUMNS = ("MESH", "SOURCE", "FROM", "DESTINATION", "ZONE", "RATE", "ERRORS", "LATENCY", "OPEN", "SEEN")
+COLUMNS = ("MESH", "SOURCE", "FROM", "DESTINATION", "ZONE", "RATE", "ERRORS", "P50", "P99", "OPEN", "SEEN")
 _OWN_SCREEN, _FORMER_SCREEN, _CLEAR = "\033[?1049h", "\033[?1049l", "\033[H\033[J"
 
 
@@ -106,7 +106,7 @@ def lines_of(answer: Json, problems: Sequence[Diagnostic] = ()) -> list[str]:
         "FROM": "unknownZones" in answer
         or any("seenBy" in each for each in edges),  # callers of several zones
         "ZONE": any(each["destination"]["zone"] != each["source"]["zone"] for each in edges),
-        "LATENCY": any(each["latencyMs"] for each in edges),
+        **dict.fromkeys(("P50", "P99"), any(each.get("p50Ms") for each in edges)),
     }
     columns = [name for name in COLUMNS if needed.get(name, True)]
     now = datetime.fromisoformat(answer["time"])
@@ -116,7 +116,7 @@ def lines_of(answer: Json, problems: Sequence[Diagnostic] = ()) -> list[str]:
 
 def _cells(edge: Json, now: datetime) -> dict[str, str]:
     to, rate, is_http = edge["destination"], edge["rate"], edge["protocol"] == "http"
-    errors = f"{edge['errorRate'] / rate:.1%}" if rate and is_http else "-"
+    errors = f"{edge['errorRate'] / rate:.1%}" if rate else "-"
     return {
         "MESH": edge["mesh"],
         "SOURCE": edge["source"]["name"],
@@ -126,7 +126,12 @@ def _cells(edge: Json, now: datetime) -> dict[str, str]:
         "ZONE": to["zone"],
         "RATE": f"{rate:.{2 if 0 < rate < 1 else 1}f} {'req' if is_http else 'conn'}/s",
         "ERRORS": errors + (f" for {age(edge['errorsSince'], now)}" if edge["errorsSince"] else ""),
-        "LATENCY": "-" if edge["latencyMs"] is None else f"{edge['latencyMs']:.1f} ms",
+        "P50": _milliseconds(edge.get("p50Ms")),
+        "P99": _milliseconds(edge.get("p99Ms")),
         "OPEN": str(edge["active"]),
         "SEEN": f"{age(edge['lastSeen'], now)} ago",
     }
+
+
+def _milliseconds(value: float | None) -> str:
+    return "-" if value is None else f"{value:.1f} ms"

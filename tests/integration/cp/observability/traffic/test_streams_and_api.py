@@ -63,7 +63,7 @@ async def test_reports_count_for_the_proxy_of_the_token(
     await call.write(report("another", 50))
     await eventually(lambda: api.worker.traffic.collector.reports, "the report arrives")
     shown = (await cli("top", "web", api=api)).out.splitlines()
-    assert ["web", "web", "5.0", "conn/s"] in [line.split()[:4] for line in shown]
+    assert ["web", "web", "5.0", "conn/s", "0.0%"] in [line.split()[:5] for line in shown]
     assert "No calls" in (await cli("top", "db", api=api)).out
     assert "mesh_traffic_connections_total{" in (await api.get("/metrics")).text
     assert (await cli("suggest", "reachable-backends", api=api)).status == 0
