@@ -65,7 +65,7 @@ def _misfits(reader: Reader, stored: Resource, policy: Item) -> Iterator[tuple[s
             if field != "to":
                 what, protocols = "the selected inbounds have", inbounds
             elif not listeners or kind not in _OF_LISTENERS:
-                what, protocols = "its destination has", _of_destination(reader, policy, entry["targetRef"])
+                what, protocols = "its destination has", of_destination(reader, policy, entry["targetRef"])
                 is_setting = kind in _OF_LISTENERS and "rules" not in settings
                 if is_setting and (name := _gateway_calling(reader, policy, entry["targetRef"])):
                     yield "gateway-not-covered", f"{where} for the requests of MeshGateway {name!r}"
@@ -122,8 +122,8 @@ def _of_inbound(inbound: Inbound) -> str:
     return _known(inbound.app_protocol)
 
 
-def _of_destination(reader: Reader, policy: Item, target: TargetRef) -> set[str]:
-    """The protocols of the ports that an entry of `to` selects, as resources or by their service tag."""
+def of_destination(reader: Reader, policy: Item, target: TargetRef) -> set[str]:
+    """Return the protocols of the ports that an entry of `to` selects, as resources or by their service tag."""
     if target["kind"] in ("Mesh", "MeshHTTPRoute"):
         return set()
     protocols: set[str] = set()

@@ -26,12 +26,15 @@ export function statusColumns(mesh) {
 
 /** The card for one resource. */
 export function statusCard(mesh, type, name) {
+  const link = (other) => {
+    const [otherName, otherType = type] = other.split("/").reverse();
+    return resourceLink({ type: otherType, name: otherName });
+  };
   const finding = ({ severity, message, remedy, overriddenBy = [] }) =>
     notice(
       severity,
       h("p", sentence(`It ${message}`)),
-      overriddenBy.length > 0 &&
-        h("p", "See ", joined(overriddenBy.map((other) => resourceLink({ type, name: other }))), "."),
+      overriddenBy.length > 0 && h("p", "See ", joined(overriddenBy.map(link)), "."),
       remedy && h("p.muted", sentence(remedy)),
     );
   const content = (status) => [

@@ -8,12 +8,15 @@ select it. An element that covers only a part of the traffic does not compete: w
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from functools import cached_property
 from typing import Any, NamedTuple
 
+from mesh.health.protocols import of_destination
 from mesh.health.status.population import Callee, Group, Population
 from mesh.indexes import target_term
 from mesh.kinds.base import required
+from mesh.kinds.policy_structs import REQUESTS
 from mesh.policy.matching.destination import resolve
 from mesh.policy.matching.proxy import Endpoint, item_of
 from mesh.policy.merging.inbound import FROM_AS_RULES, from_entries, inbound_rules, match_rank
@@ -156,14 +159,28 @@ class Rivalry:
         for key in self._keys(element):
             _, what, detail = key
             if what == "tag":
-                yield Contest(element, _above(element, self._under(key, _ANY), _policy_order), detail)
+                rivals = _above(element, self._under(key, _ANY), _policy_order)
+                yield Contest(element, [*self._http_routes(element, key), *rivals], detail)
             elif isinstance(what, tuple):
                 ports = getattr(required(self._reader.get(*what)).spec, "ports", ())
                 for section in [detail] if detail or not ports else [each.section for each in ports]:
-                    covering = self._under(("to", what, section), ("to", what, ""), _ANY)
-                    yield Contest(element, _above(element, covering, _outbound_order), what)
+                    keys = ("to", what, section), ("to", what, "")
+                    rivals = _above(element, self._under(*keys, _ANY), _outbound_order)
+                    yield Contest(element, [*self._http_routes(element, *keys), *rivals], what)
             else:
                 yield Contest(element, _above(element, self._under(key), _outbound_order))
+
+    def _http_routes(self, element: Element, *keys: tuple[Any, ...]) -> list[Element]:
+        """Of a MeshTCPRoute: the MeshHTTPRoutes for its destination. At a port for HTTP, any of them replaces it."""
+        if self._kind.name != "MeshTCPRoute" or not (routes := self._of_http._under(*keys)):
+            return []
+        protocols = of_destination(self._reader, element.policy, element.entry.target)
+        is_http = bool(protocols) and protocols <= REQUESTS
+        return [replace(each, settings=dict.fromkeys(element.settings)) for each in routes if is_http]
+
+    @cached_property
+    def _of_http(self) -> Rivalry:
+        return Rivalry(self._population, "MeshHTTPRoute")
 
     def _of_permission(self, element: Element) -> Iterator[Contest]:
         """`rules` add up, and a denial takes precedence whatever the order."""

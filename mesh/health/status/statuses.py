@@ -52,7 +52,7 @@ class Finding(Struct, frozen=True, omit_defaults=True, rename="camel"):
         code: One of `mesh.health.diagnostic.CODES`.
         message: A predicate of the resource.
         missing: The name that stands for nothing.
-        overridden_by: The names of the resources of the same kind that take precedence.
+        overridden_by: The names of the resources that take precedence; KIND/NAME if their kind is another.
     """
 
     severity: Literal["warning", "info"]
@@ -183,7 +183,7 @@ class Statuses:
         }
         if lost and not effect.won:
             winners = {each for _, some in lost.values() for each in some}
-            names = _names(winners)
+            names = _names(policy.kind, winners)
             message = f"has no effect: it is overridden by {_listed(policy.kind, names)}"
             remedy = _remedy(next(iter(lost.values()))[0], winners)
             yield Finding("warning" if mistakes else "info", "policy-overridden", message, remedy, "", names)
@@ -193,7 +193,7 @@ class Statuses:
             # Overriding a part of a policy is usual, unless a default or something less specific does it.
             if any(_is_default(each) or (each.is_broad and not own.is_broad) for each in winners):
                 where = path if policy.kind in ROUTE_KINDS else f"{path}.default.{setting}"
-                names = _names(winners)
+                names = _names(policy.kind, winners)
                 message = f"has no effect in {where}: it is overridden by {_listed(policy.kind, names)}"
                 yield Finding("warning", "setting-overridden", message, _remedy(own, winners), "", names)
 
@@ -264,18 +264,25 @@ def _remedy(own: Element, winners: set[Element]) -> str:
         if own.field == "from":
             return "`from` allows nobody where a permission has `rules`: use `rules` with the clients' SPIFFE IDs"
         return "a denial takes precedence: narrow it, or delete this policy"
+    if any(each.policy.meta.kind != own.policy.meta.kind for each in winners):
+        return "a MeshHTTPRoute replaces the MeshTCPRoutes of its destination: move the backends there"
     if any(each.policy.meta == own.policy.meta for each in winners):
         return "a later element of a policy takes precedence: put the less specific one first"
     is_by_name = own.term is None and all(each.term is None for each in winners)
     return _BY_NAME if is_by_name else CODES["policy-overridden"][1]
 
 
-def _names(elements: set[Element]) -> tuple[str, ...]:
-    return tuple(sorted({each.policy.meta.name for each in elements}))[:STATUS_FINDINGS_MAX]
+def _names(kind: str, elements: set[Element]) -> tuple[str, ...]:
+    metas = (each.policy.meta for each in elements)
+    names = {meta.name if meta.kind == kind else f"{meta.kind}/{meta.name}" for meta in metas}
+    return tuple(sorted(names))[:STATUS_FINDINGS_MAX]
 
 
 def _listed(kind: str, names: tuple[str, ...]) -> str:
-    return f"{kind} " + ", ".join(f'"{name}"' for name in names)
+    by_kind: dict[str, list[str]] = {}
+    for other, _, name in (each.rpartition("/") for each in names):
+        by_kind.setdefault(other or kind, []).append(f'"{name}"')
+    return " and ".join(f"{each} {', '.join(listed)}" for each, listed in by_kind.items())
 
 
 def _hint(missing: Missing) -> str:

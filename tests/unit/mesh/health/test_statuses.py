@@ -252,3 +252,13 @@ def test_a_policy_affects_the_proxies_that_would_change_without_it(seed: int) ->
         # A policy for all destinations counts as effective even if each that is called has a policy of its own.
         is_broad = any(each.target_ref.kind == "Mesh" for each in stored.spec.to or ())
         assert status.affected >= len(changed) if is_broad else status.affected == len(changed), status
+
+
+@pytest.mark.parametrize(("mode", "outbound"), [("Exclusive", BY_REF), ("Disabled", BY_TAG)])
+def test_an_http_route_overrides_the_tcp_route_of_its_destination(mode: str, outbound: Json) -> None:
+    rules = [{"default": {"backendRefs": [subset("v2")]}}]
+    own = policy("MeshTCPRoute", "bytes", to=[{"targetRef": service("backend"), "rules": rules}])
+    assert status_of(world(own, mode=mode, outbound=outbound), own).state == "Active"
+    status = status_of(world(own, route(subset("v2")), mode=mode, outbound=outbound), own)
+    assert (status.state, status.findings[0].overridden_by) == ("Overridden", ("MeshHTTPRoute/split",))
+    assert status.findings[0].message.endswith('by MeshHTTPRoute "split"')
