@@ -168,7 +168,10 @@ def _of_proxy(logged: Logged) -> Reason | None:
         return Reason.TIMEOUT
     if details == "via_upstream":  # flags may be left from earlier attempts
         return None
-    reason = next((reason for flag, reason in _BY_FLAG if flag in logged.flags), None)
+    flags = logged.flags
+    if flags & {"UF", "UC", "UR", "UT"} and "overflow" not in details:  # the limit only prevented a retry
+        flags -= {"UO"}
+    reason = next((reason for flag, reason in _BY_FLAG if flag in flags), None)
     if reason == Reason.PROTOCOL_ERROR and 0 < logged.status < 500 and logged.grpc is None:
         return Reason.CONNECTION_CLOSED  # in the middle of a response
     if reason in (Reason.CONNECTION_FAILED, Reason.CONNECTION_CLOSED):

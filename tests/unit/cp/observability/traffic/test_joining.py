@@ -205,3 +205,13 @@ def test_a_request_that_the_callers_proxy_does_not_accept_has_failed(
     zone.count(web=counter(f"rq.k.out;{API};-;-,-,-;;{status};-;{flags};0;{details}"))
     ((failure, rate),) = calls(zone)["web api"].failures
     assert (failure.reason, round(rate)) == ("request-rejected", 1) and words in describe(failure)
+
+
+@pytest.mark.parametrize(
+    ("why", "reason"), [("connection_timeout", "connection-failed"), ("overflow", "circuit-open")]
+)
+def test_a_limit_that_only_prevents_a_retry_is_not_why_a_call_failed(why: str, reason: str) -> None:
+    zone = Zone()
+    details = f"upstream_reset_before_response_started{{{why}}}"
+    zone.count(web=sent(API, 15, status=503, flags="UF,UO", details=details))
+    assert reasons(calls(zone)["web api"]) == {reason: 15}
