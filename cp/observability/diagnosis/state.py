@@ -149,12 +149,20 @@ def _not_starting(evidence: Evidence, services: Mapping[tuple[str, str], str]) -
 def _of_proxy(evidence: Evidence, code: str, proxy: ProxySummary) -> Suspects:
     resource = evidence.resource(proxy)
     if code != "configuration-rejected":
-        return of_resources(resource.key) if code in _DOWN else nothing
+        return _of_down(evidence, [proxy]) if code in _DOWN else nothing
     # Envoy rejects what it was sent last. Its own reaction, that it takes no traffic, is no cause.
     policies = evidence.of_policies(POLICY_KINDS, [resource] if resource.kind == "Dataplane" else [])
     fits = any_of(policies, lambda noted: noted.key == resource.key and noted.change.action != "left")
     began_s = evidence.rejecting_since.get(resource.key, 0.0)
     return lambda noted: began_s - REJECTION_S <= noted.time_s <= began_s and fits(noted)
+
+
+def _of_down(evidence: Evidence, proxies: Sequence[ProxySummary]) -> Suspects:
+    """Suspect the changes of proxies that take no traffic. One that has disconnected did not do so by joining."""
+    has_left = {evidence.resource(each).key: each.status == "offline" and each.since for each in proxies}
+    return lambda noted: (
+        noted.key in has_left and not (has_left[noted.key] and noted.change.action == "joined")
+    )
 
 
 def _without_endpoints(evidence: Evidence, problem: Diagnostic) -> Finding:
@@ -170,7 +178,7 @@ def _without_endpoints(evidence: Evidence, problem: Diagnostic) -> Finding:
     detail = "; ".join(f"{state}: {format_names(each)}" for state, each in states.items() if each)
     problem = replace(problem, detail=detail, instances=tuple(sorted(names.values())))
     suspects = any_of(
-        of_resources(*(evidence.resource(each).key for each in instances)),
+        _of_down(evidence, instances),
         of_service(problem.mesh, problem.name, "left"),
     )
     is_stopped = bool(instances) and all(_has_just_left(evidence, each) for each in instances)
@@ -224,7 +232,7 @@ def _ingresses_down(evidence: Evidence) -> Iterator[Finding]:
             message = "has no connected ingress, so other zones cannot call its services"
             names = tuple(name_in_zone(each) for each in resources)
             problem = diagnostic("ingress-down", ("Zone", mesh, zone, zone), message, "", "", names)
-            yield Finding(problem, of_resources(*(each.key for each in resources)), True, is_counted=False)
+            yield Finding(problem, _of_down(evidence, proxies), True, is_counted=False)
 
 
 # --- effects ---------------------------------------------------------------------------------------

@@ -56,6 +56,7 @@ def problems(
     changes: tuple[tuple[float, str, str], ...] = (),
     rejected_at: float = 0,
     usual: dict[Edge, Values] | None = None,
+    action: Any = "updated",
 ) -> list[Diagnostic]:
     """Those of a mesh with a connected instance of each service. changes: the time, kind and name of each update.
 
@@ -74,7 +75,7 @@ def problems(
     }
     noted = [
         Noted(
-            Change(1, NOON, "updated", kind, "default", name, "alice", True),
+            Change(1, NOON, action, kind, "default", name, "alice", True),
             time_s,
             (view.get(kind, "default", name),),
         )
@@ -347,3 +348,13 @@ def test_4xx_are_a_problem_if_they_replace_successes(now: float, usually: float,
     )
     assert needs_usual_latency(Summary(0, NOW, edges=edges)) == (now == 10)
     assert brief(problems(edges, usual=usual)) == expected
+
+
+@pytest.mark.parametrize("others", [(), (proxy("b-2", b="Ready"), insight("b-2"))])
+def test_a_proxy_has_not_frozen_because_it_once_joined(others: tuple[Json, ...]) -> None:
+    edges, gone = (
+        call("ab", Failure(Reason.CONNECTION_FAILED, instance="b-1")),
+        insight("b-1", disconnectTime=ago(20)),
+    )
+    (problem,) = problems(edges, gone, *others, changes=((BEGAN - 600, "Dataplane", "b-1"),), action="joined")
+    assert problem.change is None
