@@ -155,6 +155,10 @@ CODES: dict[str, tuple[Severity, str]] = {
         "correct the route's backendRefs, create what they name, or delete the route",
     ),
     "empty-subset": ("error", "start instances with these tags, or send the calls to a subset that has some"),
+    "gateway-closed": (
+        "error",
+        "apply a MeshGateway that selects them, or stop them if the gateway is retired",
+    ),
     "no-route": ("error", "add a rule for these requests to a MeshHTTPRoute"),
     "permission-denied": (
         "error",

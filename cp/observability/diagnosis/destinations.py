@@ -13,6 +13,7 @@ from cp.observability.diagnosis.evidence import (
     Evidence,
     Finding,
     Rates,
+    Suspects,
     any_of,
     named,
     of_resources,
@@ -25,7 +26,8 @@ from mesh.health.services import service_name as name_of_resource
 from mesh.kinds.proxies.dataplane_networking import Outbound
 from mesh.kinds.proxies.pods import name_in_zone
 from mesh.policy.matching.destination import may_be_tag, resolve_backend
-from mesh.policy.matching.proxy import item_of
+from mesh.policy.matching.proxy import has_tags, item_of, proxy_in
+from mesh.policy.values import target_of
 from mesh.proxies.external_access import stand_in
 from mesh.proxies.layout import destinations_of, ports_of
 from mesh.reader import Reader
@@ -72,6 +74,7 @@ def dead_ends(evidence: Evidence) -> Iterator[Finding]:
     for source, target in _edges(each for each in seen.items() if evidence.service(each[0]) is None):
         if _is_still_wanted(evidence, source, target, seen[target][source]):
             yield _uncounted(without_instances(evidence, target), source, target)
+    yield from _closed_gateways(evidence, seen)
     suspected = _routes_with_missing_backends(evidence)
     for source, target in dict.fromkeys(_edges(seen.items())) | declared if suspected else ():
         is_suspected = not suspected[source.mesh].isdisjoint((target.name, ""))
@@ -81,6 +84,44 @@ def dead_ends(evidence: Evidence) -> Iterator[Finding]:
 
 def _edges(seen: Iterable[tuple[Target, Iterable[Source]]]) -> list[Edge]:
     return sorted((source, target) for target, callers in seen for source in callers)
+
+
+def _closed_gateways(evidence: Evidence, seen: Mapping[Target, Mapping[Source, float]]) -> Iterator[Finding]:
+    """The builtin gateways that had calls a short time ago, and that no MeshGateway gives a listener any more."""
+    used = {
+        source
+        for callers in seen.values()
+        for source, last_seen in callers.items()
+        if source.kind == "Gateway" and evidence.traffic.now < last_seen + WANTED_S
+    }
+    for source in sorted(used):
+        dataplanes = evidence.callers(source)
+        proxies = (proxy_in(evidence.view, each) for each in dataplanes)
+        if dataplanes and all(each.gateway == "BUILTIN" and each.gateway_meta is None for each in proxies):
+            subject = "Service", source.mesh, source.name, evidence.zone or dataplanes[0].zone
+            message = "refuses all connections, because no MeshGateway selects its proxies"
+            names = tuple(each.display_name for each in dataplanes)
+            routes = (each for kind in ROUTE_KINDS for each in evidence.view.list(kind, source.mesh))
+            yield Finding(
+                diagnostic("gateway-closed", subject, message, "", source.name, names),
+                any_of(of_resources(*(each.key for each in dataplanes)), _of_gateway(dataplanes[0])),
+                is_configured=True,
+                is_counted=False,
+                covers={each.key for each in routes if target_of(item_of(each))["kind"] == "MeshGateway"},
+            )
+
+
+def _of_gateway(dataplane: Resource) -> Suspects:
+    """Suspect the MeshGateways that did select a proxy."""
+    tags = dataplane.spec.networking.gateway.tags or {}
+    return lambda noted: (
+        noted.key[:2] == ("MeshGateway", dataplane.mesh)
+        and any(
+            has_tags(selector.match or {}, tags)
+            for each in noted.versions
+            for selector in each.spec.selectors
+        )
+    )
 
 
 def _uncounted(finding: Finding, source: Source, target: Target) -> Finding:

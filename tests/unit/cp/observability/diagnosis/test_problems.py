@@ -358,3 +358,16 @@ def test_a_proxy_has_not_frozen_because_it_once_joined(others: tuple[Json, ...])
     )
     (problem,) = problems(edges, gone, *others, changes=((BEGAN - 600, "Dataplane", "b-1"),), action="joined")
     assert problem.change is None
+
+
+def test_a_gateway_that_loses_its_listeners_while_it_is_used_is_an_error() -> None:
+    tags = {"kuma.io/service": "e"}
+    edge = proxy("e-1") | {
+        "networking": {"address": "10.0.0.9", "gateway": {"type": "BUILTIN", "tags": tags}}
+    }
+    gateway = {"type": "MeshGateway", "mesh": "default", "name": "e", "selectors": [{"match": tags}]}
+    gateway["conf"] = {"listeners": [{"port": 80, "protocol": "HTTP"}]}
+    (((source, target), values),) = call("eb", failed=0).items()
+    used = {(source._replace(kind="Gateway"), target): values}
+    assert brief(problems(used, edge, insight("e-1"))) == ["error gateway-closed e"]
+    assert problems(used, edge, insight("e-1"), gateway) == problems({}, edge, insight("e-1")) == []
