@@ -21,6 +21,7 @@ from cp.observability.diagnosis.evidence import (
     service_name,
 )
 from cp.observability.traffic.edges import TAGGED, Edge, Source, Target
+from cp.observability.traffic.names import Names
 from mesh.health.diagnostic import diagnostic
 from mesh.health.services import service_name as name_of_resource
 from mesh.kinds.proxies.dataplane_networking import Outbound
@@ -33,6 +34,8 @@ from mesh.proxies.layout import destinations_of, ports_of
 from mesh.reader import Reader
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import DISPLAY_NAME, MESH, Resource
+from xds.envoy.resources.backends import service_protocol
+from xds.model.inputs.facts import destination, is_http
 from xds.model.routes import CATCH_ALL
 
 Json = Mapping[str, Any]
@@ -237,18 +240,20 @@ def route_rules(evidence: Evidence, source: Source, target: Target) -> Iterator[
         setting = evidence.setting(kind, "", source, target)
         if setting is None or not isinstance(setting.value, list):
             continue
+        if kind == "MeshHTTPRoute" and _is_tcp(evidence, target):
+            continue
         # The rules of TCP routes are merged into one list of backends.
         rules = setting.value if kind == "MeshHTTPRoute" else [{"default": {"backendRefs": setting.value}}]
         routes = evidence.policies(kind, evidence.callers(source))
         for rule in (each for each in rules if isinstance(each, Mapping)):
-            authors = (each for each in routes if backends_of(rule) in map(backends_of, _rules(each)))
+            authors = (each for each in routes if _refs(rule) in map(_refs, _rules(each)))
             yield next(authors, setting.policy), rule
 
 
 def broken_route(
     evidence: Evidence, source: Source, target: Target, *, of_all_requests: bool
 ) -> Finding | None:
-    """Return the finding for a rule of a call's routes that has no existing backend.
+    """Return the finding for a rule of a call's routes that has no usable backend.
 
     of_all_requests: only if the rule matches all requests. Those that another rule matches may be served without it.
     """
@@ -257,7 +262,7 @@ def broken_route(
         if is_relevant and (fault := _missing_backends(evidence, route, rule)):
             name = service_name(target)
             subject = "Service", target.mesh, name, target.zone or evidence.zone
-            message = f"cannot be called: {named(route)} sends its calls to a backend that does not exist"
+            message = f"cannot be called: {named(route)} has no backend that can take its calls"
             problem = diagnostic("route-without-backend", subject, message, fault, name)
             return Finding(problem, of_resources(route.key), is_configured=True, covers={route.key})
     return None
@@ -279,7 +284,11 @@ def _name_in(ref: Json) -> str:
 
 def backends_of(rule: Json) -> list[Json]:
     """Return the backends of a route's rule that get a share of its calls."""
-    return [each for each in (rule.get("default") or {}).get("backendRefs") or () if each.get("weight", 1)]
+    return [each for each in _refs(rule) if each.get("weight", 1)]
+
+
+def _refs(rule: Json) -> list[Json]:
+    return list((rule.get("default") or {}).get("backendRefs") or ())
 
 
 def _rules(route: Resource) -> Iterator[Json]:
@@ -297,18 +306,46 @@ def _routes_with_missing_backends(evidence: Evidence) -> Mapping[str, set[str]]:
 
 
 def _missing_backends(evidence: Evidence, route: Resource, rule: Json) -> str:
-    """Why no backend of a rule exists; "" if one does, because that gets the share of the others."""
+    """Why no backend of a rule is usable; "" if one is, because that gets the share of the others."""
+    if any(each["type"] == "RequestRedirect" for each in (rule.get("default") or {}).get("filters") or ()):
+        return ""
+    if _refs(rule) and not backends_of(rule):
+        return "all backends of a rule have the weight 0"
     faults = []
+
+    def of_protocol(target: Target) -> str:
+        is_unfit = route.kind == "MeshHTTPRoute" and _is_tcp(evidence, target)
+        return f"the protocol of {service_name(target)} is not HTTP" if is_unfit else ""
+
     for ref in backends_of(rule):
         name = ref.get("name") or ""
         if ref["kind"] == "MeshServiceSubset" or (may_be_tag(ref) and evidence.services(route.mesh, name)):
-            return ""
+            faults.append(of_protocol(Target(TAGGED, route.mesh, name)))
+            continue
         candidates = resolve_backend(
             evidence.view, item_of(route).meta, {**ref, "sectionName": ""}, evidence.zone
         )
         services = [service for each in candidates if (service := evidence.view.get(*each.meta.key))]
-        faults.append(_fault(evidence, route.mesh, ref, services))
+        port = ref.get("port") or 0
+        targets = (
+            Target(each.kind, each.mesh, each.display_name, each.namespace, port, each.zone)
+            for each in services
+        )
+        faults.append(_fault(evidence, route.mesh, ref, services) or min(map(of_protocol, targets)))
     return faults[0] if faults and all(faults) else ""
+
+
+def _is_tcp(evidence: Evidence, target: Target) -> bool:
+    """Whether a destination is known to take no HTTP requests."""
+    service, names = evidence.service(target), Names(evidence.view, evidence.zone)
+    if service is None:
+        return False
+    if target.kind == TAGGED:
+        is_known = bool(evidence.zone and service.serving and not service.type)
+        return is_known and not is_http(service_protocol(names, target.mesh, target.name))
+    facts = destination(names, service.type, service.mesh, service.resource) if service.type else None
+    port = facts.port(target.port) if facts is not None and target.port else None
+    return port is not None and not is_http(port.protocol)
 
 
 def _pairs(labels: Mapping[str, str]) -> str:

@@ -371,3 +371,36 @@ def test_a_gateway_that_loses_its_listeners_while_it_is_used_is_an_error() -> No
     used = {(source._replace(kind="Gateway"), target): values}
     assert brief(problems(used, edge, insight("e-1"))) == ["error gateway-closed e"]
     assert problems(used, edge, insight("e-1"), gateway) == problems({}, edge, insight("e-1")) == []
+
+
+@pytest.mark.parametrize(
+    ("called", "backend", "weight", "detail"),
+    [
+        ("http", "http", 1, ""),
+        ("http", "http", 0, "all backends of a rule have the weight 0"),
+        ("http", "tcp", 1, "the protocol of c is not HTTP"),
+        ("tcp", "tcp", 0, ""),
+    ],
+)
+def test_a_route_whose_backends_exist_can_lead_nowhere(
+    called: str, backend: str, weight: int, detail: str
+) -> None:
+    b, c = ({"kind": "MeshService", "name": name} for name in "bc")
+    caller = proxy("a-1", a="Ready")
+    caller["networking"]["outbound"] = [{"port": 1, "backendRef": b | {"port": 80}}]
+    rule = {
+        "matches": [{"path": {"type": "PathPrefix", "value": "/"}}],
+        "default": {"backendRefs": [c | {"port": 80, "weight": weight}]},
+    }
+    route = {
+        "type": "MeshHTTPRoute",
+        "mesh": "default",
+        "name": "r",
+        "spec": {"to": [{"targetRef": b, "rules": [rule]}]},
+    }
+    services = (
+        mesh_service(name, ports=[{"port": 80, "appProtocol": each}])
+        for name, each in (("b", called), ("c", backend))
+    )
+    found = problems({}, caller, route, *services)
+    assert [(each.code, each.detail) for each in found] == [("route-without-backend", detail)] * bool(detail)
