@@ -330,6 +330,8 @@ def test_an_external_service_from_global_needs_an_egress_only_where_it_is_called
     }
     found = problems(edges, MESH | {"mtls": mtls}, external | {"labels": {"kuma.io/origin": origin}})
     assert brief(found) == expected
+
+
 @pytest.mark.parametrize(("status", "expected"), [(400, []), (426, []), (403, ["error request-rejected a"])])
 def test_what_strangers_send_to_a_gateway_is_no_problem(status: int, expected: list[str]) -> None:
     (((source, target), values),) = call("ab", Failure(Reason.REQUEST_REJECTED, status)).items()
