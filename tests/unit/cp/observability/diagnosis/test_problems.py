@@ -406,3 +406,9 @@ def test_a_route_whose_backends_exist_can_lead_nowhere(
     )
     found = problems({}, caller, route, *services)
     assert [(each.code, each.detail) for each in found] == [("route-without-backend", detail)] * bool(detail)
+
+
+def test_timeouts_at_the_only_instance_which_has_frozen_are_no_second_problem() -> None:
+    edges = call("ab", Failure(Reason.TIMEOUT, instance="b-1"))
+    (problem,) = problems(edges, insight("b-1", disconnectTime=ago(20)))
+    assert (problem.code, len(problem.calls)) == ("no-healthy-endpoint", 1)
