@@ -43,7 +43,16 @@ from mesh.kinds.proxies.pods import (
     service_tag,
 )
 from mesh.kinds.proxies.zoneproxy import EgressNetworking, IngressNetworking, ZoneEgress, ZoneIngress
-from mesh.resource import K8S_NAMESPACE, MESH, PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, ZONE_TAG, Resource
+from mesh.resource import (
+    K8S_NAMESPACE,
+    MESH,
+    PROTOCOL_TAG,
+    SERVICE_TAG,
+    WORKLOAD,
+    ZONE_TAG,
+    Resource,
+    section_of,
+)
 
 RESERVED_PORT = 49151
 """Of the inbound that only names a pod without a Service. Nothing listens there."""
@@ -233,7 +242,7 @@ class _Derivation:
             kind = service.labels.get(ZONE_PROXY_TYPE)
             if kind not in ("ingress", "egress") or not is_selected:
                 continue
-            name = port.name or str(port.port)
+            name = section_of(port.name, port.port)
             listener = Listener(
                 type="ZoneIngress" if kind == "ingress" else "ZoneEgress",
                 address=pod.address,

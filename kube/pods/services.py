@@ -16,7 +16,7 @@ from mesh.kinds.services.meshservice import DataplaneRef, MeshService, MeshServi
 from mesh.kinds.services.others import MeshZoneAddress
 from mesh.limits import SERVICE_NAME_CHARS_MAX
 from mesh.records import CLUSTER_IP
-from mesh.resource import K8S_NAMESPACE, MANAGED_BY, MESH, Resource
+from mesh.resource import K8S_NAMESPACE, MANAGED_BY, MESH, Resource, section_of
 
 ZONE_PROXY_TYPE = "k8s.kuma.io/zone-proxy-type"
 UPSTREAM_ANNOTATIONS = tuple(f"{each}ingress.kubernetes.io/service-upstream" for each in ("", "nginx."))
@@ -133,7 +133,7 @@ def _mesh_service(
     }
     ports = (
         Port(
-            name=each.name or str(each.port),
+            name=section_of(each.name, each.port),
             port=each.port,
             target_port=each.target,
             app_protocol=protocol_of(service, each) or each.app_protocol or "tcp",

@@ -9,7 +9,15 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 
-from mesh.resource import ENV, K8S_NAMESPACE, MANAGED_BY, ORIGIN, SERVICE_TAG, WORKLOAD, Resource
+from mesh.resource import (
+    ENV,
+    MANAGED_BY,
+    ORIGIN,
+    SERVICE_TAG,
+    WORKLOAD,
+    Resource,
+    namespace_in,
+)
 
 POD_UID = "raftmesh.io/pod-uid"
 """On the Dataplane, ZoneIngress or ZoneEgress of a pod: only a token of the pod with this UID admits its proxy."""
@@ -65,14 +73,14 @@ def parse_service_tag(tag: str) -> tuple[str, str, int] | None:
 def workload_name(labels: Mapping[str, str]) -> str:
     """Return the stored name of the Workload of a Dataplane with these labels; "" if it has none."""
     workload = labels.get(WORKLOAD, "")
-    return f"{workload}.{labels.get(K8S_NAMESPACE)}" if workload and POD_UID in labels else workload
+    return f"{workload}.{namespace_in(labels)}" if workload and POD_UID in labels else workload
 
 
 def workload_service(labels: Mapping[str, str]) -> str:
     """Return the service as which a Dataplane without service tags is certified; "" if there is none."""
     workload = labels.get(WORKLOAD, "")
     is_in_namespace = workload and POD_UID in labels
-    return service_tag(workload, labels.get(K8S_NAMESPACE, "")) if is_in_namespace else workload
+    return service_tag(workload, namespace_in(labels)) if is_in_namespace else workload
 
 
 def workload_of_service(service: str) -> str:

@@ -137,6 +137,7 @@ def test_a_control_plane_without_kubernetes_imports_nothing_of_it() -> None:
 SUBSCRIBERS = {
     "cp/runtime/reconciliation/controller.py": "the runtime",
     "cp/auth/access.py": "a cache that must change together with the view",
+    "cp/auth/pod_tokens.py": "wakes the requests that wait for the proxy of their pod",
     "cp/auth/token_watch.py": "ends requests together with the view that revokes their token",
     "cp/pki/certificates/issuer.py": "part of the derivation of xDS",
     "cp/process/worker.py": "the derivation of xDS",
@@ -206,7 +207,10 @@ RECIPES = {
     "namespace": (r"labels\.get\(K8S_NAMESPACE(, \"\")?\)(?! !=)", "mesh/resource.py"),
     "section": (r"or str\([\w.]*(port|\[\"port\"\])\)", "mesh/resource.py"),
     "zone of a zone proxy": (r"\.spec\.zone or", "mesh/proxies/identity.py"),
-    "name of a caller": (r"\.get\(WORKLOAD\) or \w+\.(display_)?name", "mesh/proxies/identity.py"),
+    "name of a caller": (
+        r"(WORKLOAD|\.labels)\) or \w+\.display_name|\.get\(WORKLOAD\) or \w+\.name",
+        "mesh/proxies/identity.py",
+    ),
     "KRI": (r'f"kri_|\bKri\((?!short_name\(self|NamedTuple)', "mesh/naming.py"),
     "server name": (r'f?"sni\.|\("sni", \w+\.short|\{digest:016x\}\.', "mesh/naming.py"),
     "SPIFFE ID of a service": (r'f"spiffe://\{[\w.]+\}/', "mesh/naming.py"),
