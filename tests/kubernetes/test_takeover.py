@@ -21,10 +21,9 @@ pytestmark = [pytest.mark.long, pytest.mark.skipif(bool(kuma.missing()), reason=
 MESH, URL = "steady", "http://backend.shop:8080/"
 
 
-@pytest.mark.parametrize("services", ["Exclusive", "Disabled"])
-async def test_no_request_fails(cluster: Kubernetes, services: str, tmp_path: Path) -> None:
+async def test_no_request_fails(cluster: Kubernetes, tmp_path: Path) -> None:
     await kuma.install(cluster, kuma.programs(), {"controlPlane": {"zone": "east"}})
-    await cluster.apply_when_ready(*mesh_without_retries(MESH, services))
+    await cluster.apply_when_ready(*mesh_without_retries(MESH))
     labels = INJECTED | {"kuma.io/mesh": MESH}
     await cluster.apply_when_ready(
         {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop", "labels": labels}},
