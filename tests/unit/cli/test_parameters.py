@@ -14,11 +14,11 @@ from tests.support.cli.arguments import parse
 WITHOUT_JSON = {
     "prints a page of the documentation": ("docs",),
     "a log": ("up", "cp run", "dp run"),
-    "nothing": ("dp wait",),
+    "nothing": ("dp drain", "dp wait"),
     "a script or rules": ("completion", "install transparent-proxy", "uninstall transparent-proxy"),
     "PEM, as kumactl does": ("generate signing-key", "generate public-key", "generate tls-certificate"),
     "JSON lines": ("log dump", "tap", "watch"),
-    "documents": ("export",),
+    "documents": ("export", "install control-plane"),
     "an editor": ("edit",),
 }
 
