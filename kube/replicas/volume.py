@@ -33,7 +33,7 @@ def examine(path: Path) -> tuple[Holds, str]:
             return Holds.EMPTY, ""
         found = verify(path)
     except Corrupt as error:
-        log.error("the data of this replica is damaged: %s", error)
+        log.error("the data of this replica is corrupt: %s", error)
         return Holds.DAMAGED, ""
     # Every log begins with a snapshot (`found_cluster`). Without one, a rebuild was interrupted.
     return (Holds.MEMBER, found.cluster_id) if found.snapshots else (Holds.EMPTY, "")

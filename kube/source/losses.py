@@ -38,7 +38,7 @@ log = logging.getLogger(__name__)
 POSITION = "raftmesh-position"
 _BEHIND = "it was restored from a backup, or is another cluster"
 _UNWATCHED = "their CRD is absent, or their namespace is no longer watched"
-_MANY = "so many are missing at once that they may have been lost"
+_MANY = "too many are missing at once, so they may have been lost"
 
 
 class Losses:

@@ -20,6 +20,7 @@ from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, NUMBER, READ, TEXT, TIME, array, obj, query
 from cp.api.summaries.expirations import Expiration, diagnose_expirations
 from cp.auth.rights import Right
+from cp.observability.diagnosis.kubernetes import kubernetes_problems
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.history import History
 from cp.write.denied_traffic import denies_everything
@@ -37,7 +38,6 @@ from mesh.health.diagnosis import (
     untrusted_zones,
 )
 from mesh.health.diagnostic import Diagnostic, by_urgency, diagnostic
-from mesh.health.kubernetes import kubernetes_problems
 from mesh.health.log_files import unwritten_logs
 from mesh.health.status.statuses import ineffective_policies
 from mesh.health.topology import Topology, topology_of

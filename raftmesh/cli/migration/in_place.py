@@ -165,7 +165,7 @@ def _before_installing(flags: MigrateFlags, inventory: Inventory) -> Result:
     print(
         f"the values of the chart are saved in {flags.settings}; correct the names of Secrets if you chose others"
     )
-    print("next: install raftmesh beside Kuma, which goes on serving all proxies:")
+    print("next: install raftmesh beside Kuma, which continues to serve all proxies:")
     namespace = _Installation.of(inventory.config).namespace
     print(
         f"    helm install raftmesh deploy/raftmesh -n {namespace} -f {flags.settings} --set global.image.registry=…"

@@ -13,6 +13,7 @@ import pytest
 from cp.process.worker import CONTROLLER_PACKAGES
 from cp.runtime.reconciliation.controller import discover
 from kube import components
+from kube.replicas import readiness
 from mesh.registry import POLICY_KINDS
 from tests.support.paths import ROOT
 
@@ -119,7 +120,7 @@ def test_the_worker_finds_every_controller() -> None:
     declarations = sum(
         len(re.findall(r"^\S.*= Controller\(", path.read_text(), re.MULTILINE)) for path in modules()
     )
-    packages = (*CONTROLLER_PACKAGES, *components.CONTROLLER_PACKAGES)
+    packages = (*CONTROLLER_PACKAGES, *components.CONTROLLER_PACKAGES, *readiness.CONTROLLER_PACKAGES)
     assert len({controller.name for controller in discover(packages)}) == declarations
 
 

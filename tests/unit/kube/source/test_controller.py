@@ -13,6 +13,7 @@ import pytest
 
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource
+from cp.observability.diagnosis.kubernetes import kubernetes_problems
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.zones.joining import kept_on_leaving
@@ -23,7 +24,6 @@ from kube.api.objects import NAMESPACE, ApiKind, Event, Json, Ref, Watch
 from kube.source.controller import CONTROLLER, FORBIDDEN_WAIT_S, Translators
 from kube.source.translation import Inputs, Patch, Translation, Translator
 from mesh.admission.labels import ControlPlane
-from mesh.health.kubernetes import kubernetes_problems
 from mesh.records import KUBERNETES_CONFIRMED, KUBERNETES_COPIED, KUBERNETES_STATUS
 from mesh.resource import Resource, ResourceKey
 from raftstore.types import Delete, Key, Txn
