@@ -19,7 +19,7 @@ from cp.pki.certificates.provisioned_cas import (
     builtin_ca,
     identity_cas,
 )
-from cp.restore.epoch import epoch_number, new_epoch
+from cp.restore.epoch import awaits_keys, new_epoch
 from cp.runtime.reconciliation.reconciler import RetryLater
 from cp.runtime.settings.federation import is_federated, signs_dataplane_tokens
 from cp.runtime.settings.schema import Config
@@ -32,9 +32,8 @@ from mesh.kinds.mesh import MESH
 from mesh.kinds.security.accessrole import ACCESS_ROLE_BINDING
 from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.reader import Reader
-from mesh.records import ADMINISTRATORS_BOUND, CLUSTER_ID, KEYS_RESTORED, KUBERNETES_COPIED
+from mesh.records import ADMINISTRATORS_BOUND, CLUSTER_ID, KUBERNETES_COPIED
 from mesh.resource import ORIGIN, ResourceKey
-from mesh.view import View
 
 ADMIN_TOKEN = "admin-user-token"
 
@@ -44,7 +43,7 @@ def provided_by(config: Config, external_roots: Absent = lambda reader, mesh: ()
     initial = InitialResources(initial_documents(config))
 
     def absent(reader: Reader, mesh: str) -> Iterator[Need]:
-        if config.raft.stateful_set.name and _awaits_keys(reader):
+        if awaits_keys(config, reader):
             if not mesh:
                 yield from new_epoch(reader) if config.mode == "zone" else ()
                 yield Need("keys and initial resources", "", _wait_for_keys)
@@ -123,11 +122,6 @@ def _bind_administrators(reader: Reader, now_s: float) -> list[dict[str, Any]]:
 
 
 # --- keys -----------------------------------------------------------------------------------------
-
-
-def _awaits_keys(reader: Reader) -> bool:
-    """Whether Kubernetes Secrets may have keys that the log lacks; new ones would take their place."""
-    return isinstance(reader, View) and KEYS_RESTORED.stored(reader, epoch_number(reader)) is None
 
 
 def _wait_for_keys(reader: Reader, now_s: float) -> list[dict[str, Any]]:

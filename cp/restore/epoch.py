@@ -11,9 +11,10 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
+from cp.runtime.settings.schema import Config
 from cp.write.provisioning import Need
 from mesh.reader import Reader
-from mesh.records import RESTORE_EPOCH
+from mesh.records import KEYS_RESTORED, RESTORE_EPOCH
 from mesh.records.values import Epoch
 from mesh.view import View
 from raftstore.limits import RESTORE_EPOCH_GAP
@@ -35,6 +36,13 @@ def epoch_number(view: View) -> str:
 def epoch_of(view: View) -> Epoch:
     """Return the present epoch."""
     return RESTORE_EPOCH.get(view, epoch_number(view)) or Epoch()
+
+
+def awaits_keys(config: Config, reader: Reader) -> bool:
+    """Return whether Kubernetes Secrets may have keys that the log lacks; new ones would take their place."""
+    if not config.raft.stateful_set.name or not isinstance(reader, View):
+        return False
+    return KEYS_RESTORED.stored(reader, epoch_number(reader)) is None
 
 
 def new_epoch(reader: Reader) -> Iterator[Need]:

@@ -28,6 +28,7 @@ from msgspec.structs import replace
 from cp.limits import INDEX_WAIT_S
 from cp.problems import Problem
 from cp.proxies.server.envoy_admin import CredentialFilter, EnvoyAdmin, target_of
+from cp.restore.epoch import awaits_keys
 from cp.runtime.provenance import ACTOR, wall_time
 from cp.runtime.reconciliation.leadership import Leadership
 from cp.runtime.settings.federation import TOKEN, is_federated
@@ -156,6 +157,8 @@ class ZoneSide:
     async def _connect(self) -> None:
         """Connect to the addresses of Global in turn, for ever."""
         await self._live.become_current()  # what the first message lacks, Global deletes
+        while awaits_keys(self._config, self._live.view):  # Global knows this cluster by one of them
+            await asyncio.sleep(RETRY_S_MIN)
         clock = asyncio.get_running_loop().time
         backoff = Backoff(RETRY_S_MIN, RETRY_S_MAX)
         while True:

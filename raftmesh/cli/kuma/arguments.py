@@ -63,7 +63,8 @@ def _split(arguments: Sequence[str]) -> tuple[str, list[str], list[str], list[st
     while rest and rest[0] != "--" and _has_subcommands(command):
         word = rest.pop(0)
         if word.startswith("-"):
-            before += [word, rest.pop(0)] if rest and _takes_next(word) else [word]
+            is_image_tag = (words, word) == (["install"], "--version")  # of `install control-plane`
+            before += [word, rest.pop(0)] if rest and (is_image_tag or _takes_next(word)) else [word]
             continue
         words.append(word)
         below = KUMA_DP if (command, word) == (KUMACTL, "dp") else f"{command} {word}"

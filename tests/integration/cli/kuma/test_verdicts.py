@@ -42,6 +42,7 @@ VALUES = {
     "--format": "pem",
     "--key-type": "rsa",
     "--log-level": "debug",
+    "--mode": "zone",
     "--output": "yaml",
     "--proxy-type": "dataplane",
     "generate dataplane-token --type": "dataplane",
