@@ -10,7 +10,6 @@ from tests.support.kubernetes.cluster import Kubernetes
 from tests.support.kubernetes.guides import DEMO, Machines
 
 
-@pytest.mark.long
 @pytest.mark.last
 def test_the_guides_work_as_they_are_written(zone: Kubernetes, tmp_path: Path) -> None:
     with Machines(zone, tmp_path) as machines:
