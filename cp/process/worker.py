@@ -176,8 +176,8 @@ class Worker:
         self.leadership = Leadership(store)
         self.is_started = False
         # In a pod, a component sets this: it returns why the pod is not ready, or "".
-        self.why_not_serving: Callable[[], Awaitable[str]] = partial(
-            asyncio.sleep, 0, "the replica is starting"
+        self.why_not_serving: Callable[[], Awaitable[str]] = lambda: asyncio.sleep(
+            0, "the replica is starting"
         )
 
     @cached_property
