@@ -172,7 +172,7 @@ class Mesh(Model):
         return self.compatibility == "3.0"
 
     @property
-    def mesh_services_mode(self) -> str:
+    def mesh_services_mode(self) -> MeshServicesMode:
         if self.mesh_services is not None:
             return self.mesh_services.mode
         return "Exclusive" if self.is_3_0 else "Disabled"
