@@ -10,7 +10,7 @@ import pytest
 
 from chaos.trials import merged
 from tests.support.howto.pages import Step
-from tests.support.kubernetes import chart
+from tests.support.kubernetes import chart, kuma
 from tests.support.kubernetes.cluster import Kubernetes
 from tests.support.kubernetes.guides import Machines
 
@@ -23,6 +23,13 @@ curl -sf --retry 60 --retry-delay 1 --retry-all-errors http://127.0.0.1:5681/tok
   -H 'Content-Type: application/json' -d '{"name": "me", "groups": ["mesh-system:admin"], "validFor": "1h"}'
 cp kuma/kuma-cp.crt global-ca.pem
 echo ignored > west.token
+"""
+# Kuma has no transactions, so the guides' `raftmesh apply -f -` on Global becomes that of kumactl.
+WITH_KUMACTL = """
+$KUMACTL config control-planes add --name global --address https://$GLOBAL:5682 --ca-cert-file global-ca.pem \\
+  --auth-type tokens --auth-conf token=$(cat global.token)
+printf '#!/bin/sh\\n[ $1 = apply ] && exec $KUMACTL apply -f -\\nexec %s "$@"\\n' $(command -v raftmesh) > wrapper
+install wrapper bin/raftmesh
 """
 IN_PODS = """
 helm install global $CLONE/deploy/raftmesh --namespace raftmesh-global --create-namespace --wait \\
@@ -68,10 +75,13 @@ def _follow_the_guides(cluster: Kubernetes, machines: Machines, directory: Path,
     machines.follow("kubernetes-zones.md", "## Start the second zone")
 
 
-@pytest.mark.skipif("KUMA_CP" not in os.environ, reason="KUMA_CP, the path of a real kuma-cp, is not set")
+@pytest.mark.skipif(bool(kuma.missing()), reason=kuma.missing())
 def test_under_a_global_of_kuma(cluster: Kubernetes, tmp_path: Path) -> None:
-    with Machines(cluster, tmp_path, KUMA_CP=os.environ["KUMA_CP"]) as machines:
+    with Machines(
+        cluster, tmp_path, KUMA_CP=os.environ["KUMA_CP"], KUMACTL=os.environ["KUMACTL"]
+    ) as machines:
         machines["global"].follow(Step(KUMA, None))
+        machines["workstation"].follow(Step(WITH_KUMACTL, None))
         _follow_the_guides(cluster, machines, tmp_path)
 
 
