@@ -74,7 +74,7 @@ define run_stages
 for stage in $(1); do \
     began=$$SECONDS; \
     case $$stage in \
-    test-slow-processes) nice -n 19 $(MAKE) --no-print-directory sim >$$log 2>&1 & behind=$$!;; \
+    test-slow-processes) nice -n 19 $(MAKE) --no-print-directory sim SEEDS=300 >$$log 2>&1 & behind=$$!;; \
     esac; \
     case $$stage in \
     sim) wait $$behind; status=$$?; behind=; cat $$log; [ $$status = 0 ];; \

@@ -106,6 +106,10 @@ KUBERNETES = "kube.components"
 STATEFUL_SET = "kube.replicas.readiness"
 
 
+async def _starting() -> str:
+    return "the replica is starting"
+
+
 class Worker:
     """Serves one view. `start` returns when all services are available; `stop` ends them gracefully."""
 
@@ -140,25 +144,7 @@ class Worker:
         zones = ZoneQueries(config, store, lambda: self.live.view)
         if config.mode == "global":
             self.traffic.of_zones = GlobalTraffic(zones, lambda: self.live.view, self.traffic.clock).summary
-        self.context = Context(
-            config,
-            store,
-            self.live,
-            self.resources,
-            self.metrics,
-            verifier(config.api_server.authn.tokens.validator, "apiServer.authn.tokens.validator"),
-            Access(config, self.live),
-            ViewCheck(store, self.live, self.metrics, config.diagnostics.view_check_interval),
-            self.traffic,
-            self.taps,
-            zones,
-            tokens=TokenWatch(self.live, self.live.clock.now),
-            source_files=SourceFiles(config.general.data_source_dir, lambda: None),
-            external=self._external,
-            connections=self.connections,
-            local_admin=LocalAdmin(config.raft.data_dir if local_token else "", local_token),
-            workers=workers,
-        )
+        self.context = self._create_context(zones, workers, local_token)
         self.metrics.registry.register(ReplicaDisk(config))
         self.metrics.registry.register(Expirations(self.context))
         self._telemetry = Telemetry(self.context, number)
@@ -176,8 +162,28 @@ class Worker:
         self.leadership = Leadership(store)
         self.is_started = False
         # In a pod, a component sets this: it returns why the pod is not ready, or "".
-        self.why_not_serving: Callable[[], Awaitable[str]] = lambda: asyncio.sleep(
-            0, "the replica is starting"
+        self.why_not_serving: Callable[[], Awaitable[str]] = _starting
+
+    def _create_context(self, zones: ZoneQueries, workers: Workers | None, local_token: str) -> Context:
+        config, store = self.config, self.store
+        return Context(
+            config,
+            store,
+            self.live,
+            self.resources,
+            self.metrics,
+            verifier(config.api_server.authn.tokens.validator, "apiServer.authn.tokens.validator"),
+            Access(config, self.live),
+            ViewCheck(store, self.live, self.metrics, config.diagnostics.view_check_interval),
+            self.traffic,
+            self.taps,
+            zones,
+            tokens=TokenWatch(self.live, self.live.clock.now),
+            source_files=SourceFiles(config.general.data_source_dir, lambda: None),
+            external=self._external,
+            connections=self.connections,
+            local_admin=LocalAdmin(config.raft.data_dir if local_token else "", local_token),
+            workers=workers,
         )
 
     @cached_property

@@ -25,7 +25,7 @@ from kube.api.client import ApiFailure
 from kube.api.objects import SECRET
 from kube.replicas.pod import Pod
 from mesh.admission.ownership import is_from_kubernetes
-from mesh.kinds.security.secrets import ConfigSpec, SecretSpec
+from mesh.kinds.security.secrets import SecretSpec
 from mesh.records import CLUSTER_ID, KEYS_RESTORED
 from mesh.records.record import RECORD_KIND
 from mesh.resource import ORIGIN, Resource, ResourceKey
@@ -43,8 +43,6 @@ TYPES = {
     "GlobalSecret": "system.kuma.io/global-secret",
     RECORD_KIND: "raftmesh.io/record",
 }
-# Without these, zones would not recognise their Global.
-RECORDS = (CLUSTER_ID,)
 RESYNC_S = 60.0
 RESTORED_BYTES_MAX = 256 << 10  # in one transaction
 _MESH = "kuma.io/mesh"
@@ -69,7 +67,8 @@ def resource_of(secret: Json) -> Resource | None:
             identity = _Identity(
                 meta["name"], labels.get(_MESH, "default") if kind == "Secret" else "", labels
             )
-        spec = ConfigSpec(base64.b64decode(value).decode()) if kind == RECORD_KIND else SecretSpec(value)
+        is_record = kind == RECORD_KIND
+        spec = CLUSTER_ID.resource(base64.b64decode(value).decode()).spec if is_record else SecretSpec(value)
     except ValueError:
         return None
     resource = Resource(kind, identity.mesh, identity.name, identity.labels, spec)
@@ -103,7 +102,8 @@ def names_for(key: ResourceKey) -> list[str]:
 
 
 def _is_kept(key: ResourceKey) -> bool:
-    return key.kind in TYPES and (key.kind != RECORD_KIND or any(each.matches(key) for each in RECORDS))
+    """Of the records, only the cluster's id is kept: without it, zones would not recognise their Global."""
+    return key.kind in TYPES and (key.kind != RECORD_KIND or CLUSTER_ID.matches(key))
 
 
 @dataclass
@@ -185,7 +185,7 @@ def _first_bytes(resources: Iterable[Resource]) -> Iterator[Resource]:
 
 
 async def _mirror(keys: Keys, pod: Pod, view: View) -> None:
-    records = (stored for each in RECORDS if (stored := each.stored(view)))
+    records = filter(None, [CLUSTER_ID.stored(view)])
     secrets = (each for kind in ("Secret", "GlobalSecret") for each in view.list(kind))
     wanted: Mapping[ResourceKey, Resource] = {
         each.key: each

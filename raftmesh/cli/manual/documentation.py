@@ -26,7 +26,8 @@ def docs(page: str | None) -> None:
     if path is None:
         hint = "".join(f"did you mean {similar!r}? " for similar in get_close_matches(name, pages, n=1))
         raise CommandError(f"there is no page {name!r}; {hint}`raftmesh docs` lists all pages")
-    click.echo_via_pager(path.read_text(encoding="utf-8").rstrip())
+    text = path.read_text(encoding="utf-8")
+    click.echo_via_pager((text.partition("-->")[2] if text.startswith("<!--") else text).strip())
 
 
 def _folder() -> Path:

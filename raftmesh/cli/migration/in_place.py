@@ -297,6 +297,6 @@ def _after_the_switch(target: Client, error: Unreachable) -> Result:
             print("and replace Kuma's zone proxies by those of the chart: ingress.enabled, egress.enabled")
     else:
         print(
-            "no pod runs kuma-dp; next: remove the rest of Kuma, as `raftmesh docs take-over-on-kubernetes` says"
+            "no pod runs kuma-dp; next: remove the rest of Kuma, as `raftmesh docs howto/take-over-on-kubernetes` says"
         )
     return Result(INCOMPLETE if absent else 0, [])

@@ -15,10 +15,8 @@ from scripts.reference.settings import sections
 
 
 def test_the_pages_are_up_to_date() -> None:
-    wanted, present = (
-        pages(),
-        {path: path.read_text() for path in (*FOLDER.rglob("*.md"), FOLDER.parent / "rights.md")},
-    )
+    wanted = pages()
+    present = {path: path.read_text() for path in (*FOLDER.rglob("*.md"), *wanted) if path.exists()}
     stale = sorted(path.name for path in wanted | present if wanted.get(path) != present.get(path))
     assert not stale, f"run `{COMMAND}`, and commit docs/reference"
 
