@@ -9,6 +9,8 @@ from __future__ import annotations
 import base64
 from typing import Any
 
+from mesh.kinds.proxies.pods import HEADLESS, INSTANCE_TAG, MANAGER, POD_UID
+from mesh.records import CLUSTER_IP
 from tests.support.identity.documents import root
 from tests.support.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, mesh_service
 from xds.config_source import NodeInfo
@@ -275,6 +277,27 @@ def collector(port: int) -> Json:
     )
 
 
+# --- Kubernetes ------------------------------------------------------------------------------------
+
+IN_SHOP = FAR | {"kuma.io/zone": ZONE, "kuma.io/env": "kubernetes", "k8s.kuma.io/namespace": "shop"}
+OF_CART = {"k8s.kuma.io/service-name": "cart"}
+
+
+def pod(address: str, **tags: str) -> Json:
+    tags |= HTTP | OF_CART | {"kuma.io/service": "cart_shop_svc_80"}
+    document = sidecar("cart-0.shop", address, tags, TRANSPARENT)
+    return document | {"labels": IN_SHOP | {POD_UID: "1", "kuma.io/workload": "cart"}}
+
+
+def of_service(address: str, is_headless: str) -> Json:
+    spec = {
+        "selector": {"dataplaneTags": OF_CART},
+        "ports": [{"port": 80, "targetPort": 8080, "appProtocol": "http"}],
+    }
+    labels = IN_SHOP | OF_CART | {"kuma.io/managed-by": MANAGER, HEADLESS: is_headless}
+    return of_mesh("MeshService", "cart.shop", spec, labels=labels, status={"vips": [{"ip": address}]})
+
+
 def pool() -> list[Variants]:
     """One entry for each resource: what it may be. The first of each is the calmest."""
     return [
@@ -305,6 +328,9 @@ def pool() -> list[Variants]:
         (trust("far", "default.far.mesh.local"), trust("far", "elsewhere.test")),
         (collector(4317), collector(4318)),
         ({"type": "Zone", "name": ZONE, "enabled": True}, {"type": "Zone", "name": ZONE, "enabled": False}),
+        (pod("10.244.0.2"), pod("10.244.0.2", **{INSTANCE_TAG: "cart-0"})),
+        (of_service("10.96.0.2", "false"), of_service("10.244.0.2", "true")),
+        tuple(CLUSTER_IP.document(address, "cart.shop") for address in ("10.96.0.2", "10.96.0.3")),
     ]
 
 
