@@ -85,7 +85,7 @@ def _certificate() -> IO[bytes]:
 
 WITHOUT_SOCKETS: Patches = {
     "cp.net.listener:TlsServer": lambda _: Port.listen,
-    "cp.proxies.server.server:server_context": returns(None),
+    "cp.proxies.server.server:proxies_context": returns(None),
     "cp.proxies.server.server:server_files": lambda _: lambda *_: (Path(_certificate().name), None),
 }
 

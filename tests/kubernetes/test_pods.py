@@ -112,7 +112,11 @@ class Replica:
             "xDS": await self.stream(name, token) == ADMITTED,
             "runner": await self.post(REPORT_PATH, report, token) == 409,  # it is not that stream's runner
         }
-        headers = (("authorization", token), (stat_reports.NODE_HEADER, f"default.{name}"))
+        headers = (
+            ("authorization", token),
+            (stat_reports.NODE_HEADER, f"default.{name}"),
+            (stat_reports.INTERVAL_HEADER, "5"),
+        )
         for what, method in (("traffic", stat_reports.METHOD), ("tap", LOGS_METHOD)):
             call = self.channel.unary_unary(method)(b"", metadata=headers)
             found[what] = (await call.code()).name not in ("UNAUTHENTICATED", "NOT_FOUND")
