@@ -65,7 +65,7 @@ demo-script: $(VENV)/.run ## the same, unattended, then with two zones; exits wi
 # The three tiers of tests (CONTRIBUTING.md). The last line of `test` and `test-rest` prints the duration of each stage.
 TIERS := tests/e2e tests/integration tests/unit
 STAGES := check unit integration test-demo test-sim
-REST := docs test-slow judges conformance test-slow-processes test-chaos test-outages test-crossings test-wheel test-compose sim test-kubernetes
+REST := docs test-slow judges conformance test-slow-processes test-catalogue test-chaos test-outages test-crossings test-wheel test-compose sim test-kubernetes
 
 # The simulation only needs CPU time, so it runs in the background from test-slow-processes on, with low priority. Its
 # printed duration is what remains after the other stages. $(call run_stages,stages)
@@ -115,7 +115,14 @@ test-slow: setup
 
 .PHONY: test-slow-processes
 test-slow-processes: setup
-	$(call pytest,3,slow and (process or envoy),$(TIERS))
+	$(call pytest,3,slow and (process or envoy),$(TIERS) --ignore $(CATALOGUE))
+
+# Its fifty Envoys need the machine for themselves.
+CATALOGUE := tests/e2e/policies/test_outages.py
+
+.PHONY: test-catalogue
+test-catalogue: setup
+	$(BIN)/python -m pytest $(CATALOGUE) $(ARGS)
 
 .PHONY: test-demo
 test-demo: setup
@@ -202,7 +209,7 @@ test-outages: setup
 
 .PHONY: test-diagnosis
 test-diagnosis: setup ## as root, stage the catalogue of outages with the default intervals; each must be named within 45 s
-	OUTAGES_IN_REAL_TIME=yes $(BIN)/python -m pytest tests/e2e/policies/test_outages.py -s $(ARGS)
+	OUTAGES_IN_REAL_TIME=yes $(BIN)/python -m pytest $(CATALOGUE) -s $(ARGS)
 
 .PHONY: test-crossings
 test-crossings: setup ## as root, test all pairs of features with real Envoys: [ARGS="--only policy=MeshRetry"]

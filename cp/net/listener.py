@@ -32,6 +32,7 @@ from cp.net import strangers
 from cp.net.address_limit import PerAddress, descriptors
 from cp.net.relayed_address import name_of, socket_name
 from cp.net.slow_clients import ClientTimeouts, Connection, address_of, timed
+from cp.net.tls import ALPN
 from cp.net.tls.server import TlsServer
 from xds.server.addresses import plain_address
 from xds.server.budgets import CpuBudget
@@ -39,7 +40,6 @@ from xds.server.budgets import CpuBudget
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
 # Go's ReadHeaderTimeout of Kuma's dp-server: a connection that sends nothing is closed.
-ALPN = ("http/1.1", "h2")
 FIRST_BYTES_TIMEOUT_S = 5.0
 HANDSHAKE_TIMEOUT_S = 10.0
 # A header may hold a token.

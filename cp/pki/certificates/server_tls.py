@@ -19,7 +19,7 @@ from typing import Any
 from cryptography import x509
 from msgspec.structs import replace
 
-from cp.net.listener import ALPN
+from cp.net.tls import ALPN
 from cp.net.tls.alerts import AlertingContext
 from cp.pki.certificates.own_names import own_names
 from cp.pki.certificates.x509 import Pair, host_names, is_issued_by, self_signed

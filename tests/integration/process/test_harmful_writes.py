@@ -8,6 +8,7 @@ import os
 import pty
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -58,6 +59,9 @@ class World:
     async def request(self, method: str, path: str, body: Json | None = None) -> tuple[int, Json]:
         async with self.http.request(method, self.address + path, json=body) as response:
             return response.status, await response.json()
+
+    async def has(self, document: Json) -> bool:
+        return (await self.request("GET", path_of(document)))[0] == 200
 
     async def put(self, document: Json) -> str:
         """Write a resource as kumactl does, and return the warnings."""
@@ -138,6 +142,8 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
             proxy = make_proxy(tmp_path, cluster, document, 0)
             stack.push_async_callback(proxy.process.kill)
             await proxy.start(await proxy.bound_token(api, replica.api))
+            # Otherwise, the first calls by tag would be TCP connections.
+            await until(f"{name} is registered", partial(made.has, document), STEP_S)
         yield made
 
 

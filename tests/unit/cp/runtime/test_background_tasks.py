@@ -159,6 +159,7 @@ def test_a_task_that_does_not_stop_is_named(caplog: pytest.LogCaptureFixture) ->
 WATCHED = {
     "cp/runtime/background_tasks.py": "where they are started",
     "cp/net/listener.py": "a proxy's connection is closed unless its task has joined it to gRPC's",
+    "cp/auth/pod_tokens.py": "the streams of a pod await the review of its token",
     "cp/pki/certificates/issuer.py": "",
     "raftmesh/demo/traffic.py": "the clients' ends are awaited",
     "raftmesh/demo/zone_scenario.py": "the end of the stream of changes is awaited",
