@@ -295,7 +295,9 @@ async def check_page(catalogue: Catalogue) -> None:
 
 
 @pytest.mark.usefixtures("namespace")
-async def test_each_outage_is_named_and_nothing_else(directory: Path, cli: Cli) -> None:
+async def test_each_outage_is_named_and_nothing_else(
+    directory: Path, cli: Cli, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert len(OUTAGES) >= 25
     names = os.environ["OUTAGES"].split(",") if "OUTAGES" in os.environ else list(OUTAGES)
     stage = Stage(directory, {} if IN_REAL_TIME else SHORTENED)
@@ -304,6 +306,7 @@ async def test_each_outage_is_named_and_nothing_else(directory: Path, cli: Cli) 
 
     async def step() -> None:
         await asyncio.gather(*(each.step() for each in outages))
+        capsys.readouterr()  # some steps run commands
 
     async with stage.exits:
         await stage.start()
