@@ -140,14 +140,19 @@ def _cause(evidence: Evidence, edge: Edge, values: Values, failure: Failure) -> 
     return Finding(cause.problem, cause.suspects, cause.is_configured, cause.is_inferred)
 
 
+def _usual_ms(usual: Values | None, quantile: float) -> float:
+    """A quantile of the calls that succeeded. Most failures are immediate, and would make every success look slow."""
+    if usual is None:
+        return 0.0
+    failed = min(usual.error_rate / usual.rate, 1.0) if usual.rate else 0.0
+    return usual.percentile_ms(failed + quantile * (1 - failed)) or 0.0
+
+
 def _slow_calls(evidence: Evidence) -> Iterator[Finding]:
     for edge, values in evidence.traffic.calls() if evidence.usual else ():
         usual = evidence.usual.get(edge)
         for quantile, count_min in SLOW_QUANTILES.items() if usual and edge[1].protocol == "http" else ():
-            now_ms, usual_ms = (
-                values.percentile_ms(quantile) or 0.0,
-                (usual and usual.percentile_ms(quantile)) or 0.0,
-            )
+            now_ms, usual_ms = values.percentile_ms(quantile) or 0.0, _usual_ms(usual, quantile)
             if (
                 now_ms > max(SLOW_MS, SLOW_FACTOR * usual_ms)
                 and sum(values.buckets) * evidence.window_s >= count_min

@@ -412,3 +412,11 @@ def test_timeouts_at_the_only_instance_which_has_frozen_are_no_second_problem() 
     edges = call("ab", Failure(Reason.TIMEOUT, instance="b-1"))
     (problem,) = problems(edges, insight("b-1", disconnectTime=ago(20)))
     assert (problem.code, len(problem.calls)) == ("no-healthy-endpoint", 1)
+
+
+@pytest.mark.parametrize(("failed", "expected"), [(5, []), (0, ["warning slow-application b"])])
+def test_past_failures_do_not_make_successes_look_slow(failed: float, expected: list[str]) -> None:
+    """Half of the calls of the last hour took no time. Now, all take more than a second."""
+    edges = call("ab", failed=0, last_error=0, buckets=[0] * 19 + [10])
+    usual = call("ab", failed=failed, buckets=[5] + [0] * 18 + [5])
+    assert brief(problems(edges, usual=usual)) == expected
