@@ -88,7 +88,11 @@ def fits(problem: Json, expected: Expected) -> bool:
         and expected.severity in ("", problem["severity"])
         and expected.says
         in " ".join(problem[each] for each in ("name", "message", "detail", "remedy")) + problem["zone"]
-        and (began_with.startswith(expected.change) if expected.change else not began_with)
+        and (
+            began_with.startswith(expected.change)
+            if expected.change
+            else began_with in ("", expected.may_name)
+        )
         and expected.instances in (None, tuple(problem.get("instances", ())))
     )
 

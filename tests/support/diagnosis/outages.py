@@ -436,7 +436,7 @@ async def ingress_is_dead(scene: Scene) -> Steps:
     yield []
     await scene.at(EAST).kill("ingress")
     yield [
-        Expected("zone-unreachable", "archive", "ingress"),
+        Expected("zone-unreachable", "archive", "ingress", may_name="updated ingress"),
         Expected("ingress-down", "", change="left ingress", zone=EAST),
     ]
     await scene.at(EAST).revive("ingress")

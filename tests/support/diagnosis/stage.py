@@ -55,6 +55,7 @@ class Expected(NamedTuple):
     """A problem. service: that it belongs to; "" for none. says: a part of its message or remedy.
 
     change: "ACTION NAME" of the change that began it; "" if there must be none. instances: None if they do not matter.
+    may_name: a change that may be named instead of none, if it arrives from another zone in time.
     """
 
     code: str
@@ -64,6 +65,7 @@ class Expected(NamedTuple):
     instances: tuple[str, ...] | None = None
     severity: str = "error"
     zone: str = WEST
+    may_name: str = ""
 
 
 @dataclass
