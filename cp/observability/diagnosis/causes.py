@@ -131,9 +131,10 @@ class Symptom:
 
 def cause_of(symptom: Symptom) -> Finding:
     """Return the cause of a symptom, without its calls and times."""
-    finding = _RULES.get(symptom.failure.reason, _unreachable_outside)(symptom)
-    if finding is not None:
-        return finding
+    return _RULES.get(symptom.failure.reason, _unreachable_outside)(symptom) or _unexplained(symptom)
+
+
+def _unexplained(symptom: Symptom) -> Finding:
     problem = symptom.problem("calls-failing", "is failing calls", of_instance=True)
     if symptom.is_remote:
         message, remedy = (
@@ -412,7 +413,9 @@ def _of_instance(code: str, message: str) -> Callable[[Symptom], Finding | None]
         # Only the destination's proxy knows whether a response was the application's. Its report is yet to come.
         is_unconfirmed = symptom.failure.seen_by == CALLER and code != "wrong-protocol"
         if is_unconfirmed and any(_reports_reasons(symptom.evidence, each) for each in symptom.servers):
-            return None
+            finding = _unexplained(symptom)
+            finding.is_unconfirmed = True
+            return finding
         return Finding(symptom.problem(code, message, of_instance=True), symptom.of_servers)
 
     return rule

@@ -65,6 +65,7 @@ class Finding:
         is_configured: Whether such a change explains the cause however long ago it was made, as that of a policy does.
         is_inferred: Whether the cause was found by elimination, which is unreliable shortly after a change.
         is_counted: Whether only the counts of proxies show it.
+        is_unconfirmed: Whether the destination's proxy, which knows the cause, has not reported it.
         since: The failures began between this time and `by`; both are 0 if none were counted.
         delay_s: How long such a change can take to have this effect, beyond the time that reports take.
         covers: The resources whose own warnings this finding explains.
@@ -75,6 +76,7 @@ class Finding:
     is_configured: bool = False
     is_inferred: bool = False
     is_counted: bool = True
+    is_unconfirmed: bool = False
     since: float = 0.0
     by: float = 0.0
     delay_s: float = 0.0

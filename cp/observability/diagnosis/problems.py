@@ -20,7 +20,7 @@ from cp.observability.diagnosis.changes import Noted
 from cp.observability.diagnosis.destinations import dead_ends
 from cp.observability.diagnosis.evidence import Call, Evidence, Finding, Rates, any_of, nothing, service_name
 from cp.observability.traffic.coverage import format_names
-from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Edge, Values, timestamp
+from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Edge, Target, Values, timestamp
 from cp.observability.traffic.failures import Failure, Reason
 from cp.observability.traffic.limits import SLOW_MS
 from cp.observability.traffic.summary import Summary
@@ -78,11 +78,17 @@ def _failures(evidence: Evidence) -> Iterator[Finding]:
     totals: dict[Call, float] = defaultdict(float)
     for edge, values in evidence.traffic.outbounds():
         totals[_call(edge)] += values.rate
+    confirmed_at: dict[Target, float] = defaultdict(float)
+    for _, values in evidence.traffic.inbounds():
+        for target in values.serves if values.failures else ():
+            confirmed_at[target] = max(confirmed_at[target], values.last_error)
     failing = set()
     for edge, values in evidence.traffic.outbounds():
         if values.failures or values.retried:
-            failing.add(edge[1].addressed())
-            yield from _of_edge(evidence, edge, values, totals[_call(edge)])
+            failing.add(target := edge[1].addressed())
+            for finding in _of_edge(evidence, edge, values, totals[_call(edge)]):
+                if not _is_premature(evidence, finding, values, confirmed_at[target]):
+                    yield finding
     for edge, values in evidence.traffic.inbounds():
         if values.failures:
             only = "" if failing.isdisjoint(values.serves) else Reason.CALLER_WITHOUT_MTLS
@@ -117,6 +123,16 @@ def _of_edge(
                     finding.problem, severity="warning"
                 )  # so far, it may be a port scan
             yield finding
+
+
+def _is_premature(evidence: Evidence, finding: Finding, values: Values, confirmed_at: float) -> bool:
+    """Whether failures have just resumed, and the destination, which may only pass them on, is yet to report them.
+
+    confirmed_at: when the destination last reported failures; 0 if it has none in the window.
+    """
+    is_awaited = finding.is_unconfirmed or (confirmed_at > 0 and finding.problem.code in _PASSED_ON)
+    resumed, lag_s = values.errors_resumed, evidence.lag_s
+    return is_awaited and confirmed_at + lag_s / 2 < resumed > evidence.traffic.now - lag_s
 
 
 def _is_usual(edge: Edge, failure: Failure, rates: Rates) -> bool:

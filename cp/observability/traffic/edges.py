@@ -93,6 +93,7 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
         serves: Of an inbound: the destinations that lead to it, as `Target.addressed` returns them.
         identities: Input of the join: the SPIFFE IDs of the caller.
         requested: The share of each other destination that the caller addressed, and from which a route led here.
+        errors_resumed: The end of the first report with errors after their last pause; 0 if they never paused.
     """
 
     first_seen: float
@@ -119,6 +120,7 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
     serves: list[Target] = []
     identities: list[str] = []
     requested: list[tuple[Target, float]] = []
+    errors_resumed: float = 0.0
 
     def add(self, other: Values) -> None:
         """Add what another worker knows, or another edge. `other` is neither changed nor shared."""
@@ -132,6 +134,7 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
         self.active += other.active
         if other.last_error:
             self.last_error = max(self.last_error, other.last_error)
+            self.errors_resumed = max(self.errors_resumed, other.errors_resumed)
         if other.errors_since:
             self.errors_since = min(self.errors_since or other.errors_since, other.errors_since)
         if other.errors_by:

@@ -54,6 +54,7 @@ class Table:
         self._free: list[int] = []
         self._first, self._last, self._last_error, self._errors_until = (array("d") for _ in range(4))
         self._errors_since, self._errors_by = array("d"), array("d")  # the first report of a run of errors
+        self._errors_resumed = array("d")  # the first report after a pause within that run
         self._last_notable = array("d")  # see Series.notable
         self._totals: Totals = {}
         self._counts = Counts(lambda sums: _add_totals(self._totals, sums))
@@ -114,6 +115,8 @@ class Table:
                 if series.failing == FAILURES:
                     if start - self._errors_until[row] > limits.ERROR_GAP_S:
                         self._errors_since[row], self._errors_by[row] = start, end
+                    elif start - self._errors_until[row] > limits.ERROR_PAUSE_S:
+                        self._errors_resumed[row] = end
                     self._errors_until[row] = end
             elif count >= series.notable:
                 self._last_notable[row] = end
@@ -170,6 +173,7 @@ class Table:
         table._rows = {source: rows.copy() for source, rows in self._rows.items()}
         table._first, table._last, table._last_error = self._first[:], self._last[:], self._last_error[:]
         table._errors_since, table._errors_by = self._errors_since[:], self._errors_by[:]
+        table._errors_resumed = self._errors_resumed[:]
         return table
 
     def respond(
@@ -204,6 +208,7 @@ class Table:
                 values.last_error = self._last_error[row]
                 if values.error_rate and self._errors_since[row] <= end:
                     values.errors_since, values.errors_by = self._errors_since[row], self._errors_by[row]
+                    values.errors_resumed = self._errors_resumed[row]
         return Part(
             dropped_at=self._dropped_at,
             targets=list(positions),
@@ -276,6 +281,7 @@ class Table:
             self._errors_until,
             self._errors_since,
             self._errors_by,
+            self._errors_resumed,
             self._last_notable,
         )
         self._totals.pop(row, None)

@@ -75,6 +75,13 @@ def test_the_past_shows_when_errors_began() -> None:
     assert rates[:6] + errors[:6] == pytest.approx([2, 1, 1, 1, 3, 3, 1, 0, 0, 0, 2, 2], abs=0.001)
 
 
+def test_errors_that_resume_belong_to_the_same_run() -> None:
+    zone = Zone()
+    for failed in (5, 0, 0, 5, 5):
+        zone.report(5, web=[load(API, 5, failed)])
+    assert (only(zone).errors_by, only(zone).errors_resumed) == (START + 5, START + 20)
+
+
 def test_an_open_connection_is_a_call() -> None:
     zone = Zone()
     zone.report(web=[(DB, "", 3, 0, 0, 3)])
