@@ -65,7 +65,7 @@ demo-script: $(VENV)/.run ## the same, unattended, then with two zones; exits wi
 # The three tiers of tests (CONTRIBUTING.md). The last line of `test` and `test-rest` prints the duration of each stage.
 TIERS := tests/e2e tests/integration tests/unit
 STAGES := check unit integration test-demo test-sim
-REST := docs test-slow judges conformance test-slow-processes test-catalogue test-chaos test-outages test-crossings test-wheel test-compose sim test-kubernetes
+REST := docs test-slow conformance test-slow-processes test-catalogue test-side-by-side test-crossings sim test-kubernetes
 
 # The simulation only needs CPU time, so it runs in the background from test-slow-processes on, with low priority. Its
 # printed duration is what remains after the other stages. $(call run_stages,stages)
@@ -94,11 +94,23 @@ test: ## run checks, unit and integration tests, the demo and a short simulation
 
 .PHONY: test-all
 test-all: test ## also run what takes long, or needs root, Docker or a browser
-	@$(MAKE) --no-print-directory test-rest
+	@$(MAKE) --no-print-directory test-rest test-long
 
 .PHONY: test-rest
 test-rest:
 	$(call run_stages,$(REST))
+
+# Each of the two keeps about one core busy.
+.PHONY: test-side-by-side test-faults
+test-side-by-side: setup
+	@$(MAKE) --no-print-directory --jobs 2 --output-sync=recurse test-compose test-faults
+test-faults:
+	$(call run_stages,test-wheel test-chaos test-outages)
+
+.PHONY: test-long
+test-long: setup ## run the part of test-all that CI leaves to the night: the tests marked `long`, and the judges
+	$(call pytest,3,long,$(TIERS))
+	@$(MAKE) --no-print-directory judges
 
 # Test files run side by side; those with processes mostly wait. ARGS=-n0 runs one after the other. In the usual folders
 # of xdist, the paths of sockets would be too long. The files stay if a test fails. $(call pytest,workers,markers,folders)
@@ -111,11 +123,11 @@ integration: setup ## run the integration tests, with real sockets, replicas and
 
 .PHONY: test-slow
 test-slow: setup
-	$(call pytest,2,slow and not (process or envoy or sim or compose),$(TIERS))
+	$(call pytest,2,slow and not (process or envoy or sim or compose or long),$(TIERS))
 
 .PHONY: test-slow-processes
 test-slow-processes: setup
-	$(call pytest,3,slow and (process or envoy),$(TIERS) --ignore $(CATALOGUE))
+	$(call pytest,3,slow and (process or envoy) and not long,$(TIERS) --ignore $(CATALOGUE))
 
 # Its fifty Envoys need the machine for themselves.
 CATALOGUE := tests/e2e/policies/test_outages.py

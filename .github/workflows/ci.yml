@@ -4,6 +4,8 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
 
 permissions:
   contents: read
@@ -31,7 +33,7 @@ jobs:
       - run: make test
 
   test-all:
-    name: make test-all, as root on Debian
+    name: .ci/run, as root on Debian
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
@@ -45,4 +47,5 @@ jobs:
           # Upgrade tests run a former commit.
           fetch-depth: 0
           persist-credentials: false
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" && .ci/run
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/run ${{ github.event_name == 'schedule' && 'test-long' || '' }}

@@ -92,6 +92,7 @@ async def test_a_remote_user_needs_a_token_and_is_offered_what_it_allows(
         await user.sees(user.main, "Sign in.*revoked")
 
 
+@pytest.mark.long
 async def test_a_sign_in_link_works_once(make_api: ApiFactory, browser: Browser, tmp_path: Path) -> None:
     api = await make_api(RAFTMESH_API_SERVER_AUTHN_LOCALHOST_IS_ADMIN="false")
     local = api.worker.context.local_admin
@@ -112,6 +113,7 @@ async def test_a_sign_in_link_works_once(make_api: ApiFactory, browser: Browser,
         await other.sees(other.main, "already used")
 
 
+@pytest.mark.long
 async def test_single_sign_on(make_api: ApiFactory, browser: Browser, tmp_path: Path) -> None:
     with glewlwyd.running(tmp_path) as provider:
         api = await make_api(**provider.settings())
@@ -128,6 +130,7 @@ async def test_single_sign_on(make_api: ApiFactory, browser: Browser, tmp_path: 
             assert (await api.get("/meshes", headers={"Authorization": f"Bearer {token}"})).status == 401
 
 
+@pytest.mark.long
 async def test_the_editor_loses_neither_its_draft_nor_the_change_of_another(
     make_api: ApiFactory, browser: Browser
 ) -> None:
@@ -149,6 +152,7 @@ async def test_the_editor_loses_neither_its_draft_nor_the_change_of_another(
         await user.sees("Plan", "Applied")
 
 
+@pytest.mark.long
 async def test_global_shows_zones_gateways_and_external_services(
     make_api: ApiFactory, browser: Browser, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from playwright.async_api import Response, expect
 
 from tests.support.gui.chromium import chromium
@@ -12,6 +13,7 @@ pytestmark = MARKS
 ELEMENTS_MAX = 3_500
 
 
+@pytest.mark.long
 async def test_the_work_of_the_page_is_bounded() -> None:
     async with large_mesh(1_000) as mesh, chromium() as browser, visit(browser, mesh.url) as user:
         page = user.page

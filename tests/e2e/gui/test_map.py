@@ -66,6 +66,7 @@ async def test_sixty_services_are_all_legible_and_stay_in_place(browser: Browser
         await expect(user.on_map("catalog-db.catalog")).to_have_count(0)
 
 
+@pytest.mark.long
 async def test_mouse_keyboard_and_fingers_zoom_and_pan(browser: Browser) -> None:
     async with running_company(6, 10) as mesh:
         async with visit(browser, mesh.url, **LAPTOP) as user:
@@ -105,6 +106,7 @@ async def test_mouse_keyboard_and_fingers_zoom_and_pan(browser: Browser) -> None
             assert await legible_names(user) >= 10
 
 
+@pytest.mark.long
 async def test_five_hundred_services_are_collapsed_without_hiding_a_problem(browser: Browser) -> None:
     async with (
         running_company(20, 25) as mesh,

@@ -215,6 +215,7 @@ async def test_a_change_is_planned_applied_seen_in_the_past_and_rolled_back(
     await envoy_has(shop, '"timeout": "9s"')
 
 
+@pytest.mark.long
 async def test_the_keyboard_alone_writes_a_policy_with_completion_and_undoes_it(
     user: Visitor, shop: Shop
 ) -> None:
@@ -320,6 +321,7 @@ async def test_a_guarded_change_is_shown_and_aborted(user: Visitor, shop: Shop) 
     await user.sees(user.main.locator("ol.commits"), "requestTimeout8s9s.*aborted")
 
 
+@pytest.mark.long
 async def test_the_story_of_the_demo(user: Visitor, shop: Shop) -> None:
     """Traffic flows; a route moves it to v2; the leader is killed and returns; no request fails."""
     flowing, failed = re.compile(r"\bok\b"), shop.traffic.tally.failed

@@ -21,6 +21,7 @@ pytestmark = [*MARKS, pytest.mark.envoy]
 FLOWING = re.compile(r"^web calls backend: [\d.]+/s, p95 ")
 
 
+@pytest.mark.long
 async def test_global_and_the_serving_zone_show_the_calls_between_zones(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -233,6 +233,7 @@ async def a_new_token_counts_and_a_revoked_one_does_not(world: World) -> None:
 
 
 @pytest.mark.parametrize("cp", ["raftmesh", "KUMA_CP"])
+@pytest.mark.long
 async def test_proxies_restart_without_a_control_plane(cp: str, tmp_path: Path) -> None:
     if cp != "raftmesh" and cp not in os.environ:
         pytest.skip(f"{cp}, the path of a real kuma-cp, is not set")

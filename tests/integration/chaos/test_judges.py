@@ -46,6 +46,7 @@ def test_all_that_were_asked_for_are_there() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_judges_end_with_one_line_that_counts(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--seeds", "0", "vote-not-durable", "resume-by-head-only", "watch-skips-on-overload"]) == 0
     assert capsys.readouterr().out.strip().splitlines()[-1] == "judges: caught 3 of 3"

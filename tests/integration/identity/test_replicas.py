@@ -69,6 +69,7 @@ def outbound_of(local: LocalMesh) -> str:
     return local.services[-1].process.command[-1]
 
 
+@pytest.mark.long
 async def test_transitions_outlive_the_leader(local: LocalMesh) -> None:
     async with Api() as api, Traffic(outbound_of(local), workers=2, reuse=False) as traffic:
         await carry_out(local.replicas[0].api, "rotate-ca")

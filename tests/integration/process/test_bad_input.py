@@ -127,6 +127,7 @@ async def test_a_raft_port_in_use_is_named(mesh: LocalMesh, tmp_path: Path) -> N
     assert "Traceback" not in output
 
 
+@pytest.mark.long
 async def test_a_data_directory_in_use_is_named(cluster: LocalMesh, tmp_path: Path, api: Api) -> None:
     replica = cluster.replicas[0]
     free = {"interface": "127.0.0.1", "port": 0}

@@ -71,6 +71,7 @@ class Writers:
             await asyncio.sleep(0.02)
 
 
+@pytest.mark.long
 async def test_a_leader_killed_under_writes_loses_none_and_repeats_none(cluster: LocalMesh, api: Api) -> None:
     await default_mesh(api, cluster)
     writers = Writers(cluster)
@@ -127,6 +128,7 @@ async def test_the_same_request_through_another_replica_is_applied_once(cluster:
     assert answers[0][0] == 201
 
 
+@pytest.mark.long
 async def test_after_kill_9_of_all_three_everything_is_there(cluster: LocalMesh, api: Api) -> None:
     await default_mesh(api, cluster)
     acknowledged = {}

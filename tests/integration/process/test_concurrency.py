@@ -66,6 +66,7 @@ async def lines(session: aiohttp.ClientSession, url: str) -> list[Any]:
         return [orjson.loads(line) async for line in response.content]
 
 
+@pytest.mark.long
 async def test_with_if_match_no_update_is_lost(cluster: LocalMesh, api: Api) -> None:
     first = await api.put(cluster.replicas[0].api, path("counter"), timeout_policy("counter", 1))
     conflicts = 0

@@ -166,6 +166,7 @@ async def start_traffic(mesh: LocalMesh, api: Api) -> Traffic:
 
 
 @pytest.mark.envoy
+@pytest.mark.long
 async def test_no_secret_is_found_after_encryption_was_switched_on(
     mesh: LocalMesh, api: Api, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

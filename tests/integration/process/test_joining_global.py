@@ -38,6 +38,7 @@ async def streams(api: Api, mesh: LocalMesh) -> set[tuple[str, str]]:
     return {(replica.name, stream["proxy"]) for replica, each in found for stream in each}
 
 
+@pytest.mark.long
 async def test_a_running_mesh_joins(cluster: LocalMesh, api: Api, tmp_path: Path) -> None:
     """Its proxies keep their streams, and a service that starts later uses a token of Global."""
     settings = {"mode": "global", "defaults": {"skipMeshCreation": True}}

@@ -164,6 +164,7 @@ async def leader_of(cluster: LocalMesh, api: Api) -> Replica:
     return next(replica for replica in running if replica.name == leader)
 
 
+@pytest.mark.long
 async def test_a_replica_joins_as_observer_serves_and_is_promoted(
     cluster: LocalMesh, api: Api, machines: Machines
 ) -> None:
@@ -189,6 +190,7 @@ async def test_a_replica_joins_as_observer_serves_and_is_promoted(
     )
 
 
+@pytest.mark.long
 async def test_observers_do_not_count_for_the_quorum(
     cluster: LocalMesh, api: Api, machines: Machines
 ) -> None:
@@ -249,6 +251,7 @@ async def read_is_refused(api: Api, removed: Replica) -> bool:
     return False
 
 
+@pytest.mark.long
 async def test_the_leader_is_removed_after_it_handed_over(
     cluster: LocalMesh, api: Api, machines: Machines
 ) -> None:
@@ -294,6 +297,7 @@ async def test_leadership_moves_and_bad_input_is_told_in_one_line(
         assert why in await fail("cluster", *arguments, *at(leader))
 
 
+@pytest.mark.long
 async def test_a_replica_that_does_not_come_is_pending_and_can_be_taken_back(
     cluster: LocalMesh, api: Api, machines: Machines
 ) -> None:
@@ -470,6 +474,7 @@ async def test_a_lost_quorum_goes_on_with_the_survivor(
     assert (await api.get(joined.api, path("after")))["name"] == "after"
 
 
+@pytest.mark.long
 async def test_three_replicas_start_from_one_backup(cluster: LocalMesh, api: Api, machines: Machines) -> None:
     await default_mesh(api, cluster)
     index = await api.put(cluster.replicas[0].api, path("kept"), timeout_policy("kept"))
@@ -498,6 +503,7 @@ async def test_three_replicas_start_from_one_backup(cluster: LocalMesh, api: Api
     assert {m["role"] for m in (await members(started[0])).values()} <= {"leader", "follower"}
 
 
+@pytest.mark.long
 async def test_a_removed_replicas_name_may_be_used_again(
     cluster: LocalMesh, api: Api, machines: Machines
 ) -> None:

@@ -163,6 +163,7 @@ async def test_a_proxy_that_leaves_in_order_is_deregistered(running: LocalMesh, 
     await until("it is registered again", back)
 
 
+@pytest.mark.long
 async def test_proxies_stay_while_replicas_restart(running: LocalMesh, client: Api) -> None:
     """A control plane that goes away, in order or not, takes no proxy away."""
     path = "/meshes/default/dataplanes/web"

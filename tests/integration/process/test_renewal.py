@@ -113,6 +113,7 @@ async def refusals_are_reported_and_heal(runners: Runners, changes: Changes) -> 
     await changes.route()
 
 
+@pytest.mark.long
 async def test_tokens_renew_themselves_while_everything_restarts(cluster: LocalMesh, api: Api) -> None:
     first, runners = cluster.replicas[0].api, Runners(cluster, api)
     mtls = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin"}]}

@@ -76,6 +76,7 @@ def ports_of(body: bytes) -> list[int]:
     ]
 
 
+@pytest.mark.long
 async def test_a_replica_that_returns_without_a_quorum_takes_no_new_endpoints_from_proxies(
     cluster: LocalMesh, api: Api, proxies: Proxies
 ) -> None:

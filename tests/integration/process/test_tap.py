@@ -192,6 +192,7 @@ async def a_lost_replica_ends_its_taps(world: World) -> None:
     assert b"requests are missing until the tap is connected again" in err
 
 
+@pytest.mark.long
 async def test_tap_of_a_real_mesh_drains_no_connection(world: World) -> None:
     drains = r"listener_manager\.listener_(?:modified|in_place_updated|removed)"
     before = [await world.stats(each, drains) for each in ("web-1", "backend-1")]

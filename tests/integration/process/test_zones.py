@@ -146,6 +146,7 @@ def none_failed(traffic: Traffic) -> Iterator[None]:
     assert traffic.tally.ok > before + 20
 
 
+@pytest.mark.long
 async def test_global_is_away(started: Running, traffic: Traffic) -> None:
     """Requests go on, and a zone can change its own policies, which Global gets later."""
     global_, zone = started.zones.global_, started.zones.zones[0].cluster
@@ -175,6 +176,7 @@ async def test_a_replica_of_global_is_away(started: Running, traffic: Traffic) -
     await victim.process.start()
 
 
+@pytest.mark.long
 async def test_the_control_plane_of_a_zone_is_away(started: Running, traffic: Traffic) -> None:
     """Proxies keep their configuration; the zone gets later what was changed meanwhile."""
     zone = started.zones.zones[1].cluster

@@ -198,6 +198,7 @@ def firing(alert: str, labels: str = 'control_plane="default"') -> str:
     return f'ALERTS{{alertname="Raftmesh{alert}", alertstate="firing", {labels}}}'
 
 
+@pytest.mark.long
 async def test_every_query_has_data_and_faults_fire_alerts(world: World, tmp_path: Path) -> None:
     await world.until_data('sum(up{job="raftmesh-proxies"}) == 2', "sum(mesh_traffic_requests_total) > 0")
     await world.until_data(firing("AuthorityExpiresSoon"), firing("ZoneDisconnected", 'zone="east"'))

@@ -84,6 +84,7 @@ def running() -> Iterator[Running]:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_answers_are_as_described(running: Running) -> None:
     schema = schemathesis.openapi.from_dict(running.described)
     schema.config.base_url = running.base

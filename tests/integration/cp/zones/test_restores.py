@@ -222,6 +222,7 @@ def offered(api: Api) -> set[str]:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 async def test_a_name_stays_with_its_cluster_until_the_operator_gives_it_to_another(
     clusters: Clusters,
     cli: Cli,  # noqa: F811
