@@ -22,7 +22,8 @@ from cp.auth.roles import ROLE_KINDS, Edit, Rules
 from cp.auth.users import ADMIN, ADMIN_GROUP, ANONYMOUS, AUTHENTICATED, SYSTEM, UNAUTHENTICATED, User
 from cp.limits import ACCESS_USERS_MAX
 from cp.problems import Problem
-from cp.runtime.settings.schema import Config, StaticAccess, Subjects
+from cp.runtime.settings.api_server import StaticAccess, Subjects
+from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
 from mesh.registry import KINDS, Kind

@@ -12,8 +12,9 @@ from pathlib import Path
 from typing import Any
 
 from cp.auth.tokens import InvalidToken, Keys, read_public_key, verify
+from cp.runtime.settings.api_server import PublicKey, Validator
 from cp.runtime.settings.ports import Unusable
-from cp.runtime.settings.schema import ProxyToken, PublicKey, Validator
+from cp.runtime.settings.proxies import ProxyToken
 from mesh.reader import Reader
 
 

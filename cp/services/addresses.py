@@ -10,7 +10,7 @@ import hashlib
 from collections.abc import Mapping
 from ipaddress import IPv4Address, IPv4Network
 
-from cp.runtime.settings.schema import Ipam
+from cp.runtime.settings.proxies import Ipam
 from mesh.resource import ResourceKey
 
 

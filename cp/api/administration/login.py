@@ -26,7 +26,7 @@ from cp.auth.tokens import LOGIN, USER, unverified_claims, user_claims
 from cp.net.request_body import read_documents
 from cp.net.responses import json_response
 from cp.problems import Problem, bad_request
-from cp.runtime.settings.schema import Oidc
+from cp.runtime.settings.api_server import Oidc
 from raftstore.net.slots import network_of
 
 log = logging.getLogger(__name__)

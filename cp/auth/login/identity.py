@@ -13,7 +13,7 @@ from typing import Any
 import jwt
 
 from cp.auth.users import User
-from cp.runtime.settings.schema import Oidc
+from cp.runtime.settings.api_server import Oidc
 
 PREFIX = "oidc:"
 NAME_CHARS_MAX = 253

@@ -19,7 +19,7 @@ import msgspec
 from cp.auth.login.identity import LoginRefused, is_complete, mapped_user, verified_claims
 from cp.auth.users import User
 from cp.net.fetch import FetchError, fetch_json, open_session
-from cp.runtime.settings.schema import Oidc
+from cp.runtime.settings.api_server import Oidc
 from mesh.formats.urls import is_confidential
 
 T = TypeVar("T")

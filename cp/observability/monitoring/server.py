@@ -20,7 +20,7 @@ from cp.net.slow_clients import timed
 from cp.observability.monitoring.discovery import Discovery
 from cp.problems import Problem, bad_request
 from cp.runtime.reconciliation.controller import Controller, Placement, single_key
-from cp.runtime.settings.schema import MonitoringAssignmentServer
+from cp.runtime.settings.proxies import MonitoringAssignmentServer
 from cp.runtime.view.live import LiveView
 from mesh.formats.durations import parse_ns
 from mesh.health.set_aside import EffectiveView

@@ -23,9 +23,11 @@ from cp.net.tls import ALPN
 from cp.net.tls.alerts import AlertingContext
 from cp.pki.certificates.own_names import own_names
 from cp.pki.certificates.x509 import Pair, host_names, is_issued_by, self_signed
+from cp.runtime.settings.api_server import Https
 from cp.runtime.settings.kubernetes import AdmissionServer
 from cp.runtime.settings.ports import Unusable
-from cp.runtime.settings.schema import Config, DpServer, GlobalKds, Https, MonitoringAssignmentServer
+from cp.runtime.settings.proxies import DpServer, MonitoringAssignmentServer
+from cp.runtime.settings.schema import Config, GlobalKds
 from raftstore.net.certificates import CA_CERT
 from raftstore.private_files import write_private
 

@@ -10,7 +10,7 @@ from cp.proxies.lifecycle.inbound_health import ENVOY_START_S, Check, InboundHea
 from cp.proxies.lifecycle.node_identity import key_of, run_id_in
 from cp.proxies.lifecycle.presence import insight_key, newest
 from cp.runtime.reconciliation.driver import ReconcilerDriver
-from cp.runtime.settings.schema import Hds
+from cp.runtime.settings.proxies import Hds
 from cp.runtime.view.live import LiveView
 from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.naming import admin_name, draining_name

@@ -22,7 +22,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 
 from cp.proxies.lifecycle.connections import Connection, Connections
-from cp.runtime.settings.schema import Streams
+from cp.runtime.settings.proxies import Streams
 from cp.runtime.view.catch_up import CatchUp
 from cp.runtime.view.live import LiveView
 from mesh.proxies.types import INSIGHT_OF_KIND

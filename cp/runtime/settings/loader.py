@@ -14,9 +14,10 @@ from pathlib import Path
 from typing import Any
 
 from cp.runtime.settings import kuma_names
+from cp.runtime.settings.api_server import ApiAuthn, Oidc
 from cp.runtime.settings.external_services import check_external_services, credential_files
 from cp.runtime.settings.federation import addresses_of
-from cp.runtime.settings.schema import ApiAuthn, Config, Oidc
+from cp.runtime.settings.schema import Config
 from mesh.formats.settings import PREFIXES, Loader, Schema, SettingsError, variable_name
 from mesh.formats.urls import is_confidential
 

@@ -15,9 +15,9 @@ from chaos.stored_resources import view_of
 from cp.api.requests.cors import Cors
 from cp.auth.token_keys import verifier
 from cp.auth.tokens import USER, InvalidToken, key_document, new_key
+from cp.runtime.settings.api_server import PublicKey, Validator
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.ports import Unusable
-from cp.runtime.settings.schema import PublicKey, Validator
 from mesh.formats.settings import SettingsError
 from mesh.view import View
 from tests.support.certificates import Certificate, make_certificate

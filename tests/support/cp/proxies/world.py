@@ -26,7 +26,8 @@ from cp.proxies.lifecycle.registration import Registrar
 from cp.proxies.lifecycle.served_proxies import Report
 from cp.runtime.metrics import Metrics
 from cp.runtime.provenance import ACTOR
-from cp.runtime.settings.schema import Config, Raft, SilentProxies, Universal
+from cp.runtime.settings.proxies import SilentProxies, Universal
+from cp.runtime.settings.schema import Config, Raft
 from cp.runtime.view.live import LiveView
 from cp.write.operations import DeleteOp, PutOp
 from cp.write.writer import Origin, ResourceWriter

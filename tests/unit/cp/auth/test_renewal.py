@@ -27,7 +27,7 @@ from cp.auth.tokens import (
     unverified_claims,
     verify,
 )
-from cp.runtime.settings.schema import ProxyToken
+from cp.runtime.settings.proxies import ProxyToken
 from mesh.view import View
 
 NOW, LIFE_S = 1_700_000_000, 600

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ipaddress import ip_address
 
-from cp.runtime.settings.schema import Ipam
+from cp.runtime.settings.proxies import Ipam
 from cp.services.addresses import Addresses, ranges_of
 from mesh.resource import ResourceKey
 

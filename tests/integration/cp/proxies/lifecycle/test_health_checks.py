@@ -6,7 +6,7 @@ from typing import Any
 
 from chaos.stored_resources import transaction_of
 from cp.proxies.lifecycle.health_checks import HealthChecks
-from cp.runtime.settings.schema import Hds
+from cp.runtime.settings.proxies import Hds
 from mesh.records import HOST_ADDRESS
 from tests.support.cp.worker import Api
 from tests.support.xds.envoy.worlds import resource

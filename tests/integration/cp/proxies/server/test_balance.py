@@ -30,7 +30,7 @@ from cp.proxies.server.balance import (
     streams_by_instance,
     surplus,
 )
-from cp.runtime.settings.schema import Streams
+from cp.runtime.settings.proxies import Streams
 from mesh.view import View
 from raftstore.errors import Unavailable
 from raftstore.port import Member, Status

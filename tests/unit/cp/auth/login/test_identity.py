@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from cp.auth.login.identity import LoginRefused, mapped_user, verified_claims
 from cp.auth.users import User
-from cp.runtime.settings.schema import LoginMapping, Oidc
+from cp.runtime.settings.api_server import LoginMapping, Oidc
 
 NOW = 1_700_000_000
 KEY, OTHER = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))

@@ -15,7 +15,7 @@ from cp.auth.tokens import dataplane_claims, key_document, new_key, of_dataplane
 from cp.proxies.lifecycle.presence import RECONNECT_S, belongs_to_proxy
 from cp.proxies.lifecycle.registration import Registrar
 from cp.proxies.server.stream_authorization import TokenAdmission
-from cp.runtime.settings.schema import SilentProxies
+from cp.runtime.settings.proxies import SilentProxies
 from mesh.documents.codec import to_document
 from mesh.proxies.self_registration import FOR_PROXY
 from raftstore.types import Op
