@@ -5,11 +5,21 @@ For the broken servers of the judges, for tests and for benchmarks.
 
 from __future__ import annotations
 
+import atexit
+import shutil
+import tempfile
+import uuid
+
+# A worker without a log on disk only creates it for its self-signed certificate.
+_DATA_DIR = f"{tempfile.gettempdir()}/raftmesh-{uuid.uuid4().hex}"
+atexit.register(shutil.rmtree, _DATA_DIR, ignore_errors=True)
+
 # Clients on this machine need no token.
 LOCALHOST_IS_ADMIN = {"RAFTMESH_API_SERVER_AUTHN_LOCALHOST_IS_ADMIN": "true"}
-# Only on loopback, on free ports.
+# Only on loopback, on free ports, and with a temporary data directory.
 LOOPBACK = {
     **LOCALHOST_IS_ADMIN,
+    "RAFTMESH_RAFT_DATA_DIR": _DATA_DIR,
     "RAFTMESH_API_SERVER_HTTP_PORT": "0",
     "RAFTMESH_API_SERVER_HTTP_INTERFACE": "127.0.0.1",
     "RAFTMESH_API_SERVER_HTTPS_ENABLED": "false",

@@ -16,6 +16,7 @@ import pytest
 from hypothesis import settings
 
 from chaos.minimal_settings import LOCALHOST_IS_ADMIN
+from cp.runtime.settings.schema import Config
 from dp.ports import PART
 from tests.support.paths import ROOT
 
@@ -33,7 +34,17 @@ settings.load_profile("explore" if os.environ.get("RAFTMESH_EXPLORE") else "same
 _NOT_UNIT = {"slow", "process", "envoy", "sim", "compose"}
 _IO_EVENTS = {"socket.bind", "socket.connect", "subprocess.Popen"}
 _io_seen: set[str] = set()
-sys.addaudithook(lambda event, _: _io_seen.add(event) if event in _IO_EVENTS else None)
+_DATA_DIR = Config().raft.data_dir
+
+
+def _audit(event: str, arguments: tuple[object, ...]) -> None:
+    if event in _IO_EVENTS:
+        _io_seen.add(event)
+    elif event == "os.mkdir" and str(arguments[0]).startswith(_DATA_DIR):
+        raise PermissionError(f"only root could run this test, because it writes to {_DATA_DIR}")
+
+
+sys.addaudithook(_audit)
 
 
 def pytest_configure(config: pytest.Config) -> None:

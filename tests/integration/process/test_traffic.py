@@ -192,9 +192,12 @@ async def errors_are_counted_exactly(world: World) -> None:
         seen = datetime.fromisoformat(found["time"]) - datetime.fromisoformat(inbound["firstSeen"])
         return round(inbound["errorRate"] * min(seen.total_seconds(), 600))
 
+    def has_slow_errors(found: Json) -> bool:
+        edge = by_names(found["edges"])["web", "backend"]
+        return bool(edge["errorsSince"]) and (edge["latencyMs"] or 0) > DELAY_S * 1000 / 10
+
     assert [await world.call("backend", "/fail") for _ in range(3)] == [500] * 3
-    found = await world.answer("/traffic", lambda found: found["edges"][0]["errorsSince"])
-    assert found["edges"][0]["latencyMs"] > DELAY_S * 1000 / 10
+    await world.answer("/traffic", has_slow_errors)
     await world.answer("/traffic?window=0s", lambda found: not any(e["rate"] for e in found["inbounds"]))
     await world.answer("/traffic?window=10m", lambda found: errors(found) == 3)
 
