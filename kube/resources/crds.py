@@ -1,7 +1,7 @@
 """The CustomResourceDefinitions of `kuma.io/v1alpha1`, generated from the declarations of the kinds (ADR 108).
 
 Names, scopes and fields are Kuma's, so they can replace its definitions while objects exist. The schemas describe, for
-`kubectl explain`; they neither prune, default nor constrain values. So an object stays as its author wrote it, and the
+`kubectl explain`; they neither prune, default nor constrain what an author writes. So an object stays as it is, and the
 webhook reports all of its errors at once, and unknown fields, as `raftmesh apply` does.
 """
 
@@ -46,6 +46,8 @@ def _of_kind(kind: Kind, api: ApiKind) -> Json:
             {name: _structural(each, is_typed=False) for name, each in status["properties"].items()},
         ),
     }
+    # Without it, Flux and Helm take an object for healthy that the control plane has not read yet.
+    fields["status"]["default"] = {"observedGeneration": -1}
     if not kind.wrapped and kind.scope == "mesh":
         fields["mesh"] = {**_TEXT, "description": f"The name of its mesh; by default the label {MESH}."}
     return _definition(api, kind.description, fields, kind.short, _columns(kind))
@@ -118,7 +120,8 @@ def _label(name: str) -> str:
 
 def _object(description: str, properties: Json) -> Json:
     described = {"description": description} if description else {}
-    return {**described, "type": "object", **_ANYTHING, "properties": properties}
+    # The API server drops an empty map, which would then differ from the manifest for ever.
+    return {**described, "type": "object", **_ANYTHING, **({"properties": properties} if properties else {})}
 
 
 def _structural(schema: Json, *, is_typed: bool) -> Json:

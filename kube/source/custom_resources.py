@@ -83,6 +83,8 @@ def report(obj: Custom, refusals: Mapping[ResourceKey, str], inputs: Inputs) -> 
     conditions = [
         Condition(ACCEPTED, is_accepted, admitted.reason, admitted.message or " ".join(admitted.warnings))
     ]
+    if not is_accepted:
+        conditions.append(_for_kstatus(conditions[0]))
     wanted: Json = {}
     if is_accepted and (stored := inputs.reader.get(*key)) is not None:
         wanted = _without_empty(plain(stored.status)) if stored.status is not None else {}
@@ -97,6 +99,12 @@ def report(obj: Custom, refusals: Mapping[ResourceKey, str], inputs: Inputs) -> 
     wanted["conditions"] = with_conditions(before.get("conditions"), conditions, generation)
     wanted["observedGeneration"] = generation
     return None if wanted == before else Patch({"status": _difference(before, wanted)})
+
+
+def _for_kstatus(accepted: Condition) -> Condition:
+    """Flux and Helm take an object for healthy unless it has one of these two conditions."""
+    type_ = "Reconciling" if accepted.reason == "MeshNotFound" else "Stalled"
+    return Condition(type_, True, accepted.reason, accepted.message)
 
 
 def _conditions_in(status: Json) -> Iterator[Condition]:

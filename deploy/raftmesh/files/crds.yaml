@@ -76,7 +76,8 @@ spec:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
             x-kubernetes-preserve-unknown-fields: true
-            properties: {}
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -314,7 +315,8 @@ spec:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
             x-kubernetes-preserve-unknown-fields: true
-            properties: {}
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -501,7 +503,8 @@ spec:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
             x-kubernetes-preserve-unknown-fields: true
-            properties: {}
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -1118,6 +1121,8 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                     message:
                       x-kubernetes-preserve-unknown-fields: true
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -1637,7 +1642,8 @@ spec:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
             x-kubernetes-preserve-unknown-fields: true
-            properties: {}
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -1907,7 +1913,8 @@ spec:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
             x-kubernetes-preserve-unknown-fields: true
-            properties: {}
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -2219,6 +2226,8 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                           message:
                             x-kubernetes-preserve-unknown-fields: true
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -2587,7 +2596,8 @@ spec:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
             x-kubernetes-preserve-unknown-fields: true
-            properties: {}
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -2717,7 +2727,6 @@ spec:
                               description: TLS options; there are none yet.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
-                              properties: {}
                         tags:
                           description: by which policies select it.
                           type: object
@@ -2737,7 +2746,8 @@ spec:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
             x-kubernetes-preserve-unknown-fields: true
-            properties: {}
+            default:
+              observedGeneration: -1
           mesh:
             type: string
             description: The name of its mesh; by default the label kuma.io/mesh.
@@ -3016,7 +3026,8 @@ spec:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
             x-kubernetes-preserve-unknown-fields: true
-            properties: {}
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -3478,7 +3489,8 @@ spec:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
             x-kubernetes-preserve-unknown-fields: true
-            properties: {}
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -3724,6 +3736,8 @@ spec:
               trustDomain:
                 description: as it was rendered when the identity first became ready; it does not change.
                 x-kubernetes-preserve-unknown-fields: true
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -3960,7 +3974,6 @@ spec:
                               description: Selects the endpoints in turn.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
-                              properties: {}
                             leastRequest:
                               description: Selects the endpoint with the fewest requests among some random ones.
                               type: object
@@ -4050,7 +4063,6 @@ spec:
                               description: Any.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
-                              properties: {}
                             maglev:
                               description: Consistent hashing by Google's Maglev; the table size must be prime.
                               type: object
@@ -4183,7 +4195,8 @@ spec:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
             x-kubernetes-preserve-unknown-fields: true
-            properties: {}
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -4442,6 +4455,8 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                     message:
                       x-kubernetes-preserve-unknown-fields: true
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -4620,6 +4635,8 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                     message:
                       x-kubernetes-preserve-unknown-fields: true
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -4730,6 +4747,8 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                     message:
                       x-kubernetes-preserve-unknown-fields: true
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -4868,7 +4887,8 @@ spec:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
             x-kubernetes-preserve-unknown-fields: true
-            properties: {}
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -5221,7 +5241,8 @@ spec:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
             x-kubernetes-preserve-unknown-fields: true
-            properties: {}
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -5716,7 +5737,8 @@ spec:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
             x-kubernetes-preserve-unknown-fields: true
-            properties: {}
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -6036,7 +6058,8 @@ spec:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
             x-kubernetes-preserve-unknown-fields: true
-            properties: {}
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -6236,6 +6259,8 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                   total:
                     x-kubernetes-preserve-unknown-fields: true
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -6446,7 +6471,8 @@ spec:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
             x-kubernetes-preserve-unknown-fields: true
-            properties: {}
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -6773,7 +6799,8 @@ spec:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
             x-kubernetes-preserve-unknown-fields: true
-            properties: {}
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -6983,7 +7010,8 @@ spec:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
             x-kubernetes-preserve-unknown-fields: true
-            properties: {}
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -7214,6 +7242,8 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                     message:
                       x-kubernetes-preserve-unknown-fields: true
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -7476,7 +7506,8 @@ spec:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
             x-kubernetes-preserve-unknown-fields: true
-            properties: {}
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -7577,6 +7608,8 @@ spec:
                   kri:
                     description: its identifier.
                     x-kubernetes-preserve-unknown-fields: true
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -7647,7 +7680,8 @@ spec:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
             x-kubernetes-preserve-unknown-fields: true
-            properties: {}
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -7707,7 +7741,6 @@ spec:
             description: The spec of a kind that only has a status.
             type: object
             x-kubernetes-preserve-unknown-fields: true
-            properties: {}
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -7726,6 +7759,8 @@ spec:
                   total:
                     description: 'Default: 0.'
                     x-kubernetes-preserve-unknown-fields: true
+            default:
+              observedGeneration: -1
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -7790,4 +7825,5 @@ spec:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
             x-kubernetes-preserve-unknown-fields: true
-            properties: {}
+            default:
+              observedGeneration: -1

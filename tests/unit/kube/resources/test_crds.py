@@ -34,7 +34,8 @@ def test_names_and_scopes_cannot_change_while_objects_exist() -> None:
 def test_the_api_server_neither_drops_nor_adds_a_field() -> None:
     for spec in SPECS.values():
         for schema in schemas(spec["versions"][0]["schema"]["openAPIV3Schema"]):
-            assert "default" not in schema
+            assert schema.get("default") in (None, {"observedGeneration": -1})  # that of `status`
+            assert schema.get("properties") != {}, "it would be dropped, and Argo CD would report that"
             assert "properties" not in schema or schema["x-kubernetes-preserve-unknown-fields"]
 
 
