@@ -9,6 +9,7 @@ import asyncio
 import ssl
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any, cast
 
 import aiohttp
@@ -120,8 +121,10 @@ class Pods:
         await self._call("PATCH", f"/pods/p{number}/status", {"status": status})
 
     async def connect(self, number: int) -> None:
-        """Open the stream of a pod's proxy, unless it is open. Like Envoy, a caller repeats this."""
-        if number not in self.proxies or self.proxies[number].transport.is_closing():
+        """Try to open the stream of a pod's proxy, unless it is open. Like Envoy, a caller repeats this."""
+        if number in self.proxies and not self.proxies[number].transport.is_closing():
+            return
+        with suppress(ConnectionError):  # a busy server does not finish the handshake
             _, self.proxies[number] = await asyncio.get_running_loop().create_connection(
                 lambda: Proxy(f"p{number}", self._tokens[number]),
                 self._control_plane,
@@ -131,7 +134,8 @@ class Pods:
             )
 
     def is_configured(self, number: int) -> bool:
-        proxy = self.proxies[number]
+        if (proxy := self.proxies.get(number)) is None:
+            return False
         return not proxy.transport.is_closing() and proxy.envoy.count(ENDPOINT) >= min(
             UPSTREAMS, self._services
         )
