@@ -233,7 +233,7 @@ ON_KUBERNETES = export KUBE_TOOLS=$(KUBE_TOOLS); [ $$(id -u) != 0 ] || tests/sup
 
 .PHONY: test-kubernetes
 test-kubernetes: setup
-	@$(ON_KUBERNETES) $(BIN)/python -m pytest tests/kubernetes -rs -m 'not long' $(ARGS)
+	@$(ON_KUBERNETES) $(BIN)/python -m pytest tests/kubernetes -rs -n 2 --dist loadgroup -m 'not long' $(ARGS)
 
 .PHONY: kubernetes
 kubernetes: setup ## as root, run all tests on a real Kubernetes cluster, also the long ones: [ARGS="-k rolling"]

@@ -12,19 +12,30 @@ import os
 import shutil
 import tempfile
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
+from chaos.commands import CommandFailed
 from chaos.processes.namespaces import entered
+from chaos.trials import RigFailed
 from tests.support.kubernetes import chart, images
 from tests.support.kubernetes.cluster import Kubernetes, unavailable
 
 _INSTALLED = "state/installed"  # a file of the cluster: "nothing", "zone" or "unknown"
 
 
+@pytest.hookimpl(tryfirst=True)  # xdist reads the groups in this hook, too
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Run the tests that share the zone before those that remove it, so that it is installed once."""
+    """Run the tests that share the zone before those that remove it, so that it is installed once.
+
+    With `-n 2 --dist loadgroup`, each of the two clusters has a worker.
+    """
+    for item in items:
+        if item.path.is_relative_to(Path(__file__).parent):
+            has_pods = "_cluster" in getattr(item, "fixturenames", ())
+            item.add_marker(pytest.mark.xdist_group("whole" if has_pods else "api"))
 
     def turn(item: pytest.Item) -> int:
         if not item.path.is_relative_to(Path(__file__).parent):
@@ -62,8 +73,18 @@ def _started(request: pytest.FixtureRequest, name: str, *, api_only: bool) -> It
         if not kept:
             stack.callback(lambda: request.session.testsfailed or shutil.rmtree(directory))
             stack.callback(lambda: asyncio.run(cluster.aclose()))
-        asyncio.run(cluster.start())
+        with _skipping_at_failure():
+            asyncio.run(cluster.start())
         yield cluster
+
+
+@contextlib.contextmanager
+def _skipping_at_failure() -> Iterator[None]:
+    """For steps that run nothing of raftmesh. They fail if the machine lacks what `unavailable` does not try."""
+    try:
+        yield
+    except (CommandFailed, RigFailed) as error:
+        pytest.skip(f"Kubernetes does not work on this machine: {error}")
 
 
 @contextlib.contextmanager
@@ -83,8 +104,11 @@ def _api_server(request: pytest.FixtureRequest) -> Iterator[Kubernetes]:
 
 @pytest.fixture(scope="session")
 def _cluster(request: pytest.FixtureRequest) -> Iterator[Kubernetes]:
-    with _started(request, "whole", api_only=False) as cluster:
-        asyncio.run(images.build(cluster))
+    with _started(request, "whole", api_only=False) as cluster, ThreadPoolExecutor() as threads:
+        building = threads.submit(asyncio.run, images.build(cluster))
+        with _skipping_at_failure():
+            asyncio.run(cluster.try_a_pod())
+        building.result()
         yield cluster
 
 

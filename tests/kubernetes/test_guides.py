@@ -8,8 +8,10 @@ import pytest
 
 from tests.support.kubernetes.cluster import Kubernetes
 from tests.support.kubernetes.guides import DEMO, Machines
+from tests.support.packet_filters import needs_redirection
 
 
+@needs_redirection
 @pytest.mark.last
 def test_the_guides_work_as_they_are_written(zone: Kubernetes, tmp_path: Path) -> None:
     with Machines(zone, tmp_path) as machines:

@@ -177,14 +177,18 @@ async def test_the_life_of_a_pod(objects: Cluster, store: MemoryStore, tmp_path:
         await objects.report(shop, "web-1", "10.244.0.2")
         await zone.sees("the pod is ready", lambda view: state(view) == "Available")
         await sidecar.until(lambda envoy: f"outbound:{cluster_ip}:80" in envoy.resources[LISTENER], WITHIN_S)
-        annotations = (await objects.call("GET", f"{shop}/services/web"))["metadata"]["annotations"]
+
+        async def annotated() -> Json | None:
+            return (await objects.call("GET", f"{shop}/services/web"))["metadata"].get("annotations")
+
+        annotations = await until("the Service is annotated", annotated, WITHIN_S)
         assert annotations["nginx.ingress.kubernetes.io/service-upstream"] == "true"
         await objects.call("DELETE", f"{shop}/pods/web-1")
         await sidecar.ended(WITHIN_S)
         await zone.sees(
             "nothing is left", lambda view: not view.get("Workload", "default", f"default.{shop}")
         )
-        assert not zone.worker.live.view.get("DataplaneInsight", "default", name)
+        await zone.sees("no insight is left", lambda view: not view.get("DataplaneInsight", "default", name))
 
 
 async def test_own_identity_only(
@@ -210,10 +214,9 @@ async def test_own_identity_only(
         "its claims with another signature": f"{own.rpartition('.')[0]}.{neighbour.rpartition('.')[2]}",
     }
     async with replica(store, tmp_path) as zone:
-        await zone.sees(
-            "the pods", lambda view: len(view.list("Dataplane")) >= 3 and SERVICE_ACCOUNT_KEYS.get(view)
-        )
-        await zone.sees("the pod elsewhere", has_dataplane(f"web-1.{shop}"))
+        await zone.sees("the keys", SERVICE_ACCOUNT_KEYS.get)
+        for name in (victim, f"web-2.{bank}", f"web-1.{shop}"):
+            await zone.sees(f"the pod {name}", has_dataplane(name))
         assert bank not in str(has_dataplane(f"web-1.{shop}")(zone.worker.live.view))
         url = f"http://127.0.0.1:{zone.worker.ports['apiServer.http.port']}/tokens/dataplane"
         async with zone.http.post(

@@ -114,7 +114,9 @@ def _mesh(name: str, number: int) -> dict[str, Any]:
 
 @contextlib.asynccontextmanager
 async def opened(cluster: Kubernetes) -> AsyncIterator[Release]:
-    await cluster.kubectl("-n", SYSTEM_NAMESPACE, "wait", "--for=create", "secret/admin-user-token")
+    await cluster.kubectl(
+        "-n", SYSTEM_NAMESPACE, "wait", "--for=create", "secret/admin-user-token", "--timeout=2m"
+    )
     token = base64.b64decode(
         (await cluster.get("secret", "admin-user-token", SYSTEM_NAMESPACE))["data"]["value"]
     )
@@ -129,7 +131,7 @@ async def test_a_replica_that_lost_its_volume_is_rebuilt_and_founds_nothing(zone
         cluster_id = await release.settled(3)
         await release.lose_volumes(0)
         assert await release.settled(3) == cluster_id
-        assert "readmitted by leader" in await release.kubectl("logs", f"{CONTROL_PLANE}-0")
+        await release.until_logged(0, "readmitted by leader")
 
 
 @pytest.mark.long

@@ -12,10 +12,10 @@ from typing import Any
 
 import pytest
 
-from chaos.trials import merged
+from chaos.trials import merged, until
 from cp.pki.certificates.x509 import self_signed
 from tests.support.kubernetes import chart
-from tests.support.kubernetes.cluster import BUSYBOX, Kubernetes
+from tests.support.kubernetes.cluster import BUSYBOX, POLL_S, Kubernetes
 from tests.support.kubernetes.images import APP_PORT
 from tests.support.kubernetes.load import until_reached, without_failures
 from tests.support.kubernetes.pods import NO_RESPONSE, Json, get, session_in
@@ -45,14 +45,20 @@ async def tried(zone: Kubernetes, namespace: str, document: Json) -> tuple[int, 
         return response.status, await response.json(), " ".join(response.headers.getall("Warning", ()))
 
 
+async def admitted(zone: Kubernetes, namespace: str, document: Json) -> tuple[Json, str]:
+    """The pod with its sidecar, and the warnings. Each try may go to a replica that lacks the latest objects."""
+
+    async def injected() -> tuple[Json, str] | None:
+        status, created, warnings = await tried(zone, namespace, document)
+        return (created, warnings) if status == 201 and "kuma-sidecar" in str(created["spec"]) else None
+
+    return await until("the pod gets a sidecar", injected, poll_s=POLL_S)
+
+
 async def meshed_namespace(zone: Kubernetes) -> str:
     await zone.apply_when_ready(*mesh_without_retries(MESH))
     namespace = await zone.namespace("sidecars", INJECTED | {"kuma.io/mesh": MESH})
-
-    async def admits() -> bool:
-        return "kuma-sidecar" in str((await tried(zone, namespace, pod("trial")))[1].get("spec"))
-
-    await eventually(admits, "the mesh exists")
+    await admitted(zone, namespace, pod("trial"))
     return namespace
 
 
@@ -72,7 +78,7 @@ def abrupt_backend(namespace: str, version: str) -> list[Json]:
 async def test_the_api_server_accepts_what_the_injector_adds_and_shows_what_it_says(zone: Kubernetes) -> None:
     operation = {"op": "replace", "path": "/resources/limits/memory", "value": '"1Gi"'}
     metadata = {"name": "bigger", "namespace": chart.SYSTEM_NAMESPACE}
-    await zone.apply(
+    await zone.apply_when_ready(
         {
             "apiVersion": KUMA_API,
             "kind": "ContainerPatch",
@@ -82,9 +88,9 @@ async def test_the_api_server_accepts_what_the_injector_adds_and_shows_what_it_s
     )
     namespace = await meshed_namespace(zone)
     annotations = {"kuma.io/container-patches": "bigger", "kuma.io/init-first": "false"}
-    status, created, warnings = await tried(zone, namespace, pod("web", annotations=annotations))
+    created, warnings = await admitted(zone, namespace, pod("web", annotations=annotations))
     _, sidecar = created["spec"]["initContainers"]
-    assert (status, sidecar["resources"]["limits"]) == (201, {"memory": "1Gi"})
+    assert sidecar["resources"]["limits"] == {"memory": "1Gi"}
     assert "kuma.io/init-first has no effect" in warnings
 
     status, refusal, _ = await tried(zone, namespace, pod("web", {"kuma.io/mesh": "absent"}))
@@ -106,17 +112,20 @@ async def test_events_and_doctor_say_why_a_pod_has_no_sidecar(zone: Kubernetes) 
     await eventually(lambda: has_event("NamespaceNotLabeled"), "the Event about the namespace")
     await zone.kubectl("label", "namespace", namespace, "kuma.io/sidecar-injection=enabled")
     await eventually(lambda: has_event("NotInjected"), "the Event about the pod's age")
-    script = f"raftmesh doctor -o json pod web.{namespace}; raftmesh doctor -q; true"
-    replica = f"{chart.CONTROL_PLANE}-1"
-    output = await zone.kubectl("exec", "-n", chart.SYSTEM_NAMESPACE, replica, "--", "sh", "-c", script)
-    (of_pod,), end = json.JSONDecoder().raw_decode(output)
-    assert of_pod["status"] == "error" and "recreate it" in of_pod["message"]
-    assert "web: the pod has no sidecar" in output[end:]
+
+    async def doctor(arguments: str, expected: str) -> str:
+        command = ("exec", "-n", chart.SYSTEM_NAMESPACE, f"{chart.CONTROL_PLANE}-1", "--", "sh", "-c")
+        output = await zone.kubectl(*command, f"raftmesh doctor {arguments}; true")
+        return output if expected in output else ""
+
+    await eventually(lambda: doctor("-q", "web: the pod has no sidecar"), "doctor lists the pod", 90)
+    (of_pod,) = json.loads(await eventually(lambda: doctor(f"-o json pod web.{namespace}", "recreate it")))
+    assert of_pod["status"] == "error"
 
 
 async def test_the_ca_is_kept_in_each_namespace(zone: Kubernetes) -> None:
     namespace = await meshed_namespace(zone)
-    _, created, _ = await tried(zone, namespace, pod("web"))
+    created, _ = await admitted(zone, namespace, pod("web"))
     variables = {each["name"]: each.get("value") for each in created["spec"]["initContainers"][1]["env"]}
 
     async def is_kept() -> bool:

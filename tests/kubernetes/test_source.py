@@ -46,6 +46,7 @@ async def test_objects_are_copied_in_any_order_validated_and_given_a_status(scen
     cp, policy = await scene.start(), scene.policy("slow")
     await scene.apply(policy)
     await scene.until_condition(policy, "Accepted", "MeshNotFound")
+    await scene.until_condition(policy, "Reconciling", "MeshNotFound")
     await scene.apply(scene.the_mesh())
     await scene.until_condition(policy, "Accepted", "Accepted")
     copy = await cp.until_has(*scene.key("slow"))
@@ -60,6 +61,7 @@ async def test_objects_are_copied_in_any_order_validated_and_given_a_status(scen
     policy["spec"]["to"][0]["default"]["connectionTimeout"] = "-3s"
     await scene.apply(policy)
     assert "connectionTimeout" in (await scene.until_condition(policy, "Accepted", "Invalid"))["message"]
+    await scene.until_condition(policy, "Stalled", "Invalid")
     assert (await cp.until_problems("object-refused"))["object-refused"]["name"] == f"{scene.shop}/slow"
     (event,) = await eventually(lambda: scene.admin.list(EVENT, scene.shop))
     assert (event["reason"], event["involvedObject"]["name"]) == ("Invalid", "slow")
@@ -126,7 +128,9 @@ async def test_an_api_server_that_is_away_or_forbids_a_list_deletes_nothing(scen
     cp = await with_policies(scene, "stays", "goes")
     heal = scene.cut()
     await cp.until_problems("unreachable")
-    assert 'kubernetes_watches{resource="meshes.kuma.io",state="unreachable"} 1' in await metrics_of(cp)
+    await eventually(
+        lambda: has_metric(cp, 'kubernetes_watches{resource="meshes.kuma.io",state="unreachable"} 1')
+    )
     await scene.delete(scene.policy("goes"), of_system, scene.rights_in(scene.shop))
     await scene.apply(scene.policy("new"))
     await cp.stop()
@@ -145,11 +149,11 @@ async def test_an_api_server_that_is_away_or_forbids_a_list_deletes_nothing(scen
     assert cp.stored(*scene.key("stays"))
 
 
-async def metrics_of(cp: Follower) -> str:
+async def has_metric(cp: Follower, line: str) -> bool:
     async with cp.session.get(
         f"http://127.0.0.1:{cp.worker.ports['diagnostics.serverPort']}/metrics"
     ) as response:
-        return await response.text()
+        return line in await response.text()
 
 
 @pytest.mark.long

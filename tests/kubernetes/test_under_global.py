@@ -1,4 +1,4 @@
-"""The mesh of the guides, in a zone that is installed under a Global: a real Kuma (KUMA_CP), or raftmesh in pods."""
+"""The chart's zone under a Global, which is a real Kuma (KUMA_CP) or raftmesh in pods; and the chart's Global."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from tests.support.howto.pages import Step
 from tests.support.kubernetes import chart, kuma
 from tests.support.kubernetes.cluster import Kubernetes
 from tests.support.kubernetes.guides import Machines
+from tests.support.kubernetes.workloads import mesh_without_retries
 
 pytestmark = pytest.mark.long
 
@@ -56,6 +57,28 @@ meshServices: {mode: Exclusive}
 mtls: {enabledBackend: ca, backends: [{name: ca, type: builtin}]}
 END
 """
+TOKENS = """
+kubectl create service clusterip outside -n kuma-system --clusterip $GLOBAL --tcp 5685
+kubectl set selector service/outside -n kuma-system app=raftmesh-control-plane
+kubectl get secret raftmesh-replicas -n kuma-system -o 'jsonpath={.data.ca\\.pem}' | base64 -d > global-ca.pem
+kubectl exec -n kuma-system raftmesh-control-plane-0 -- raftmesh zone token west > west.token
+"""
+# A client of the guide's service `reviews`, in the same zone.
+CLIENT = """
+cat > client.yaml <<END
+type: Dataplane
+mesh: default
+name: client-1
+networking:
+  address: $WEST
+  admin: {port: 9911}
+  inbound: [{port: 8081, tags: {kuma.io/service: client}}]
+  outbound: [{port: 10003, backendRef: {kind: MeshService, name: reviews, port: 8080}}]
+END
+raftmesh generate dataplane-token -f client.yaml --valid-for 1h > client.token
+nohup raftmesh dp run --dataplane-file client.yaml --dataplane-token-file client.token \\
+  --cp-address https://localhost:5678 --ca-cert-file west/tls/server.pem > client-proxy.log 2>&1 &
+"""
 
 
 def _follow_the_guides(cluster: Kubernetes, machines: Machines, directory: Path, token: str = "") -> None:
@@ -90,3 +113,31 @@ def test_under_a_global_of_raftmesh_in_pods(cluster: Kubernetes, tmp_path: Path)
     with Machines(cluster, tmp_path, GLOBAL="10.96.0.99") as machines:
         machines["workstation"].follow(Step(IN_PODS, None))
         _follow_the_guides(cluster, machines, tmp_path, "zone-token")
+
+
+def test_custom_resources_of_a_global_decide_the_requests_of_a_zone(
+    cluster: Kubernetes, tmp_path: Path
+) -> None:
+    address, call = "10.96.0.99", "curl -s --max-time 5 http://127.0.0.1:10003; echo"
+    values = {
+        "mode": "global",
+        "tls": {"hostNames": [address]},
+        "globalZoneSyncService": {"type": "ClusterIP"},
+    }
+    asyncio.run(chart.install(cluster, {"controlPlane": values}))
+    mesh, permission = mesh_without_retries("default")
+    del permission["metadata"]["labels"]["kuma.io/origin"]
+    asyncio.run(cluster.apply_when_ready(mesh, permission))
+    with Machines(cluster, tmp_path, GLOBAL=address) as machines:
+        machines["workstation"].follow(Step(TOKENS, None))
+        machines.follow("kubernetes-zones.md", "## Start the second zone", "## Call across zones")
+        machines["west"].follow(Step(CLIENT, None))
+        machines["west"].follow(Step(call, '{"service": "reviews", …}'))
+        on_global = f"kubectl exec -n kuma-system {chart.CONTROL_PLANE}-1 -- raftmesh"
+        machines["workstation"].follow(
+            Step(f"{on_global} get dataplanes | grep -c -e reviews -e client", "2")
+        )
+        asyncio.run(
+            cluster.kubectl("delete", "meshtrafficpermissions", "--all", "-n", chart.SYSTEM_NAMESPACE)
+        )
+        machines["west"].follow(Step(call, "RBAC: access denied"))

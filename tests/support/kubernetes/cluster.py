@@ -6,8 +6,10 @@ import json
 import os
 import secrets
 import ssl
+import subprocess
 import tempfile
 from collections.abc import Mapping, Sequence
+from functools import cache
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -22,20 +24,34 @@ from tests.support.kubernetes.pods import Json, Pod, is_ready, session_in
 SCRIPT = str(Path(__file__).with_name("cluster.sh"))
 BUSYBOX = "rig.test/busybox:1"
 START_S, POLL_S = 300.0, 0.5
-_OF_DEBIAN = ("containerd", "ctr", "runc", "busybox", "iptables", "openssl", "sysctl")
+_OF_DEBIAN = ("containerd", "ctr", "runc", "busybox", "iptables", "ip", "openssl", "sysctl")
+_OF_TOOLS = (
+    *(
+        f"bin/kube{each}"
+        for each in ("-apiserver", "-controller-manager", "-scheduler", "-proxy", "let", "ctl")
+    ),
+    *("bin/etcd", "bin/coredns", "bin/helm", "lib/cni/bridge", "lib/cni/host-local", "lib/cni/loopback"),
+)
 
 
+@cache
 def unavailable() -> str:
     """Why this machine cannot run a cluster, or ""."""
     if os.geteuid():
         return "a cluster needs root"
     if "KUBE_TOOLS" not in os.environ:
         return "KUBE_TOOLS is not set; see docs/kubernetes-rig.md"
-    if not Path(os.environ["KUBE_TOOLS"], "bin/kubelet").exists():
-        return f"Kubernetes is not installed in {os.environ['KUBE_TOOLS']}; see docs/kubernetes-rig.md"
+    if absent := [each for each in _OF_TOOLS if not Path(os.environ["KUBE_TOOLS"], each).exists()]:
+        return f"{absent[0]} is not installed in {os.environ['KUBE_TOOLS']}; see docs/kubernetes-rig.md"
     if absent := missing(_OF_DEBIAN):
         return f"these programs are missing: {', '.join(absent)}"
-    return ""
+    with tempfile.TemporaryDirectory(prefix="kubernetes-check-") as directory:
+        tried = subprocess.run([SCRIPT, "check", directory], capture_output=True, text=True, check=False)
+    return (
+        f"a cluster cannot run: {tried.stderr.strip().removeprefix('cluster.sh: ')}"
+        if tried.returncode
+        else ""
+    )
 
 
 class Kubernetes:
@@ -68,6 +84,26 @@ class Kubernetes:
     async def start(self) -> None:
         """Start what does not run, and wait until the node takes pods."""
         await self._script("up", *(["--api-only"] if self.api_only else []))
+
+    async def try_a_pod(self) -> None:
+        """Run a pod that has nothing of raftmesh, until it has reached a Service by its name."""
+        namespace = await self.namespace("trial")
+        script = (
+            "until nc -w 2 kubernetes.default.svc.cluster.local 443 -e true; do sleep 0.5; done; httpd -f"
+        )
+        container = {
+            "name": "trial",
+            "image": BUSYBOX,
+            "command": ["sh", "-c", script],
+            "readinessProbe": {"tcpSocket": {"port": 80}, "periodSeconds": 1},
+        }
+        metadata = {"name": "trial", "labels": {"app": "trial"}}
+        spec = {"containers": [container], "terminationGracePeriodSeconds": 0}
+        await self.apply(
+            {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}, namespace=namespace
+        )
+        await self.pod(namespace, "app=trial")
+        await self.delete_namespaces()
 
     async def stop(self, component: str) -> None:
         """Kill one component, such as "kube-apiserver" or "etcd"; `start` starts it again."""

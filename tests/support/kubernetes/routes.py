@@ -17,6 +17,7 @@ from mesh.reader import Reader
 from mesh.resource import Resource
 from tests.support.kubernetes.cluster import Kubernetes
 from tests.support.kubernetes.derived import Json, settings
+from tests.support.waiting import eventually
 
 
 def route(
@@ -108,4 +109,8 @@ async def install_gateway_api(cluster: Kubernetes) -> None:
             for each in (HTTP_ROUTE, GRPC_ROUTE, REFERENCE_GRANT)
         )
     )
-    await cluster.kubectl("wait", "--for=condition=Established", f"crd/{HTTP_ROUTE.full_name}")
+
+    async def are_served() -> bool:
+        return len((await cluster.kubectl("api-resources", f"--api-group={GROUP}", "-oname")).split()) == 3
+
+    await eventually(are_served)
