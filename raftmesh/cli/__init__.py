@@ -123,6 +123,12 @@ def root() -> None:
 
 def run_program() -> NoReturn:
     """Run `main` as the whole program, and exit without freeing every module, which takes 5 % of a short command."""
+    if (
+        os.getpid() == 1
+    ):  # the kernel discards a signal for a container's first process until that has a handler
+        import signal
+
+        signal.signal(signal.SIGTERM, lambda number, frame: os._exit(128 + number))
     statuses: list[int] = []
 
     @atexit.register  # registered first, so it runs after all other handlers, and after threads have ended
