@@ -49,7 +49,7 @@ Document = dict[str, Any]
 @dataclass(frozen=True, slots=True)
 class Sides:
     """The two control planes, and how they name themselves. cluster: the id of Global. kds: Global's settings for
-    the connections of zones. version: of Kuma, on Global."""
+    the connections of zones. version: of Kuma, on Global. ca_file: that verifies the API of Global; "" for none."""
 
     zone: Client
     global_: Client
@@ -58,6 +58,7 @@ class Sides:
     is_kuma: bool
     kds: Mapping[str, Any]
     version: str
+    ca_file: str
 
 
 @dataclass(frozen=True)
@@ -70,7 +71,7 @@ class JoinFlags:
     ca_cert_file: Path | None = flag(
         "--ca-cert-file",
         type=PATH,
-        help="the CA that verifies Global at that address, and at a URL in GLOBAL",
+        help="the CA that verifies Global at that address, and at a URL in GLOBAL (default: that of the context)",
     )
     skip_verify: bool = flag(
         "--skip-verify", is_flag=True, help="do not verify that certificate (tests only)"
@@ -136,10 +137,8 @@ def join(global_api: str, flags: JoinFlags, yes: bool, output: str, connection: 
 
 def _sides(connection: Connection, global_api: str, flags: JoinFlags) -> Sides:
     """Both control planes. Raises CommandError if the second one cannot be Global of the first."""
-    zone, global_ = (
-        connection.client(),
-        connection.client(control_plane=_control_plane(global_api, flags, connection.config_file)),
-    )
+    of_global = _control_plane(global_api, flags, connection.config_file)
+    zone, global_ = connection.client(), connection.client(control_plane=of_global)
     name = str(zone.call("GET", "/global-link").body["zone"])
     try:
         index, config = global_.call("GET", "/").body, global_.call("GET", "/config").body
@@ -164,6 +163,7 @@ def _sides(connection: Connection, global_api: str, flags: JoinFlags) -> Sides:
         "raftmesh" not in index,
         kds,
         str(index["version"]),
+        of_global.ca_cert_file,
     )
 
 
@@ -224,7 +224,7 @@ def _connect(flags: JoinFlags, sides: Sides, comparison: Comparison) -> int:
         "token": _token(flags, sides),
         "cluster": sides.cluster,
     }
-    sides.zone.call("POST", "/global-link/check", body=body)
+    body = _checked(sides, body)
     print(f"{sides.name} reaches Global at {', '.join(body['addresses'])}, and is admitted")
     documents = [*comparison.missing, *(comparison.replacing if flags.prefer == "zone" else ())]
     _copy(sides, documents)
@@ -233,6 +233,27 @@ def _connect(flags: JoinFlags, sides: Sides, comparison: Comparison) -> int:
         sides.global_.call("PUT", f"/zone-links/{sides.name}/takeover", body={}, missing_ok=True)
     sides.zone.call("PUT", "/global-link", body=body)
     return len(documents)
+
+
+def _checked(sides: Sides, body: Document) -> Document:
+    """The link with which the zone reaches Global. Its port for zones may have another CA than its API."""
+    links = [body]
+    if (
+        sides.ca_file
+        and not body["ca"]
+        and not body["skipVerify"]
+        and body["addresses"][0].startswith("grpcs")
+    ):
+        links.insert(0, body | {"ca": _content(Path(sides.ca_file), "the CA of the context,")})
+    errors = []
+    for link in links:
+        try:
+            sides.zone.call("POST", "/global-link/check", body=link)
+        except CommandError as error:
+            errors.append(error)
+        else:
+            return link
+    raise errors[0]
 
 
 def _copy(sides: Sides, documents: Sequence[Any]) -> None:

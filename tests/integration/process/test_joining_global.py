@@ -54,9 +54,11 @@ async def test_a_running_mesh_joins(cluster: LocalMesh, api: Api, tmp_path: Path
         before = await streams(api, cluster)
         async with Traffic(cluster.url) as traffic:
             zone = ("--cp-address", cluster.replicas[0].api)
-            ca = ("--ca-cert-file", str(global_.ca_path))
+            contexts = ("--config-file", str(tmp_path / "contexts.yaml"))
+            context = ("--name", "global", "--address", replica.api, "--ca-cert-file", str(global_.ca_path))
+            assert (await raftmesh("config", "control-planes", "add", *context, *contexts))[0] == 0
             status, out = await raftmesh(
-                "zone", "join", replica.api, "--address", replica.cp, *ca, "--yes", *zone
+                "zone", "join", "global", "--address", replica.cp, "--yes", *zone, *contexts
             )
             assert status == 0, out
             assert "copied to Global: Mesh default" in out
