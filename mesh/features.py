@@ -42,6 +42,8 @@ class Feature(Enum):
     GUARDS = 2, "a guard or a canary"
     # It cannot read a role with this access, nor the queries of a tap.
     TAP = 2, "tap"
+    # It cannot read this query.
+    STALLED_CONTROLLERS = 2, "asking the leader which controllers it runs"
 
     def __init__(self, version: int, title: str) -> None:
         self.version = version

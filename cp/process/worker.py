@@ -57,6 +57,7 @@ from cp.runtime.metrics import Metrics
 from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.controller import Controller, Environment, Mode, Placement, discover
 from cp.runtime.reconciliation.leadership import Leadership
+from cp.runtime.reconciliation.stalls import Stalls
 from cp.runtime.settings.ports import Unusable
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.catch_up import CatchUp
@@ -258,8 +259,10 @@ class Worker:
         self._telemetry.start(self.background, self._when_derived)
 
     def _serve_worker_queries(self) -> None:
+        stalls = self.context.state(Stalls)
+        stalls.environment = self.environment
         if (workers := self.context.workers) is not None:
-            others = self.taps.wrap_query_handler(self.traffic.respond)
+            others = stalls.wrap_query_handler(self.taps.wrap_query_handler(self.traffic.respond))
             handler = self.unreadable.wrap_query_handler(make_query_handler(self.live, others))
             self.background.keep("unreadable records", self.unreadable.run)
             self.background.keep("queries of workers", lambda: workers.answer_queries(handler))

@@ -111,6 +111,10 @@ _REPLACE = (
 CODES: dict[str, tuple[Severity, str]] = {
     "set-aside": ("error", "simplify or split it and apply it again, or delete it"),
     "derivation-failed": ("error", "correct or delete it; if it is valid, report the error as a bug"),
+    "controllers-stalled": (
+        "error",
+        "see its log for the reason; restart it, so that another replica becomes the leader",
+    ),
     "kubernetes-unreachable": (
         "error",
         "check the API server, its etcd, and the network to it; until then the mesh runs with the last known state",

@@ -1,6 +1,6 @@
 """`GET /problems`: the one list of problems, which the web UI, `doctor`, `top` and the metrics show (ADR 96).
 
-The list depends only on the log and on the reports of all proxies, so any worker can compute it. Users see what follows
+The list depends only on the log and on what all workers report, so any worker can compute it. Users see what follows
 from traffic only in the meshes whose Dataplanes they may read.
 """
 
@@ -33,6 +33,7 @@ from cp.observability.diagnosis.selection import Selection
 from cp.observability.traffic.edges import Edge, Query, Values
 from cp.observability.traffic.summary import Summary
 from cp.problems import bad_parameter
+from cp.runtime.reconciliation.stalls import Stalls
 from cp.runtime.view.history import Entry
 from mesh.documents.codec import rfc3339
 from mesh.health.diagnostic import Diagnosis, Diagnostic, Status, by_urgency
@@ -75,6 +76,7 @@ class Diagnostician:
         self._changes_index = 0
         self._traffic, self._usual = Summary(0.0, 0.0), dict[Edge, Values]()
         self._traffic_until = self._usual_until = 0.0
+        self._stalled: list[Diagnostic] = []
         self._view: View | None = None
         self._problems = Problems()
         self._begun = self._newest = (
@@ -90,7 +92,7 @@ class Diagnostician:
             self._begun += 1
             is_due = time.monotonic() >= self._traffic_until
             if is_due:
-                await self._ask_workers()
+                await asyncio.gather(self._ask_workers(), self._ask_leader())
             view = self._context.live.view
             if is_due or view is not self._view:
                 history = self._context.live.history
@@ -103,6 +105,11 @@ class Diagnostician:
                 self._problems, self._view = await asyncio.to_thread(self._diagnose, *arguments), view
             self._newest = self._begun
             return self._problems
+
+    async def _ask_leader(self) -> None:
+        context = self._context
+        stalls = context.state(Stalls)
+        self._stalled = await stalls.problems(context.workers, context.live.view, own_zone(context))
 
     async def _ask_workers(self) -> None:
         traffic, began = self._context.traffic, time.monotonic()
@@ -131,6 +138,7 @@ class Diagnostician:
         changes: Sequence[Noted],
     ) -> Problems:
         of_state = diagnose_state(self._context, view, topology, time.time_ns() // 1_000_000, expiring)
+        of_state = by_urgency([*self._stalled, *of_state])
         evidence = Evidence(view, topology, own_zone(self._context), traffic, self._window_s, usual, changes)
         failing = sum(bool(each.error_rate) for each in traffic.edges.values())
         since = traffic.now - self._window_s

@@ -95,6 +95,7 @@ class Controller(Generic[K]):
     async def run(self, environment: Environment) -> None:
         """Run until cancelled. Raises what `state` or `resync` raise; the worker then starts it again."""
         if self.runs_on is Placement.LEADER:
+            environment.leader_controllers.add(self.name)
             await environment.leadership.while_leading(lambda: self._run(environment))
         else:
             await self._run(environment)
@@ -130,7 +131,10 @@ def discover(packages: Iterable[str]) -> Iterator[Controller[Any]]:
 
 @dataclass(frozen=True)
 class Environment:
-    """What a worker offers its controllers. services: see `Context.get`. number: of the worker in its replica."""
+    """What a worker offers its controllers. services: see `Context.get`. number: of the worker in its replica.
+
+    leader_controllers, running: the names of the controllers that a leader should run, and of all that run now.
+    """
 
     config: Config
     store: Store
@@ -138,6 +142,8 @@ class Environment:
     leadership: Leadership
     services: list[object] = field(default_factory=list)
     number: int = 0
+    leader_controllers: set[str] = field(default_factory=set)
+    running: set[str] = field(default_factory=set)
 
     def get(self, service: type[T]) -> T:
         """Return the worker's instance of a class, such as ResourceWriter. Raises LookupError if it has none."""
@@ -199,10 +205,12 @@ class Context:
             try:
                 self._state = self._controller.state(self)
                 self.on_stop(self.live.subscribe(self._follow))
+                self._environment.running.add(self._controller.name)
                 while True:
                     self.resync()
                     await _sleep(self._controller.resync_s)
             finally:
+                self._environment.running.discard(self._controller.name)
                 await self._driver.stop()
 
     def _follow(self, view: View, changes: Changes, commit: Commit | None) -> None:

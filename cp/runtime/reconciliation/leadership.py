@@ -26,12 +26,14 @@ class Leadership:
 
     Attributes:
         is_leader: Whether this replica is the leader and has a quorum.
+        leads_since: The time of the event loop at which it last became the leader.
         has_quorum: Whether this replica is, or is in contact with, a leader with a quorum.
         members: Whether this replica is connected to each member, by node id. It includes this replica.
     """
 
     def __init__(self, store: Store) -> None:
         self.is_leader = self.has_quorum = False
+        self.leads_since = 0.0
         self.members: Mapping[str, bool] = {}
         self._store = store
         self._listeners: list[Callable[[], object]] = []
@@ -81,6 +83,8 @@ class Leadership:
         self.members = {member.id: member.connected for member in status.members} if status else {}
         if (self.is_leader, self.has_quorum, self.members) == before:
             return
+        if self.is_leader and not before[0]:
+            self.leads_since = asyncio.get_running_loop().time()
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
         for listener in tuple(self._listeners):

@@ -1,0 +1,25 @@
+"""A leader that does not run a controller is a problem."""
+
+from __future__ import annotations
+
+import pytest
+
+from cp.runtime.reconciliation import stalls
+from cp.runtime.reconciliation.controller import Context, Controller
+from tests.support.cp.worker import Api
+from tests.support.waiting import eventually
+
+
+async def test_a_controller_that_cannot_start_is_listed(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(context: Context) -> None:
+        raise RuntimeError
+
+    environment = api.worker.environment
+    await eventually(
+        lambda: environment.running >= environment.leader_controllers > set(), "all controllers run"
+    )
+    with pytest.raises(RuntimeError):
+        await Controller(name="broken", state=fail, reconcile=lambda *_: None).run(environment)
+    monkeypatch.setattr(stalls, "START_S", 0.0)
+    (problem,) = (await api.get("/problems")).json["items"]
+    assert (problem["code"], problem["detail"]) == ("controllers-stalled", "broken")
