@@ -60,6 +60,11 @@ class Pod:
             return []
         return [f"{self.settings.name}-{ordinal}" for ordinal in range(found["spec"]["replicas"])]
 
+    async def is_service_empty(self) -> bool:
+        """Return whether Kubernetes considers no pod of the StatefulSet ready."""
+        found = await self.api.get(STATEFUL_SET, self.namespace, self.settings.name)
+        return found is not None and not (found.get("status") or {}).get("readyReplicas")
+
     async def has_claim(self, name: str) -> bool:
         """Return whether the volume of a pod still exists."""
         return await self.api.get(CLAIM, self.namespace, f"data-{name}") is not None

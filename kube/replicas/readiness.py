@@ -2,41 +2,65 @@
 
 A pod is ready if its replica is a voter whose view a quorum confirms. If that were all, the Service would have no
 endpoints without a quorum, and no pod could be created or get its configuration. So a replica that has lost the quorum
-stays ready as long as no other one has it. One that has never had it does not: a release that cannot reach its peers
-must stop a rolling update.
+stays ready as long as no other one has it. One that has never had it only enters a Service that is empty: a release
+that cannot reach its peers must stop a rolling update. It injects pods, but serves no proxy.
 """
 
 from __future__ import annotations
 
-from functools import partial
+import asyncio
 
 from cp.process.worker import Component, Worker
-from kube.api.client import Api
+from kube.api.client import Api, ApiFailure
 from kube.replicas.pod import Pod
 from raftstore.errors import StoreError
 
+# Replicas that start together have a quorum sooner.
+QUORUM_WAIT_S = 10.0
+_UNCONFIRMED = "no quorum has confirmed this replica's view yet"
 
-async def why_not_serving(worker: Worker, pod: Pod) -> str:
-    """Return why the pod should not be in the Service; "" if it should."""
-    if not worker.is_started or not worker.live.was_current:
-        return "no quorum has confirmed this replica's view yet"
-    try:
-        status = await worker.store.status()
-    except StoreError as error:
-        return f"the store does not respond: {error}"
-    if any(each.id == pod.name and each.role in ("observer", "removed") for each in status.members):
-        return "this replica is not a voter"
-    if await pod.ready([pod.name]):
+
+class Readiness:
+    """That of this replica's pod."""
+
+    def __init__(self, worker: Worker, pod: Pod) -> None:
+        self._worker, self._pod = worker, pod
+        self._waits_until = asyncio.get_running_loop().time() + QUORUM_WAIT_S
+        self._is_last_resort = False
+
+    async def why_not_serving(self) -> str:
+        """Return why the pod should not be in the Service; "" if it should."""
+        worker, pod = self._worker, self._pod
+        if not worker.is_started or not (worker.live.was_current or await self._may_enter()):
+            return _UNCONFIRMED
+        try:
+            status = await worker.store.status()
+        except StoreError as error:
+            return f"the store does not respond: {error}"
+        if any(each.id == pod.name and each.role in ("observer", "removed") for each in status.members):
+            return "this replica is not a voter"
+        if await pod.ready([pod.name]):
+            return ""
+        if others := await pod.ready(each.id for each in status.members if each.id != pod.name):
+            self._is_last_resort = False
+            return f"this replica is cut off from {', '.join(others)}, which a quorum confirms"
         return ""
-    others = await pod.ready(each.id for each in status.members if each.id != pod.name)
-    return f"this replica is cut off from {', '.join(others)}, which a quorum confirms" if others else ""
+
+    async def _may_enter(self) -> bool:
+        """Whether it found the Service empty. It does not ask again: by then, it is the ready pod itself."""
+        if not self._is_last_resort and asyncio.get_running_loop().time() >= self._waits_until:
+            try:
+                self._is_last_resort = await self._pod.is_service_empty()
+            except ApiFailure:
+                return False
+        return self._is_last_resort
 
 
 def _start(worker: Worker) -> None:
     pod = Pod(worker.config, Api.connect(worker.config.runtime.kubernetes.kubeconfig))
     worker.on_stop(pod.api.close)
     worker.environment.services.append(pod)
-    worker.why_not_serving = partial(why_not_serving, worker, pod)
+    worker.why_not_serving = Readiness(worker, pod).why_not_serving
 
 
 # The worker loads this module by name, in a StatefulSet.
