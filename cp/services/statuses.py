@@ -10,6 +10,7 @@ from cp.services.hostnames import names_of
 from cp.services.limits import LISTED_MEMBERS_MAX
 from cp.services.proxies import Behind, proxies_behind
 from mesh.kinds.common import Address, Condition, HostnameGeneratorStatus, Vip
+from mesh.kinds.proxies.pods import is_of_service
 from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.kinds.services.meshexternalservice import MeshExternalServiceStatus
 from mesh.kinds.services.meshservice import (
@@ -125,7 +126,8 @@ def status_of(resource: Resource, derived: Found, address: str, *, local: bool) 
         status,
         tls=_tls(status.tls.status, derived) if local else status.tls,
         addresses=derived.addresses,
-        vips=(Vip(ip=address),),
+        # Kubernetes gives a dual-stack Service two addresses.
+        vips=status.vips if status.vips and is_of_service(resource.labels) else (Vip(ip=address),),
         hostname_generators=derived.generators,
         dataplane_proxies=proxies,
     )

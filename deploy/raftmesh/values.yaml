@@ -4,6 +4,7 @@ nameOverride: ''
 namespaceAllowList: []
 skipRBAC: false
 installCrds: true
+gatewayInstances: false
 global:
   image:
     registry: ''

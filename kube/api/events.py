@@ -49,6 +49,9 @@ class Events:
             document, backoff = await self._queue.get(), Backoff(1.0, 30.0)
             while (failure := await self._write(document)) is not None and failure.code in (0, 429, 503):
                 await asyncio.sleep(backoff.failed())
+            if failure is not None and failure.code == 409:  # it exists, but may be about to expire
+                self._emitted.pop(document["metadata"]["name"].rpartition(".")[2], None)
+                failure = None
             if failure is not None and not is_reported:
                 log.warning("cannot write an Event: %s", failure)
             is_reported = failure is not None
@@ -58,7 +61,7 @@ class Events:
         try:
             await self._api.create(EVENT, document)
         except ApiFailure as failure:
-            return None if failure.code == 409 else failure
+            return failure
         return None
 
 

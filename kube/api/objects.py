@@ -45,7 +45,6 @@ class ApiKind(NamedTuple):
 
 
 CONFIG_MAP = ApiKind("", "v1", "ConfigMap", "configmaps")
-ENDPOINT_SLICE = ApiKind("discovery.k8s.io", "v1", "EndpointSlice", "endpointslices")
 EVENT = ApiKind("", "v1", "Event", "events")
 NAMESPACE = ApiKind("", "v1", "Namespace", "namespaces", namespaced=False)
 NODE = ApiKind("", "v1", "Node", "nodes", namespaced=False)
@@ -119,6 +118,9 @@ class Watch(Generic[T]):
     optional: bool = False
     keep: Callable[[Any], T | None] | None = None
     indexes: Mapping[str, Callable[[T], Iterable[Hashable]]] = field(default_factory=dict)
+
+
+NAMESPACES: Watch[ApiObject] = Watch(NAMESPACE, ApiObject)
 
 
 class Event(NamedTuple):

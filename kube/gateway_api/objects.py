@@ -98,8 +98,8 @@ def is_service(group: str, kind: str) -> bool:
 
 
 def is_of_service(parent: Json) -> bool:
-    """Return whether an item of `parentRefs` is a Service. By default, it is a Gateway."""
-    return is_service(parent.get("group", GROUP), parent.get("kind", ""))
+    """Return whether an item of `parentRefs` is a Service. As in Kuma, its group may be left at the default."""
+    return parent.get("kind") == "Service" and parent.get("group", GROUP) in ("", "core", GROUP)
 
 
 def is_own_status(entry: Json) -> bool:

@@ -14,7 +14,7 @@ from itertools import groupby
 from typing import NamedTuple
 
 from cp.write.checks import control_plane_of
-from kube.api.objects import Json, Watch
+from kube.api.objects import NAMESPACES, Json, Watch
 from kube.gateway_api import rules
 from kube.gateway_api.objects import (
     CONTROLLER,
@@ -29,7 +29,7 @@ from kube.gateway_api.objects import (
     is_service,
 )
 from kube.gateway_api.services import Target, find_service, is_foreign, uses_tags
-from kube.pods.translators import NAMESPACES, SERVICES
+from kube.pods.translators import SERVICES
 from kube.resources.conversion import missing_mesh
 from kube.source.translation import Condition, Inputs, Patch, Translation, Translator, with_conditions
 from mesh.admission.admit import admit_document

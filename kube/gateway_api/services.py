@@ -9,7 +9,7 @@ from kube.api.objects import Json
 from kube.pods.context import Context
 from kube.pods.objects import Service, ServicePort
 from kube.pods.services import is_ignored, protocol_of
-from kube.pods.translators import NAMESPACES, SERVICES
+from kube.pods.translators import SERVICES, context_of
 from kube.source.translation import Inputs
 from mesh.kinds.mesh import MeshServicesMode
 from mesh.kinds.policy_structs import REQUESTS
@@ -56,7 +56,7 @@ def uses_tags(mode: MeshServicesMode | None) -> tuple[bool, ...]:
 
 def is_foreign(inputs: Inputs, namespace: str, name: str) -> bool:
     """Return whether a Service, existing or not, is outside of all meshes: its routes may be for another product."""
-    context, service = _context(inputs, namespace), inputs.get(SERVICES, namespace, name)
+    context, service = context_of(inputs, namespace), inputs.get(SERVICES, namespace, name)
     return not context.may_inject and (service is None or MESH not in service.labels)
 
 
@@ -64,7 +64,7 @@ def find_service(
     inputs: Inputs, namespace: str, name: str, port: int, port_name: str = ""
 ) -> Target | Missing:
     """Return the HTTP ports of a Service. port, port_name: only this one; 0 and "" for all."""
-    context, service = _context(inputs, namespace), inputs.get(SERVICES, namespace, name)
+    context, service = context_of(inputs, namespace), inputs.get(SERVICES, namespace, name)
     named = f"the Service {namespace}/{name}"
     if service is None:
         return Missing("BackendNotFound", f"{named} does not exist, or has no selector")
@@ -89,7 +89,3 @@ def _is_in_mesh(context: Context, service: Service, mode: MeshServicesMode | Non
     """Tags come from any pod with a sidecar; a MeshService needs a label."""
     by_namespace = context.may_inject if mode == "Disabled" else context.injects
     return not is_ignored(service) and (by_namespace or MESH in service.labels)
-
-
-def _context(inputs: Inputs, namespace: str) -> Context:
-    return Context(inputs.config, inputs.reader, inputs.get(NAMESPACES, "", namespace) or {}, str)

@@ -12,17 +12,18 @@ from dataclasses import dataclass
 from pathlib import PurePosixPath
 from typing import Any, Final, NamedTuple
 
+from cp.auth.pod_tokens import AUDIENCE
 from cp.runtime.settings.injector import Injector, ProbeTiming, Resources
+from cp.runtime.settings.schema import Config
 from cp.version import version
 from dp.options import POD_WORK_DIR
 from dp.transparent_proxy.record import DIRECTORY as RECORD_DIR
+from kube.api.objects import Json
 from kube.injection import keys
-from kube.injection.selection import INIT, SIDECAR
+from kube.injection.selection import INIT
+from kube.pods.objects import SIDECAR
 from mesh.formats.durations import format_s
 
-Json = dict[str, Any]
-
-AUDIENCE: Final = "raftmesh"
 TOKEN_LIFE_S: Final = 3600
 CA_CONFIG_MAP: Final = "raftmesh-ca"
 CA_KEY: Final = "ca.crt"
@@ -75,6 +76,12 @@ class Plan:
     @property
     def image(self) -> str:
         return self.settings.sidecar_container.image or f"raftmesh:{version()}"
+
+
+def control_plane_url(config: Config) -> str:
+    """Return the address at which proxies in pods reach the control plane."""
+    service = config.runtime.kubernetes.control_plane_service_name
+    return f"https://{service}.{config.system_namespace}.svc:{config.dp_server.port}"
 
 
 def volumes(plan: Plan) -> list[Json]:

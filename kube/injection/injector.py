@@ -6,19 +6,21 @@ The API server calls it again if a later webhook has changed the pod. Then only 
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 from cp.runtime.settings.injector import Injector
 from cp.runtime.settings.schema import Config
 from dp.runner import READINESS_PORT
+from kube.api.objects import Json
 from kube.injection import containers, keys, probes
-from kube.injection.containers import Json, Plan, Ports
+from kube.injection.containers import Plan, Ports, control_plane_url
 from kube.injection.keys import Refused
 from kube.injection.patches import patched
-from kube.injection.selection import INIT, SIDECAR, Candidate, mesh_of, why_skipped
-from kube.pods.annotations import annotation_errors
+from kube.injection.selection import INIT, Candidate, why_skipped
+from kube.pods.annotations import annotation_errors, mesh_of
+from kube.pods.objects import SIDECAR
 from mesh.formats.durations import parse_s
 
 GRACE_S: Final = 30  # Kubernetes' default
@@ -30,12 +32,13 @@ _CHANGED: Final = {"metadata": ("labels", "annotations"), "spec": ("volumes", "i
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
-    """What a replica knows. namespace: the `metadata` of the pod's. patches: the ContainerPatches that exist, of those
-    that `patch_names` returns. ca: the certificates (PEM) with which sidecars verify the control plane."""
+    """What a replica knows. namespace: the `metadata` of the pod's. has_mesh: whether that of `mesh_name` exists.
+    patches: the ContainerPatches that exist, of those that `patch_names` returns. ca: the certificates (PEM) with
+    which sidecars verify the control plane."""
 
     config: Config
     namespace: Mapping[str, Any]
-    has_mesh: Callable[[str], bool]
+    has_mesh: bool
     patches: Mapping[str, Json]
     ca: str
 
@@ -52,6 +55,12 @@ def patch_names(pod: Json, settings: Injector) -> list[str]:
     annotations = pod.get("metadata", {}).get("annotations") or {}
     values = keys.read_annotations({keys.PATCHES: annotations.get(keys.PATCHES, "")})
     return [*settings.container_patches, *values[keys.PATCHES]]
+
+
+def mesh_name(pod: Json, namespace: Mapping[str, Any]) -> str:
+    """Return the mesh of a pod. namespace: the `metadata` of its namespace."""
+    owners = (pod.get("metadata", {}), namespace)
+    return mesh_of(*(each.get(part) or {} for each in owners for part in ("labels", "annotations")))
 
 
 def inject(pod: Json, around: Surroundings) -> Injection:
@@ -96,9 +105,15 @@ def _add_sidecar(pod: Json, candidate: Candidate, around: Surroundings) -> list[
     kubernetes, values = config.runtime.kubernetes, keys.read_annotations(candidate.annotations)
     if errors := annotation_errors(candidate.annotations):
         raise Refused("; ".join(errors[:WARNINGS_MAX]))
-    url = f"https://{kubernetes.control_plane_service_name}.{config.system_namespace}.svc:{config.dp_server.port}"
     ports = _choose_ports(spec, values, config)
-    plan = Plan(kubernetes.injector, values, ports, _mesh(candidate, around), url, around.ca)
+    plan = Plan(
+        kubernetes.injector,
+        values,
+        ports,
+        _mesh(pod, candidate, around),
+        control_plane_url(config),
+        around.ca,
+    )
     patches = [_patch(name, around) for name in patch_names(pod, kubernetes.injector)]
     sidecar = patched(containers.sidecar(plan), patches, "sidecarPatch") | {"restartPolicy": "Always"}
     uid = _user(sidecar, spec)
@@ -118,15 +133,15 @@ def _add_sidecar(pod: Json, candidate: Candidate, around: Surroundings) -> list[
     metadata["annotations"] = {**default, **candidate.annotations, **_recorded(plan, uid)}
     warnings = [*keys.without_effect(candidate.labels, candidate.annotations, values)]
     if spec.get("dnsPolicy") == "Default":
+        url = plan.control_plane_url
         warnings.append(f"spec.dnsPolicy: with Default, the sidecar may not resolve {url}; use ClusterFirst")
     return warnings + _adapt_application(pod, sidecar)
 
 
-def _mesh(candidate: Candidate, around: Surroundings) -> str:
-    namespace = around.namespace
-    mesh = mesh_of(candidate, namespace.get("labels") or {}, namespace.get("annotations") or {})
+def _mesh(pod: Json, candidate: Candidate, around: Surroundings) -> str:
+    mesh = mesh_name(pod, around.namespace)
     # A chart installs zone proxies before Global has sent their mesh.
-    if not around.has_mesh(mesh) and keys.ZONE_PROXY not in candidate.labels:
+    if not around.has_mesh and keys.ZONE_PROXY not in candidate.labels:
         raise Refused(
             f"metadata.labels[{keys.MESH}]: mesh {mesh[:63]!r} does not exist; create it, or name another one in "
             "this label of the pod or of its namespace"

@@ -14,6 +14,9 @@ from typing import Any, Final, Literal, NamedTuple
 from dp.envoy.process import ENVOY_LOG_LEVELS
 from dp.errors import BadInput
 from dp.transparent_proxy.settings import ENTRIES_MAX, exclusion
+from kube.pods.annotations import GATEWAY as GATEWAY
+from kube.pods.annotations import INJECTION as INJECTION
+from kube.pods.annotations import SWITCHES
 from mesh.formats.durations import parse_s
 
 VALUE_CHARS_MAX: Final = 64 << 10
@@ -21,7 +24,6 @@ KEY_CHARS_MAX: Final = 317  # the API server refuses longer ones, after the webh
 NAMES_MAX: Final = 32
 DRAIN_S_MAX: Final = 86_400
 CONCURRENCY_MAX: Final = 1024
-_SWITCH: Final = {"enabled": True, "true": True, "yes": True, "disabled": False, "false": False, "no": False}
 _NAME: Final = re.compile(r"[a-z0-9]([-.a-z0-9]{0,251}[a-z0-9])?")
 _OF_KUMA: Final = re.compile(r"([^/]*\.)?kuma\.io/")
 
@@ -39,9 +41,9 @@ class Refused(Exception):
 
 def switch(text: str) -> bool:
     """Return the value of `enabled`, `disabled` and their synonyms."""
-    if text not in _SWITCH:
+    if text not in SWITCHES:
         raise ValueError("must be enabled or disabled (or true, false, yes, no)")
-    return _SWITCH[text]
+    return SWITCHES[text]
 
 
 def _number(least: int, most: int, what: str = "a port") -> Callable[[str], int]:
@@ -125,9 +127,9 @@ def _drain_time(text: str) -> float:
 
 
 def _gateway(text: str) -> bool | str:
-    if text not in (*_SWITCH, "provided", "builtin"):
+    if text not in (*SWITCHES, "provided", "builtin"):
         raise ValueError("must be enabled, builtin or disabled")
-    return _SWITCH.get(text, text)
+    return SWITCHES.get(text, text)
 
 
 _PORT: Final = _number(1, 65535)
@@ -165,8 +167,8 @@ def _ignored(name: str, why: str, parse: Callable[[str], Any] = str, *harmless: 
     KEYS.append(Key(name, "", parse, why, harmless))
 
 
-INJECTION: Final = _key(
-    "kuma.io/sidecar-injection",
+_key(
+    INJECTION,
     "`enabled`: all new pods get a sidecar. `disabled`: only those that ask for one. Without it, none does",
     place="Namespace label",
 )
@@ -187,8 +189,8 @@ _key(
 )
 
 _key(MESH, "as the label, which takes precedence; deprecated")
-GATEWAY: Final = _key(
-    "kuma.io/gateway",
+_key(
+    GATEWAY,
     "`enabled`: a delegated gateway, whose inbound traffic is not redirected. `builtin`: the pod runs its own proxy",
     _gateway,
 )
@@ -196,7 +198,7 @@ _key("kuma.io/ingress", "`enabled`: a pod of the system namespace that runs a zo
 _key("kuma.io/egress", "`enabled`: a pod of the system namespace that runs a zone egress", switch)
 _key("kuma.io/ingress-public-address", "the address at which other zones reach that ingress")
 _key("kuma.io/ingress-public-port", "its port", _PORT)
-_key("kuma.io/tags", "the tags of a built-in gateway, as a JSON object")
+TAGS: Final = _key("kuma.io/tags", "the tags of a built-in gateway, as a JSON object")
 _key("kuma.io/reachable-backends", "YAML with `refs`: what the pod calls; everything")
 _key("kuma.io/transparent-proxying-reachable-services", "the same by `kuma.io/service`, with commas")
 _key(

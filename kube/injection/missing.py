@@ -16,9 +16,10 @@ from cp.runtime.reconciliation.controller import Context, Controller
 from cp.runtime.settings.schema import Config
 from kube.api.client import ApiFailure
 from kube.api.cluster import Cluster
-from kube.api.objects import NAMESPACE, POD, ApiObject, Event, Fields, Meta, Ref, Watch
-from kube.injection.selection import SIDECAR, Candidate, Skipped, mesh_of, why_skipped
-from kube.injection.trust import NAMESPACES
+from kube.api.objects import NAMESPACE, NAMESPACES, POD, ApiObject, Event, Fields, Meta, Ref, Watch
+from kube.injection.selection import Candidate, Skipped, why_skipped
+from kube.pods.annotations import mesh_of
+from kube.pods.objects import SIDECAR
 from mesh.view import View
 
 LIST_TIMEOUT_S: Final = 8.0
@@ -70,9 +71,8 @@ def explain(pod: Pod, namespace: Meta, config: Config) -> PodSidecar:
     candidate = Candidate(
         meta.namespace, meta.labels, meta.annotations, pod.spec.host_network, pod.spec.os.name
     )
-    known = partial(
-        PodSidecar, meta.namespace, meta.name, mesh_of(candidate, namespace.labels, namespace.annotations)
-    )
+    mesh = mesh_of(meta.labels, meta.annotations, namespace.labels, namespace.annotations)
+    known = partial(PodSidecar, meta.namespace, meta.name, mesh)
     if pod.has_sidecar:
         return known("injected")
     skipped = why_skipped(candidate, namespace.labels, config) or _NOT_INJECTED

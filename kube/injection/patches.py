@@ -6,10 +6,10 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, Literal
 
+from kube.api.objects import Json
 from kube.injection.keys import Refused
 from xds.envoy.messages.json_patch import PatchError, apply
 
-Json = dict[str, Any]
 Section = Literal["sidecarPatch", "initPatch"]
 
 OPERATIONS_MAX: Final = 100

@@ -6,12 +6,11 @@ The runner's side is dp/probes.py.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import Final
 from urllib.parse import quote
 
+from kube.api.objects import Json
 from kube.injection.keys import PROBE_PORT, Refused
-
-Json = dict[str, Any]
 
 _PROBES: Final = ("startupProbe", "readinessProbe", "livenessProbe")
 _HANDLERS: Final = ("httpGet", "tcpSocket", "grpc")

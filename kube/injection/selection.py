@@ -6,16 +6,12 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from cp.runtime.settings.schema import Config
-from kube.injection.keys import INJECTION, MESH
-from kube.pods.annotations import role_of
+from kube.pods.annotations import INJECTION, SWITCHES, is_on, role_of
 
-SIDECAR: Final = "kuma-sidecar"
 INIT: Final = "kuma-init"
 _MIRROR: Final = "kubernetes.io/config.mirror"
 # The values for which the API server calls the webhook for all pods of a namespace.
 _FOR_ALL: Final = ("enabled", "true")
-_ON: Final = ("enabled", "true", "yes")
-_OFF: Final = ("disabled", "false", "no")
 
 
 class Candidate(NamedTuple):
@@ -39,7 +35,7 @@ class Skipped(NamedTuple):
 def why_skipped(pod: Candidate, namespace_labels: Mapping[str, str], config: Config) -> Skipped | None:
     """Return why a new pod would not get a sidecar; None if it would."""
     asked = pod.labels.get(INJECTION)
-    if asked in _OFF:
+    if SWITCHES.get(asked or "") is False:
         return Skipped("InjectionDisabled", f"it has the label {INJECTION}: {asked}", False)
     if role_of(pod.annotations) in ("builtin", "ingress", "egress"):
         return Skipped(
@@ -67,7 +63,7 @@ def why_skipped(pod: Candidate, namespace_labels: Mapping[str, str], config: Con
 def _by_namespace(pod: Candidate, of_namespace: str | None, config: Config) -> Skipped | None:
     namespace, asked = pod.namespace, pod.labels.get(INJECTION)
     is_system, served = namespace == config.system_namespace, config.runtime.kubernetes.namespaces
-    is_wanted = asked in _ON or of_namespace in _ON or pod.annotations.get(INJECTION) in _ON
+    is_wanted = any(map(is_on, (asked, of_namespace, pod.annotations.get(INJECTION))))
     if namespace == "kube-system":
         return Skipped("NamespaceNotServed", "pods of kube-system never get one", is_wanted)
     if served and namespace not in served and not is_system:
@@ -87,10 +83,4 @@ def _by_namespace(pod: Candidate, of_namespace: str | None, config: Config) -> S
         f"namespace {namespace} gives one only to pods with the label {INJECTION}: enabled (no other value, and not "
         "as an annotation); set it, and recreate the pod"
     )
-    return Skipped("PodNotLabeled", message, asked in _ON or (is_wanted and not is_system))
-
-
-def mesh_of(pod: Candidate, labels: Mapping[str, str], annotations: Mapping[str, str]) -> str:
-    """Return the mesh of a pod in a namespace with these labels and annotations."""
-    sources = (pod.labels, pod.annotations, labels, annotations)
-    return next(filter(None, (each.get(MESH) for each in sources)), "default")
+    return Skipped("PodNotLabeled", message, is_on(asked) or (is_wanted and not is_system))

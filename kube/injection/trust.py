@@ -12,7 +12,7 @@ from cp.runtime.reconciliation.reconciler import Result
 from cp.runtime.settings.schema import Config
 from kube.api.client import ApiFailure
 from kube.api.cluster import Cluster
-from kube.api.objects import CONFIG_MAP, NAMESPACE, ApiObject, Watch
+from kube.api.objects import CONFIG_MAP, NAMESPACES, ApiObject, Watch
 from kube.injection.containers import CA_CONFIG_MAP, CA_KEY
 from kube.injection.keys import INJECTION
 from mesh.view import View
@@ -24,7 +24,6 @@ class ConfigMap(ApiObject, frozen=True):
     data: dict[str, str] = {}
 
 
-NAMESPACES: Watch[ApiObject] = Watch(NAMESPACE, ApiObject)
 COPIES: Watch[ConfigMap] = Watch(CONFIG_MAP, ConfigMap, fields=f"metadata.name={CA_CONFIG_MAP}")
 
 

@@ -12,6 +12,7 @@ from typing import Any, Literal, TypeVar
 
 import msgspec
 
+from mesh.documents.kubernetes import DEFAULT_MESH
 from mesh.formats import yaml_loader
 from mesh.kinds.common import EnvoyAdmin
 from mesh.kinds.proxies.dataplane import MetricsBackend, ProbeEndpoint, Probes
@@ -21,15 +22,16 @@ from mesh.kinds.proxies.dataplane_networking import (
     TransparentProxying,
     validate_networking,
 )
+from mesh.resource import MESH
 
 T = TypeVar("T")
 
-GATEWAY = "kuma.io/gateway"
+GATEWAY, INJECTION = "kuma.io/gateway", "kuma.io/sidecar-injection"
+SWITCHES = {"enabled": True, "true": True, "yes": True, "disabled": False, "false": False, "no": False}
 _PROXYING = "kuma.io/transparent-proxying"
 _METRICS = "prometheus.metrics.kuma.io/"
 _AGGREGATE = re.compile(re.escape(_METRICS) + r"aggregate-([a-zA-Z0-9-]+)-(?:port|path|enabled|address)")
 _VIRTUAL_PATH = re.compile(r"/([0-9]{1,5})(/.*)?")
-_SWITCHES = {"enabled": True, "true": True, "yes": True, "disabled": False, "false": False, "no": False}
 _CHARS_MAX = 64 << 10
 
 Role = Literal["", "sidecar", "delegated", "builtin", "ingress", "egress"]
@@ -37,7 +39,12 @@ Role = Literal["", "sidecar", "delegated", "builtin", "ingress", "egress"]
 
 def is_on(text: str | None) -> bool:
     """Return whether a label or annotation switches something on."""
-    return _SWITCHES.get(text or "", False)
+    return SWITCHES.get(text or "", False)
+
+
+def mesh_of(*sources: Mapping[str, str]) -> str:
+    """Return the mesh of an object. sources: its labels and annotations, then those of its namespace."""
+    return next(filter(None, (each.get(MESH) for each in sources)), DEFAULT_MESH)
 
 
 def role_of(annotations: Mapping[str, str]) -> Role:

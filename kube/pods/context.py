@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from cp.runtime.settings.schema import Config
-from kube.api.objects import Event
-from kube.pods.annotations import is_on
+from kube.api.objects import Event, Meta
+from kube.pods.annotations import INJECTION, is_on, mesh_of
 from kube.pods.objects import Pod, Service
 from mesh.admission.labels import PROXY_TYPE, ZONE_EGRESS_LISTENER, ZONE_INGRESS_LISTENER
 from mesh.kinds.mesh import MESH, Mesh
@@ -28,7 +28,6 @@ from mesh.resource import (
 )
 from mesh.resource import MESH as MESH_LABEL
 
-INJECTION = "kuma.io/sidecar-injection"
 # Labels by which policies, certificates and other zones know who somebody is. No object may choose them.
 _COMPUTED = frozenset(
     {
@@ -51,19 +50,18 @@ class Derived:
 class Context:
     """The surroundings of an object.
 
-    meshes: a view; only its Meshes are read. namespace: the labels of the object's namespace. node_address: returns
+    meshes: a view; only its Meshes are read. namespace: the metadata of the object's namespace. node_address: returns
     the one at which node ports are published; "" if there is none.
     """
 
     config: Config
     meshes: Reader
-    namespace: Mapping[str, str]
+    namespace: Meta
     node_address: Callable[[], str]
 
     def mesh_name(self, of: Pod | Service) -> str:
         """Return the mesh of an object: its own, else that of its namespace."""
-        given = (each.get(MESH_LABEL) for each in (of.labels, of.annotations, self.namespace))
-        return next(filter(None, given), "default")
+        return mesh_of(of.labels, of.annotations, self.namespace.labels, self.namespace.annotations)
 
     def mesh(self, of: Pod | Service) -> Mesh | None:
         resource = MESH.get(self.meshes, "", self.mesh_name(of))
@@ -77,12 +75,12 @@ class Context:
     @property
     def may_inject(self) -> bool:
         """Whether pods of the namespace can get a sidecar at all."""
-        return INJECTION in self.namespace
+        return INJECTION in self.namespace.labels
 
     @property
     def injects(self) -> bool:
         """Whether all pods of the namespace get a sidecar."""
-        return is_on(self.namespace.get(INJECTION))
+        return is_on(self.namespace.labels.get(INJECTION))
 
     def allows_zone_proxies(self, namespace: str) -> bool:
         allowed = self.config.runtime.kubernetes.zone_proxy_namespaces

@@ -32,12 +32,14 @@ class Pod(msgspec.Struct, frozen=True, kw_only=True):
     annotations: only those of Kuma. owner: the name of its Deployment or CronJob, else of its controller, else its
     own. unready: its containers that are not ready. is_gated: it is not ready although all containers are, because of a
     readiness gate or a lost node. probes: (port, path) of its HTTP probes, only if Envoy serves them.
+    other_addresses: that of the second IP family, in a dual-stack cluster.
     """
 
     namespace: str
     name: str
     uid: str
     address: str
+    other_addresses: tuple[str, ...] = ()
     labels: dict[str, str] = {}
     annotations: dict[str, str] = {}
     service_account: str = "default"
@@ -73,7 +75,7 @@ class Service(msgspec.Struct, frozen=True, kw_only=True):
     """A Service that selects pods.
 
     annotations: only those of Kuma and of ingress controllers. cluster_ip: "" if it is headless. balancer_ip,
-    balancer_host: of the first entry in the status of its load balancer.
+    balancer_host: of the first entry in the status of its load balancer. other_ips: the second cluster IP, if any.
     """
 
     namespace: str
@@ -85,6 +87,7 @@ class Service(msgspec.Struct, frozen=True, kw_only=True):
     ports: tuple[ServicePort, ...] = ()
     type: str = "ClusterIP"
     cluster_ip: str = ""
+    other_ips: tuple[str, ...] = ()
     publishes_unready: bool = False
     external_ip: str = ""
     balancer_ip: str = ""
@@ -120,6 +123,7 @@ def pod_of(document: Json) -> Pod | None:
         name=metadata["name"],
         uid=metadata.get("uid", ""),
         address=status["podIP"],
+        other_addresses=tuple(each["ip"] for each in (status.get("podIPs") or ())[1:]),
         labels=dict(metadata.get("labels") or {}),
         annotations=annotations,
         service_account=spec.get("serviceAccountName") or "default",
@@ -164,6 +168,7 @@ def service_of(document: Json) -> Service | None:
         ),
         type=spec.get("type", "ClusterIP"),
         cluster_ip="" if spec["clusterIP"] == "None" else spec["clusterIP"],
+        other_ips=tuple((spec.get("clusterIPs") or ())[1:]),
         publishes_unready=bool(spec.get("publishNotReadyAddresses")),
         external_ip=next(iter(spec.get("externalIPs") or ()), ""),
         balancer_ip=balancer.get("ip", ""),

@@ -56,6 +56,7 @@ from mesh.resource import (
 
 RESERVED_PORT = 49151
 """Of the inbound that only names a pod without a Service. Nothing listens there."""
+NO_PROXY = "NoProxy"
 _HTTP = ("grpc", "http2", "http")
 
 
@@ -88,7 +89,7 @@ def derive_pod(
             raise _Refused(f"{error.field}: {error.reason}")
         derived.resources.append(proxy)
     except _Refused as refused:
-        derived.problems.append(Event("NoProxy", f"the pod is not in the mesh: {refused}"))
+        derived.problems.append(Event(NO_PROXY, f"the pod is not in the mesh: {refused}"))
     if derived.resources and derivation.role == "sidecar":
         derived.resources += services_of_pod(context, pod, services)
         derived.problems += of_other_meshes(context, pod, services)

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 
 from kube.api.objects import Event
-from kube.pods.annotations import GATEWAY, is_on, role_of
+from kube.pods.annotations import GATEWAY, SWITCHES, is_on, role_of
 from kube.pods.context import Context, Derived, as_tags, chosen
 from kube.pods.objects import Pod, Service, ServicePort
 from mesh.kinds import checks
@@ -25,12 +25,13 @@ UPSTREAM_ANNOTATIONS = tuple(f"{each}ingress.kubernetes.io/service-upstream" for
 _OF_KUBERNETES = {"kubernetes.io/h2c": "http2", "kubernetes.io/ws": "tcp", "kubernetes.io/wss": "tcp"}
 _OF_STATEFUL_SETS = ("statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index")
 _PROTOCOL_ANNOTATION = re.compile(r"[0-9]+\.service\.kuma\.io/protocol")
+_IGNORE = "kuma.io/ignore"
 _HASH_CHARS_MAX = 10
 _HASH_ALPHABET = "bcdfghjklmnpqrstvwxz2456789"
 
 
 def is_ignored(service: Service) -> bool:
-    return is_on(service.annotations.get("kuma.io/ignore"))
+    return is_on(service.annotations.get(_IGNORE))
 
 
 def protocol_of(service: Service, port: ServicePort) -> str:
@@ -50,13 +51,14 @@ def derive_service(context: Context, service: Service, pods: Sequence[Pod]) -> D
         return derived
     if ZONE_PROXY_TYPE in service.labels:
         return _of_zone_proxy(context, service, pods)
-    derived.problems += _protocol_problems(service)
+    derived.problems += _annotation_problems(service)
     if not service.cluster_ip or any(role_of(pod.annotations) != "sidecar" for pod in pods):
         return derived
-    derived.resources.append(CLUSTER_IP.resource(service.cluster_ip, f"{service.name}.{service.namespace}"))
+    addresses = (service.cluster_ip, *service.other_ips)
+    derived.resources.append(CLUSTER_IP.resource(" ".join(addresses), f"{service.name}.{service.namespace}"))
     if _has_mesh_service(context, service):
         selector = _selector(context, service)
-        derived.resources.append(_mesh_service(context, service, service.name, selector, service.cluster_ip))
+        derived.resources.append(_mesh_service(context, service, service.name, selector, addresses))
     return derived
 
 
@@ -68,7 +70,8 @@ def services_of_pod(context: Context, pod: Pod, services: Iterable[Service]) -> 
             selector = Selector(dataplane_ref=DataplaneRef(f"{pod.name}.{pod.namespace}"))
             labels = {name: pod.labels[name] for name in _OF_STATEFUL_SETS if name in pod.labels}
             if context.mesh_name(service) == context.mesh_name(pod):
-                yield _mesh_service(context, service, _name_for(service, pod), selector, pod.address, labels)
+                addresses = (pod.address, *pod.other_addresses)
+                yield _mesh_service(context, service, _name_for(service, pod), selector, addresses, labels)
 
 
 def of_other_meshes(context: Context, pod: Pod, services: Iterable[Service]) -> Iterator[Event]:
@@ -123,7 +126,7 @@ def _mesh_service(
     service: Service,
     name: str,
     selector: Selector,
-    address: str,
+    addresses: Sequence[str],
     of_pod: dict[str, str] | None = None,
 ) -> Resource:
     own = {
@@ -146,7 +149,7 @@ def _mesh_service(
         f"{name}.{service.namespace}",
         chosen(service.labels) | (of_pod or {}) | own | context.labels(service, name),
         MeshService(selector=selector, ports=tuple(ports)),
-        MeshServiceStatus(vips=(Vip(ip=address),)),
+        MeshServiceStatus(vips=tuple(Vip(ip=each) for each in addresses)),
     )
 
 
@@ -160,9 +163,13 @@ def _name_for(service: Service, pod: Pod) -> str:
     return f"{pod.name[:room].rstrip('.')}-{suffix}"
 
 
-def _protocol_problems(service: Service) -> Iterator[Event]:
+def _annotation_problems(service: Service) -> Iterator[Event]:
     for name, value in service.annotations.items():
-        if (
+        if name == _IGNORE and value not in SWITCHES:
+            yield Event(
+                "InvalidAnnotation", f"annotation {name}: {value[:40]!r} is ignored; use true or false"
+            )
+        elif (
             _PROTOCOL_ANNOTATION.fullmatch(name)
             and value not in _OF_KUBERNETES
             and checks.protocol_error(value.lower())

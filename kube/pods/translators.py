@@ -8,14 +8,14 @@ from functools import partial
 
 import msgspec
 
-from kube.api.objects import NAMESPACE, NODE, POD, SERVICE, Json, Watch
+from kube.api.objects import NAMESPACES, NODE, POD, SERVICE, ApiObject, Json, Watch
 from kube.pods.annotations import role_of
 from kube.pods.context import Context, Derived
 from kube.pods.objects import Node, Pod, Service, node_of, pod_of, service_of
-from kube.pods.proxies import derive_pod
+from kube.pods.proxies import NO_PROXY, derive_pod
 from kube.pods.services import ZONE_PROXY_TYPE, derive_service, missing_annotations
+from kube.source.copies import with_computed_fields
 from kube.source.translation import Inputs, Patch, Translation, Translator
-from mesh.admission.admit import with_available_services, with_serving_kept
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.proxies.silence import SILENT
 from mesh.resource import Resource, ResourceKey
@@ -26,14 +26,6 @@ _DISTINCTIVE = ("app", "app.kubernetes.io/name")
 
 def _with_proxy(document: Json) -> Pod | None:
     return pod_of(document) if role_of(document["metadata"].get("annotations") or {}) else None
-
-
-def _labels(document: Json) -> dict[str, str]:
-    return {
-        name: value
-        for name, value in (document["metadata"].get("labels") or {}).items()
-        if "kuma.io/" in name
-    }
 
 
 def _one_pair(service: Service) -> Iterable[tuple[str, str]]:
@@ -50,7 +42,6 @@ SERVICES: Watch[Service] = Watch(
     indexes={"one": _one_pair, "each": lambda service: service.selector.items()},
 )
 NODES: Watch[Node] = Watch(NODE, dict, keep=node_of)
-NAMESPACES: Watch[dict[str, str]] = Watch(NAMESPACE, dict, keep=_labels)
 
 
 def translate_pod(pod: Pod, inputs: Inputs) -> Translation:
@@ -66,7 +57,7 @@ def translate_pod(pod: Pod, inputs: Inputs) -> Translation:
     of_node = {
         name: node.labels[name] for name in settings.node_labels_to_copy if node and node.labels.get(name)
     }
-    return _translation(derive_pod(_context(inputs, pod), pod, list(services.values()), of_node))
+    return _translation(derive_pod(context_of(inputs, pod.namespace), pod, list(services.values()), of_node))
 
 
 def translate_service(service: Service, inputs: Inputs) -> Translation:
@@ -77,13 +68,13 @@ def translate_service(service: Service, inputs: Inputs) -> Translation:
         roles = ("delegated", "builtin", "ingress", "egress")
         pods = [pod for role in roles for pod in inputs.lookup(PODS, service.namespace, "role", role)]
     return _translation(
-        derive_service(_context(inputs, service), service, list(filter(service.selects, pods)))
+        derive_service(context_of(inputs, service.namespace), service, list(filter(service.selects, pods)))
     )
 
 
 def annotate_service(service: Service, refusals: Mapping[ResourceKey, str], inputs: Inputs) -> Patch | None:
     """Return the patch that adds the annotations for ingress controllers, if a Service lacks them."""
-    missing = missing_annotations(_context(inputs, service), service)
+    missing = missing_annotations(context_of(inputs, service.namespace), service)
     return Patch({"metadata": {"annotations": missing}}, subresource="") if missing else None
 
 
@@ -93,17 +84,16 @@ def merged(new: Resource, stored: Resource | None) -> Resource:
         return new
     if SILENT in stored.labels:
         new = replace(new, labels={**new.labels, SILENT: stored.labels[SILENT]})
+    result = with_computed_fields(new, stored)
     if not MESH_SERVICE.owns(new) or new.status is None:
-        return with_serving_kept(with_available_services(new, stored), stored)
-    spec = msgspec.structs.replace(new.spec, state=stored.spec.state, identities=stored.spec.identities)
-    return replace(
-        new, spec=spec, status=msgspec.structs.replace(stored.status or new.status, vips=new.status.vips)
-    )
+        return result
+    return replace(result, status=msgspec.structs.replace(stored.status or new.status, vips=new.status.vips))
 
 
-def _context(inputs: Inputs, of: Pod | Service) -> Context:
-    namespace = inputs.get(NAMESPACES, "", of.namespace) or {}
-    return Context(inputs.config, inputs.reader, namespace, partial(_node_address, inputs))
+def context_of(inputs: Inputs, namespace: str) -> Context:
+    """Return the surroundings of the objects in a namespace."""
+    found = inputs.get(NAMESPACES, "", namespace) or ApiObject()
+    return Context(inputs.config, inputs.reader, found.metadata, partial(_node_address, inputs))
 
 
 def _node_address(inputs: Inputs) -> str:
@@ -115,7 +105,8 @@ def _node_address(inputs: Inputs) -> str:
 
 
 def _translation(derived: Derived) -> Translation:
-    return Translation(resources=derived.resources, events=derived.problems)
+    refusal = next((each.message for each in derived.problems if each.reason == NO_PROXY), "")
+    return Translation(resources=derived.resources, events=derived.problems, refusal=refusal)
 
 
 OF_PODS = Translator(watch=PODS, translate=translate_pod, reads=(SERVICES, NODES, NAMESPACES), merge=merged)

@@ -13,7 +13,6 @@ import logging
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any
 
 import msgspec
 
@@ -22,30 +21,23 @@ from cp.runtime.reconciliation.controller import Context, Controller
 from cp.runtime.reconciliation.reconciler import Result, RetryLater, Writes
 from kds.submission import guard_unchanged, put_of
 from kube.api.client import ApiFailure
-from kube.api.objects import SECRET
+from kube.api.objects import SECRET, Json
 from kube.replicas.pod import Pod
-from mesh.admission.ownership import is_from_kubernetes
+from mesh.admission.ownership import MIRROR, is_from_kubernetes
+from mesh.documents.kubernetes import DEFAULT_MESH, SECRET_TYPES
 from mesh.kinds.security.secrets import SecretSpec
 from mesh.records import CLUSTER_ID, KEYS_RESTORED
 from mesh.records.record import RECORD_KIND
-from mesh.resource import ORIGIN, Resource, ResourceKey
+from mesh.resource import MESH, ORIGIN, Resource, ResourceKey
 from mesh.view import Changes, View
 
 log = logging.getLogger(__name__)
 
-Json = dict[str, Any]
-
-MIRROR = "raftmesh.io/mirror"
 # The annotation with the name and the labels in the log, which Kubernetes may not allow.
 IDENTITY = "raftmesh.io/resource"
-TYPES = {
-    "Secret": "system.kuma.io/secret",
-    "GlobalSecret": "system.kuma.io/global-secret",
-    RECORD_KIND: "raftmesh.io/record",
-}
+TYPES = {**SECRET_TYPES, RECORD_KIND: "raftmesh.io/record"}
 RESYNC_S = 60.0
 RESTORED_BYTES_MAX = 256 << 10  # in one transaction
-_MESH = "kuma.io/mesh"
 _KINDS = {secret_type: kind for kind, secret_type in TYPES.items()}
 _NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 
@@ -61,12 +53,11 @@ def resource_of(secret: Json) -> Resource | None:
     meta, kind = secret["metadata"], _KINDS[secret["type"]]
     labels, value = meta.get("labels") or {}, (secret.get("data") or {}).get("value", "")
     try:
-        if MIRROR in labels:
-            identity = msgspec.json.decode((meta.get("annotations") or {}).get(IDENTITY, ""), type=_Identity)
+        if MIRROR in labels and not _is_handed_over(secret):
+            identity = msgspec.json.decode(meta["annotations"][IDENTITY], type=_Identity)
         else:
-            identity = _Identity(
-                meta["name"], labels.get(_MESH, "default") if kind == "Secret" else "", labels
-            )
+            mesh = labels.get(MESH, DEFAULT_MESH) if kind == "Secret" else ""
+            identity = _Identity(meta["name"], mesh, labels)
         is_record = kind == RECORD_KIND
         spec = CLUSTER_ID.resource(base64.b64decode(value).decode()).spec if is_record else SecretSpec(value)
     except ValueError:
@@ -75,10 +66,15 @@ def resource_of(secret: Json) -> Resource | None:
     return resource if _is_kept(resource.key) else None
 
 
+def _is_handed_over(mirror: Json) -> bool:
+    """Whether an operator has labelled a Secret as a mirror, and the leader has not written it since."""
+    return IDENTITY not in (mirror["metadata"].get("annotations") or {})
+
+
 def mirror_of(resource: Resource, namespace: str, name: str) -> Json:
     """Return the Kubernetes Secret that mirrors a resource."""
     identity = _Identity(resource.name, resource.mesh, dict(sorted(resource.labels.items())))
-    mesh = {_MESH: resource.mesh} if 0 < len(resource.mesh) <= 63 else {}
+    mesh = {MESH: resource.mesh} if 0 < len(resource.mesh) <= 63 else {}
     is_record = resource.kind == RECORD_KIND
     value = resource.spec.config.encode() if is_record else resource.spec.value()
     return {
@@ -201,6 +197,8 @@ async def _mirror(keys: Keys, pod: Pod, view: View) -> None:
             mirror["metadata"]["resourceVersion"] = present["metadata"]["resourceVersion"]
             keys.mirrors[key] = await pod.api.replace(SECRET, mirror)
     for key in keys.mirrors.keys() - wanted.keys():
+        if _is_handed_over(keys.mirrors[key]) and view.get(*key) is not None:
+            continue  # the log has yet to become its owner
         name = keys.mirrors[key]["metadata"]["name"]
         # Without its label, it is the operator's now.
         found = await pod.api.get(SECRET, pod.namespace, name)

@@ -29,8 +29,6 @@ from mesh.resource import MANAGED_BY, ORIGIN, POLICY_ROLE, Resource, ResourceKey
 
 CHANGED_BY = "raftmesh.io/changed-by"
 """The annotation with the user who last changed the content or the labels of an object. The webhook sets it."""
-MIRROR = "raftmesh.io/mirror"
-"""The label of a Secret that only saves one that belongs to the log (kube/replicas)."""
 _GATEWAY_OWNER = "gateways.kuma.io/gateway.networking.k8s.io-owner"
 _IN_METADATA = ("name", "labels")
 

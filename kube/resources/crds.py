@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from kube.api.objects import ApiKind, Json
+from kube.resources.gateway_instances import GATEWAY_INSTANCE
 from mesh.admission.custom_resources import GROUP, VERSION, is_custom
 from mesh.documents.json_schema import schema_of
 from mesh.documents.kubernetes import CLUSTER_SCOPED
@@ -32,7 +33,8 @@ _ACCEPTED = '.status.conditions[?(@.type=="Accepted")]'
 
 def definitions() -> list[Json]:
     """Return all definitions, sorted by name."""
-    made = [*(_of_kind(KINDS[name], api) for name, api in CUSTOM_KINDS.items()), _of_container_patch()]
+    made = [_of_kind(KINDS[name], api) for name, api in CUSTOM_KINDS.items()]
+    made += (_of_container_patch(), _of_gateway_instance())
     return sorted(made, key=lambda each: each["metadata"]["name"])
 
 
@@ -61,6 +63,22 @@ def _of_container_patch() -> Json:
     spec = {name: {"type": "array", "items": operation} for name in ("sidecarPatch", "initPatch")}
     description = "Changes the containers that are injected into pods. It must be in the system namespace."
     return _definition(CONTAINER_PATCH, description, {"spec": _object("", spec)}, "", [])
+
+
+def _of_gateway_instance() -> Json:
+    spec = {
+        "replicas": {"type": "integer", "description": "The number of pods. Default: 1."},
+        "serviceType": {**_TEXT, "description": "One of: LoadBalancer (default), ClusterIP, NodePort."},
+        "tags": _object("Tags of its Dataplanes. Their service is NAME_NAMESPACE_svc.", {}),
+        "resources": _object("The requests and limits of the container.", {}),
+        "serviceTemplate": _object("Labels and annotations in `metadata`, and `spec.loadBalancerIP`.", {}),
+        "podTemplate": _object("Labels and annotations in `metadata`, and `spec.serviceAccountName`.", {}),
+    }
+    fields = {"spec": _object("", spec), "status": _object("The condition Ready, and the load balancer.", {})}
+    ready = '.status.conditions[?(@.type=="Ready")]'
+    columns = [_column("Ready", f"{ready}.status"), _column("Reason", f"{ready}.reason")]
+    description = "Runs a builtin gateway: a Deployment, and a Service with the ports of its MeshGateway."
+    return _definition(GATEWAY_INSTANCE, description, fields, "", columns)
 
 
 def _definition(api: ApiKind, description: str, fields: Json, short: str, columns: list[Json]) -> Json:

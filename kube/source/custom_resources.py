@@ -11,13 +11,14 @@ from typing import Any, NamedTuple
 
 from cp.write.checks import control_plane_of
 from kube.api.objects import SECRET, ApiKind, Event, Json, Watch
-from kube.resources.conversion import MIRROR, Admitted, admit, author_of, is_left_by_kuma
+from kube.resources.conversion import Admitted, admit, author_of, is_left_by_kuma
 from kube.resources.crds import CUSTOM_KINDS
 from kube.source.effects import EFFECTIVE, EFFECTS, ref_of
 from kube.source.translation import Condition, Inputs, Patch, Translation, Translator, with_conditions
 from mesh.admission.admit import complete
 from mesh.admission.custom_resources import key_of, kind_of, labels_of
 from mesh.admission.defaults import default_policies
+from mesh.admission.ownership import MIRROR
 from mesh.documents.json_form import plain
 from mesh.documents.kubernetes import SECRET_TYPES
 from mesh.health.status.statuses import KINDS as KINDS_WITH_EFFECT

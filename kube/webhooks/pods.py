@@ -8,13 +8,14 @@ from typing import Final
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from kube.api.client import Api, ApiFailure
-from kube.api.objects import NAMESPACE, ApiKind, Json
-from kube.injection.injector import Surroundings, inject, patch_names
+from kube.api.objects import NAMESPACE, Json
+from kube.injection.injector import Surroundings, inject, mesh_name, patch_names
 from kube.injection.keys import Refused
 from kube.injection.trust import control_plane_ca
+from kube.resources.crds import CONTAINER_PATCH, CUSTOM_KINDS
 from kube.webhooks.reviews import Request, Response
+from mesh.formats.dns_names import is_1123_subdomain
 
-CONTAINER_PATCH: Final = ApiKind("kuma.io", "v1alpha1", "ContainerPatch", "containerpatches")
 # The other connections to the API server are left to the tokens of proxies, and to status.
 READERS_MAX: Final = 8
 
@@ -40,7 +41,8 @@ class InjectorWebhook:
             return Response(refusal.code, str(refusal))
         except (ApiFailure, OSError) as error:
             return Response(
-                503, f"the injector cannot read the namespace, a ContainerPatch or its CA: {error}; retry"
+                503,
+                f"the injector cannot read the namespace, the Mesh, a ContainerPatch or its CA: {error}; retry",
             )
         return Response(warnings=injection.warnings, patch=injection.patch)
 
@@ -54,11 +56,11 @@ class InjectorWebhook:
             if (patch := await self._api.get(CONTAINER_PATCH, config.system_namespace, name)) is None:
                 break
             patches[name] = patch
-        view = self._live.view
-        return Surroundings(
-            config,
-            found["metadata"],
-            lambda mesh: view.get("Mesh", "", mesh) is not None,
-            patches,
-            control_plane_ca(config),
-        )
+        has_mesh = await self._has_mesh(mesh_name(pod, found["metadata"]))
+        return Surroundings(config, found["metadata"], has_mesh, patches, control_plane_ca(config))
+
+    async def _has_mesh(self, name: str) -> bool:
+        """A Mesh that was created just before its pods, or while there is no quorum, is not in the view yet."""
+        if self._live.view.get("Mesh", "", name) is not None:
+            return True
+        return is_1123_subdomain(name) and await self._api.get(CUSTOM_KINDS["Mesh"], "", name) is not None

@@ -22,17 +22,18 @@ from cp.write.writer import allow_everything, run_check
 from kube.api.client import ApiFailure
 from kube.api.objects import NAMESPACE, ApiKind, Json
 from kube.injection.patches import check_patch
-from kube.resources.conversion import MIRROR, describe, is_left_by_kuma, missing_mesh, rights_of
+from kube.resources.conversion import describe, is_left_by_kuma, missing_mesh, rights_of
 from kube.resources.crds import CONTAINER_PATCH, CUSTOM_KINDS
+from kube.resources.gateway_instances import GATEWAY_INSTANCE, spec_of
 from kube.webhooks import defaults
 from kube.webhooks.reviews import Request, Response
 from mesh.admission.custom_resources import key_of, kind_of, labels_of, namespace_of
 from mesh.admission.defaults import default_mesh
-from mesh.admission.ownership import is_from_kubernetes
+from mesh.admission.ownership import MIRROR, is_from_kubernetes
 from mesh.documents.kubernetes import SECRET_TYPES
 from mesh.formats.dns_names import is_1123_subdomain
 from mesh.kinds.base import required
-from mesh.resource import MESH, ResourceKey
+from mesh.resource import MESH, SERVICE_TAG, ResourceKey
 from mesh.view import View
 
 Get = Callable[[ApiKind, str, str], Awaitable[Json | None]]
@@ -46,6 +47,7 @@ _MIRRORED = (
     f"this Secret mirrors one in the control plane's log; change it there, or remove the label {MIRROR} "
     "to manage it in Kubernetes"
 )
+_NO_INSTANCES = "it would have no effect; set the chart's value gatewayInstances to true first"
 # The namespace controller and the garbage collector cannot react to a refusal, and would never finish.
 _CONTROLLERS = ("system:serviceaccount:kube-system:", "system:kube-controller-manager")
 _APPLIED = frozenset({"kubectl.kubernetes.io/last-applied-configuration", "meta.helm.sh/release-name"})
@@ -87,6 +89,8 @@ class ResourceWebhooks:
             return Response()
         if request.kind == CONTAINER_PATCH.kind:
             return self._validate_patch(obj)
+        if request.kind == GATEWAY_INSTANCE.kind:
+            return self._validate_instance(obj)
         if refusal := defaults.label_refusal(request, control_plane_of(self._config, view)):
             return Response(403, refusal)
         return Response(403, _LEFT_BY_KUMA) if is_ignored and kind_of(obj) is not None else None
@@ -95,6 +99,19 @@ class ResourceWebhooks:
         if namespace_of(obj) != (system := self._config.system_namespace):
             return Response(403, f"a ContainerPatch can be created only in the system namespace {system}")
         return Response(422, "; ".join(errors)) if (errors := check_patch(obj)) else Response()
+
+    def _validate_instance(self, obj: Json) -> Response:
+        if self._config.mode == "global":
+            return Response(403, "a MeshGatewayInstance can be created only in a zone")
+        try:
+            spec = spec_of(obj)
+        except ValueError as error:
+            return Response(422, str(error))
+        if SERVICE_TAG in spec.tags:
+            return Response(422, f'spec.tags["{SERVICE_TAG}"]: is always NAME_NAMESPACE_svc; remove it')
+        return (
+            Response() if self._config.runtime.kubernetes.gateway_instances else Response(403, _NO_INSTANCES)
+        )
 
     async def _validate_write(self, request: Request) -> Response:
         obj, view = request.object, self._context.live.view

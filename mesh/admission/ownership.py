@@ -13,6 +13,8 @@ SOURCE_KIND = "raftmesh.io/source-kind"
 """The kind of the object, such as "Pod"."""
 SOURCE_NAMESPACE = "raftmesh.io/source-namespace"
 """The namespace of the object, if the resource has another one, or none."""
+MIRROR = "raftmesh.io/mirror"
+"""The label of a Kubernetes Secret that only saves one that belongs to the log (kube/replicas)."""
 
 
 def is_from_kubernetes(resource: Resource, mode: str) -> bool:

@@ -56,7 +56,7 @@ MTLS_SKIPPED = Record("mtls-skipped.", str)
 IDENTITY_ARRIVALS = Record("identity-arrivals-", str)
 
 # --- Kubernetes --------------------------------------------------------------------------------
-# By SERVICE.NAMESPACE: the address at which pods call its ports where services are known by tags.
+# By SERVICE.NAMESPACE: its cluster IPs, separated by spaces, for meshes whose services are known by tags.
 CLUSTER_IP = Record("cluster-ip.", str)
 # The public keys of the cluster, for the time in which its API server is away (cp/auth/pod_tokens.py).
 SERVICE_ACCOUNT_KEYS = Record("service-account-keys", ServiceAccountKeys, unreadable=None, cached=1)

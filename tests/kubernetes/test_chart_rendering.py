@@ -22,6 +22,7 @@ pytestmark = pytest.mark.skipif(not HELM, reason="helm is not installed; see doc
 ZONE = """
 installCrds: false
 nameOverride: east
+gatewayInstances: true
 namespaceAllowList: [shop, "123", mesh-system]
 global: {image: {registry: "example.com:5000/a", tag: 20261227, pullPolicy: Never}, imagePullSecrets: [pull]}
 dataPlane: {sidecarContainer: {resources: {limits: {memory: 1Gi}}}}

@@ -53,6 +53,7 @@ class Kubernetes(Section, frozen=True):
     workload_labels: the first of these labels that a pod has names its workload; without any, its service account does.
     zone_proxy_namespaces: the only ones besides the system namespace whose Services can make a pod a zone proxy; empty
     for all. inbound_tags_disabled: in meshes with only MeshServices, inbounds have no tags, as in Kuma 3.0.
+    gateway_instances: create a Deployment and a Service for each MeshGatewayInstance.
     """
 
     kubeconfig: str = ""
@@ -61,5 +62,6 @@ class Kubernetes(Section, frozen=True):
     workload_labels: tuple[str, ...] = ()
     zone_proxy_namespaces: tuple[str, ...] = ()
     inbound_tags_disabled: bool = False
+    gateway_instances: bool = False
     injector: Injector = Injector()
     admission_server: AdmissionServer = AdmissionServer()

@@ -2602,6 +2602,88 @@ spec:
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
+  name: meshgatewayinstances.kuma.io
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Delete=false,Prune=false,ServerSideApply=true
+    kustomize.toolkit.fluxcd.io/prune: disabled
+spec:
+  group: kuma.io
+  names:
+    kind: MeshGatewayInstance
+    listKind: MeshGatewayInstanceList
+    plural: meshgatewayinstances
+    singular: meshgatewayinstance
+    categories:
+    - kuma
+  scope: Namespaced
+  versions:
+  - name: v1alpha1
+    served: true
+    storage: true
+    subresources:
+      status: {}
+    additionalPrinterColumns:
+    - name: Ready
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Ready")].status
+    - name: Reason
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Ready")].reason
+    - name: Age
+      type: date
+      jsonPath: .metadata.creationTimestamp
+    schema:
+      openAPIV3Schema:
+        description: 'Runs a builtin gateway: a Deployment, and a Service with the ports of its MeshGateway.'
+        type: object
+        x-kubernetes-preserve-unknown-fields: true
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            type: object
+          spec:
+            type: object
+            x-kubernetes-preserve-unknown-fields: true
+            properties:
+              replicas:
+                type: integer
+                description: 'The number of pods. Default: 1.'
+              serviceType:
+                type: string
+                description: 'One of: LoadBalancer (default), ClusterIP, NodePort.'
+              tags:
+                description: Tags of its Dataplanes. Their service is NAME_NAMESPACE_svc.
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+                properties: {}
+              resources:
+                description: The requests and limits of the container.
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+                properties: {}
+              serviceTemplate:
+                description: Labels and annotations in `metadata`, and `spec.loadBalancerIP`.
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+                properties: {}
+              podTemplate:
+                description: Labels and annotations in `metadata`, and `spec.serviceAccountName`.
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+                properties: {}
+          status:
+            description: The condition Ready, and the load balancer.
+            type: object
+            x-kubernetes-preserve-unknown-fields: true
+            properties: {}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
   name: meshgateways.kuma.io
   annotations:
     helm.sh/resource-policy: keep

@@ -18,6 +18,7 @@ namespaced:
 - meshcircuitbreakers
 - meshexternalservices
 - meshfaultinjections
+- meshgatewayinstances
 - meshhealthchecks
 - meshhttproutes
 - meshidentities
@@ -45,6 +46,7 @@ namespacedStatus:
 - meshcircuitbreakers/status
 - meshexternalservices/status
 - meshfaultinjections/status
+- meshgatewayinstances/status
 - meshhealthchecks/status
 - meshhttproutes/status
 - meshidentities/status

@@ -84,6 +84,10 @@ rules:
     resources: [httproutes, grpcroutes, referencegrants]
     verbs: [get, list, watch]
   - {apiGroups: [gateway.networking.k8s.io], resources: [httproutes/status, grpcroutes/status], verbs: [patch]}
+  {{- if .Values.gatewayInstances }}
+  - {apiGroups: [apps], resources: [deployments], verbs: [get, list, watch, create, update]}
+  - {apiGroups: [""], resources: [services], verbs: [create, update]}
+  {{- end }}
   {{- end }}
 {{- if $listed }}
 {{- range append $listed .Release.Namespace | uniq }}

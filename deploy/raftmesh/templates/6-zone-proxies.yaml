@@ -96,9 +96,8 @@ spec:
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
           readinessProbe: {httpGet: {path: /ready, port: 9902}, periodSeconds: 2, timeoutSeconds: 3}
+          # No preStop hook: SIGTERM drains, but after `dp drain` it would not wait for open connections.
           livenessProbe: {httpGet: {path: /live, port: 9902}, initialDelaySeconds: 60, timeoutSeconds: 3, failureThreshold: 6}
-          lifecycle:
-            preStop: {exec: {command: [raftmesh, dp, drain]}}
           resources: {{ toJson $proxy.resources }}
           securityContext:
             {{- include "restricted" $ | nindent 12 }}

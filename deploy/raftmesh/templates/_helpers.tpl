@@ -68,6 +68,8 @@ seccompProfile: {type: RuntimeDefault}
 {{- fail "controlPlane.tls.kdsZoneClient.cert: is required with create" }}
 {{- else if and (or .Values.ingress.enabled .Values.egress.enabled) (not (include "servesPods" .)) }}
 {{- fail "ingress.enabled, egress.enabled: require controlPlane.mode zone and controlPlane.environment kubernetes" }}
+{{- else if and .Values.gatewayInstances (not (include "servesPods" .)) }}
+{{- fail "gatewayInstances: requires controlPlane.mode zone and controlPlane.environment kubernetes" }}
 {{- else if and .Values.namespaceAllowList (not (include "usesApiServer" .)) }}
 {{- fail "namespaceAllowList: requires controlPlane.environment kubernetes" }}
 {{- end }}

@@ -55,6 +55,7 @@ runtime:
     namespaces: {{ toJson .Values.namespaceAllowList }}
     controlPlaneServiceName: {{ include "service" . | toJson }}
     {{- if include "servesPods" . }}
+    gatewayInstances: {{ .Values.gatewayInstances }}
     injector:
       sidecarContainer:
         image: {{ include "image" . | toJson }}

@@ -220,12 +220,14 @@ class Values(Section, frozen=True):
     """name_override: replaces `raftmesh` in the names of all objects, for a second release in one cluster.
     namespace_allow_list: the only namespaces in which the control plane has rights, besides its own; they must exist.
     Empty for all. skip_rbac: create no roles and bindings. install_crds: install and upgrade the
-    CustomResourceDefinitions."""
+    CustomResourceDefinitions. gateway_instances: run builtin gateways for MeshGatewayInstances; the control plane then
+    may create Deployments and Services in the namespaces of the mesh."""
 
     name_override: Annotated[str, Meta(pattern=r"^([a-z]([-a-z0-9]*[a-z0-9])?)?$", max_length=30)] = ""
     namespace_allow_list: tuple[Name, ...] = ()
     skip_rbac: bool = field(default=False, name="skipRBAC")
     install_crds: bool = True
+    gateway_instances: bool = False
     global_: Global = field(default=Global(), name="global")
     control_plane: ControlPlane = field(default_factory=ControlPlane)
     data_plane: DataPlane = field(default_factory=DataPlane)

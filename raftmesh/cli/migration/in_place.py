@@ -122,7 +122,9 @@ def _limits(inventory: Inventory) -> Iterator[Difference]:
         if each["type"] == "Dataplane" and at(each, "networking", "gateway").get("type") == "BUILTIN"
     ]
     if builtin:
-        text = "they keep running kuma-dp, but no controller updates a Deployment of a MeshGatewayInstance any more"
+        text = (
+            "they keep running kuma-dp, and are not updated, until you set the chart's value gatewayInstances"
+        )
         yield Difference("differs", f"the builtin gateways {format_names(builtin)}", text)
 
 

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 import jsonpatch
 
 from cp.runtime.settings.loader import SCHEMA
-from kube.injection.injector import Surroundings, inject
+from kube.injection.injector import Surroundings, inject, mesh_name
 from mesh.formats.settings import Loader
 
 Json = dict[str, Any]
@@ -64,5 +64,6 @@ def injected(
     loader.add_document({"runtime": {"kubernetes": settings}}, "the test")
     objects = {name: {"metadata": {"name": name}, "spec": spec} for name, spec in patches.items()}
     metadata = {"name": namespace, "labels": namespace_labels}
-    result = inject(given, Surroundings(loader.build(), metadata, meshes.__contains__, objects, "PEM"))
+    has_mesh = mesh_name(given, metadata) in meshes
+    result = inject(given, Surroundings(loader.build(), metadata, has_mesh, objects, "PEM"))
     return Injected(jsonpatch.apply_patch(given, list(result.patch)), result.warnings)

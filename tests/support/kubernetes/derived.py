@@ -5,13 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
+import msgspec
+
 from chaos.stored_resources import view_of
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.schema import Config
 from cp.services.core import Generators
 from kube.api.cache import Objects
-from kube.api.objects import Event, Ref
-from kube.pods.translators import NAMESPACES, NODES, OF_PODS, OF_SERVICES, PODS, SERVICES
+from kube.api.objects import NAMESPACES, Event, Ref, Watch
+from kube.pods.translators import NODES, OF_PODS, OF_SERVICES, PODS, SERVICES
 from kube.source.translation import Inputs
 from mesh.documents.codec import decode_value, to_document
 from mesh.resource import Resource
@@ -113,6 +115,12 @@ def settings(**environ: str) -> Config:
     return load(None, own | environ).config
 
 
+def kept_by(watch: Watch[Any], document: Json) -> Any:
+    """What a watch keeps of an object."""
+    decoded = msgspec.convert(document, watch.type)
+    return decoded if watch.keep is None else watch.keep(decoded)
+
+
 class Zone(NamedTuple):
     """events: by the name of their object."""
 
@@ -140,8 +148,7 @@ def zone_of(objects: Iterable[Json], documents: Iterable[Json | Resource], **env
         cache.replace("", {})
     for each in objects:
         watch, metadata = watches[each["kind"]], each["metadata"]
-        assert watch.keep is not None
-        caches[watch].put(Ref(metadata.get("namespace", ""), metadata["name"]), "uid", watch.keep(each))
+        caches[watch].put(Ref(metadata.get("namespace", ""), metadata["name"]), "uid", kept_by(watch, each))
     before, derived, events = view_of(documents, ZONE), [], {}
     for translator in (OF_PODS, OF_SERVICES):
         for kept in caches[translator.watch].values():

@@ -8,10 +8,10 @@ from typing import Any, NamedTuple
 import msgspec
 
 from kube.api.cache import Objects
-from kube.api.objects import Ref
+from kube.api.objects import NAMESPACES, Ref
 from kube.gateway_api.objects import GRANTS, GROUP, GRPC_ROUTE, HTTP_ROUTE, REFERENCE_GRANT
 from kube.gateway_api.routes import OF_GRPC_ROUTES, OF_HTTP_ROUTES
-from kube.pods.translators import NAMESPACES, SERVICES
+from kube.pods.translators import SERVICES
 from kube.source.translation import Inputs
 from mesh.reader import Reader
 from mesh.resource import Resource

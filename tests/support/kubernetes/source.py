@@ -21,6 +21,7 @@ from kube.api.client import Api, ApiFailure
 from kube.api.objects import NAMESPACE, SECRET, SERVICE, ApiKind, Json
 from kube.gateway_api.objects import HTTP_ROUTE
 from kube.resources.crds import CUSTOM_KINDS, definitions
+from kube.resources.gateway_instances import GATEWAY_INSTANCE
 from mesh.records import KUBERNETES_COPIED
 from mesh.resource import Resource
 from tests.support.cp import worker
@@ -36,7 +37,7 @@ KINDS = {
     kind.kind: kind
     for kind in (
         *CUSTOM_KINDS.values(),
-        *(CRD, ACCOUNT, NAMESPACE, SECRET, SERVICE, HTTP_ROUTE),
+        *(GATEWAY_INSTANCE, CRD, ACCOUNT, NAMESPACE, SECRET, SERVICE, HTTP_ROUTE),
         ApiKind(_RBAC, "v1", "RoleBinding", "rolebindings"),
         ApiKind(_RBAC, "v1", "ClusterRole", "clusterroles", False),
         ApiKind(_RBAC, "v1", "ClusterRoleBinding", "clusterrolebindings", False),
@@ -130,7 +131,9 @@ class Scene:
 
     async def install_crds(self) -> None:
         """Install those that are absent, and wait until they are served."""
-        absent = [kind for kind in CUSTOM_KINDS.values() if not await self._is_served(kind)]
+        absent = [
+            kind for kind in (*CUSTOM_KINDS.values(), GATEWAY_INSTANCE) if not await self._is_served(kind)
+        ]
         for definition in definitions() if absent else ():
             if KINDS.get(definition["spec"]["names"]["kind"]) in absent:
                 await self.apply(definition)

@@ -69,9 +69,12 @@ def _at_vips(
     if profile.bind and is_of_service(dict(facts.labels)):  # no host can listen on a cluster IP
         return
     for port in facts.ports:
-        for vip in facts.vips:
-            if only in (0, port.number) and (ipv6 or ":" not in vip):
-                yield from outbound_items(ctx, profile, kind, name, port.number, vip, port.number)
+        for position, vip in enumerate(each for each in facts.vips if ipv6 or ":" not in each):
+            if only in (0, port.number):
+                named = (
+                    replace(profile, unified=False) if position else profile
+                )  # a unified name has no address
+                yield from outbound_items(ctx, named, kind, name, port.number, vip, port.number)
                 if port.number != vips.PORT and vips.service_of(ctx, facts, profile.zone):
                     yield from _second_listener(ctx, profile, name, vip, vips.PORT)
 
@@ -101,7 +104,7 @@ def service_destinations(ctx: Context, profile: Profile, wanted: tuple[str, ...]
 def cluster_ip_destinations(ctx: Context, profile: Profile, reach: Reach, ipv6: bool) -> tuple[Item, ...]:
     """Listeners on the cluster IPs of services known by tags, unless that of a MeshService has the address."""
     items: list[Item] = []
-    for service, address, port, _ in kubernetes.tagged_cluster_ips(ctx, profile.mesh, profile.zone):
+    for service, address, port, *_ in kubernetes.tagged_cluster_ips(ctx, profile.mesh, profile.zone):
         if (reach.services is not None and service not in reach.services) or (":" in address and not ipv6):
             continue
         name = ".".join(service.split("_")[:2])
@@ -124,16 +127,18 @@ def instance_destinations(
     by_address: dict[tuple[str, int], tuple[Item, ...]] = {}
     for name in kubernetes.mesh_service_instances(ctx, profile.mesh):
         facts = destination(ctx, "MeshService", profile.mesh, name)
+        addresses = facts.vips if facts is not None else ()
         for port in facts.ports if facts is not None else ():
             # Without a proxy in between, clients connect to the target port.
             numbers = (port.target, port.number) if isinstance(port.target, int) else (port.number,)
-            for address, number in product(facts.vips if facts is not None else (), dict.fromkeys(numbers)):
+            for address, number in product(addresses, dict.fromkeys(numbers)):
                 if (address, number) not in by_address and kubernetes.reaches(reach, name, port.number):
-                    named = profile if number == port.number else replace(profile, unified=False)
+                    is_first = (address, number) == (addresses[0], port.number)
+                    named = profile if is_first else replace(profile, unified=False)
                     by_address[address, number] = outbound_items(
                         ctx, named, "MeshService", name, port.number, address, number
                     )
-    for service, address, number, instance in kubernetes.tagged_instances(ctx, profile.mesh):
+    for service, address, number, instance, _ in kubernetes.tagged_instances(ctx, profile.mesh):
         if (address, number) not in by_address and (reach.services is None or service in reach.services):
             tags = ((INSTANCE_TAG, instance), (SERVICE_TAG, service))
             by_address[address, number] = service_items(ctx, profile, tags, address, number)

@@ -39,12 +39,16 @@ class Reach(NamedTuple):
 
 
 class Tagged(NamedTuple):
-    """Where applications call a service that is known by tags. instance: the pod with that address, if it is one."""
+    """Where applications call a service that is known by tags. instance: the pod with that address, if it is one.
+
+    is_primary: false for the second cluster IP of a dual-stack Service.
+    """
 
     service: str
     address: str
     port: int
     instance: str = ""
+    is_primary: bool = True
 
 
 @derivation
@@ -67,15 +71,17 @@ def is_instance(facts: Destination) -> bool:
 @derivation
 def tagged_cluster_ips(ctx: Context, mesh: str, zone: str) -> tuple[Tagged, ...]:
     """Return the cluster IPs of the services that are known by tags."""
-    found = (_cluster_ip(ctx, service) for service, _ in service_vips(ctx, mesh, zone))
-    return tuple(each for each in found if each is not None)
+    return tuple(each for service, _ in service_vips(ctx, mesh, zone) for each in _cluster_ips(ctx, service))
 
 
 @derivation
-def _cluster_ip(ctx: Context, service: str) -> Tagged | None:
+def _cluster_ips(ctx: Context, service: str) -> tuple[Tagged, ...]:
     name, namespace, port = parse_service_tag(service) or ("", "", 0)
-    address = CLUSTER_IP.get(ctx, f"{name}.{namespace}") if port else None
-    return Tagged(service, address, port) if address else None
+    addresses = CLUSTER_IP.get(ctx, f"{name}.{namespace}") if port else None
+    return tuple(
+        Tagged(service, address, port, is_primary=not number)
+        for number, address in enumerate((addresses or "").split())
+    )
 
 
 @derivation
@@ -125,14 +131,15 @@ def cluster_names(ctx: Context, mesh: str, zone: str, reach: Reach) -> dict[str,
 
 
 def _addresses(ctx: Context, mesh: str, zone: str, reach: Reach) -> Iterator[tuple[str, str, str]]:
-    """(SERVICE.NAMESPACE, the name of a pod or "", address)."""
+    """(SERVICE.NAMESPACE, the name of a pod or "", address). A machine may lack the second IP family of a cluster."""
     if reach.services != ():
         for each in (*tagged_cluster_ips(ctx, mesh, zone), *tagged_instances(ctx, mesh)):
             parts = parse_service_tag(each.service)
-            if parts is not None and (reach.services is None or each.service in reach.services):
+            is_reached = reach.services is None or each.service in reach.services
+            if parts is not None and each.is_primary and is_reached:
                 yield f"{parts[0]}.{parts[1]}", each.instance, each.address
     for kind, name in destinations(ctx, mesh):
         facts = destination(ctx, kind, mesh, name) if kind == "MeshService" and reaches(reach, name) else None
         if facts is not None and is_of_service(labels := dict(facts.labels)):
             pod = labels.get(_POD_NAME, "") if is_instance(facts) else ""
-            yield from ((f"{labels.get(SERVICE_NAME)}.{facts.namespace}", pod, vip) for vip in facts.vips)
+            yield from ((f"{labels.get(SERVICE_NAME)}.{facts.namespace}", pod, vip) for vip in facts.vips[:1])

@@ -138,7 +138,8 @@ async def test_a_policy_in_a_namespace_of_another_mesh_gets_a_warning(webhook: W
     [
         (custom("Dataplane", "web", "shop"), "the control plane keeps them in its log"),
         (custom("TrafficPermission", "all"), "use MeshTrafficPermission"),
-        (custom("MeshGatewayInstance", "edge", "shop"), "raftmesh does not have this kind"),
+        (custom("MeshGatewayConfig", "edge"), "raftmesh does not have this kind"),
+        (custom("MeshGatewayInstance", "edge", "shop"), "gatewayInstances"),
         (custom("ContainerPatch", "big", "shop"), "only in the system namespace"),
         (timeout("shop", ALL, labels={"kuma.io/managed-by": "me"}), "so it is ignored"),
     ],
@@ -214,3 +215,12 @@ async def test_the_server_limits_what_it_reads_and_sends(
     assert not response["allowed"] and "incident" in response["status"]["message"]
     monkeypatch.setattr(server, "REVIEW_BYTES_MAX", 10)
     assert (await client.post("/hook", json=review_of({"metadata": {}}))).status == 413
+
+
+async def test_a_gateway_instance_is_checked(webhook: Webhook) -> None:
+    async def review(**spec: Any) -> Response:
+        return await webhook.review(custom("MeshGatewayInstance", "edge", "shop", **spec))
+
+    assert (await review(replicas=0)).message.startswith("spec.replicas: ")
+    assert "unknown field" in (await review(podTemplate={"spec": {"hostNetwork": True}})).message
+    assert (await review(tags={"kuma.io/service": "other"})).code == 422

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from chaos.stored_resources import view_of
+from kube.gateway_api.objects import GROUP, is_of_service
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.producers import confine_spec
 from tests.support.kubernetes.derived import Json, namespace, pod, service, zone_of
@@ -247,3 +248,7 @@ def test_the_policies_of_a_producer_can_apply_in_other_zones() -> None:
     for item in map(item_of, made):
         assert confine_spec(item.meta, item.spec)
         assert max(map(len, item.meta.labels.values())) <= 63
+
+
+def test_a_parent_of_the_kind_service_needs_no_group() -> None:
+    assert is_of_service(parent("web", group=GROUP)) and not is_of_service(parent("web", group="example.com"))

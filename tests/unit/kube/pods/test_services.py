@@ -189,3 +189,29 @@ def test_a_pod_in_two_services_gets_no_double_share_of_requests() -> None:
         each["loadBalancingWeight"] for group in assignment["endpoints"] for each in group["lbEndpoints"]
     ]
     assert weights == [1, 1]
+
+
+def test_a_service_is_in_the_mesh_of_an_annotation_of_its_namespace() -> None:
+    annotated = namespace()
+    annotated["metadata"]["annotations"] = {"kuma.io/mesh": "other"}
+    found = zone(service(), annotated, more=[mesh("other", meshServices={"mode": "Exclusive"})])
+    assert [each.mesh for each in found.view.list("MeshService")] == ["other"]
+
+
+def test_an_invalid_switch_on_a_service_is_reported() -> None:
+    found = zone(service(metadata={"annotations": {"kuma.io/ignore": "True"}}))
+    assert found.reasons("web") == ["InvalidAnnotation"]
+
+
+@pytest.mark.parametrize("features", [(), ("feature-unified-resource-naming",)])
+@pytest.mark.parametrize("mode", MODES)
+def test_pods_reach_both_addresses_of_a_dual_stack_service(mode: str, features: tuple[str, ...]) -> None:
+    both = service(clusterIPs=["10.96.0.2", "fd00::2"])
+    member = pod("db-0", "10.244.0.3")
+    member["status"]["podIPs"].append({"ip": "fd01::3"})
+    found = zone(pod(), both, member, service("db", "None"), mode=mode)
+    listening = addresses(config(found, "web-1.shop", *features))
+    assert (listening["10.96.0.2", 80], listening["fd00::2", 80]) == (1, 1)
+    assert listening["10.244.0.3", 8080] == 1 and listening["fd01::3", 8080] == (
+        mode in ("Everywhere", "Exclusive")
+    )

@@ -37,6 +37,7 @@ def test_secrets_of_one_name_in_two_meshes_get_different_names() -> None:
 def test_a_secret_cannot_bring_any_record_into_the_log() -> None:
     assert resource_of(mirror_of(ADMINISTRATORS_BOUND.resource(True), "system", "name")) is None
     damaged = {"type": TYPES["Secret"], "metadata": {"name": "x", "labels": {"raftmesh.io/mirror": "true"}}}
+    damaged["metadata"]["annotations"] = {"raftmesh.io/resource": "{"}
     assert resource_of(damaged) is None
 
 
@@ -48,3 +49,9 @@ def test_no_key_is_generated_before_the_kept_ones_are_in_the_log() -> None:
         for need in absent(View.of([KEYS_RESTORED.resource(True, "0")]), "")
         if "signing key" in need.name
     ]
+
+
+def test_a_secret_that_an_operator_labelled_is_the_mirror_of_its_resource() -> None:
+    labels = {"kuma.io/mesh": "shop", "raftmesh.io/mirror": "true"}
+    labelled = mirror_of(CA, "system", CA.name) | {"metadata": {"name": CA.name, "labels": labels}}
+    assert resource_of(labelled).key == CA.key

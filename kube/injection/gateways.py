@@ -1,0 +1,215 @@
+"""Keeps a Deployment and a Service for each MeshGatewayInstance (ADR 112).
+
+Both have the instance as their owner, so Kubernetes deletes them with it. They are only written when what is derived
+from the instance changes, so `kubectl rollout restart` and autoscalers are not undone.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Iterable
+from typing import Final
+
+from cp.runtime.reconciliation.controller import Context, Controller
+from cp.runtime.settings.schema import Config
+from dp.runner import READINESS_PORT
+from kube.api.client import ApiFailure
+from kube.api.cluster import Cluster
+from kube.api.objects import NAMESPACE, SERVICE, ApiKind, Json, Ref, Watch
+from kube.injection import containers, keys
+from kube.injection.injector import mesh_name
+from kube.injection.trust import control_plane_ca
+from kube.resources.gateway_instances import GATEWAY_INSTANCE, InstanceSpec, spec_of
+from kube.source.translation import Condition, with_conditions
+from mesh.kinds.proxies.pods import service_tag
+from mesh.policy.matching.proxy import gateway_for
+from mesh.policy.metadata import Meta
+from mesh.resource import MESH, SERVICE_TAG, ZONE, ResourceKey
+from mesh.view import View
+
+DEPLOYMENT: Final = ApiKind("apps", "v1", "Deployment", "deployments")
+OF_INSTANCE: Final = "raftmesh.io/gateway-instance"
+_WRITTEN: Final = "raftmesh.io/checksum"
+_STOP_S: Final = 10  # after the drain
+INSTANCES: Watch[Json] = Watch(GATEWAY_INSTANCE, dict, optional=True)
+_OWNED: tuple[Watch[Json], ...] = tuple(
+    Watch(kind, dict, labels=OF_INSTANCE, keep=lambda found: found.get("status") or {})
+    for kind in (DEPLOYMENT, SERVICE)
+)
+
+
+def tags_of(instance: Json, spec: InstanceSpec) -> dict[str, str]:
+    """Return the tags of the Dataplanes of an instance, by which a MeshGateway selects them."""
+    return {
+        SERVICE_TAG: service_tag(instance["metadata"]["name"], instance["metadata"]["namespace"]),
+        **spec.tags,
+    }
+
+
+def service_of(instance: Json, spec: InstanceSpec, ports: Iterable[int]) -> Json:
+    """Return the Service of an instance. Pure."""
+    added, is_node_port = spec.service_template.metadata, spec.service_type == "NodePort"
+    return {
+        "metadata": {"labels": added.labels, "annotations": {**added.annotations, keys.GATEWAY: "builtin"}},
+        "spec": {
+            "type": spec.service_type,
+            "selector": {"app": instance["metadata"]["name"]},
+            "ports": [
+                {"name": str(port), "port": port} | ({"nodePort": port} if is_node_port else {})
+                for port in dict.fromkeys(ports)
+            ],
+            "loadBalancerIP": spec.service_template.spec.load_balancer_ip,
+        },
+    }
+
+
+def deployment_of(instance: Json, spec: InstanceSpec, mesh: str, config: Config, ca: str) -> Json:
+    """Return the Deployment of an instance, which meets the Pod Security level `restricted`. Pure. Raises Refused."""
+    added, pod, selector = (
+        spec.pod_template.metadata,
+        spec.pod_template.spec,
+        {"app": instance["metadata"]["name"]},
+    )
+    values = keys.read_annotations({**(instance["metadata"].get("annotations") or {}), **added.annotations})
+    admin = values.get(keys.ADMIN_PORT) or config.bootstrap_server.params.admin_port or 9901
+    ports = containers.Ports(0, 0, 0, admin, READINESS_PORT, 0, 0)
+    url = containers.control_plane_url(config)
+    plan = containers.Plan(config.runtime.kubernetes.injector, values, ports, mesh, url, ca)
+    container: Json = containers.sidecar(plan) | {"name": "kuma-gateway"}
+    del container["lifecycle"]  # SIGTERM drains, unless the hook has begun that
+    container["resources"] = container["resources"] if spec.resources is None else spec.resources
+    is_read_only = pod.container.security_context.read_only_root_filesystem
+    container["securityContext"]["readOnlyRootFilesystem"] = is_read_only
+    tags = json.dumps(tags_of(instance, spec), sort_keys=True)
+    template = {
+        "metadata": {
+            "labels": {**added.labels, **selector, MESH: mesh, keys.INJECTION: "disabled"},
+            "annotations": added.annotations
+            | {keys.GATEWAY: "builtin", keys.TAGS: tags, keys.ADMIN_PORT: str(admin)},
+        },
+        "spec": {
+            "serviceAccountName": pod.service_account_name,
+            "automountServiceAccountToken": False,
+            "enableServiceLinks": False,
+            "terminationGracePeriodSeconds": int(plan.drain_time_s) + _STOP_S,
+            "securityContext": {
+                "fsGroup": pod.security_context.fs_group,
+                "sysctls": [{"name": "net.ipv4.ip_unprivileged_port_start", "value": "0"}],
+            },
+            "containers": [container],
+            "volumes": containers.volumes(plan),
+        },
+    }
+    wanted = {"replicas": spec.replicas, "selector": {"matchLabels": selector}, "template": template}
+    return {"metadata": {"labels": {}, "annotations": {}}, "spec": wanted}
+
+
+def _readiness(service: Json, deployment: Json) -> Condition:
+    if not (deployment.get("status") or {}).get("availableReplicas"):
+        return Condition(
+            "Ready", False, "DeploymentNotAvailable", "no pod is ready; see the Events of the pods"
+        )
+    if service["spec"]["type"] == "LoadBalancer" and not _balancer(service):
+        return Condition("Ready", False, "LoadBalancerAddressNotReady", "its Service has no address yet")
+    return Condition("Ready", True, "Ready")
+
+
+def _balancer(service: Json) -> Json | None:
+    return (service.get("status") or {}).get("loadBalancer") or None
+
+
+class Gateways:
+    """The state of the controller. Its keys are the instances."""
+
+    def __init__(self, context: Context) -> None:
+        cluster = context.get(Cluster)
+        self._config, self._api = context.config, cluster.api
+        watched = [cluster.watch(each) for each in (INSTANCES, *_OWNED)]
+        self._instances = watched[0][0]
+        for objects, release in watched:
+            context.on_stop(release)
+            context.on_stop(objects.subscribe(lambda ref, old, new: context.enqueue(ref)))
+
+    def keys(self, view: View) -> Iterable[Ref]:
+        return self._instances.refs()
+
+    def of_gateway(self, key: ResourceKey, view: View) -> Iterable[Ref]:
+        return self._instances.refs()
+
+    async def reconcile(self, ref: Ref, view: View, now: float) -> None:
+        """Raises ApiFailure and OSError, after which the key is retried."""
+        instance = self._instances.get(*ref)
+        if instance is None or instance["metadata"].get("deletionTimestamp"):
+            return
+        before = instance.get("status") or {}
+        try:
+            ready, balancer = await self._provide(instance, view)
+        except (ValueError, keys.Refused) as error:
+            ready, balancer = Condition("Ready", False, "Invalid", str(error)), before.get("loadBalancer")
+        conditions = with_conditions(before.get("conditions"), [ready], instance["metadata"]["generation"])
+        if (conditions, balancer) != (before.get("conditions"), before.get("loadBalancer") or None):
+            status = {"conditions": conditions, "loadBalancer": balancer}
+            await self._api.patch(GATEWAY_INSTANCE, *ref, {"status": status}, "status")
+
+    async def _provide(self, instance: Json, view: View) -> tuple[Condition, Json | None]:
+        """Write both objects. Without a MeshGateway they stay as they are: it may only be being renamed."""
+        config, spec = self._config, spec_of(instance)
+        namespace = await self._api.get(NAMESPACE, "", instance["metadata"]["namespace"]) or {}
+        mesh, zone = mesh_name(instance, namespace.get("metadata", {})), {ZONE: config.multizone.zone.name}
+        tags = tags_of(instance, spec) | zone
+        if (gateway := gateway_for(view, Meta("Dataplane", mesh, "", zone), tags)) is None:
+            message = (
+                f"no MeshGateway of the mesh {mesh!r} selects {SERVICE_TAG}: {tags[SERVICE_TAG]}; create one"
+            )
+            return Condition("Ready", False, "NoGatewayMatched", message), None
+        ports = (each["port"] for each in (gateway.spec.get("conf") or {}).get("listeners") or ())
+        pods = deployment_of(instance, spec, mesh, config, control_plane_ca(config))
+        service = await self._write(SERVICE, instance, service_of(instance, spec, ports))
+        return _readiness(service, await self._write(DEPLOYMENT, instance, pods)), _balancer(service)
+
+    async def _write(self, kind: ApiKind, instance: Json, wanted: Json) -> Json:
+        """Create or change an object of an instance, and return it. Raises ValueError if it cannot be written."""
+        identity = {field: instance["metadata"][field] for field in ("namespace", "name")}
+        uid, checksum = (
+            instance["metadata"]["uid"],
+            hashlib.sha256(json.dumps(wanted, sort_keys=True).encode()),
+        )
+        owner = {
+            "apiVersion": GATEWAY_INSTANCE.api_version,
+            "kind": GATEWAY_INSTANCE.kind,
+            "controller": True,
+        }
+        new: Json = {
+            "metadata": identity | {"ownerReferences": [owner | {"name": identity["name"], "uid": uid}]}
+        }
+        found = await self._api.get(kind, identity["namespace"], identity["name"])
+        metadata: Json = (found or new)["metadata"]
+        if not any(each["uid"] == uid for each in metadata.get("ownerReferences") or ()):
+            raise ValueError(
+                f"metadata.name: another {kind.kind} has this name; delete it, or rename the instance"
+            )
+        if found and (metadata.get("annotations") or {}).get(_WRITTEN) == checksum.hexdigest():
+            return found
+        own = {"labels": {OF_INSTANCE: "true"}, "annotations": {_WRITTEN: checksum.hexdigest()}}
+        metadata |= {part: (metadata.get(part) or {}) | wanted["metadata"][part] | own[part] for part in own}
+        body = {"metadata": metadata, "spec": (found or {}).get("spec", {}) | wanted["spec"]}
+        try:
+            return await (self._api.replace if found else self._api.create)(kind, body)
+        except ApiFailure as failure:
+            if failure.code not in (400, 422):
+                raise
+            raise ValueError(str(failure)) from failure
+
+
+CONTROLLER: Controller[Ref] = Controller(
+    name="gateway-instances",
+    mode="zone",
+    enabled=lambda config: config.runtime.kubernetes.gateway_instances,
+    state=Gateways,
+    watches={"MeshGateway": Gateways.of_gateway},
+    resync=Gateways.keys,
+    resync_s=60.0,
+    reconcile=Gateways.reconcile,
+    needs_current_view=True,
+)
