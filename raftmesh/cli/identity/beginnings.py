@@ -22,6 +22,7 @@ from mesh.kinds.security.transition import Side, Transition
 from mesh.proxies.coverage import intended_identity, needs_identity
 from mesh.resource import DISPLAY_NAME, WORKLOAD, Resource
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.identity.kubernetes import is_owned
 from raftmesh.cli.identity.steps import Document, MeshState, announcer_name, document_of
 from xds.model.inputs.cross_mesh_listeners import enabled_roots
 
@@ -193,7 +194,9 @@ def _rotate_identity(state: MeshState, identity: Resource, replacement: Replacem
         raise CommandError(f"MeshIdentity {identity.name!r}: only a bundled CA with its key can be rotated")
     if bundled.ca is not None and not replacement.type:
         raise CommandError("the CA is provided; give --cert-file and --key-file, or --type builtin")
-    name = _successor(identity.name, lambda each: _is_taken(state, each))
+    # The successor of a copy from Kubernetes is an object of the same namespace.
+    suffix = f".{identity.namespace}" if is_owned(state, identity) else ""
+    name = _successor(identity.name.removesuffix(suffix), lambda each: _is_taken(state, each + suffix))
     settings = {
         k: v for k, v in old["spec"]["provider"]["bundled"].items() if k not in ("ca", "autogenerate")
     }
@@ -205,8 +208,13 @@ def _rotate_identity(state: MeshState, identity: Resource, replacement: Replacem
         settings["ca"] = {"certificate": certificate, "privateKey": key}
     # Only its own MeshTrust shows that the new CA is trusted.
     settings |= {"meshTrustCreation": "Enabled"} | ({} if secrets else _GENERATED)
-    new = old | {"name": name, "spec": old["spec"] | {"provider": {"type": "Bundled", "bundled": settings}}}
-    is_ours = bundled.ca is not None and ca_secret_names(identity) == generated_names(identity.name)
+    new = old | {
+        "name": name + suffix,
+        "spec": old["spec"] | {"provider": {"type": "Bundled", "bundled": settings}},
+    }
+    is_ours = bundled.ca is not None and ca_secret_names(identity) == generated_names(
+        identity.name.removesuffix(suffix)
+    )
     old_secrets = _stored_secrets(state, ca_secret_names(identity)) if is_ours else {}
     return Transition(ROTATE, Side(None, old_secrets, (old,)), Side(None, secrets, (new,)))
 
@@ -252,6 +260,8 @@ def _issuing(state: MeshState) -> list[Resource]:
 
 def _identity(state: MeshState, name: str, flag: str) -> Resource:
     by_name = {each.name: each for each in _issuing(state)}
+    if found := [each for each in by_name.values() if each.display_name == name and is_owned(state, each)]:
+        return found[0]
     if name not in by_name:
         raise CommandError(
             f"{flag} {name}: no such MeshIdentity with a provider; there are: {', '.join(by_name) or 'none'}"

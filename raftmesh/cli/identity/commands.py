@@ -26,7 +26,7 @@ from mesh.redaction import redact_resource
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.identity import beginnings
+from raftmesh.cli.identity import beginnings, kubernetes
 from raftmesh.cli.identity.blockers import renamings
 from raftmesh.cli.identity.driver import TITLES, Driver, refuse_if_blocked, title_of
 from raftmesh.cli.identity.steps import (
@@ -193,7 +193,7 @@ def _run(
 
     Raises CommandError if it is refused, or a step takes too long.
     """
-    driver = Driver(connection.client(), mesh)
+    driver = Driver(connection.client(), mesh, wait_s=flags.wait_s)
     transition = _first_step(flags, driver, command, begin)
     if transition is None:
         return "unchanged"
@@ -231,12 +231,15 @@ def _first_step(
         print(f"continuing the recorded transition: from {_issuers(step.old)} to {_issuers(step.new)}")
         if not confirm_write(flags.yes):
             return None
+        if step is running and kubernetes.is_ahead(state, running):
+            return driver.write_next(state, running)
         return running if step is running and not undone(state, step) else driver.write(state, step)
     transition = None if flags.abort else begin(state)
     if transition is None:
         print(f"nothing to do in mesh {state.mesh!r}")
         return None
     _check_place(driver, state, transition)
+    kubernetes.refuse_owned_secrets(state, transition.old.secrets)
     print(*_plan_lines(state, transition), sep="\n")
     if not flags.force and (names := held_proxies(state, transition)):
         raise CommandError(
@@ -285,6 +288,7 @@ def _to_keep(state: MeshState, transition: Transition) -> Iterator[str]:
     """The changed documents, for whoever applies them from files."""
     changed = [state.resource] if transition.old.backend != transition.new.backend else []
     changed += map(decode, transition.new.identities)
+    changed = [each for each in changed if not kubernetes.is_owned(state, each)]
     if changed and not transition.aborted:
         gone = "".join(f'remove MeshIdentity "{each["name"]}", and ' for each in transition.old.identities)
         yield f"If you apply this mesh from files, {gone}use these:"

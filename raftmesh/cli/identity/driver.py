@@ -19,6 +19,7 @@ from mesh.kinds.security.transition import RECORD, Transition, transition_of
 from mesh.registry import KINDS
 from mesh.view import View
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.identity import kubernetes
 from raftmesh.cli.identity.blockers import KINDS_BY_CLIENT, find_blockers
 from raftmesh.cli.identity.steps import MeshState, next_step, operations, undone, wanted_resources
 from raftmesh.cli.identity.waiting import Ignored, wait_reasons
@@ -36,6 +37,7 @@ TITLES = {
     "drop": "remove the old CA",
     "verify": "no proxy trusts the old CA",
 }
+_CONTINUED = "another command has continued the transition; see `raftmesh mesh status`"
 _OF_PROGRESS = (
     "Secret",
     "MeshIdentity",
@@ -51,8 +53,11 @@ _OF_BLOCKERS = ("MeshExternalService", "MeshGateway", "MeshTLS", *KINDS_BY_CLIEN
 class Driver:
     """One mesh at one control plane. All methods raise CommandError."""
 
-    def __init__(self, client: Client, mesh: str, without_zones: Collection[str] = ()) -> None:
-        """without_zones: on Global, the zones whose proxies are not awaited."""
+    def __init__(
+        self, client: Client, mesh: str, without_zones: Collection[str] = (), wait_s: float = 0.0
+    ) -> None:
+        """without_zones: on Global, the zones whose proxies are not awaited. wait_s: for each change in Kubernetes."""
+        self._wait_s = wait_s
         self.client = client
         self._without_zones = without_zones
         self._mesh = mesh
@@ -91,16 +96,47 @@ class Driver:
         self, state: MeshState, transition: Transition | None, *, dry_run: bool = False
     ) -> Transition | None:
         """Write a step, or for None the end. Returns the step with its token."""
+        if not dry_run and kubernetes.awaited(state, wanted_resources(state, transition)):
+            if (
+                transition_of(state.view, state.mesh) is None
+            ):  # recorded first, so that another run continues it
+                self._submit(state, transition, dry_run=False)
+                state = self.read(())
+            state = self._wait_for_kubernetes(state, transition)
+        return self._submit(state, transition, dry_run=dry_run)
+
+    def _submit(self, state: MeshState, transition: Transition | None, *, dry_run: bool) -> Transition | None:
+        """Write the part of a step that belongs to the log."""
         written = transition and replace(transition, token=secrets.token_hex(8))
         reason = f"raftmesh mesh {written.command}: {written.step}" if written else "raftmesh mesh: done"
+        wanted = wanted_resources(state, written)
+        for key in kubernetes.awaited(state, wanted):
+            del wanted[key]
         self.client.call(
             "POST",
             "/transactions",
-            body={"operations": operations(state, wanted_resources(state, written))},
+            body={"operations": operations(state, wanted)},
             params={"dryRun": "true", "proxies": "false"} if dry_run else {},
             headers={REASON_HEADER: reason},
         )
         return written
+
+    def _wait_for_kubernetes(self, state: MeshState, step: Transition | None) -> MeshState:
+        """Ask for the objects of a step one by one, so that a new issuer is there before the old one goes."""
+        running, asked, deadline = transition_of(state.view, state.mesh), "", 0.0
+        while pending := kubernetes.awaited(state, wanted_resources(state, step)):
+            if (text := kubernetes.instruction(state, pending)) != asked:
+                asked, deadline = text, time.monotonic() + self._wait_s
+                print(f"to continue, {text}", flush=True)
+            if time.monotonic() >= deadline:
+                raise CommandError(
+                    "this change has not arrived from Kubernetes; make it, and run the command again"
+                )
+            time.sleep(POLL_S)
+            state = self.read(())
+            if transition_of(state.view, state.mesh) != running:
+                raise CommandError(_CONTINUED)
+        return state
 
     def wait(self, transition: Transition, timeout_s: float, ignored: Ignored) -> MeshState:
         """Wait until all proxies have applied a written step. Returns the state in which they have."""
@@ -115,7 +151,7 @@ class Driver:
             asked = time.monotonic()
             state, now = self.read(()), time.monotonic()
             if transition_of(state.view, state.mesh) != transition:
-                raise CommandError("another command has continued the transition; see `raftmesh mesh status`")
+                raise CommandError(_CONTINUED)
             if changed := undone(state, transition):
                 if now < began + timeout_s and all(each.startswith("MeshTrust ") for each in changed):
                     # A zone has reported its CA only now. The new token makes all proxies acknowledge it.

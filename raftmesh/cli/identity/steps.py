@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from mesh.admission.ownership import SOURCE_KIND
 from mesh.documents.codec import decode, to_document
 from mesh.formats.go_templates import TemplateError
 from mesh.kinds.security.meshidentity import MANAGER, origin_of
@@ -161,6 +162,10 @@ def _of_identity(
     wanted: Wanted = {key: written, announcer: None}
     if is_announced:
         wanted[announcer] = _without(identity, "provider") | _head(announcer)
+        if SOURCE_KIND in identity.get(
+            "labels", ()
+        ):  # the announcer of a copy from Kubernetes belongs to the log
+            wanted[announcer] = {**_head(announcer), "spec": _without(identity, "provider")["spec"]}
     if written is not None:
         return wanted | (shared_trusts(state, stored) if stored is not None else {})
     copies = (each for each in state.all("MeshTrust") if each.labels.get(MANAGED_BY) == MANAGER)
