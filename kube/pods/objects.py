@@ -30,9 +30,9 @@ class Pod(msgspec.Struct, frozen=True, kw_only=True):
     """A pod that has an address, and has not completed.
 
     annotations: only those of Kuma. owner: the name of its Deployment or CronJob, else of its controller, else its
-    own. unready: its containers that are not ready. is_gated: it is not ready although all containers are, because of a
-    readiness gate or a lost node. probes: (port, path) of its HTTP probes, only if Envoy serves them.
-    other_addresses: that of the second IP family, in a dual-stack cluster.
+    own. unready: its containers that are not ready. is_gated: a readiness gate holds it back. is_lost: it is not ready
+    for neither reason, because its node has stopped reporting. probes: (port, path) of its HTTP probes,
+    only if Envoy serves them. other_addresses: that of the second IP family, in a dual-stack cluster.
     """
 
     namespace: str
@@ -48,12 +48,13 @@ class Pod(msgspec.Struct, frozen=True, kw_only=True):
     ports: tuple[ContainerPort, ...] = ()
     unready: frozenset[str] = frozenset()
     is_gated: bool = False
+    is_lost: bool = False
     is_terminating: bool = False
     probes: tuple[tuple[int, str], ...] = ()
 
     @property
     def is_ready(self) -> bool:
-        return not (self.unready or self.is_gated or self.is_terminating)
+        return not (self.unready or self.is_gated or self.is_lost or self.is_terminating)
 
     def port(self, target: int | str) -> ContainerPort | None:
         """Return the port that a Service targets. A number need not be declared; None for an unknown name."""
@@ -117,6 +118,8 @@ def pod_of(document: Json) -> Pod | None:
     ready = {each["name"]: bool(each.get("ready")) for each in statuses}
     is_ready = _condition(status, "Ready") != "False"
     unready = frozenset(each["name"] for each in containers if not ready.get(each["name"], is_ready))
+    gates = (_condition(status, each["conditionType"]) for each in spec.get("readinessGates") or ())
+    is_gated = any(each != "True" for each in gates)
     annotations = _annotations(metadata, "kuma.io/")
     return Pod(
         namespace=metadata["namespace"],
@@ -136,7 +139,8 @@ def pod_of(document: Json) -> Pod | None:
             if port.get("protocol", "TCP") == "TCP"
         ),
         unready=unready,
-        is_gated=not is_ready and not unready,
+        is_gated=is_gated and not is_ready and not unready,
+        is_lost=not (is_ready or unready or is_gated),
         is_terminating=bool(metadata.get("deletionTimestamp")),
         probes=tuple(_probes(containers)) if annotations.get("kuma.io/virtual-probes") == "enabled" else (),
     )

@@ -9,18 +9,20 @@ from msgspec.structs import replace
 
 from kube.api.objects import Event
 from kube.pods.annotations import Annotations, role_of
-from kube.pods.context import Context, Derived, as_tags, chosen
+from kube.pods.context import Context, Derived, allows_zone_proxies, as_tags, chosen
 from kube.pods.objects import SIDECAR, ContainerPort, Pod, Service, ServicePort
 from kube.pods.services import (
     ZONE_PROXY_TYPE,
     is_ignored,
     of_other_meshes,
+    outside_the_mesh,
     protocol_of,
     public_address,
     services_of_pod,
 )
 from mesh.admission.labels import ControlPlane, compute_labels
 from mesh.admission.validation import validate
+from mesh.kinds.common import EnvoyAdmin
 from mesh.kinds.mesh import Mesh
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.proxies.dataplane_networking import (
@@ -93,6 +95,7 @@ def derive_pod(
     if derived.resources and derivation.role == "sidecar":
         derived.resources += services_of_pod(context, pod, services)
         derived.problems += of_other_meshes(context, pod, services)
+        derived.problems += outside_the_mesh(context, pod, services)
     derived.problems += (Event("InvalidAnnotation", each) for each in derivation.annotations.errors)
     return derived
 
@@ -140,6 +143,7 @@ class _Derivation:
             return Dataplane(replace(networking, gateway=Gateway(self._builtin_tags(), "BUILTIN")))
         served = [each for each in self._served if ZONE_PROXY_TYPE not in each.service.labels]
         proxying = annotations.transparent_proxying()
+        served = self._without_own_ports(served, networking.admin, proxying)
         listeners = self._listeners(mesh, served) if self.role == "sidecar" else ()
         inbounds = list(self._inbounds(served)) or ([] if listeners else [self._without_service()])
         if not self._context.has_tags(mesh):
@@ -157,6 +161,21 @@ class _Derivation:
         return Dataplane(networking, annotations.metrics(), annotations.virtual_probes(pod.probes))
 
     # --- inbounds ----------------------------------------------------------------------------------
+
+    def _without_own_ports(
+        self, served: list[_Served], admin: EnvoyAdmin | None, proxying: TransparentProxying | None
+    ) -> list[_Served]:
+        """A Service that targets a port of the sidecar must not take the pod away from its other Services."""
+        own = {admin.port} if admin else set()
+        own |= {proxying.redirect_port_inbound, proxying.redirect_port_outbound} if proxying else set()
+        for each in served:
+            if each.target.number in own:
+                message = (
+                    f"port {each.target.number} of the Service {each.service.name} is used by the sidecar, and is not "
+                    "served; declare it as a containerPort, so that the sidecar takes another one"
+                )
+                self.derived.problems.append(Event("PortOfSidecar", message))
+        return [each for each in served if each.target.number not in own]
 
     def _inbounds(self, served: list[_Served]) -> Iterator[Inbound]:
         """One for each port of each Service, whose name is in its tags. Those of one port share a listener, so they
@@ -204,7 +223,7 @@ class _Derivation:
         """container: the one that serves the port; "" if that is unknown, so that all must be ready."""
         pod = self._pod
         unready = pod.unready & {container, SIDECAR} if container else pod.unready
-        is_gated = pod.is_gated and container != SIDECAR
+        is_gated = (pod.is_gated or pod.is_lost) and container != SIDECAR
         return "NotReady" if unready or is_gated or pod.is_terminating else "Ready"
 
     def _protocol(self, sharing: list[_Served]) -> str:
@@ -235,7 +254,9 @@ class _Derivation:
 
     def _listeners(self, mesh: Mesh, inbounds: list[_Served]) -> tuple[Listener, ...]:
         pod = self._pod
-        if mesh.mesh_services_mode != "Exclusive" or not self._context.allows_zone_proxies(pod.namespace):
+        if mesh.mesh_services_mode != "Exclusive" or not allows_zone_proxies(
+            self._context.config, pod.namespace
+        ):
             return ()  # the Service reports it
         listeners: dict[int, Listener] = {}
         names = {each.target.name for each in inbounds}

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from kube.api.objects import Event
 from kube.pods.annotations import GATEWAY, SWITCHES, is_on, role_of
-from kube.pods.context import Context, Derived, as_tags, chosen
+from kube.pods.context import NO_ZONE_PROXIES, Context, Derived, allows_zone_proxies, as_tags, chosen
 from kube.pods.objects import Pod, Service, ServicePort
 from mesh.kinds import checks
 from mesh.kinds.common import LabelSelector, Vip
@@ -82,6 +82,19 @@ def of_other_meshes(context: Context, pod: Pod, services: Iterable[Service]) -> 
         ):
             message = f"gets no requests through the Service {service.name}, which is in the mesh {mesh!r}"
             yield Event("ServiceOfOtherMesh", f"the pod {message}; give both the same label {MESH}")
+
+
+def outside_the_mesh(context: Context, pod: Pod, services: Iterable[Service]) -> Iterator[Event]:
+    """Yield a warning for each Service of a pod that the labels of its namespace leave unknown to callers."""
+    mesh = context.mesh(pod)
+    is_exclusive = mesh is not None and mesh.mesh_services_mode == "Exclusive"
+    for service in () if (context.injects if is_exclusive else context.may_inject) else services:
+        if not service.labels.keys() & {MESH, ZONE_PROXY_TYPE}:
+            message = (
+                f"the Service {service.name} is not in the mesh, so its callers use no mTLS, which the pod may refuse; "
+                f"give it the label {MESH}: {context.mesh_name(pod)}"
+            )
+            yield Event("ServiceNotInMesh", message)
 
 
 def missing_annotations(context: Context, service: Service) -> dict[str, str]:
@@ -186,8 +199,8 @@ def _of_zone_proxy(context: Context, service: Service, pods: Iterable[Pod]) -> D
     address = public_address(context, service, prefers_name=True)
     if kind not in ("ingress", "egress"):
         problem = f"label {ZONE_PROXY_TYPE}: {kind!r} must be ingress or egress"
-    elif not context.allows_zone_proxies(service.namespace):
-        problem = "zone proxies are not allowed in this namespace; see runtime.kubernetes.zoneProxyNamespaces"
+    elif not allows_zone_proxies(context.config, service.namespace):
+        problem = NO_ZONE_PROXIES
     elif mesh is None or mesh.mesh_services_mode != "Exclusive":
         problem = (
             f"zone proxies need a mesh {context.mesh_name(service)!r} whose meshServices.mode is Exclusive"

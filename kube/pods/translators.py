@@ -16,6 +16,7 @@ from kube.pods.proxies import NO_PROXY, derive_pod
 from kube.pods.services import ZONE_PROXY_TYPE, derive_service, missing_annotations
 from kube.source.copies import with_computed_fields
 from kube.source.translation import Inputs, Patch, Translation, Translator
+from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.proxies.silence import SILENT
 from mesh.resource import Resource, ResourceKey
@@ -57,6 +58,7 @@ def translate_pod(pod: Pod, inputs: Inputs) -> Translation:
     of_node = {
         name: node.labels[name] for name in settings.node_labels_to_copy if node and node.labels.get(name)
     }
+    pod = _unless_connected(pod, inputs)
     return _translation(derive_pod(context_of(inputs, pod.namespace), pod, list(services.values()), of_node))
 
 
@@ -67,9 +69,8 @@ def translate_service(service: Service, inputs: Inputs) -> Translation:
     else:  # not the sidecars, which come and go without changing anything here
         roles = ("delegated", "builtin", "ingress", "egress")
         pods = [pod for role in roles for pod in inputs.lookup(PODS, service.namespace, "role", role)]
-    return _translation(
-        derive_service(context_of(inputs, service.namespace), service, list(filter(service.selects, pods)))
-    )
+    selected = [_unless_connected(pod, inputs) for pod in pods if service.selects(pod)]
+    return _translation(derive_service(context_of(inputs, service.namespace), service, selected))
 
 
 def annotate_service(service: Service, refusals: Mapping[ResourceKey, str], inputs: Inputs) -> Patch | None:
@@ -88,6 +89,15 @@ def merged(new: Resource, stored: Resource | None) -> Resource:
     if not MESH_SERVICE.owns(new) or new.status is None:
         return result
     return replace(result, status=msgspec.structs.replace(stored.status or new.status, vips=new.status.vips))
+
+
+def _unless_connected(pod: Pod, inputs: Inputs) -> Pod:
+    """A pod is not lost while its proxy is connected. After an outage of the API server, all nodes can seem lost."""
+    if not pod.is_lost:
+        return pod
+    mesh = context_of(inputs, pod.namespace).mesh_name(pod)
+    insight = DATAPLANE_INSIGHT.get(inputs.reader, mesh, f"{pod.name}.{pod.namespace}")
+    return msgspec.structs.replace(pod, is_lost=insight is None or not insight.spec.is_online)
 
 
 def context_of(inputs: Inputs, namespace: str) -> Context:

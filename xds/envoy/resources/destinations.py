@@ -130,7 +130,10 @@ def instance_destinations(
         addresses = facts.vips if facts is not None else ()
         for port in facts.ports if facts is not None else ():
             # Without a proxy in between, clients connect to the target port.
-            numbers = (port.target, port.number) if isinstance(port.target, int) else (port.number,)
+            target = port.target
+            if isinstance(target, str):
+                target = kubernetes.named_port(ctx, profile.mesh, name, target)
+            numbers = (target or port.number, port.number)
             for address, number in product(addresses, dict.fromkeys(numbers)):
                 if (address, number) not in by_address and kubernetes.reaches(reach, name, port.number):
                     is_first = (address, number) == (addresses[0], port.number)

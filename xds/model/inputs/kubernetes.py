@@ -18,6 +18,7 @@ from mesh.kinds.proxies.pods import (
     is_of_service,
     parse_service_tag,
 )
+from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.records import CLUSTER_IP
 from mesh.resource import ENV
 from xds.engine import Context, derivation
@@ -111,6 +112,16 @@ def _instances(ctx: Context, mesh: str, name: str) -> tuple[Tagged, ...]:
 def mesh_service_instances(ctx: Context, mesh: str) -> tuple[str, ...]:
     """Return the stored names of the MeshServices that are pods of headless Services."""
     return tuple(key.name for key in ctx.lookup("by_headless_address", mesh, "") if key.kind == "MeshService")
+
+
+@derivation
+def named_port(ctx: Context, mesh: str, service: str, name: str) -> int:
+    """Return the number of a named port at the pod of a headless Service's MeshService; 0 if it has none."""
+    stored = MESH_SERVICE.get(ctx, mesh, service)
+    ref = stored.spec.selector.dataplane_ref if stored is not None else None
+    dataplane = DATAPLANE.get(ctx, mesh, ref.name) if ref is not None and ref.name else None
+    networking = dataplane.spec.networking if dataplane is not None else None
+    return next((each.port for each in (networking.inbound if networking else ()) if each.name == name), 0)
 
 
 def reaches(reach: Reach, name: str, port: int = 0) -> bool:

@@ -9,6 +9,7 @@ import pytest
 from kube.pods.annotations import annotation_errors
 from mesh.proxies.identity import services_of, spiffe_id
 from tests.support.kubernetes.derived import Json, Zone, namespace, node, pod, service, zone_of
+from tests.support.mesh.health.documents import NOON, insight
 from tests.support.xds.envoy.worlds import mesh, resource
 
 EXCLUSIVE = mesh(meshServices={"mode": "Exclusive"})
@@ -83,6 +84,35 @@ def test_readiness_is_that_of_the_container_with_the_port_or_else_of_the_pod() -
         on_lost_node,
     ):
         assert states(unready, both) == ["NotReady", "NotReady"]
+
+
+def test_a_node_that_seems_lost_costs_no_endpoint_whose_proxy_is_connected() -> None:
+    """Kubernetes marks the pods of all nodes as not ready after a long outage of its API server."""
+    marked = pod()
+    marked["status"]["conditions"] = [{"type": "Ready", "status": "False"}]
+    gated = marked | {"spec": marked["spec"] | {"readinessGates": [{"conditionType": "example.com/warm"}]}}
+    for each, stream, state in (
+        (marked, {}, "Ready"),
+        (marked, {"disconnectTime": NOON}, "NotReady"),
+        (gated, {}, "NotReady"),
+    ):
+        found = zone_of([namespace(), each, service()], [EXCLUSIVE, insight("web-1.shop", **stream)])
+        assert networking(found)["inbound"][0].get("state", "Ready") == state
+
+
+@pytest.mark.parametrize("port", [9901, 15001, 15006])
+def test_a_service_for_a_port_of_the_sidecar_leaves_the_other_ports_alone(port: int) -> None:
+    found = zone(pod(), service(), service("odd", selector={"app": "web"}, ports=[{"port": port}]))
+    assert [each["port"] for each in networking(found)["inbound"]] == [8080]
+    assert found.reasons("web-1") == ["PortOfSidecar"]
+
+
+def test_a_pod_says_when_callers_do_not_know_its_service() -> None:
+    opted_in = [namespace(labels={"kuma.io/sidecar-injection": "disabled"}), pod()]
+    labelled = service(metadata={"labels": {"kuma.io/mesh": "default"}})
+    assert zone_of([*opted_in, service()], [EXCLUSIVE]).reasons("web-1") == ["ServiceNotInMesh"]
+    assert zone_of([*opted_in, labelled], [EXCLUSIVE]).reasons("web-1") == []
+    assert zone_of([*opted_in, service()], [mesh()]).reasons("web-1") == []
 
 
 def test_an_unready_pod_is_published_only_if_all_services_of_the_port_want_it() -> None:

@@ -215,3 +215,9 @@ def test_pods_reach_both_addresses_of_a_dual_stack_service(mode: str, features: 
     assert listening["10.244.0.3", 8080] == 1 and listening["fd01::3", 8080] == (
         mode in ("Everywhere", "Exclusive")
     )
+
+
+def test_the_pod_of_a_headless_service_is_called_at_a_target_port_that_has_a_name() -> None:
+    headless = service("db", "None", ports=[{"port": 80, "targetPort": "http"}])
+    found = zone(pod(), pod("db-1", "10.244.1.1"), headless)
+    assert ("10.244.1.1", 8080) in addresses(config(found, "web-1.shop"))
