@@ -59,7 +59,12 @@ async def read_json(request: web.Request, limit: int) -> Any:
 
     Raises Problem.
     """
-    document = _parse_json(await _read(request, limit))
+    return checked_json(await read_bytes(request, limit))
+
+
+def checked_json(raw: bytes) -> Any:
+    """Return the document of a JSON text, within the limits of all documents. Raises Problem."""
+    document = _parse_json(raw)
     check_document(document)
     return document
 
@@ -67,7 +72,7 @@ async def read_json(request: web.Request, limit: int) -> Any:
 async def read_documents(request: web.Request, limit: int) -> list[Any]:
     """Return the documents of the body: one of JSON, any number of YAML. Raises Problem."""
     is_yaml = _is_yaml(request)
-    raw = await _read(request, limit)
+    raw = await read_bytes(request, limit)
     documents = await parse_yaml(raw) if is_yaml else [_parse_json(raw)]
     nodes = 0
     for document in documents:
@@ -97,7 +102,7 @@ def _is_yaml(request: web.Request) -> bool:
     )
 
 
-async def _read(request: web.Request, limit: int) -> bytes:
+async def read_bytes(request: web.Request, limit: int) -> bytes:
     too_large = Problem(413, "Request Entity Too Large", f"body: exceeds the limit of {limit} bytes")
     if (request.content_length or 0) > limit:
         raise too_large

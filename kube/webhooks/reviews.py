@@ -17,6 +17,7 @@ _REASONS = {
     400: "BadRequest",
     403: "Forbidden",
     404: "NotFound",
+    429: "TooManyRequests",
     500: "InternalError",
     503: "ServiceUnavailable",
 }
@@ -100,6 +101,21 @@ class _Request(Fields, frozen=True):
 
 class _Review(Fields, frozen=True):
     request: _Request
+
+
+class _Head(Fields, frozen=True):
+    uid: str
+    namespace: str = ""
+
+
+class _ReviewHead(Fields, frozen=True):
+    request: _Head
+
+
+def head_of(raw: bytes) -> tuple[str, str]:
+    """Return the uid and the namespace of an AdmissionReview, without decoding its objects. Raises DecodeError."""
+    head = msgspec.json.decode(raw, type=_ReviewHead).request
+    return head.uid, head.namespace[:63]
 
 
 def decode_review(review: object, *, is_verified: bool) -> tuple[str, Request]:

@@ -16,7 +16,7 @@ import msgspec
 from aiohttp import web
 from prometheus_client import Histogram
 
-from cp.net.request_body import read_json
+from cp.net.request_body import checked_json, read_bytes
 from cp.net.slow_clients import timed
 from cp.pki.certificates.server_tls import server_context
 from cp.problems import Problem
@@ -27,7 +27,7 @@ from cp.runtime.settings.schema import Config
 from kube.api.cluster import Cluster
 from kube.webhooks.pods import InjectorWebhook
 from kube.webhooks.resources import ResourceWebhooks
-from kube.webhooks.reviews import Handler, Request, Response, decode_review, encode_review
+from kube.webhooks.reviews import Handler, Request, Response, decode_review, encode_review, head_of
 from xds.server.addresses import network_of
 from xds.server.budgets import CpuBudget
 
@@ -41,6 +41,11 @@ HANDLER_TIMEOUT_S = 8.0
 # The API server usually does not authenticate itself, so each address has a budget: some 80 pods per second and worker.
 CPU_SHARE, CPU_BURST_S = 0.5, 10.0
 REVIEW_CPU_S, BYTE_CPU_S = 0.001, 0.5 / (1 << 20)
+# All tenants share the API server's address, so a namespace gets half of that. What it costs to find the namespace:
+READ_BYTE_CPU_S = 0.01 / (1 << 20)
+# Over the budget of their namespace, larger reviews are refused, and do not wait in memory.
+WAITING_BYTES_MAX = 128 << 10
+_BUSY = "this namespace sends too much to the webhooks; retry in a few seconds"
 
 
 def _handlers(worker: Worker) -> dict[str, Handler]:
@@ -76,22 +81,19 @@ def create_app(
     handlers: Mapping[str, Handler], observe: Callable[[str, int, float], None]
 ) -> web.Application:
     """Return the application with a handler for each path. observe: gets path, status and seconds of each review."""
-    budget = CpuBudget(CPU_SHARE, CPU_BURST_S)
+    budgets = _Budgets()
 
     async def review(http: web.Request) -> web.Response:
         started = time.monotonic()
-        size_bytes = http.content_length or REVIEW_BYTES_MAX
-        await budget.turn(network_of(http.remote or ""), REVIEW_CPU_S + size_bytes * BYTE_CPU_S)
         try:
-            body = await read_json(http, REVIEW_BYTES_MAX)
-            uid, request = decode_review(body, is_verified=bool(http.get_extra_info("peercert")))
+            uid, request = await budgets.read(http)
         except Problem as problem:
             return web.Response(status=problem.status, text=problem.detail)
-        except msgspec.ValidationError as error:
+        except (msgspec.DecodeError, RecursionError) as error:
             return web.Response(status=400, text=f"body: is not an AdmissionReview: {error}")
         except TimeoutError:
             return web.Response(status=408, text="body: was not received in time")
-        response = await _respond(handlers[http.path], request)
+        response = Response(429, _BUSY) if request is None else await _respond(handlers[http.path], request)
         observe(http.path, response.code, time.monotonic() - started)
         encoded = msgspec.json.encode(encode_review(uid, response))
         return web.Response(body=encoded, content_type="application/json")
@@ -99,6 +101,35 @@ def create_app(
     app = web.Application(middlewares=[timed])
     app.add_routes(web.post(path, review) for path in handlers)
     return app
+
+
+class _Budgets:
+    """The processor time of each address, and of each namespace at an address."""
+
+    def __init__(self) -> None:
+        self._addresses = CpuBudget(CPU_SHARE, CPU_BURST_S)
+        self._namespaces = CpuBudget(CPU_SHARE / 2, CPU_BURST_S / 2)
+
+    async def read(self, http: web.Request) -> tuple[str, Request | None]:
+        """The uid and the request of a review; None if it is refused. Raises Problem, DecodeError and TimeoutError."""
+        address, size_bytes = network_of(http.remote or ""), http.content_length or REVIEW_BYTES_MAX
+        cost_s = REVIEW_CPU_S + size_bytes * BYTE_CPU_S
+        await self._addresses.turn(address, cost_s)
+        raw = await read_bytes(http, REVIEW_BYTES_MAX)
+        uid, namespace = head_of(raw)
+        account, refund_s = f"{address} {namespace}", 0.0
+        if self._namespaces.is_overdrawn(account):
+            refund_s = size_bytes * (BYTE_CPU_S - READ_BYTE_CPU_S)
+            self._addresses.spend(address, -refund_s)
+            if size_bytes > WAITING_BYTES_MAX:
+                return uid, None
+        try:
+            async with asyncio.timeout(HANDLER_TIMEOUT_S):
+                await self._namespaces.turn(account, cost_s)
+        except TimeoutError:
+            return uid, None
+        self._addresses.spend(address, refund_s)
+        return decode_review(checked_json(raw), is_verified=bool(http.get_extra_info("peercert")))
 
 
 async def _respond(handler: Handler, request: Request) -> Response:

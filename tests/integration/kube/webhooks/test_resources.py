@@ -224,3 +224,15 @@ async def test_a_gateway_instance_is_checked(webhook: Webhook) -> None:
     assert (await review(replicas=0)).message.startswith("spec.replicas: ")
     assert "unknown field" in (await review(podTemplate={"spec": {"hostNetwork": True}})).message
     assert (await review(tags={"kuma.io/service": "other"})).code == 422
+
+
+async def test_a_namespace_cannot_use_up_the_budget_of_the_api_server(client: TestClient) -> None:
+    async def code(namespace: str, size_bytes: int) -> int:
+        review = review_of({"metadata": {}, "patch": {}, "spec": "x" * size_bytes})
+        review["request"]["namespace"] = namespace
+        response = (await (await client.post("/hook", json=review)).json())["response"]
+        return int(response.get("status", {}).get("code", 200))
+
+    # Together, these cost more than the burst of an address.
+    assert [await code("greedy", 1 << 19) for _ in range(60)].count(429) > 20
+    assert await code("modest", 1 << 19) == 200
