@@ -147,6 +147,14 @@ def _check_provided_here(kind: Kind, mode: Mode, federated: bool) -> None:
         )
 
 
+def check_not_of_namespace(document: Mapping[str, Any], config: Config) -> None:
+    """Check that a write through the API is no manifest of a namespace, which would apply in all. Raises Problem."""
+    namespace = custom_resources.namespace_of(document) if "apiVersion" in document else ""
+    if config.on_kubernetes and namespace not in ("", config.system_namespace):
+        reason = "a manifest of a namespace belongs into Kubernetes; use `kubectl apply`"
+        raise not_valid(PROCESS, [FieldError("metadata.namespace", reason)])
+
+
 def check_owner(stored: Resource | None, new: Resource | None, config: Config) -> None:
     """Check that a write neither changes a copy from Kubernetes (405) nor poses as one (400). Raises Problem.
 

@@ -24,6 +24,7 @@ from cp.write.checks import (
     DELETE,
     PROCESS,
     Allowed,
+    check_not_of_namespace,
     check_owner,
     check_target,
     check_writable,
@@ -109,6 +110,8 @@ class _Checker:
         document, is_object = operation.document, operation.from_kubernetes
         if is_object:
             document = document_of_object(document, control_plane, view)
+        else:
+            check_not_of_namespace(document, self._config)
         admitted = admit_document(document, control_plane, view, own=self._own, is_labelled=is_object)
         resource = decode_resource(admitted, operation, own=self._own)
         if not operation.adds_labels:

@@ -18,6 +18,7 @@ from cp.write.operations import PutOp
 from cp.write.planner import check_put
 from cp.write.provided_cas import ca_errors, is_missing_secret
 from kube.api.objects import Json
+from kube.pods.context import NO_ZONE_PROXIES, allows_zone_proxies
 from mesh.admission.custom_resources import key_of, kind_of, labels_of, namespace_of
 from mesh.documents.kubernetes import SECRET_TYPES
 from mesh.errors import INVALID_DETAIL, FieldError
@@ -74,6 +75,8 @@ def rights_of(obj: Json, config: Config) -> Allowed:
             reaches_others = edit.after.labels.get(POLICY_ROLE) not in ("consumer", "workload-owner")
         if kind.name in SECRET_TYPES and not is_operator and (reaches_others or key.name):
             raise Problem(403, "Forbidden", f"only allowed in the system namespace {config.system_namespace}")
+        if kind.name == "MeshZoneAddress" and not allows_zone_proxies(config, namespace_of(obj)):
+            raise Problem(403, "Forbidden", NO_ZONE_PROXIES)
 
     return allowed
 

@@ -13,7 +13,13 @@ from cp.write.checks import document_of_object
 from kube.api.objects import Json
 from kube.resources.conversion import CHANGED_BY
 from kube.webhooks.reviews import Request
-from mesh.admission.custom_resources import COMPUTED_LABELS, kind_of, labels_of, namespace_of
+from mesh.admission.custom_resources import (
+    COMPUTED_LABELS,
+    is_ignored_label,
+    kind_of,
+    labels_of,
+    namespace_of,
+)
 from mesh.admission.labels import ControlPlane
 from mesh.documents.kubernetes import DEFAULT_MESH
 from mesh.reader import Reader
@@ -83,7 +89,7 @@ def label_warnings(obj: Json, control_plane: ControlPlane, reader: Reader) -> It
     """Yield a sentence for each label of an object that its resource has with another value, or not at all."""
     computed = {DISPLAY_NAME: obj["metadata"].get("name")} | computed_labels(obj, control_plane, reader)
     for label, value in labels_of(obj).items():
-        if label in (*COMPUTED_LABELS, DISPLAY_NAME) and value != computed.get(label):
+        if is_ignored_label(label, obj, control_plane) and value != computed.get(label):
             sets = f"sets it to {computed[label]!r}" if label in computed else "does not set it on this kind"
             yield f'metadata.labels["{label}"]: has no effect: the control plane {sets}; remove it'
 

@@ -91,15 +91,22 @@ def placement_refusal(obj: Json, kind: Kind, control_plane: ControlPlane) -> str
     return ""
 
 
+def is_ignored_label(label: str, obj: Json, control_plane: ControlPlane) -> bool:
+    """Return whether a label of an object is not copied. Those of raftmesh steer controllers and commands."""
+    return label in _NOT_OF_USERS or (label.startswith("raftmesh.io/") and _is_of_tenant(obj, control_plane))
+
+
 def to_document(obj: Json, kind: Kind, control_plane: ControlPlane, reader: Reader) -> dict[str, Any]:
     """Return the flat document of an object, with its computed labels and without its status.
 
     Raises:
-        Invalid: A policy has no role, or the spec is no object.
+        Invalid: A policy has no role, a MeshService selects in another namespace, or the spec is no object.
     """
     key, spec = key_of(obj, kind), obj.get("spec")
     if spec is not None and not isinstance(spec, Mapping):
         raise Invalid([FieldError("spec", "must be an object")])
+    if kind.name == "MeshService" and spec and _is_of_tenant(obj, control_plane):
+        spec = _selecting_in(namespace_of(obj), spec)
     head = {"type": kind.name, "mesh": key.mesh, "name": key.name}
     labels = {"labels": _labels(obj, kind, control_plane, reader)}
     if kind.name in SECRET_TYPES:
@@ -110,13 +117,45 @@ def to_document(obj: Json, kind: Kind, control_plane: ControlPlane, reader: Read
     return {**misplaced, **({"spec": spec or {}} if kind.wrapped else spec or {}), **head, **labels}
 
 
+def _is_of_tenant(obj: Json, control_plane: ControlPlane) -> bool:
+    return namespace_of(obj) not in ("", control_plane.system_namespace)
+
+
+def _selecting_in(namespace: str, spec: Json) -> Json:
+    """The spec of a MeshService that, like a Service, selects only in its namespace. Raises Invalid.
+
+    Otherwise, a producer policy for it could make all proxies send requests to any pod, with their identities.
+    """
+
+    def refusal(field: str) -> Invalid:
+        reason = f"must select pods of the namespace {namespace}; to select others, use the system namespace"
+        return Invalid([FieldError(f"spec.selector.{field}", reason)])
+
+    def confined(field: str, pairs: Json) -> Json:
+        if pairs.get(K8S_NAMESPACE, namespace) != namespace:
+            raise refusal(field)
+        return {**pairs, K8S_NAMESPACE: namespace}
+
+    selector = dict(_map(spec.get("selector")))
+    if (name := _map(selector.get("dataplaneRef")).get("name")) and not str(name).endswith(f".{namespace}"):
+        raise refusal("dataplaneRef.name")
+    if tags := _map(selector.get("dataplaneTags")):
+        selector["dataplaneTags"] = confined("dataplaneTags", tags)
+    if labels := _map(_map(selector.get("dataplaneLabels")).get("matchLabels")):
+        matched = confined("dataplaneLabels.matchLabels", labels)
+        selector["dataplaneLabels"] = {**selector["dataplaneLabels"], "matchLabels": matched}
+    return {**spec, "selector": selector} if selector else spec
+
+
 def _namespace_in_name(obj: Json, kind: Kind) -> str:
     return "" if kind.name in SECRET_TYPES or kind.name in CLUSTER_SCOPED else namespace_of(obj)
 
 
 def _labels(obj: Json, kind: Kind, control_plane: ControlPlane, reader: Reader) -> dict[str, Any]:
     sent, mesh = labels_of(obj), key_of(obj, kind).mesh
-    labels = {label: value for label, value in sent.items() if label not in _NOT_OF_USERS}
+    labels = {
+        label: value for label, value in sent.items() if not is_ignored_label(label, obj, control_plane)
+    }
     labels[SOURCE_KIND] = obj["kind"]
     if kind.name in SECRET_TYPES:
         labels[SOURCE_NAMESPACE] = control_plane.system_namespace

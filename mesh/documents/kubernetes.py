@@ -67,6 +67,8 @@ def to_kubernetes(resource: Resource, system_namespace: str = SYSTEM_NAMESPACE) 
     kind = KINDS[resource.kind]
     labels = {k: v for k, v in resource.labels.items() if k not in _OF_UNIVERSAL}
     metadata: dict[str, Any] = {"name": resource.name}
+    if resource.name == f"{resource.display_name}.{resource.namespace}":
+        metadata["name"] = resource.display_name
     if kind.name not in CLUSTER_SCOPED:
         metadata["namespace"] = resource.namespace or system_namespace
     if resource.created_ms:

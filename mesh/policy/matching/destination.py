@@ -146,7 +146,9 @@ def _by_name(reader: Reader, kind: str, policy: Meta, target: TargetRef) -> Iter
     if "." in name and not wanted[1]:  # outside of namespaces, a Service is known as NAME.NAMESPACE
         stored = _items(reader, [ResourceKey(kind, policy.mesh, name)])
         yield from (each for each in stored if each.meta.namespace and each.meta.written_in == wanted[0])
-    yield from of_machines[:1] or (of_global[:1] if kind != "MeshService" else ())
+    # A producer applies to all proxies, so it must not reach beyond its namespace.
+    means_global = kind != "MeshService" and policy.role is not Role.PRODUCER
+    yield from of_machines[:1] or (of_global[:1] if means_global else ())
 
 
 def _items(reader: Reader, keys: Iterable[ResourceKey]) -> Iterator[Item]:

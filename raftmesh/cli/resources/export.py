@@ -17,10 +17,12 @@ from typing import Any, NamedTuple
 import click
 
 from cp.net.headers import INDEX_HEADER
+from mesh.admission.ownership import SOURCE_KIND, without_source
 from mesh.documents.codec import decode, to_kubernetes
 from mesh.errors import BadRequest, Invalid
+from mesh.kinds.proxies.pods import MANAGER
 from mesh.registry import KINDS, Kind
-from mesh.resource import ORIGIN
+from mesh.resource import MANAGED_BY, ORIGIN
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options, served_kinds
 from raftmesh.cli.errors import CommandError
@@ -79,6 +81,8 @@ def export(
         print(f"# {warning}")
         print(f"WARNING: {warning}", file=sys.stderr)
     documents = read(client, chosen.kinds, at)
+    if form == "kubernetes":
+        documents = [each for each in documents if not _is_derived(each)]
     for document in arrange_documents(documents, profile):
         sys.stdout.write(f"---\n{_text(document, form, system_namespace)}")
 
@@ -144,6 +148,13 @@ def _is_own_ca(document: Document) -> bool:
     return document["type"] == "GlobalSecret" and document["name"] in OWN_CAS
 
 
+def _is_derived(document: Document) -> bool:
+    """Whether a control plane makes a resource from pods, Services or routes, and so refuses its manifest."""
+    labels = document.get("labels") or {}
+    source = labels.get(SOURCE_KIND, document["type"])
+    return source not in (document["type"], "Secret") or labels.get(MANAGED_BY) == MANAGER
+
+
 def _rank(document: Document) -> tuple[int, str, str, str]:
     order = _ORDER.get(document["type"], _REST)
     if document["type"] == "GlobalSecret" and document["name"].startswith(USER_KEYS):
@@ -153,6 +164,8 @@ def _rank(document: Document) -> tuple[int, str, str, str]:
 
 def _exported(document: Document, profile: str, secrets: set[tuple[str, str]]) -> Document:
     copy = dict(document)
+    if SOURCE_KIND in copy.get("labels", {}):  # only a control plane may set it
+        copy["labels"] = without_source(copy["labels"])
     if copy["type"] == "Mesh":
         copy["skipCreatingInitialPolicies"] = ["*"]
     if profile in _FEDERATION:

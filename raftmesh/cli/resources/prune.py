@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from mesh.admission.ownership import SOURCE_KIND
 from mesh.naming import HASHED_NAME_CHARS_MAX
 from mesh.registry import KINDS, Kind
 from mesh.resource import DISPLAY_NAME, ORIGIN, ZONE, Resource, ResourceKey
@@ -91,7 +92,8 @@ def deletions(client: Client, given: Input, resources: Sequence[Resource], label
 def list_labelled(client: Client, labels: Labels, index: int) -> dict[ResourceKey, Document]:
     """Return the writable resources with these labels at a log index. Meshes are last: they contain the others.
 
-    Copies from other clusters are omitted: they have the labels of their originals, but are not ours to delete.
+    Copies from other clusters and from Kubernetes are omitted: they have the labels of their originals,
+    but are not ours to delete.
     """
     link = client.call("GET", "/global-link").body
     kinds = sorted(
@@ -107,7 +109,9 @@ def list_labelled(client: Client, labels: Labels, index: int) -> dict[ResourceKe
 
 
 def _is_copy(document: Document, zone: str, *, is_federated: bool) -> bool:
-    """Return whether another cluster wrote a resource. zone, is_federated: of this control plane."""
+    """Return whether another cluster, or Kubernetes, wrote a resource. zone, is_federated: of this control plane."""
+    if label_of(document, SOURCE_KIND):
+        return True
     origin, name = label_of(document, ORIGIN), document["name"]
     if origin != "zone":
         return origin == "global" and is_federated

@@ -8,15 +8,22 @@ from typing import Any
 import pytest
 import yaml
 
+from cp.problems import Problem
+from cp.write.operations import PutOp
+from cp.write.planner import plan
+from cp.write.writer import allow_everything
 from kube.resources.conversion import Admitted, admit, author_of, is_left_by_kuma
 from kube.resources.crds import CUSTOM_KINDS
-from mesh.documents.codec import decode
+from mesh.documents.codec import decode, to_document
 from mesh.documents.kubernetes import to_kubernetes
 from mesh.policy.matching.destination import resolve
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.merging.outbound import outbound_rules
 from mesh.policy.merging.subset import expand_routes
+from mesh.proxies.selection import dataplanes_of
 from mesh.registry import KINDS
+from raftmesh.cli.resources.export import arrange_documents
+from tests.support.kubernetes import derived
 from tests.support.kubernetes.custom_resources import (
     ALL,
     CONNECTED,
@@ -31,6 +38,7 @@ from tests.support.kubernetes.custom_resources import (
     timeout,
 )
 from tests.support.xds.envoy.worlds import mesh, mesh_service, view_of
+from tests.support.xds.envoy.worlds import policy as policy_document
 
 MESHES = view_of([mesh(), mesh("new", compatibility="3.0")])
 NEW = {"kuma.io/mesh": "new"}
@@ -198,6 +206,66 @@ def test_a_producer_configures_nothing_outside_its_namespace() -> None:
     assert [rule.destination.meta.name for rule in rules] == ["web.shop"]
     policy = item_of(admitted(timeout("shop", service("of-a-vm"), service("web_shop_svc_80"))).resource)
     assert [entry.target["name"] for entry in expand_routes(MESHES, [policy])] == ["web_shop_svc_80"]
+
+
+def test_a_producer_does_not_configure_a_route_of_global() -> None:
+    of_global = policy_document("MeshHTTPRoute", "split") | {"labels": {"kuma.io/origin": "global"}}
+    target = {"kind": "MeshHTTPRoute", "name": "split"}
+    for namespace, found in ((SYSTEM, 1), ("shop", 0)):
+        policy = item_of(admitted(timeout(namespace, target)).resource)
+        assert len(resolve(view_of([of_global]), policy.meta, target)) == found
+
+
+@pytest.mark.parametrize(
+    ("selector", "is_accepted"),
+    [
+        ({"dataplaneTags": {"app": "web"}}, True),
+        ({"dataplaneLabels": {"matchLabels": {"app": "web"}}}, True),
+        ({"dataplaneRef": {"name": "web-1.bank"}}, True),
+        ({"dataplaneTags": {NAMESPACE: "shop"}}, False),
+        ({"dataplaneLabels": {"matchLabels": {NAMESPACE: "shop"}}}, False),
+        ({"dataplaneRef": {"name": "web-1.shop"}}, False),
+    ],
+)
+def test_a_mesh_service_selects_only_in_its_namespace(selector: Json, is_accepted: bool) -> None:
+    """With a health check for it, its author could make all proxies call the pods that it selects."""
+    view = derived.zone_of([derived.pod(), derived.pod(namespace="bank")], [mesh()]).view
+
+    def selected(namespace: str) -> list[str] | None:
+        made = admitted(
+            custom("MeshService", "own", namespace, selector=selector, ports=[{"port": 80}])
+        ).resource
+        return made and [each.name for each in dataplanes_of(view, made)]
+
+    assert selected("bank") == (["web-1.bank"] if is_accepted else None)
+    assert "dataplaneRef" in selector or "web-1.shop" in selected(SYSTEM)
+
+
+def test_only_the_namespaces_of_zone_proxies_publish_an_address() -> None:
+    limited = {"RAFTMESH_RUNTIME_KUBERNETES_ZONE_PROXY_NAMESPACES": "border"}
+    for namespace, reason in (("border", "Accepted"), (SYSTEM, "Accepted"), ("shop", "Refused")):
+        address = custom("MeshZoneAddress", "a", namespace, address="192.0.2.9", port=1)
+        assert admitted(address, **limited).reason == reason
+
+
+def test_a_namespace_sets_no_label_of_raftmesh() -> None:
+    labels = admitted(timeout("shop", ALL, labels={"raftmesh.io/serving": "false"})).resource.labels
+    assert "raftmesh.io/serving" not in labels
+
+
+def test_the_api_refuses_the_manifest_of_a_namespace() -> None:
+    """It would become a second policy, for all namespaces."""
+    with pytest.raises(Problem) as refused:
+        plan(MESHES, [PutOp(timeout("shop", ALL))], config_of(), allowed=allow_everything)
+    assert [each.field for each in refused.value.invalid] == ["metadata.namespace"]
+
+
+def test_an_exported_copy_is_the_same_object_again() -> None:
+    stored = admitted(timeout("shop", ALL)).resource
+    (exported,) = arrange_documents([to_document(stored)])
+    manifest = to_kubernetes(decode(exported))
+    assert "raftmesh.io/source-kind" not in manifest["metadata"]["labels"]
+    assert admitted(manifest).resource.key == stored.key
 
 
 def test_an_operator_names_the_services_of_virtual_machines() -> None:
