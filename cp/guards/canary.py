@@ -17,10 +17,11 @@ from typing import Any
 from cp.guards.changes import content_of
 from cp.guards.versions import LABEL, Ref, Versions, own_labels
 from mesh.admission.labels import ControlPlane, check_delete
+from mesh.admission.ownership import is_from_kubernetes
 from mesh.documents.codec import to_document
 from mesh.records.guards import Content
 from mesh.registry import policies_with
-from mesh.resource import EFFECT, Resource, ResourceKey
+from mesh.resource import EFFECT, POLICY_ROLE, Resource, ResourceKey
 from mesh.view import View
 
 Json = dict[str, Any]
@@ -64,6 +65,16 @@ def _refs(rule: Json) -> list[Ref]:
     return rule["default"].get("backendRefs") or []
 
 
+def _of_namespace(route: Resource, view: View) -> Json:
+    """The document of a route, in which references say so if they mean a Service of the route's namespace."""
+    document = to_document(route)
+    for target, rule in _rules(document):
+        for ref in (target, *_refs(rule)):
+            if view.get("MeshService", route.mesh, f"{ref.get('name')}.{route.namespace}") is not None:
+                ref.setdefault("namespace", route.namespace)
+    return document
+
+
 def _backend_names(routes: Sequence[Content]) -> Iterator[str]:
     rules = (rule for each in routes if each.document for _, rule in _rules(each.document))
     return (ref.get("name", "") for rule in rules for ref in _refs(rule))
@@ -87,7 +98,16 @@ class _Routes:
     def __init__(self, view: View, versions: Versions, control_plane: ControlPlane) -> None:
         self._view, self._versions, self._control_plane = view, versions, control_plane
         routes = (each for kind in (HTTP, TCP) for each in view.list(kind, versions.mesh))
-        self._stored = [(each, to_document(each)) for each in routes if each.labels.get(EFFECT) != "shadow"]
+        self._stored = [
+            (
+                each,
+                _of_namespace(each, view)
+                if is_from_kubernetes(each, control_plane.mode)
+                else to_document(each),
+            )
+            for each in routes
+            if each.labels.get(EFFECT) != "shadow"
+        ]
         self._own_rules = [
             (route, target, rule)
             for route, document in self._stored
@@ -101,7 +121,9 @@ class _Routes:
         for route, document in self._stored:
             if (shifted := self._shifted(route, document, share)) is None:
                 continue
-            if check_delete(route, self._control_plane):
+            if is_from_kubernetes(route, self._control_plane.mode):
+                self._warn(route, f"can only be changed in Kubernetes, in the namespace {route.namespace}")
+            elif check_delete(route, self._control_plane):
                 self._warn(route, "belongs to another control plane")
             else:
                 yield Content(route.key, shifted)
@@ -187,6 +209,8 @@ class _Routes:
                 continue
             top = route.spec.target_ref
             is_for_all = top is None or (top.kind == "Mesh" and top.proxy_types != ("Gateway",))
+            if route.labels.get(POLICY_ROLE) == "consumer":
+                continue  # it applies in one namespace, where it overrides the canary's route
             if route.kind == TCP:  # any HTTP route would disable it
                 is_decided = is_for_all or is_http
             else:  # in Kuma 3.0, requests that match no rule are refused

@@ -21,7 +21,7 @@ from mesh.kinds.services.meshservice import MeshService, Selector
 from mesh.limits import SERVICE_NAME_CHARS_MAX
 from mesh.proxies.selection import dataplanes_of
 from mesh.records.guards import Content
-from mesh.resource import CANARY, DISPLAY_NAME, ORIGIN, SERVICE_TAG, Resource, ResourceKey
+from mesh.resource import CANARY, DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, SERVICE_TAG, Resource, ResourceKey
 from mesh.view import View
 from xds.envoy.resources.backends import service_exists, service_protocol
 from xds.model.inputs.facts import is_http
@@ -287,8 +287,12 @@ class Versions:
 
 
 def _name_of(ref: Ref) -> str:
+    """The stored name of what a reference means."""
     labels = ref.get("labels") or {}
-    return str(labels[DISPLAY_NAME] if labels.keys() == {DISPLAY_NAME} else ref.get("name") or "")
+    name, namespace = ref.get("name") or "", ref.get("namespace")
+    if labels.keys() - {K8S_NAMESPACE} == {DISPLAY_NAME}:
+        name, namespace = labels[DISPLAY_NAME], labels.get(K8S_NAMESPACE)
+    return f"{name}.{namespace}" if namespace else str(name)
 
 
 def _selecting(selector: Selector) -> dict[str, str]:

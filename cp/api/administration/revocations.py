@@ -26,6 +26,7 @@ from cp.net.responses import json_response
 from cp.problems import Problem, bad_request
 from cp.runtime.settings.federation import is_federated
 from cp.write.operations import Expect, PutOp
+from mesh.kinds.proxies.pods import is_pod
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 
@@ -83,6 +84,11 @@ async def revoke_tokens(request: web.Request, context: Context) -> Json:
     if keys != USER and is_federated(context.config, context.live.view):
         raise Problem(
             405, TITLE, f"this zone gets the revoked {asked.type} tokens from Global; revoke it there"
+        )
+    proxy = context.live.view.get("Dataplane", asked.mesh, asked.name) if asked.type == "dataplane" else None
+    if proxy is not None and is_pod(proxy):
+        raise Problem(
+            409, TITLE, f'name: "{asked.name}" has the token of its pod; delete the pod to revoke it'
         )
     change = partial(asked.added_to, now_s=context.live.clock.latest())
     await _change(request, context, keys, change, f"revoke {(asked.id or asked.name)[:200]}")

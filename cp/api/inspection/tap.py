@@ -104,6 +104,7 @@ class _Reader:
 
     async def check(self) -> None:
         """Raises Problem if the tap cannot begin."""
+        await self._complete_names()
         context, poll = self._context, self._poll
         context.access.authorize_tap(self._user, poll.mesh, poll.service)
         if await self._proxies() is None:
@@ -114,6 +115,25 @@ class _Reader:
             raise Problem(409, "Conflict", refusal)
         if len(context.taps) >= messages.TAPS_MAX:
             raise Problem(429, "Too many requests", TOO_MANY, headers={"Retry-After": "5"})
+
+    async def _complete_names(self) -> None:
+        """Add the namespace to the names of the service and the destination, if only one has them."""
+        poll = self._poll
+        topology = await topology_for(self._context, synced_view(self._context).view)
+        services = [each for each in topology.services if each.mesh == poll.mesh]
+
+        def full(name: str) -> str:
+            names = {
+                each.name
+                for each in services
+                if name in (each.name, each.name.removesuffix(f".{each.namespace}"))
+            }
+            return names.pop() if len(names) == 1 else name
+
+        name, colon, port = poll.filter.destination.partition(":")
+        wanted = msgspec.structs.replace(poll.filter, destination=full(name) + colon + port)
+        self._poll = msgspec.structs.replace(poll, service=full(poll.service), filter=wanted)
+        self._session = Session(self._poll, time.monotonic())
 
     async def follow(self, response: web.StreamResponse, duration_s: float) -> str:
         """Write events. Returns why the tap is over; "" if the client has left, or the worker stops."""

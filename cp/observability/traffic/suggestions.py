@@ -5,6 +5,7 @@ A suggestion never allows more than is allowed now, unless all calls are denied,
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
@@ -17,7 +18,7 @@ from mesh.documents.json_form import plain
 from mesh.kinds.base import required
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.dataplane import Dataplane
-from mesh.kinds.proxies.pods import workload_name
+from mesh.kinds.proxies.pods import is_pod, workload_name
 from mesh.naming import fnv1a64, service_id
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, SERVICE_TAG, WORKLOAD, ZONE_TAG, Resource
 from mesh.view import View
@@ -51,6 +52,7 @@ def reachable_backends(summary: Summary, reach: Reachability, mesh: str) -> Sugg
     Reports name the destination that answered, so every destination whose routes lead there stays reachable.
     """
     called, items, lost = _targets(summary), [], []
+    of_pods: dict[str, None] = {}
     for source, callers in sorted(reach.callers.items()):
         for name, caller in sorted(callers.items()):
             dataplane = reach.view.get("Dataplane", mesh, name)
@@ -64,17 +66,29 @@ def reachable_backends(summary: Summary, reach: Reachability, mesh: str) -> Sugg
                 wanted |= backends
                 if not backends:
                     lost.append(f"{source.name} to {target}")
-            items.append(_limited(dataplane, sorted(filter(None, wanted)), reach.view))
+            limited = _limited(dataplane, sorted(filter(None, wanted)), reach.view)
+            if is_pod(dataplane):
+                of_pods[f"annotate the pod template of {source.name} with {_annotations(limited)}"] = None
+            else:
+                items.append(limited)
     notes = [f"omitted because they are not reachable now: calls from {format_names(lost)}"] if lost else []
     if items:
         notes.append(
             "a proxy that runs with --dataplane-file registers that file again: change it there, too"
         )
-    else:
+    elif not of_pods:
         notes.append(
             "no proxy with transparent proxying has reported; others reach only their declared outbounds"
         )
-    return Suggestion(items, notes)
+    return Suggestion(items, [*notes, *of_pods])
+
+
+def _annotations(limited: Json) -> str:
+    """The Dataplane of a pod cannot be written; its annotations say the same."""
+    proxying = limited["networking"]["transparentProxying"]
+    text = f"kuma.io/reachable-backends: '{json.dumps(proxying['reachableBackends'])}'"
+    services = ",".join(proxying.get("reachableServices") or ())
+    return text + (f" and kuma.io/transparent-proxying-reachable-services: {services}" if services else "")
 
 
 def _limited(dataplane: Resource[Dataplane], targets: list[Target], view: View) -> Json:
@@ -197,8 +211,11 @@ def _labels_of(dataplane: Resource[Dataplane], service: str, view: View) -> dict
     # Other labels, such as a version or a host, may differ for the next instance.
     for label in (WORKLOAD, "app", "app.kubernetes.io/name", "service"):
         value = dataplane.labels.get(label, "")
-        if value and set(view.lookup("by_label", "Dataplane", dataplane.mesh, label, value)) == set(proxies):
-            return {label: value}
+        # Any other namespace can use the same label.
+        labels = {label: value} | ({K8S_NAMESPACE: dataplane.namespace} if dataplane.namespace else {})
+        found = (set(view.lookup("by_label", "Dataplane", dataplane.mesh, *pair)) for pair in labels.items())
+        if value and set.intersection(*found) == set(proxies):
+            return labels
     return {}
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Any
 from urllib.parse import quote
@@ -121,7 +121,10 @@ def of_service(client: Client, mesh: str, service: str, caller: str = "") -> lis
                 f"{each['serving']} of {len(each['proxies'])} are connected and ready in zone {each['zone']}"
             )
             rows.append(CheckResult(f"{mesh}/{service}", "instances", "ok", message))
-    return rows + _other_calls(client, mesh, service, caller, calls)
+    # A pod calls as NAME_NAMESPACE_svc_PORT.
+    source = caller or service
+    sources = {source, *(name for each in known if each["name"] == source for name in each["callers"])}
+    return rows + _other_calls(client, mesh, service, caller, sources, calls)
 
 
 def _full_name(name: str, services: Sequence[Json]) -> str:
@@ -135,20 +138,21 @@ def _full_name(name: str, services: Sequence[Json]) -> str:
 
 
 def _other_calls(
-    client: Client, mesh: str, service: str, caller: str, failing: Sequence[FailingCall]
+    client: Client,
+    mesh: str,
+    service: str,
+    caller: str,
+    sources: Collection[str],
+    failing: Sequence[FailingCall],
 ) -> list[CheckResult]:
-    """The rates of the calls that no problem affects."""
+    """The rates of the calls that no problem affects. sources: the names of the caller, else the service, in calls."""
     affected, rows = {(each.caller, each.service) for each in failing}, []
-    for edge in client.call(
-        "GET", "/traffic", params={"mesh": mesh, "service": (caller or service).partition(".")[0]}
-    ).body["edges"]:
+    only = {"service": (caller or service).partition(".")[0]} if len(sources) == 1 else {}
+    for edge in client.call("GET", "/traffic", params={"mesh": mesh, **only}).body["edges"]:
         to = edge["destination"]
         ends = edge["source"]["name"], ".".join(filter(None, (to["name"], to["namespace"])))
-        if (
-            edge["rate"]
-            and ends not in affected
-            and (ends == (caller, service) if caller else service in ends)
-        ):
+        is_wanted = (all if caller else any)((ends[0] in sources, ends[1] == service))
+        if edge["rate"] and ends not in affected and is_wanted:
             unit = "requests" if edge["protocol"] == "http" else "connections"
             latency = f", p95 {edge['p95Ms']:.3g} ms" if edge.get("p95Ms") else ""
             message = f"{ends[0]} to {ends[1] or 'addresses outside the mesh'}: {edge['rate']:.2g} {unit}/s{latency}"

@@ -16,9 +16,12 @@ from cp.write.checks import control_plane_of
 from cp.write.operations import PutOp
 from cp.write.planner import plan
 from cp.write.writer import allow_everything
+from kube.resources.conversion import admit
 from mesh.documents.codec import to_document
 from mesh.records.guards import Content
 from mesh.view import View
+from tests.support.kubernetes import derived
+from tests.support.kubernetes.custom_resources import config_of, custom, service
 from tests.support.xds.envoy.worlds import dataplane, mesh, mesh_service, node, policy, rendered, view_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 
@@ -203,3 +206,22 @@ def test_versions_that_cannot_be_told_apart_are_refused(
     with pytest.raises(Problem) as refused:
         planned(world(by_tags, versions=versions), target)
     assert reason in refused.value.invalid[0].reason
+
+
+@pytest.mark.parametrize(("namespace", "is_shifted"), [("shop", False), ("bank", True)])
+def test_a_route_in_kubernetes_is_named_and_left_alone(namespace: str, is_shifted: bool) -> None:
+    """That of another namespace only applies there."""
+    pods = [derived.pod(f"web-{n}", labels={"version": f"v{n}"}) for n in (1, 2)]
+    objects, meshes = (
+        [derived.namespace(), derived.service(), *pods],
+        [mesh(meshServices={"mode": "Exclusive"})],
+    )
+    target = service("web") if namespace == "shop" else service("web", namespace="shop")
+    rules = [{"matches": [ROOT], "default": {}}]
+    obj = custom("MeshHTTPRoute", "mine", namespace, to=[{"targetRef": target, "rules": rules}])
+    view = derived.zone_of(objects, [*meshes, admit(obj, config_of(), view_of(meshes)).resource]).view
+    control_plane = control_plane_of(config_of(), view)
+    versions = Versions(view, "default", "web.shop", "version=v2", control_plane)
+    made = plan_canary(view, versions, [100], control_plane)
+    assert bool(made.steps) == is_shifted
+    assert f"can only be changed in Kubernetes, in the namespace {namespace}" in made.warnings[0]

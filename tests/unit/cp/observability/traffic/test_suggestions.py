@@ -6,7 +6,7 @@ import pytest
 
 from cp.observability.traffic.suggestions import permissions, reachable_backends
 from tests.support.cp.observability.traffic.zone import API, DB, Zone, allowing, identities, load, routed
-from tests.support.xds.envoy.worlds import Json, dataplane, mesh_service
+from tests.support.xds.envoy.worlds import TRANSPARENT, Json, dataplane, mesh_service
 
 LABELS = {"kuma.io/workload": "api"}
 UNTAGGED = [
@@ -69,3 +69,19 @@ def test_a_mesh_of_meshservices_gets_permissions_that_select_by_label() -> None:
     (item,), _ = permissions(zone.summary(), zone.reachability(), "default")
     assert item["spec"]["targetRef"] == {"kind": "Dataplane", "labels": {"app": "api"}}
     assert zone.ended_by(item, ("MeshTrafficPermission", "all")) == set()
+
+
+def test_a_pod_gets_an_annotation_and_a_permission_names_its_namespace() -> None:
+    labels = {"k8s.kuma.io/namespace": "shop", "raftmesh.io/pod-uid": "1"}
+    zone = Zone(
+        dataplane("web", address="10.0.0.1", networking=TRANSPARENT) | {"labels": labels},
+        dataplane("db", address="10.0.0.5") | {"labels": labels | {"app": "db"}},
+    )
+    zone.report(web=[load(DB)])
+    items, (note,) = reachable_backends(zone.summary(), zone.reachability(), "default")
+    assert (
+        not items
+        and """kuma.io/reachable-backends: '{"refs": [{"kind": "MeshService", "name": "db",""" in note
+    )
+    (item,), _ = permissions(zone.summary(), zone.reachability(), "default")
+    assert item["spec"]["targetRef"]["labels"] == {"app": "db", "k8s.kuma.io/namespace": "shop"}
