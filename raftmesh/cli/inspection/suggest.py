@@ -57,7 +57,7 @@ def suggest(what: str, mesh: str, since_s: float, strict: bool, output: str, con
         *([UNVERIFIED] if response["items"] else []),
         "Calls that were not seen will fail. Review it, then: raftmesh plan -f FILE"
         if response["items"]
-        else "There is nothing to suggest.",
+        else "There is no document to apply.",
     ]
     for line in "\n".join(remarks).splitlines():
         print(f"# {line}")
