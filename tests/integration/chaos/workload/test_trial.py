@@ -12,7 +12,7 @@ from chaos import wrong_servers as servers
 from chaos.commands import CommandFailed, missing, run
 from chaos.guarantees import Convergent, Fenced
 from chaos.workload.history import Stalled
-from chaos.workload.trial import Fault, Report, summary, trial
+from chaos.workload.trial import PROGRESS_S, Fault, Report, summary, trial
 from cp.runtime.view.history import History
 from mesh.resource import ResourceKey
 from raftstore.errors import Unavailable
@@ -73,9 +73,9 @@ async def an_event_is_lost(rig: Rig) -> AsyncIterator[None]:
     yield
 
 
-async def tried(fault: Fault, seconds: float = 0.5) -> Report:
+async def tried(fault: Fault, seconds: float = 0.5, progress_s: float = PROGRESS_S) -> Report:
     async with servers.cluster() as cluster:
-        return await trial(Rig(cluster), fault, seconds, "trial", progress_s=3.0)
+        return await trial(Rig(cluster), fault, seconds, "trial", progress_s)
 
 
 @pytest.mark.slow
@@ -90,7 +90,7 @@ async def test_writes_that_stop_are_a_violation_only_where_they_should_go_on() -
     allowed = await tried(Fault("no-writes", "", no_writes, goes_on=False))
     assert allowed.violations == []
     assert allowed.longest_gap_s >= 0.25  # of 0.5 s, as a write on its way may still be answered
-    broken = await tried(Fault("no-writes", "", no_writes))
+    broken = await tried(Fault("no-writes", "", no_writes), progress_s=3.0)
     assert [type(each) for each in broken.violations] == [Stalled]
     assert broken.line().endswith("VIOLATED")
 

@@ -271,13 +271,13 @@ async def test_the_calls_of_a_zone_may_reach_different_replicas(
     api: Api, make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As behind a load balancer that distributes calls."""
-    monkeypatch.setattr(global_side, "ALONE_S", 0.2)
     other = await make_api(api.store, RAFTMESH_MODE="global", RAFTMESH_RAFT_NODE_ID="cp-2")
     await allow(api, "east", separateCalls=True)
     zone = Zone(api, "east")
     async with connected(zone):
         await eventually(lambda: zone.live.view.get("Mesh", "", "default"))
         await zone.put(DATAPLANE)
+        monkeypatch.setattr(global_side, "ALONE_S", 0.2)
         port = other.worker.ports["multizone.global.kds.grpcPort"]
         async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
             method: Any = channel.stream_stream(messages.ZONE_TO_GLOBAL, None, None)

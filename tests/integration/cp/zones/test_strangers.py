@@ -141,11 +141,13 @@ async def test_a_zone_that_an_earlier_release_allowed_connects_and_doctor_names_
 async def test_a_second_connection_neither_displaces_a_zone_nor_acts_as_it(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(claims, "HELD_S_MAX", 0.3)
-    monkeypatch.setattr(global_side, "ALONE_S", 0.1)
     await allow(api, "east")
     async with connected(zone := Zone(api, "east")) as connection:
         await eventually(lambda: zone.live.view.get("Mesh", "", "default"))
+        monkeypatch.setattr(
+            claims, "HELD_S_MAX", 0.3
+        )  # only now, or a slow start would end the first connection
+        monkeypatch.setattr(global_side, "ALONE_S", 0.1)
         with pytest.raises(CallEnded, match="belongs to another"):
             await asyncio.wait_for(Zone(api, "east").run(), 15)  # with the same instance id
         guessed = (("cluster-id", "zone-cp-1"), ("cluster-key", "zone-cp-1"))
