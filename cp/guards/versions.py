@@ -21,7 +21,16 @@ from mesh.kinds.services.meshservice import MeshService, Selector
 from mesh.limits import SERVICE_NAME_CHARS_MAX
 from mesh.proxies.selection import dataplanes_of
 from mesh.records.guards import Content
-from mesh.resource import CANARY, DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, SERVICE_TAG, Resource, ResourceKey
+from mesh.resource import (
+    CANARY,
+    DISPLAY_NAME,
+    K8S_NAMESPACE,
+    ORIGIN,
+    SERVICE_TAG,
+    Resource,
+    ResourceKey,
+    namespace_in,
+)
 from mesh.view import View
 from xds.envoy.resources.backends import service_exists, service_protocol
 from xds.model.inputs.facts import is_http
@@ -291,7 +300,7 @@ def _name_of(ref: Ref) -> str:
     labels = ref.get("labels") or {}
     name, namespace = ref.get("name") or "", ref.get("namespace")
     if labels.keys() - {K8S_NAMESPACE} == {DISPLAY_NAME}:
-        name, namespace = labels[DISPLAY_NAME], labels.get(K8S_NAMESPACE)
+        name, namespace = labels[DISPLAY_NAME], namespace_in(labels)
     return f"{name}.{namespace}" if namespace else str(name)
 
 

@@ -28,7 +28,6 @@ from mesh.resource import (
 )
 from mesh.resource import MESH as MESH_LABEL
 
-NO_ZONE_PROXIES = "zone proxies are not allowed in this namespace; see runtime.kubernetes.zoneProxyNamespaces"
 # Labels by which policies, certificates and other zones know who somebody is. No object may choose them.
 _COMPUTED = frozenset(
     {
@@ -93,12 +92,6 @@ class Context:
             ZONE: self.config.multizone.zone.name,
         }
         return labels | {MESH_LABEL: self.mesh_name(of)} if in_mesh else labels
-
-
-def allows_zone_proxies(config: Config, namespace: str) -> bool:
-    """Return whether a namespace may have the ingress or egress of a mesh, and publish its address."""
-    allowed = config.runtime.kubernetes.zone_proxy_namespaces
-    return not allowed or namespace in (*allowed, config.system_namespace)
 
 
 def chosen(labels: Mapping[str, str]) -> dict[str, str]:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from kube.api.objects import Event
 from kube.pods.annotations import Annotations, role_of
-from kube.pods.context import Context, Derived, allows_zone_proxies, as_tags, chosen
+from kube.pods.context import Context, Derived, as_tags, chosen
 from kube.pods.objects import SIDECAR, ContainerPort, Pod, Service, ServicePort
 from kube.pods.services import (
     ZONE_PROXY_TYPE,
@@ -20,6 +20,7 @@ from kube.pods.services import (
     public_address,
     services_of_pod,
 )
+from kube.resources.conversion import allows_zone_proxies
 from mesh.admission.labels import ControlPlane, compute_labels
 from mesh.admission.validation import validate
 from mesh.kinds.common import EnvoyAdmin

@@ -7,8 +7,9 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from kube.api.objects import Event
 from kube.pods.annotations import GATEWAY, SWITCHES, is_on, role_of
-from kube.pods.context import NO_ZONE_PROXIES, Context, Derived, allows_zone_proxies, as_tags, chosen
+from kube.pods.context import Context, Derived, as_tags, chosen
 from kube.pods.objects import Pod, Service, ServicePort
+from kube.resources.conversion import NO_ZONE_PROXIES, allows_zone_proxies
 from mesh.kinds import checks
 from mesh.kinds.common import LabelSelector, Vip
 from mesh.kinds.proxies.pods import HEADLESS, MANAGER, SERVICE_NAME

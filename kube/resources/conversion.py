@@ -18,7 +18,6 @@ from cp.write.operations import PutOp
 from cp.write.planner import check_put
 from cp.write.provided_cas import ca_errors, is_missing_secret
 from kube.api.objects import Json
-from kube.pods.context import NO_ZONE_PROXIES, allows_zone_proxies
 from mesh.admission.custom_resources import key_of, kind_of, labels_of, namespace_of
 from mesh.documents.kubernetes import SECRET_TYPES
 from mesh.errors import INVALID_DETAIL, FieldError
@@ -30,6 +29,7 @@ from mesh.resource import MANAGED_BY, ORIGIN, POLICY_ROLE, Resource, ResourceKey
 
 CHANGED_BY = "raftmesh.io/changed-by"
 """The annotation with the user who last changed the content or the labels of an object. The webhook sets it."""
+NO_ZONE_PROXIES = "zone proxies are not allowed in this namespace; see runtime.kubernetes.zoneProxyNamespaces"
 _GATEWAY_OWNER = "gateways.kuma.io/gateway.networking.k8s.io-owner"
 _IN_METADATA = ("name", "labels")
 
@@ -79,6 +79,12 @@ def rights_of(obj: Json, config: Config) -> Allowed:
             raise Problem(403, "Forbidden", NO_ZONE_PROXIES)
 
     return allowed
+
+
+def allows_zone_proxies(config: Config, namespace: str) -> bool:
+    """Return whether a namespace may have the ingress or egress of a mesh, and publish its address."""
+    allowed = config.runtime.kubernetes.zone_proxy_namespaces
+    return not allowed or namespace in (*allowed, config.system_namespace)
 
 
 def missing_mesh(mesh: str) -> str:
