@@ -16,6 +16,7 @@ from chaos.outages.machines import Machine
 from chaos.outages.proxies import BORDER_PORT
 from chaos.processes.namespaces import entered
 from chaos.trials import until
+from dp.options import POD_WORK_DIR
 from dp.workdir import BOOTSTRAP
 from tests.crossings.applications import serve
 from tests.crossings.parties import Party
@@ -52,7 +53,8 @@ class PodParty(Party):
 
     @property
     def bootstrap(self) -> Path:
-        return next(self.file(Path("/tmp")).rglob(BOOTSTRAP))
+        own = self.file(Path(POD_WORK_DIR, BOOTSTRAP))
+        return own if own.exists() else next(self.file(Path("/tmp")).rglob(BOOTSTRAP))  # that of kuma-dp
 
 
 class KubernetesZone:
