@@ -103,7 +103,10 @@ class World:
         """Write the mesh, and stop its transition when the new CA issues the certificates and both are trusted."""
         site, mesh = self.site, {"type": "Mesh", "name": self.mesh, "compatibility": str(self.line)}
         mesh_fields: Json = {"skipCreatingInitialPolicies": ["*"], "meshServices": {"mode": "Everywhere"}}
-        if self.has_mesh_identity and self.has_kuma:  # which otherwise ignores the MeshIdentity
+        # Otherwise Kuma ignores the MeshIdentity, and a pod cannot be the zone proxy of a mesh.
+        if (self.has_mesh_identity and self.has_kuma) or any(
+            case.other_zone is OtherZone.PODS and case.path is Path.ZONE_DATAPLANES for case in self.cases
+        ):
             mesh_fields["meshServices"] = {"mode": "Exclusive"}
         if self.identity is Identity.PERMISSIVE:
             mesh_fields["mtls"] = STRICT_MTLS | {
