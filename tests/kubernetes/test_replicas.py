@@ -126,6 +126,7 @@ async def opened(cluster: Kubernetes) -> AsyncIterator[Release]:
         yield Release(cluster, session, f"http://{address}:5681")
 
 
+@pytest.mark.long
 async def test_a_replica_that_lost_its_volume_is_rebuilt_and_founds_nothing(zone: Kubernetes) -> None:
     async with opened(zone) as release:
         cluster_id = await release.settled(3)
