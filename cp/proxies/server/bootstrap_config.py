@@ -190,6 +190,13 @@ def _calls_service(p: Parameters) -> dict[str, Any]:
         INTERVAL_HEADER: f"{p.stats_interval_s:g}",
     }
     named = [{"key": key, "value": value} for key, value in headers.items()]
+    if "envoyGrpc" in service and len(p.addresses) > 1:
+        # Without a quorum all replicas are ejected, and each attempt goes to a random one.
+        service["retryPolicy"] = {
+            "retryOn": "connect-failure",
+            "numRetries": 4 * len(p.addresses),
+            "retryBackOff": {"baseInterval": "0.025s", "maxInterval": "0.250s"},
+        }
     return service | {"initialMetadata": [*service.get("initialMetadata", ()), *named], "timeout": "10s"}
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import re
 import signal
@@ -16,7 +17,7 @@ import yaml
 
 from chaos.tagged_demo import LocalMesh
 from dp.envoy.admin import Admin
-from dp.http.client import Address
+from dp.http.client import Address, Failed
 from mesh.health.counters import diagnose_counters, parse_statistics
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import Replica
@@ -199,3 +200,26 @@ async def test_health_and_traffic_share_a_connection_and_leave_a_failed_replica(
         for each in diagnose_counters(("", "", "", ""), counters, {})
         if "system_" in each.message and each.severity != "info"
     ]
+
+
+async def test_reports_reach_the_last_replica_without_a_quorum(cluster: LocalMesh, api: Api) -> None:
+    service = cluster.services[0]
+    await cluster.start_service(service, api)
+    admin = Admin(Address(str(cluster.directory / f"{service.name}-proxy" / "kuma-envoy-admin.sock")))
+
+    async def is_initialized() -> bool:
+        with contextlib.suppress(Failed):
+            return await admin.is_initialized()
+        return False
+
+    await until("Envoy has its configuration", is_initialized)
+    for replica in cluster.replicas[1:]:
+        await replica.process.kill()
+
+    async def is_retried() -> bool:
+        return (
+            "cluster.system_reports.upstream_rq_retry_success: "
+            in (await admin.request("GET", "/stats?usedonly"))[1]
+        )
+
+    await until("a report has gone on to the replica that is left", is_retried)
