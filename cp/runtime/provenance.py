@@ -8,6 +8,8 @@ import time
 from mesh.documents.codec import rfc3339
 
 ACTOR = "mesh-system:control-plane"
+# The authors of copies from other clusters begin with one of these. A copy cannot be undone: it would be written again.
+OTHER_CLUSTERS = ("mesh-system:global", "mesh-system:zone/", "mesh-system:zone-link")
 
 
 def request_id() -> str:

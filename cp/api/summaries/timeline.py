@@ -37,7 +37,7 @@ from cp.api.schemas import (
 )
 from cp.auth.rights import Right
 from cp.limits import COMMIT_EVENTS_MAX, DIFF_RESOURCES_MAX, HISTORY_BUCKETS, HISTORY_SLICE
-from cp.runtime.provenance import ACTOR
+from cp.runtime.provenance import ACTOR, OTHER_CLUSTERS
 from cp.runtime.view.history import Entry
 from cp.write.field_diff import field_changes
 from mesh.documents.codec import rfc3339, to_document
@@ -98,7 +98,8 @@ async def list_commits(request: web.Request, context: Context) -> Json:
             item = _commit(request, context, events, entries[-1].view if entries else base)
             item |= _guard(view, transaction)
             # The control plane would write again what it wrote.
-            items.append(item | {"undoable": item["actor"] != ACTOR and not in_transition(commit)})
+            is_by_user = item["actor"] != ACTOR and not item["actor"].startswith(OTHER_CLUSTERS)
+            items.append(item | {"undoable": is_by_user and not in_transition(commit)})
         scanned += len(commit.events) + 100 * len(listed)  # a listed commit costs as much as 100 events
         if scanned > HISTORY_SLICE:
             scanned = 0

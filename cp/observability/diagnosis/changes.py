@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
-from cp.runtime.provenance import ACTOR
+from cp.runtime.provenance import ACTOR, OTHER_CLUSTERS
 from cp.runtime.view.history import Entry
 from mesh.admission.ownership import SOURCE_KIND
 from mesh.documents.codec import rfc3339
@@ -70,7 +70,7 @@ def changes_in(before: View, entry: Entry, *, is_undoable: bool = True) -> Itera
             action = _action(key.kind, old, new)
         if action is not None and (versions := tuple(each for each in (old, new) if each is not None)):
             # A copy from another cluster, or from Kubernetes, would be written again.
-            is_copy = event.actor.startswith("mesh-system:zone") or SOURCE_KIND in versions[-1].labels
+            is_copy = event.actor.startswith(OTHER_CLUSTERS) or SOURCE_KIND in versions[-1].labels
             can_undo = is_by_user and is_undoable and not is_copy
             facts = entry.commit.index, rfc3339(entry.time_ms), action, *key, event.actor
             change = Change(*facts, can_undo, versions[-1].display_name)

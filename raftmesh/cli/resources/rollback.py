@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 import click
 import msgspec
 
+from cp.runtime.provenance import OTHER_CLUSTERS
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -32,7 +33,6 @@ from raftmesh.client.client import Client, kind_of, reason_headers
 from raftmesh.client.models import Document, Operation, decode_response
 
 _UNDO = re.compile(r"undo of (\d+)(?::|$)")
-_OTHER_CLUSTERS = ("mesh-system:global", "mesh-system:zone/")  # the authors of copies
 
 
 @command()
@@ -121,7 +121,7 @@ def _latest_change(client: Client, filters: Mapping[str, str]) -> Document:
             continue
         if match := _UNDO.match(commit["reason"]):
             undone.add(int(match[1]))
-        elif not commit["actor"].startswith(_OTHER_CLUSTERS) and (
+        elif not commit["actor"].startswith(OTHER_CLUSTERS) and (
             commit["total"] > len(commit["results"])
             or any(each["outcome"] != "updated" or each["changes"] for each in commit["results"])
         ):

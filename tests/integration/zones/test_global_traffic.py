@@ -11,7 +11,9 @@ import pytest
 import pytest_asyncio
 
 from cp.observability.traffic.service import DISABLED
+from kds.events.link import ACTOR as LINK
 from raftmesh.demo.scenario import until
+from tests.support.cli.running import Cli
 from tests.support.cp.observability.taps import tapping
 from tests.support.policies.harness import DEADLINE_S, MESH, World
 from tests.support.zones.harness import TwoZones
@@ -114,6 +116,14 @@ async def test_a_denial_in_another_zone_is_foreseen_and_then_explained(zones: Tw
         return any("denied" in code and calls and calls[0]["caller"] == "web" for code, calls in causes)
 
     await until("Global's problems name the denial", is_diagnosed, DEADLINE_S)
+
+
+async def test_a_zone_offers_no_undo_for_what_global_has_written(zones: TwoZones, cli: Cli) -> None:
+    east = zones.zones["east"]
+    commits = (await east.call("GET", "/history/commits?automatic=false"))["items"]
+    assert {each["undoable"] for each in commits if each["actor"] == LINK} == {False}
+    ran = await cli("undo", "--actor", LINK, "--no-config", f"--cp-address={east.api}")
+    assert "there is no change to undo" in ran.err
 
 
 async def test_a_zone_without_counts_is_unknown_and_its_calls_are_seen_by_their_destination(
