@@ -120,13 +120,21 @@ class Diagnostician:
         if began >= self._usual_until:
             self._usual = {}
             if await asyncio.to_thread(needs_usual_latency, self._traffic):
-                self._usual = (
-                    await traffic.summary(Query(traffic.clock() - self._window_s, window_s=HOUR_S))
-                ).edges
+                self._usual = await self._usual_traffic()
                 self._usual_until = time.monotonic() + (LARGE_USUAL_FRESH_S if is_large else USUAL_FRESH_S)
         # However many ask, a worker spends at most a third of its time on this, unless it is overloaded.
         rest_s = max(LARGE_FRESH_S if is_large else FRESH_S, 2 * (time.monotonic() - began))
         self._traffic_until = time.monotonic() + min(rest_s, FRESH_S_MAX)
+
+    async def _usual_traffic(self) -> dict[Edge, Values]:
+        """The hour before the window, which an outage in the window has not made worse; of newer edges, all of it."""
+        traffic = self._context.traffic
+        start = traffic.clock() - self._window_s
+        usual = (await traffic.summary(Query(start, window_s=HOUR_S, at=start))).edges
+        usual = {edge: values for edge, values in usual.items() if values.rate}
+        if any(each.rate and edge not in usual for edge, each in self._traffic.calls()):
+            return (await traffic.summary(Query(start, window_s=HOUR_S))).edges | usual
+        return usual
 
     def _diagnose(
         self,

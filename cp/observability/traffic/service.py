@@ -135,9 +135,7 @@ class Traffic:
             if self.of_zones is not None:
                 return await self.of_zones(query, within_s)
             if is_narrow and within_s is None and self.collector.is_large():
-                with contextlib.suppress(StoreError):
-                    found = await self._ask_all(msgspec.msgpack.encode(replace(query, finds_trouble=True)))
-                    query = replace(query, troubled=troubled_in(found))
+                query = replace(query, troubled=await self.troubled(query))
             began, warnings = self.clock(), []
             try:
                 async with asyncio.timeout(within_s):
@@ -153,6 +151,14 @@ class Traffic:
             summary = await asyncio.to_thread(summarise, query, responses, now)
         summary.warnings += warnings
         return summary
+
+    async def troubled(self, query: Query) -> frozenset[str] | None:
+        """Return the names of the troubled destinations, which costs little; None unless all workers respond."""
+        with contextlib.suppress(StoreError):
+            return troubled_in(
+                await self._ask_all(msgspec.msgpack.encode(replace(query, finds_trouble=True)))
+            )
+        return None
 
     def respond(self, encoded: bytes) -> bytes:
         """This worker's encoded Part for an encoded Query, or that it is pending. Raises msgspec.DecodeError."""

@@ -15,6 +15,7 @@ from cp.api.context import Context
 from cp.api.summaries.problems import WINDOW_S, Diagnostician
 from cp.api.summaries.topology import diagnose_links
 from cp.observability.diagnosis.kubernetes import kubernetes_problems
+from cp.observability.traffic.edges import Query
 from cp.runtime.reconciliation.leadership import Leadership
 from mesh.health.diagnostic import Diagnostic, by_urgency
 
@@ -23,7 +24,7 @@ SERIES_MAX = 200  # the most urgent ones
 # The pause after a diagnosis is PAUSE_FACTOR times as long as it took, within these bounds.
 PAUSE_MIN_S, PAUSE_MAX_S, PAUSE_FACTOR = 3.0, 10.0, 30.0
 # Once most edges fail, and at least this many, the alerts are firing and each diagnosis takes seconds. It rests
-# when that has lasted for WINDOW_S, so that all proxies have reported it.
+# when that has lasted for WINDOW_S, so that all proxies have reported it, until other destinations fail or recover.
 OUTAGE_EDGES, OUTAGE_PAUSE_S = 1_000, 90.0
 # Nothing is computed if nobody has read the metrics for this long, and a list of this age is not published.
 READ_WITHIN_S, STALE_S = 600.0, 150.0
@@ -48,7 +49,16 @@ class ProblemMetrics(Collector):
                 self._computed_at = time.monotonic()
             outage_since = min(outage_since, began) if is_outage else math.inf
             pause_s = min(max(PAUSE_FACTOR * (time.monotonic() - began), PAUSE_MIN_S), PAUSE_MAX_S)
-            await asyncio.sleep(OUTAGE_PAUSE_S if began - outage_since >= WINDOW_S else pause_s)
+            await (self._rest() if began - outage_since >= WINDOW_S else asyncio.sleep(pause_s))
+
+    async def _rest(self) -> None:
+        """Wait for OUTAGE_PAUSE_S, or until the troubled destinations are no longer the same."""
+        traffic, query = self._context.traffic, Query(window_s=WINDOW_S)
+        troubled = await traffic.troubled(query)
+        for _ in range(int(OUTAGE_PAUSE_S / PAUSE_MAX_S)):
+            await asyncio.sleep(PAUSE_MAX_S)
+            if await traffic.troubled(query) != troubled:
+                return
 
     async def _diagnose(self) -> tuple[Sequence[Diagnostic], bool]:
         """The problems, and whether most calls of a large zone fail."""

@@ -16,9 +16,19 @@ groups:
   - alert: RaftmeshWarning
     expr: |
       max by (control_plane, zone, mesh, type, name, service, code) (
-        mesh_problems{job="raftmesh", severity="warning", code!~"(authority|token|certificate)-expiring"}
+        mesh_problems{job="raftmesh", severity="warning", code!~"(authority|token|certificate)-expiring|slow-application|client-errors|fault-injected"}
       )
     for: 15s
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.type }} {{ $labels.name }}: {{ $labels.code }}"
+      description: Run `raftmesh doctor` for the details and the remedy.
+  - alert: RaftmeshCallsDegraded
+    # These warnings compare the last 30 s with the last hour, so they need no further delay.
+    expr: |
+      max by (control_plane, zone, mesh, type, name, service, code) (
+        mesh_problems{job="raftmesh", severity="warning", code=~"slow-application|client-errors|fault-injected"}
+      )
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.type }} {{ $labels.name }}: {{ $labels.code }}"

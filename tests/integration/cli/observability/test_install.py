@@ -49,6 +49,7 @@ FAULTS = {
     "ProxiesHeld": ("a", "xds_proxies_held", "2+0"),
     "Error": ("a", 'mesh_problems{severity="error", code="no-instances"', "1+0"),
     "Warning": ("a", 'mesh_problems{severity="warning", code="proxy-offline"', "1+0"),
+    "CallsDegraded": ("a", 'mesh_problems{severity="warning", code="slow-application"', "1+0"),
     "HealthUnknown": ("a", UNKNOWN, "1+0"),
     "DiagnosisMissing": ("ab", UNKNOWN, "_"),
     "ProxyCertificateNotRenewed": ("a", "certificate_proxy_remaining_ratio", "0.2+0"),
