@@ -90,6 +90,10 @@ class Redirection:
         if self.options.redirection is not None:
             self._name_service().receive(body)
 
+    def unknown_name(self) -> str:
+        """Return a name of the mesh that applications keep looking up, and that does not exist; else ""."""
+        return "" if self.names is None else self.names.unknown_name()
+
     def _name_service(self) -> NameService:
         if self.names is None:
             from dp.dns.service import NameService  # which other proxies need not load

@@ -83,6 +83,7 @@ class Reports:
     """The reports of one runner.
 
     cache_error: returns why the cache cannot be written, or "". redirection_error: the same for redirected traffic.
+    unknown_name: returns a name of the mesh that the application keeps looking up in vain, or "".
     """
 
     def __init__(
@@ -90,10 +91,12 @@ class Reports:
         options: Options,
         cache_error: Callable[[], str] = str,
         redirection_error: Callable[[], str] = str,
+        unknown_name: Callable[[], str] = str,
     ) -> None:
         self._options = options
         self._cache_error = cache_error
         self._redirection_error = redirection_error
+        self._unknown_name = unknown_name
         self._context = tls_context(options)
         self._addresses = list(options.cp_addresses)
 
@@ -122,13 +125,18 @@ class Reports:
         on_problem: called with the reason why the proxy is not ready, or with "", once that is known.
         """
         await self._explain_start(admin)
-        told, problem, failures, pause_s = ("", "", ""), "", 0, 0.0
+        told, problem, failures, pause_s = ("", "", "", ""), "", 0, 0.0
         while True:
             await asyncio.sleep(pause_s)
             pause_s = max(pause_s, CHECK_S)
             try:
                 _, rejected = await admin.request("GET", REJECTED)
-                news = (rejected.strip(), self._cache_error(), self._redirection_error())
+                news = (
+                    rejected.strip(),
+                    self._cache_error(),
+                    self._redirection_error(),
+                    self._unknown_name(),
+                )
                 if news != told or problem:
                     async with asyncio.timeout(ASK_S):
                         recorded = await self._report(goodbye=False)
@@ -173,6 +181,7 @@ class Reports:
         body = {"proxyType": options.proxy_type, "mesh": options.mesh, "name": options.name, "secret": secret}
         report = {**body, "goodbye": goodbye, "cacheError": re.sub("[^ -~]", "?", self._cache_error())[:200]}
         report["redirectionError"] = re.sub("[^ -~]", "?", self._redirection_error())[:300]
+        report["unknownName"] = re.sub("[^!-~]", "?", self._unknown_name())[:253]
         errors: list[NotRecorded] = []
         requests = (self._ask(address, report) for address in list(self._addresses))
         async with aclosing(hedge(requests, HEDGE_S)) as results:

@@ -131,7 +131,12 @@ async def _serve(options: Options, signals: Signals) -> None:
             stopping.add_done_callback(lambda _: setattr(readiness, "is_stopping", True))
             admin, report = Admin(address), partial(setattr, readiness, "refusal")
             refusal = watch_refusals(log_path, admin, credential.remedy, report)
-            reports = Reports(options, lambda: cache.error if cache else "", lambda: redirection.problem)
+            reports = Reports(
+                options,
+                lambda: cache.error if cache else "",
+                lambda: redirection.problem,
+                redirection.unknown_name,
+            )
             watching = asyncio.ensure_future(reports.watch(admin, partial(setattr, readiness, "problem")))
             stack.callback(watching.cancel)
             start = partial(launcher.start, config)

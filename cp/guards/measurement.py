@@ -247,6 +247,6 @@ def _sum(shares: list[tuple[Values, float]]) -> Counted:
     sample = Sample(
         calls, min(calls, round(total.error_rate)), round(rate, 3), round(sum(total.buckets)), p50_ms, p95_ms
     )
-    client_errors = sum(rate * seconds for values, seconds in shares for _, rate in values.suspects)
+    client_errors = sum(rate * seconds for values, seconds in shares for _, rate in values.client_errors())
     sample = replace(sample, client_errors=min(calls - sample.failures, round(client_errors)))
     return Counted(sample, total.buckets, describe(total.failures[0][0])[:200] if total.failures else "")

@@ -1,4 +1,4 @@
-"""What the DNS server has done, for metrics."""
+"""What the DNS server has done, for metrics and for the diagnosis."""
 
 from __future__ import annotations
 
@@ -12,6 +12,9 @@ TYPES: Final = {A: "A", AAAA: "AAAA"}
 # Seconds. Kuma's runner has the same.
 REQUEST_BOUNDS: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 READY_BOUNDS: Final = (0.1, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0)
+# Lookups of a name keep failing if they have for REPEATED_S, without a pause of FORGOTTEN_S.
+REPEATED_S, FORGOTTEN_S, MISSES_MAX = 5.0, 30.0, 32
+_OF_MESH: Final = (b"\4mesh\0", b"\4mesh\5local\0")
 
 
 class Durations:
@@ -46,3 +49,24 @@ class Counts:
         self.all.add(duration_s)
         if source == "upstream":
             self.upstream.add(duration_s)
+
+
+class Misses:
+    """The failed lookups of names in the mesh's domains. Names are as on the wire, and times are monotonic seconds."""
+
+    def __init__(self) -> None:
+        self._times: dict[bytes, tuple[float, float]] = {}  # of the first and the last one
+
+    def add(self, name: bytes, now: float) -> None:
+        """Note a lookup that failed."""
+        if name.endswith(_OF_MESH):
+            self._times = {each: at for each, at in self._times.items() if now - at[1] < FORGOTTEN_S}
+            if name in self._times or len(self._times) < MISSES_MAX:
+                self._times[name] = self._times.get(name, (now, now))[0], now
+
+    def repeated(self, now: float) -> bytes:
+        """Return the oldest name whose lookups keep failing; empty if there is none."""
+        for name, (first, last) in self._times.items():
+            if last - first >= REPEATED_S and now - last < FORGOTTEN_S:
+                return name
+        return b""

@@ -13,14 +13,19 @@ from typing import Any, Final
 CHECK_S: Final = 5.0
 SERVERS_MAX: Final = 3
 _SERVER = re.compile(r"^\s*nameserver\s+([^\s#;]+)", re.MULTILINE)
+_SEARCH = re.compile(r"^\s*(?:search|domain)\s+([^\n#;]+)", re.MULTILINE)
 
 
 class NameServers:
-    """The name servers of resolv.conf, which is read again when it has changed. Its other settings are for clients."""
+    """The name servers of resolv.conf, which is read again when it has changed.
+
+    search: the domains that clients append to names, as of the last call of `current`.
+    """
 
     PATH: Final = "/etc/resolv.conf"
 
     def __init__(self, path: str = PATH, clock: Callable[[], float] = time.monotonic) -> None:
+        self.search: list[str] = []
         self._path = Path(path)
         self._clock = clock
         self._checked_s = -CHECK_S
@@ -39,8 +44,11 @@ class NameServers:
             try:
                 state = self._path.stat()
                 if (state.st_mtime_ns, state.st_ino) != self._seen:
-                    servers = filter(_is_address, _SERVER.findall(self._path.read_text(errors="replace")))
-                    self._servers = list(servers)[:SERVERS_MAX]
+                    text = self._path.read_text(errors="replace")
+                    self._servers = list(filter(_is_address, _SERVER.findall(text)))[:SERVERS_MAX]
+                    self.search = [
+                        each.strip(".") for each in " ".join(_SEARCH.findall(text)).lower().split()
+                    ]
                     self._seen = (state.st_mtime_ns, state.st_ino)
             except OSError:
                 pass  # it is being replaced

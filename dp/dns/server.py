@@ -15,10 +15,12 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
-from dp.dns.counts import Counts
+from dp.dns.counts import Counts, Misses
 from dp.dns.message import (
+    AAAA,
     SERVER_FAILURE,
     UDP_BYTES_MAX,
+    A,
     Invalid,
     Question,
     code_of,
@@ -48,7 +50,7 @@ class DnsServer:
 
     def __init__(self, upstream: Upstream, table: Table | None = None) -> None:
         self.table = table or Table()
-        self.counts = Counts()
+        self.counts, self.misses = Counts(), Misses()
         self._upstream = upstream
         self._clients = 0
         self._sockets: list[socket.socket] = []
@@ -106,6 +108,8 @@ class DnsServer:
             if code and question.name in self.table and is_lookup(query):
                 answer = response(query, question)
                 code = 0
+            elif code and question.type in (A, AAAA):
+                self.misses.add(question.name, time.monotonic())
             self.counts.count_query(question.type, "upstream", code, time.perf_counter() - started_s)
             reply(answer or response(query, question, code=code))
 

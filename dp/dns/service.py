@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from dp.dns.kept_sockets import KeptSockets
+from dp.dns.message import text
 from dp.dns.name_servers import NameServers
 from dp.dns.server import DnsServer
 from dp.dns.table import read
@@ -83,6 +84,14 @@ class NameService:
         return (
             "the names of the mesh" if is_early and not (self._has_received or len(self.server.table)) else ""
         )
+
+    def unknown_name(self) -> str:
+        """Return a name of the mesh whose lookups keep failing; "" if there is none, or clients may have guessed it."""
+        name = self.server.misses.repeated(time.monotonic())
+        is_guessed = (
+            any(text(name).endswith(f".{each}") for each in self._name_servers.search) if name else True
+        )
+        return "" if is_guessed or name in self.server.table or not self._has_received else text(name)
 
     def missed_server(self, installed: Installed) -> str:
         """Return the message if resolv.conf names a server whose queries the rules do not redirect; else ""."""

@@ -154,6 +154,10 @@ CODES: dict[str, tuple[Severity, str]] = {
         "run raftmesh doctor in that zone, and check that its ingress can be reached at its advertised address",
     ),
     "unknown-destination": ("error", "correct or remove the outbound, or start the service that it names"),
+    "outbound-removed": (
+        "error",
+        "restore the outbound, or let the application call another port; if it needs none, restart the proxy",
+    ),
     "route-without-backend": (
         "error",
         "correct the route's backendRefs, create what they name, or delete the route",
@@ -213,6 +217,7 @@ CODES: dict[str, tuple[Severity, str]] = {
         "error",
         "check the load of the application and of what it waits for; add instances, or raise the timeout",
     ),
+    "no-response": ("error", "check whether the application hangs, and what it waits for; see its log"),
     "application-errors": ("error", _APPLICATION_LOG),
     "grpc-errors": ("error", _APPLICATION_LOG),
     "application-resets": (

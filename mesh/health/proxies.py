@@ -36,6 +36,7 @@ class ProxySummary(Struct, frozen=True, rename="camel", kw_only=True):
     services, unready_services: those in its tags, and those of them without a ready inbound.
     ports, unready_ports: of its inbounds. tags: its labels and tags, each as `name=value`.
     cache_error: why its runner cannot write its cache. redirection_error: why redirected traffic of its host fails.
+    unknown_name: a name of the mesh that its application keeps looking up in vain.
     """
 
     type: str
@@ -60,6 +61,7 @@ class ProxySummary(Struct, frozen=True, rename="camel", kw_only=True):
     unready_ports: tuple[int, ...] = ()
     cache_error: str = ""
     redirection_error: str = ""
+    unknown_name: str = ""
 
     def serves(self, service: str) -> bool:
         """Return whether it is connected, and ready for traffic to one of its services."""
@@ -91,6 +93,7 @@ def summarise(proxy: Resource, insight: Resource | None, own_zone: str) -> Proxy
         rejections=rejections,
         cache_error=stream.cache_error if is_connected else "",
         redirection_error=stream.redirection_error if is_connected else "",
+        unknown_name=stream.unknown_name if is_connected else "",
         **of_kind,
     )
 

@@ -40,6 +40,9 @@ from mesh.resource import SERVICE_TAG, Resource, ResourceKey
 PERMISSION = "MeshTrafficPermission"
 _IDENTITY_KINDS = ("MeshIdentity", "MeshTrust")
 _DEFAULT_TIMEOUT = "15s"  # Envoy's
+# Only the destination's zone can tell these statuses of its proxies from those of the application.
+_OF_POLICIES = {403: PERMISSION, 429: "MeshRateLimit"}
+_ASK_ITS_ZONE = "run raftmesh doctor on Global or in that zone"
 # A timeout that was set at most this long before calls began to exceed it is at fault, unless they were faster since.
 RECENT_POLICY_S = 300.0
 HEALTH_CHECK_S = 60.0  # until a new health check has failed often enough
@@ -94,6 +97,12 @@ class Symptom:
         )
 
     @property
+    def crosses_zones(self) -> bool:
+        """As `is_remote`, but also on Global."""
+        callers = () if self.evidence.zone or not self.zone else self.callers
+        return self.is_remote or (bool(callers) and all(each.zone != self.zone for each in callers))
+
+    @property
     def is_external(self) -> bool:
         return self.target.kind in ("MeshExternalService", PASSTHROUGH)
 
@@ -116,6 +125,8 @@ class Symptom:
     ) -> Diagnostic:
         """Return a problem of the destination. detail: by default, the reason."""
         instance = self.failure.instance if of_instance and not self.failure.via else ""
+        if instance and (dataplane := self.evidence.view.get("Dataplane", self.target.mesh, instance)):
+            instance = name_in_zone(dataplane)  # on Global, its name has a suffix
         if detail is None:
             detail = f"{instance}: {describe(self.failure)}" if instance else describe(self.failure)
         subject = "Service", self.target.mesh or self.source.mesh, self.name, self.zone
@@ -137,11 +148,7 @@ def cause_of(symptom: Symptom) -> Finding:
 def _unexplained(symptom: Symptom) -> Finding:
     problem = symptom.problem("calls-failing", "is failing calls", of_instance=True)
     if symptom.is_remote:
-        message, remedy = (
-            f"is failing calls in zone {symptom.zone}",
-            "run raftmesh doctor on Global or in that zone",
-        )
-        problem = replace(problem, message=message, remedy=remedy)
+        problem = replace(problem, message=f"is failing calls in zone {symptom.zone}", remedy=_ASK_ITS_ZONE)
     return Finding(problem, any_of(symptom.of_servers, _of_routes_to(symptom)), is_inferred=True)
 
 
@@ -439,7 +446,7 @@ def _timeout(symptom: Symptom) -> Finding:
     )
     if setting is None:
         message = f"does not respond within the timeout of {_DEFAULT_TIMEOUT}"
-        return Finding(symptom.problem("slow-application", message, "", of_instance=True), symptom.of_servers)
+        return _waited(symptom, "slow-application", message)
     limit_s, age_s = parse_s(setting.value), symptom.values.errors_since - setting.policy.modified_ms / 1000
     usual = symptom.evidence.usual.get((symptom.source, symptom.target))
     was_faster = usual is not None and (usual.percentile_ms(0.1) or limit_s * 1000) < limit_s * 500
@@ -450,12 +457,27 @@ def _timeout(symptom: Symptom) -> Finding:
             symptom.problem("timeout-too-short", message, ""), of_resources(setting.policy.key), True
         )
     message = f"does not respond within the timeout of {setting.value} of {named(setting.policy)}"
-    return Finding(symptom.problem("slow-application", message, "", of_instance=True), symptom.of_servers)
+    return _waited(symptom, "slow-application", message)
 
 
 def _cancelled(symptom: Symptom) -> Finding:
-    message = "does not respond before its callers give up"
-    return Finding(symptom.problem("slow-application", message, "", of_instance=True), symptom.of_servers)
+    return _waited(symptom, "slow-application", "does not respond before its callers give up")
+
+
+def no_response(symptom: Symptom) -> Finding:
+    """Return the finding for connections without a byte from the destination, or responses that do not end."""
+    if symptom.target.protocol == "tcp":
+        return _waited(symptom, "no-response", "no longer responds on the connections that it accepts")
+    return _waited(symptom, "no-response", "does not finish its responses before its callers give up")
+
+
+def _waited(symptom: Symptom, code: str, message: str) -> Finding:
+    """Callers have waited in vain: for the application, or for an ingress in front of it that has frozen."""
+    problem = symptom.problem(code, message, "", of_instance=True)
+    if symptom.is_remote and symptom.evidence.zone:
+        detail = f"it may also be the ingress of zone {symptom.zone}, or the network to it"
+        problem = replace(problem, detail=detail, remedy=_ASK_ITS_ZONE)
+    return Finding(problem, symptom.of_servers, crosses_zones=symptom.crosses_zones)
 
 
 def client_errors(symptom: Symptom, share: float) -> Finding:
@@ -463,6 +485,11 @@ def client_errors(symptom: Symptom, share: float) -> Finding:
     failure, evidence = symptom.failure, symptom.evidence
     status = f"gRPC status {grpc_name(failure.grpc_status)}" if failure.grpc_status else failure.status
     problem = symptom.problem("client-errors", f"now responds to {share:.0%} of the calls with {status}", "")
+    if symptom.is_remote and evidence.zone and failure.status in _OF_POLICIES:
+        detail = f"a {_OF_POLICIES[failure.status]} in zone {symptom.zone} may reject them"
+        return Finding(
+            replace(problem, severity="error", detail=detail, remedy=_ASK_ITS_ZONE), is_counted=False
+        )
     for route, rule in destinations.route_rules(evidence, symptom.source, symptom.target):
         filters = (rule.get("default") or {}).get("filters") or ()
         if any(each["type"] in ("URLRewrite", "RequestHeaderModifier") for each in filters):

@@ -8,6 +8,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from cp.observability.diagnosis.changes import Noted
 from cp.observability.diagnosis.evidence import (
     Call,
     Evidence,
@@ -42,6 +43,7 @@ Json = Mapping[str, Any]
 # Without a declared outbound, nothing shows that a service that is gone is still wanted. It counts as wanted for
 # WANTED_S if it was called in the last CALLED_S of its life.
 CALLED_S, WANTED_S = 20.0, 900.0
+DRAINED_S = 120.0  # for so long, the open connections of a listener that was removed may still carry calls
 
 
 def dead_ends(evidence: Evidence) -> Iterator[Finding]:
@@ -61,7 +63,7 @@ def dead_ends(evidence: Evidence) -> Iterator[Finding]:
             declared[source, target] = None
         elif last_seen and not is_unused and evidence.service(target) is None:
             yield _uncounted(without_instances(evidence, target), source, target)
-        elif evidence.zone:  # Global does not know all that a name can mean in a zone of Kuma
+        elif evidence.zone or _is_missing_for_global(evidence, dataplane, outbound, target):
             subject = "Service", source.mesh, source.name, target.zone
             message = f"has an outbound at port {outbound.port} that leads nowhere"
             problem = diagnostic(
@@ -78,11 +80,27 @@ def dead_ends(evidence: Evidence) -> Iterator[Finding]:
         if _is_still_wanted(evidence, source, target, seen[target][source]):
             yield _uncounted(without_instances(evidence, target), source, target)
     yield from _closed_gateways(evidence, seen)
+    yield from _removed_outbounds(evidence, seen)
     suspected = _routes_with_missing_backends(evidence)
     for source, target in dict.fromkeys(_edges(seen.items())) | declared if suspected else ():
         is_suspected = not suspected[source.mesh].isdisjoint((target.name, ""))
         if is_suspected and (finding := broken_route(evidence, source, target, of_all_requests=True)):
             yield _uncounted(finding, source, target)
+
+
+def _is_missing_for_global(
+    evidence: Evidence, dataplane: Resource, outbound: Outbound, target: Target
+) -> bool:
+    """Whether Global is sure that an outbound leads nowhere. It does not know all that a name can mean under Kuma."""
+    if dataplane.zone not in evidence.traffic.zones:
+        return False
+    ref = outbound.backend_ref
+    zones = ("", dataplane.zone) if ref is not None and ref.name else None
+    return bool(target.port) or not any(
+        each.mesh == target.mesh and target.name in (each.name, each.name.partition(".")[0], each.resource)
+        for each in evidence.topology.services
+        if zones is None or each.zone in zones
+    )
 
 
 def _edges(seen: Iterable[tuple[Target, Iterable[Source]]]) -> list[Edge]:
@@ -112,6 +130,42 @@ def _closed_gateways(evidence: Evidence, seen: Mapping[Target, Mapping[Source, f
                 is_counted=False,
                 covers={each.key for each in routes if target_of(item_of(each))["kind"] == "MeshGateway"},
             )
+
+
+def _removed_outbounds(
+    evidence: Evidence, seen: Mapping[Target, Mapping[Source, float]]
+) -> Iterator[Finding]:
+    """The outbounds that a user took from a running proxy while they were in use, and whose calls have ceased."""
+    now = evidence.traffic.now
+    for noted in evidence.newest_changes(now - WANTED_S):
+        change, proxy = noted.change, evidence.topology.proxies.get(noted.key)
+        if proxy is None or (change.type, change.action) != ("Dataplane", "updated"):
+            continue
+        if change.actor.startswith("proxy ") or proxy.status == "offline":
+            continue
+        dataplane, source = evidence.resource(proxy), Source(proxy.mesh, proxy.caller)
+        ports = {each.port for each in dataplane.spec.networking.outbound}
+        for outbound in (
+            each for each in noted.versions[0].spec.networking.outbound if each.port not in ports
+        ):
+            target, fault = _resolve(evidence, dataplane, outbound)
+            name = service_name(target)
+            times = (callers.get(source, 0.0) for each, callers in seen.items() if service_name(each) == name)
+            last_seen = max(times, default=0.0)
+            was_used = -evidence.lag_s / 2 < last_seen - noted.time_s < DRAINED_S
+            if fault or not was_used or now < last_seen + evidence.lag_s or _has_restarted(evidence, noted):
+                continue
+            message = f"has lost its outbound to {name} at port {outbound.port}, which was in use"
+            subject, instances = ("Service", source.mesh, source.name, proxy.zone), (name_in_zone(dataplane),)
+            problem = diagnostic("outbound-removed", subject, message, "", source.name, instances)
+            finding = Finding(problem, noted.__eq__, is_configured=True)
+            yield _uncounted(finding, source, target)
+
+
+def _has_restarted(evidence: Evidence, noted: Noted) -> bool:
+    """Whether the proxy of a change has joined since; its application may be another one."""
+    later = evidence.newest_changes(noted.time_s)
+    return any(each.key == noted.key and each.change.action == "joined" for each in later)
 
 
 def _of_gateway(dataplane: Resource) -> Suspects:

@@ -69,6 +69,7 @@ class Finding:
         since: The failures began between this time and `by`; both are 0 if none were counted.
         delay_s: How long such a change can take to have this effect, beyond the time that reports take.
         covers: The resources whose own warnings this finding explains.
+        crosses_zones: Whether only callers in other zones wait in vain, so that an ingress may be the cause.
     """
 
     problem: Diagnostic
@@ -82,6 +83,7 @@ class Finding:
     delay_s: float = 0.0
     calls: dict[Call, Rates] = field(default_factory=dict)
     covers: set[ResourceKey] = field(default_factory=set)
+    crosses_zones: bool = False
 
     @property
     def failed(self) -> float:

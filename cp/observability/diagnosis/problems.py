@@ -15,7 +15,7 @@ from http import HTTPStatus
 from msgspec.structs import replace
 
 from cp.observability.diagnosis import state
-from cp.observability.diagnosis.causes import OF_DESTINATION, Symptom, cause_of, client_errors
+from cp.observability.diagnosis.causes import OF_DESTINATION, Symptom, cause_of, client_errors, no_response
 from cp.observability.diagnosis.changes import Noted
 from cp.observability.diagnosis.destinations import dead_ends
 from cp.observability.diagnosis.evidence import Call, Evidence, Finding, Rates, any_of, nothing, service_name
@@ -39,6 +39,9 @@ SLOW_FACTOR, SLOW_QUANTILES = 5.0, {0.1: 5, 0.75: 40}
 # An application's own 4xx are a problem if there are CLIENT_ERRORS_MIN, and the share of other responses is less than
 # that of the last hour by this factor. If the latter is below SUCCESS_SHARE_MIN, they are what it usually does.
 CLIENT_ERRORS_MIN, CLIENT_ERROR_FACTOR, SUCCESS_SHARE_MIN = 10, 4.0, 0.1
+# Calls that end without a complete response are a problem if the share and the rate of the others have fallen by
+# ANSWERED_FACTOR, and by more calls than UNANSWERED_MIN and than chance explains.
+ANSWERED_FACTOR, UNANSWERED_MIN, NOISE_DEVIATIONS = 0.6, 5, 4.0
 # A service's failures are put down to those of its own calls, if these are at least this share of them.
 EXPLAINED_SHARE = 0.5
 # Failures that retries hide have no known beginning. A change is named for them only while it is this recent.
@@ -47,12 +50,15 @@ CALLS_MAX, INSTANCES_MAX, DETAILS_MAX, FAILURES_PER_EDGE_MAX = 20, 10, 3, 20
 # Of the findings that are merged into one, this many different ones say which changes are suspected.
 SUSPECTS_MAX = 50
 # What an application does when a call of its own fails or takes long.
-_PASSED_ON = ("application-errors", "grpc-errors", "application-resets", "slow-application", "calls-failing")
+_PASSED_ON = (
+    "application-errors", "grpc-errors", "application-resets", "slow-application", "no-response", "calls-failing",
+)  # fmt: skip
 
 
 def diagnose(evidence: Evidence, of_state: Iterable[Diagnostic]) -> list[Diagnostic]:
     """Return all problems, the most urgent first. of_state: those that follow from the log alone."""
-    counted = _merged([*_failures(evidence), *_slow_calls(evidence), *_client_errors(evidence)])
+    rules = _failures, _slow_calls, _client_errors, _unanswered_calls
+    counted = _merged(finding for rule in rules for finding in rule(evidence))
     findings = _merged([*state.findings(evidence, of_state), *dead_ends(evidence), *counted])
     findings = _fold_chains(evidence, state.fold(evidence, findings))
     findings.sort(key=lambda each: (-each.failed, each.problem.severity != "error"))
@@ -66,6 +72,7 @@ def needs_usual_latency(traffic: Summary) -> bool:
         (values.percentile_ms(max(SLOW_QUANTILES)) or 0) > SLOW_MS
         or any(failure.reason == Reason.TIMEOUT for failure, _ in values.failures)
         or _client_error_share(values) > 1 - 1 / CLIENT_ERROR_FACTOR
+        or values.unanswered_rate() > (1 - ANSWERED_FACTOR) * values.rate
         for values in traffic.edges.values()
     )
 
@@ -185,6 +192,7 @@ def _slow_calls(evidence: Evidence) -> Iterator[Finding]:
                     finding.problem = replace(delayed.problem, severity="warning", detail=detail)
                     finding.suspects, finding.is_configured = delayed.suspects, True
                 finding.calls[_call(edge)] = Rates(values.rate)
+                finding.crosses_zones = symptom.crosses_zones and not delay
                 yield finding
                 break
 
@@ -197,14 +205,39 @@ def _client_errors(evidence: Evidence) -> Iterator[Finding]:
             continue
         usually_served = 1 - _client_error_share(usual) - usual.error_rate / usual.rate
         if usually_served > max(CLIENT_ERROR_FACTOR * (1 - share), SUCCESS_SHARE_MIN):
-            commonest, _ = max(values.suspects, key=lambda each: each[1])
+            commonest, _ = max(values.client_errors(), key=lambda each: each[1])
             finding = client_errors(Symptom(evidence, *edge, values, commonest), share)
             finding.calls[_call(edge)] = Rates(values.rate)
             yield finding
 
 
 def _client_error_share(values: Values) -> float:
-    return sum(rate for _, rate in values.suspects) / values.rate if values.suspects and values.rate else 0.0
+    return sum(rate for _, rate in values.client_errors()) / values.rate if values.rate else 0.0
+
+
+def _unanswered_calls(evidence: Evidence) -> Iterator[Finding]:
+    """The calls that used to get a complete response, and no longer do. Streams and one-way protocols never did.
+
+    A caller that stops leaves many at once. But then it makes no further calls, or these are answered as before.
+    """
+    for edge, values in evidence.traffic.calls() if evidence.usual else ():
+        usual, unanswered = evidence.usual.get(edge), values.unanswered_rate()
+        if not (usual and unanswered) or values.last_seen < evidence.traffic.now - evidence.lag_s:
+            continue
+        rate, usual_rate = (each.rate - each.error_rate for each in (values, usual))
+        answered, usually = rate - unanswered, usual_rate - usual.unanswered_rate()
+        if (
+            usually <= 0 or unanswered <= values.error_rate
+        ):  # a known failure also leaves connections unanswered
+            continue
+        share = min(usually / usual_rate, 1.0)
+        missing = (share * rate - answered) * evidence.window_s
+        noise = NOISE_DEVIATIONS * math.sqrt(max(rate, 0) * evidence.window_s * share * (1 - share))
+        if answered < ANSWERED_FACTOR * min(usually, share * rate) and missing >= max(UNANSWERED_MIN, noise):
+            finding = no_response(Symptom(evidence, *edge, values, Failure(Reason.CANCELLED)))
+            finding.since, finding.by = evidence.traffic.now - evidence.window_s, evidence.traffic.now
+            finding.calls[_call(edge)] = Rates(values.rate, unanswered)
+            yield finding
 
 
 def _call(edge: Edge) -> Call:
@@ -235,6 +268,7 @@ def _merged(findings: Iterable[Finding]) -> list[Finding]:
         details = [*dict.fromkeys(each.problem.detail for each in group if each.problem.detail)]
         instances = tuple(sorted({name for each in group for name in each.problem.instances}))
         first.suspects = any_of(*suspects[:SUSPECTS_MAX])
+        first.crosses_zones = all(each.crosses_zones for each in group)
         first.covers = {key for each in group for key in each.covers}
         first.problem = replace(first.problem, instances=instances, detail="; ".join(details[:DETAILS_MAX]))
     return [group[0] for group in by_cause.values()]

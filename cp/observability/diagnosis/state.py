@@ -6,12 +6,16 @@ import contextlib
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
+from functools import partial
+from itertools import chain
 
 from msgspec.structs import replace
 
 from cp.observability.diagnosis.evidence import (
+    Call,
     Evidence,
     Finding,
+    Rates,
     Suspects,
     any_of,
     nothing,
@@ -23,10 +27,11 @@ from cp.observability.traffic.coverage import format_names
 from cp.observability.traffic.limits import REPORT_LATE_S
 from mesh.health.diagnostic import Diagnostic, diagnostic
 from mesh.health.proxies import ProxySummary
+from mesh.health.services import service_name
 from mesh.kinds.proxies.pods import name_in_zone
 from mesh.proxies.serving import said_goodbye
 from mesh.registry import POLICY_KINDS
-from mesh.resource import CANARY, LEAVING, ResourceKey
+from mesh.resource import CANARY, DISPLAY_NAME, LEAVING, ResourceKey
 
 # A new proxy has no users yet, and gets this long for its first report; in a large zone, until that is overdue.
 FIRST_REPORT_S = 30.0
@@ -35,7 +40,7 @@ START_S = 60.0  # for an Envoy to accept its listeners
 STOPPED_S, MOVE_S = 30.0, 3.0
 REJECTION_S = 120.0  # from a change until the log shows that Envoy rejects it
 _DOWN = ("proxy-offline", "inbound-not-ready")
-_UNREACHED = ("instance-unreachable", "calls-failing", "application-unreachable")
+_UNREACHED = ("instance-unreachable", "calls-failing", "application-unreachable", "no-response")
 _TLS = ("certificate-rejected", "tls-mismatch", "clients-turned-away", "calls-failing")
 _ERRORS = (
     "application-errors",
@@ -44,13 +49,20 @@ _ERRORS = (
     "application-unreachable",
     "slow-application",
 )
+_GENERAL = ("ingress-down", "egress-down", "zone-not-trusted", "zone-unreachable")
 _HELD = "its proxies are silent, and their removal is held"
 # Retries and vague reports come with any cause of failures.
-_SIDE_EFFECTS = ("calls-failing", "circuit-breaker-open")
+_SIDE_EFFECTS = ("calls-failing", "circuit-breaker-open", "no-response")
 _ABOUT_REFERENCES = ("unresolved-reference", "selects-no-proxy", "mesh-services-disabled")
 # By code: the codes of the same service that are its effects.
 _EFFECTS: Mapping[str, Sequence[str]] = {
-    "no-instances": ("no-proxies", "no-healthy-endpoint", "route-without-backend", *_UNREACHED),
+    "no-instances": (
+        "no-proxies",
+        "no-healthy-endpoint",
+        "route-without-backend",
+        "name-not-resolved",
+        *_UNREACHED,
+    ),
     "configuration-rejected": ("no-healthy-endpoint", "instance-unreachable", "calls-failing"),
     "proxy-not-starting": ("no-healthy-endpoint", "calls-failing"),
     "certificate-expired": _TLS,
@@ -69,6 +81,7 @@ _EFFECTS: Mapping[str, Sequence[str]] = {
     "fault-injected": ("slow-application",),
     "timeout-too-short": ("slow-application",),
     "wrong-protocol": ("application-resets",),
+    "no-response": ("calls-failing",),
     "slow-application": ("circuit-breaker-open",),
 }
 
@@ -108,6 +121,7 @@ def findings(evidence: Evidence, problems: Iterable[Diagnostic]) -> Iterator[Fin
             yield Finding(problem, suspects, is_configured=True, is_counted=is_counted)
     yield from _ingresses_down(evidence)
     yield from _not_starting(evidence, services)
+    yield from _unknown_names(evidence)
 
 
 def _is_named_by_outbound(evidence: Evidence, mesh: str, service: str) -> bool:
@@ -151,6 +165,30 @@ def _not_starting(evidence: Evidence, services: Mapping[tuple[str, str], str]) -
                     "proxy-not-starting", (*key, proxy.zone), message, "", service, (name_in_zone(resource),)
                 )
                 yield Finding(replace(problem, since=proxy.since), is_counted=False)
+
+
+def _unknown_names(evidence: Evidence) -> Iterator[Finding]:
+    """The services that keep looking up a name of the mesh that their proxies do not know."""
+    for proxy in (each for each in evidence.topology.proxies.values() if each.unknown_name and each.caller):
+        wanted = proxy.unknown_name.partition(".")[0]
+        hint = (
+            "; check its spelling, and the caller's reachableBackends"
+            if evidence.services(proxy.mesh, wanted)
+            else evidence.once(
+                ("like", proxy.mesh, wanted), partial(evidence.did_you_mean, proxy.mesh, wanted)
+            )
+        )
+        problem = diagnostic(
+            "name-not-resolved",
+            ("Service", proxy.mesh, proxy.caller, proxy.zone),
+            "looks up a name of the mesh that does not exist",
+            proxy.unknown_name + hint,
+            proxy.caller,
+            (name_in_zone(evidence.resource(proxy)),),
+        )
+        finding = Finding(problem, of_service(proxy.mesh, wanted, "left", "deleted"), True, is_counted=False)
+        finding.calls[Call(proxy.caller, proxy.mesh, wanted, proxy.mesh)] = Rates()
+        yield finding
 
 
 def _of_proxy(evidence: Evidence, code: str, proxy: ProxySummary) -> Suspects:
@@ -228,18 +266,34 @@ def _of_mesh(evidence: Evidence, problem: Diagnostic) -> Finding:
 
 
 def _ingresses_down(evidence: Evidence) -> Iterator[Finding]:
-    """The zones of which no ingress is connected, for all meshes or for one."""
+    """The zones of which no ingress is connected, for all meshes or for one.
+
+    One that has frozen stays connected for most of a minute. It counts once it has ceased to report, if calls fail.
+    """
     ingresses: dict[tuple[str, str], list[ProxySummary]] = defaultdict(list)
     for proxy in evidence.topology.proxies.values():
         if proxy.role == "ingress":
             ingresses[proxy.zone, proxy.mesh].append(proxy)
     for (zone, mesh), proxies in ingresses.items():
-        if all(each.status == "offline" for each in proxies) and any(each.since for each in proxies):
+        connected = [each for each in proxies if each.status != "offline"]
+        if all(_has_ceased(evidence, each) for each in connected) and any(each.since for each in proxies):
             resources = [evidence.resource(each) for each in proxies]
-            message = "has no connected ingress, so other zones cannot call its services"
+            lack = "ingress that responds" if connected else "connected ingress"
+            message = f"has no {lack}, so other zones cannot call its services"
             names = tuple(name_in_zone(each) for each in resources)
             problem = diagnostic("ingress-down", ("Zone", mesh, zone, zone), message, "", "", names)
-            yield Finding(problem, _of_down(evidence, proxies), True, is_counted=False)
+            yield Finding(
+                problem,
+                nothing if connected else _of_down(evidence, proxies),
+                True,
+                is_counted=bool(connected),
+            )
+
+
+def _has_ceased(evidence: Evidence, proxy: ProxySummary) -> bool:
+    """Whether a proxy has reported its traffic since it connected, and no longer does."""
+    heard = evidence.traffic.reporting.get((proxy.type, proxy.mesh, proxy.name))
+    return heard is not None and _since_s(proxy) < heard.heard_at and heard.due < evidence.traffic.now
 
 
 # --- effects ---------------------------------------------------------------------------------------
@@ -250,28 +304,14 @@ def fold(evidence: Evidence, findings: Sequence[Finding]) -> list[Finding]:
     by_service: dict[tuple[str, str], list[Finding]] = defaultdict(list)
     for finding in findings:
         by_service[finding.problem.mesh, finding.problem.service].append(finding)
-    general = [
-        each for each in findings if each.problem.code in ("ingress-down", "egress-down", "zone-not-trusted")
-    ]
+    general = [each for each in findings if each.problem.code in _GENERAL]
     covered = {key for each in findings for key in each.covers}
     gone = {
         (each.problem.mesh, each.problem.name) for each in findings if each.problem.code == "no-instances"
     }
     causes = {}
     for effect in findings:
-        problem = effect.problem
-        related = list(by_service[problem.mesh, problem.service]) if problem.service else []
-        if problem.code in _TLS:  # the caller's certificate may be at fault
-            callers = (
-                each
-                for call in effect.calls
-                if call.caller
-                for each in by_service[call.caller_mesh, call.caller]
-            )
-            related += [each for each in callers if _EFFECTS.get(each.problem.code) is _TLS]
-        causes[id(effect)] = next(
-            (each for each in (*general, *related) if _is_effect(problem, each.problem)), None
-        )
+        causes[id(effect)] = _direct_cause(evidence, effect, general, by_service)
     for effect in findings:
         if causes[id(effect)] is None and effect.problem.service:
             siblings = by_service[effect.problem.mesh, effect.problem.service]
@@ -294,6 +334,50 @@ def fold(evidence: Evidence, findings: Sequence[Finding]) -> list[Finding]:
         elif not (is_explained and problem.code in _ABOUT_REFERENCES):
             roots.append(finding)
     return roots
+
+
+def _direct_cause(
+    evidence: Evidence,
+    effect: Finding,
+    general: Sequence[Finding],
+    by_service: Mapping[tuple[str, str], Sequence[Finding]],
+) -> Finding | None:
+    """general: the findings of whole zones and meshes. by_service: all, by mesh and service, with a default."""
+    problem = effect.problem
+    related = list(by_service[problem.mesh, problem.service]) if problem.service else []
+    if problem.code == "name-not-resolved":  # the name of a service goes with its last instance
+        related += [each for call in effect.calls for each in by_service[call.mesh, call.service]]
+    if problem.code in _TLS:  # the caller's certificate may be at fault
+        callers = (
+            each for call in effect.calls if call.caller for each in by_service[call.caller_mesh, call.caller]
+        )
+        related += [each for each in callers if _EFFECTS.get(each.problem.code) is _TLS]
+    members = [each for name in _members(evidence, problem) for each in by_service[problem.mesh, name]]
+    direct = (each for each in (*general, *related, *members) if _is_effect(problem, each.problem))
+    on_the_way = (
+        each
+        for each in (general if effect.crosses_zones else ())
+        if each.problem.code in ("ingress-down", "zone-unreachable") and each.problem.zone == problem.zone
+    )
+    alike = (
+        each
+        for each in members
+        if each.problem.code == problem.code and problem.zone in (each.problem.zone, evidence.zone)
+    )
+    return next(chain(direct, on_the_way, alike), None)
+
+
+def _members(evidence: Evidence, problem: Diagnostic) -> Iterator[str]:
+    """The names of the other services that a MeshMultiZoneService stands for, if a problem is that of one."""
+    for service in evidence.services(problem.mesh, problem.service):
+        if service.role == "multizone" and (
+            whole := evidence.view.get(service.type, service.mesh, service.resource)
+        ):
+            wanted = (whole.spec.selector.mesh_service.match_labels or {}).items()
+            for each in evidence.view.list("MeshService", problem.mesh):
+                is_selected = wanted <= {**each.labels, DISPLAY_NAME: each.display_name}.items()
+                if is_selected and service_name(each) != service.name:
+                    yield service_name(each)
 
 
 def _is_side_effect(effect: Finding, cause: Finding) -> bool:
@@ -325,8 +409,10 @@ def _is_effect(effect: Diagnostic, cause: Diagnostic) -> bool:
             "calls-failing",
         )
     if cause.code == "proxy-offline":
-        is_frozen = effect.code == "slow-application" and bool(effect.instances)
-        return (is_frozen or effect.code in _UNREACHED[:2]) and set(effect.instances) <= set(cause.instances)
+        is_frozen = effect.code == "no-response" or (effect.code == "slow-application" and effect.instances)
+        return bool(is_frozen or effect.code in _UNREACHED[:2]) and set(effect.instances) <= set(
+            cause.instances
+        )
     if cause.code == "slow-application" and cause.severity == "warning":
         return False  # the limit is what makes calls fail
     is_same_zone = cause.zone in (effect.zone, "") or _EFFECTS.get(cause.code) is _TLS
@@ -351,7 +437,8 @@ def silence(evidence: Evidence) -> Iterator[Diagnostic]:
     unseen: dict[tuple[str, str, str], list[str]] = defaultdict(list)
     for key, proxy in evidence.topology.proxies.items():
         resource = evidence.resource(proxy)
-        if proxy.status == "offline" or proxy.role not in ("sidecar", "gateway"):
+        is_watched = proxy.role in ("sidecar", "gateway") or _has_ceased(evidence, proxy)
+        if proxy.status == "offline" or not is_watched:
             continue
         if proxy.zone in traffic.unknown_zones:
             continue
@@ -366,9 +453,8 @@ def silence(evidence: Evidence) -> Iterator[Diagnostic]:
             unseen[key.mesh, proxy.zone, why].append(name_in_zone(resource))
     for (mesh, zone, why), names in sorted(unseen.items()):
         message, detail = f"has proxies {why}: {format_names(names)}", "; ".join(traffic.warnings[:3])
-        yield diagnostic(
-            "traffic-unknown", ("Mesh", mesh, mesh, zone), message, detail, "", tuple(sorted(names))
-        )
+        subject = ("Mesh", mesh, mesh, zone) if mesh else ("Zone", "", zone, zone)
+        yield diagnostic("traffic-unknown", subject, message, detail, "", tuple(sorted(names)))
 
 
 def _is_new(evidence: Evidence, key: ResourceKey) -> bool:

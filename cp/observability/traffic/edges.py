@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
-from cp.observability.traffic.failures import Failure
+from cp.observability.traffic.failures import Failure, Reason
 from mesh.documents.json_form import rfc3339
 from xds.types import LATENCY_BOUNDS_MS as LATENCY_BOUNDS_MS
 
@@ -86,7 +86,8 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
         failures: The reasons of `error_rate`. In a Summary: joined with the other end, the most frequent first.
         retried: The reasons of `retried_rate`; only in a Summary.
         attempts: Input of the join: all failed attempts, with their addresses.
-        suspects: Input of the join: responses such as 403, which are failures only if a proxy sent them.
+        suspects: Input of the join: responses such as 403, which are failures only if a proxy sent them. With the
+            reason CANCELLED: responses that the caller left before their end, and connections without any.
         versions: The share of each `version` of the destination.
         instances: Of an inbound: the share of each Dataplane.
         callers: Of an inbound: the share of each SPIFFE ID, without latencies; "" for callers without an identity.
@@ -162,6 +163,14 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
             self.identities = self.identities + more_identities
         if other.requested:
             self.requested = added_up(self.requested + other.requested)
+
+    def client_errors(self) -> Shares:
+        """Return the 4xx of the application, and the gRPC statuses like them; only in a Summary."""
+        return [each for each in self.suspects if each[0].reason != Reason.CANCELLED]
+
+    def unanswered_rate(self) -> float:
+        """Return the rate of the calls that ended without a complete response, and without an error."""
+        return sum(rate for failure, rate in self.suspects if failure.reason == Reason.CANCELLED)
 
     def percentile_ms(self, share: float) -> float | None:
         """Return the latency below which a share (0.95) of the requests lie, interpolated; None without latencies."""

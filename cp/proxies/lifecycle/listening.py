@@ -95,6 +95,7 @@ def continue_subscription(
             refused_ports=last.refused_ports,
             cache_error=last.cache_error,
             redirection_error=last.redirection_error,
+            unknown_name=last.unknown_name,
         )
     # An Envoy that starts beside one that serves must not take that one's traffic away.
     is_served = last is not None and not last.disconnect_time and not last.state

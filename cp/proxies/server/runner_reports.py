@@ -44,6 +44,7 @@ class Report(msgspec.Struct, frozen=True, rename="camel"):
     """proxyType, mesh, name: of the proxy. cacheError: why the runner cannot write its cache; "" if it can.
 
     redirectionError: why redirected traffic of its host fails, with the remedy.
+    unknownName: a name of the mesh that its application keeps looking up in vain.
     """
 
     proxy_type: Annotated[str, msgspec.Meta(max_length=16)]
@@ -53,6 +54,7 @@ class Report(msgspec.Struct, frozen=True, rename="camel"):
     goodbye: bool = False
     cache_error: Annotated[str, msgspec.Meta(max_length=200, pattern=r"\A[ -~]*\Z")] = ""
     redirection_error: Annotated[str, msgspec.Meta(max_length=300, pattern=r"\A[ -~]*\Z")] = ""
+    unknown_name: Annotated[str, msgspec.Meta(max_length=253, pattern=r"\A[!-~]*\Z")] = ""
 
 
 class RunnerReports:
@@ -105,7 +107,11 @@ class RunnerReports:
                 )
             state = "goodbye" if report.goodbye else last.state
             wanted = replace(
-                last, state=state, cache_error=report.cache_error, redirection_error=report.redirection_error
+                last,
+                state=state,
+                cache_error=report.cache_error,
+                redirection_error=report.redirection_error,
+                unknown_name=report.unknown_name,
             )
             if wanted == last:
                 return last

@@ -89,6 +89,7 @@ class DiscoverySubscription(Model):
     state: why the proxy takes no traffic; refusedPorts: those at which Envoy does not listen, because it rejected their
     configuration (mesh/proxies/serving.py). runId: identifies one Envoy process of `raftmesh dp run`. cacheError: why
     that runner cannot write its cache. redirectionError: why redirected traffic of its host fails.
+    unknownName: a name of the mesh that its application keeps looking up, and that does not exist.
     """
 
     id: str = ""
@@ -105,6 +106,7 @@ class DiscoverySubscription(Model):
     run_id: str = ""
     cache_error: str = ""
     redirection_error: str = ""
+    unknown_name: str = ""
 
 
 class MtlsInsight(Model):

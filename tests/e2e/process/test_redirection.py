@@ -312,6 +312,17 @@ async def test_doctor_reports_a_name_server_that_the_rules_miss(site: Site) -> N
     client.resolv_conf.write_text(f"nameserver {SWITCH}\n")
 
 
+async def test_doctor_reports_a_name_of_the_mesh_that_keeps_failing(site: Site) -> None:
+    async def is_reported() -> bool:
+        assert (await asyncio.to_thread(site.client.get, "http://bakend.svc.mesh.local"))[0] == 0
+        async with Api() as api:
+            items = (await api.get(CONTROL_PLANE, "/problems"))["items"]
+        details = [each["detail"] for each in items if each["code"] == "name-not-resolved"]
+        return details == ["bakend.svc.mesh.local; did you mean backend?"]
+
+    await until("the name is reported", is_reported)
+
+
 async def test_requests_go_on_without_runner_and_control_plane(site: Site) -> None:
     """Each request looks the name up, and opens a connection."""
     script = f"while :; do curl -s -o /dev/null -m 20 -w '%{{http_code}}\\n' {BACKEND}; done"

@@ -189,7 +189,37 @@ async def slow_application_without_errors(scene: Scene) -> Steps:
     instance.delay_s = 0
 
 
+@outage
+async def tcp_application_does_not_respond(scene: Scene) -> Steps:
+    instance = await scene.service("queue", Protocol.TCP)
+    yield []
+    instance.status = 500
+    yield [Expected("no-response", "queue", "connections that it accepts")]
+    instance.status = 200
+
+
+@hidden
+async def responses_stall(scene: Scene) -> Steps:
+    instance = await scene.service("downloads")
+    yield []
+    instance.stalls = True
+    yield [Expected("no-response", "downloads", "does not finish")]
+    instance.stalls = False
+
+
 # --- routes and outbounds --------------------------------------------------------------------------
+
+
+@outage
+async def outbound_removed_while_in_use(scene: Scene) -> Steps:
+    outbound = scene.outbound("atlas")
+    await scene.instance("atlas-1")
+    await scene.instance("planner-1", outbound=[outbound])
+    scene.client(Flow(outbound["port"]))
+    yield []
+    undo = await scene.edit("planner-1", lambda networking: networking.pop("outbound"))
+    yield [Expected("outbound-removed", "planner", "to atlas", "updated planner-1", ("planner-1",))]
+    await undo()
 
 
 @outage

@@ -12,7 +12,7 @@ import contextlib
 import itertools
 import socket
 from collections import defaultdict, deque
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -70,7 +70,10 @@ class Expected(NamedTuple):
 
 @dataclass
 class Instance:
-    """An application and its proxy. status, delay_s: of its responses. before: decides the status instead."""
+    """An application and its proxy. status, delay_s: of its responses. before: decides the status instead.
+
+    stalls: its responses begin, and never end.
+    """
 
     name: str
     address: str
@@ -79,6 +82,7 @@ class Instance:
     status: int = 200
     health: int = 200
     delay_s: float = 0.0
+    stalls: bool = False
     before: Callable[[], Awaitable[bool]] | None = None
 
     async def listen(self, protocol: Protocol = Protocol.HTTP, address: str = "") -> None:
@@ -99,7 +103,13 @@ class Instance:
         if seen.path == "/health":
             return web.Response(status=self.health)
         await asyncio.sleep(self.delay_s)
+        if self.stalls:
+            return web.Response(body=self._beginning())
         return web.Response(status=self.status if self.before is None or await self.before() else 500)
+
+    async def _beginning(self) -> AsyncIterator[bytes]:
+        yield b"["
+        await asyncio.sleep(2)  # its client has left by then
 
     async def _lines(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError):

@@ -36,6 +36,8 @@ _OF_REQUEST = "%RESPONSE_CODE%;%GRPC_STATUS_NUMBER%;%RESPONSE_FLAGS%;%UPSTREAM_R
 _OF_CONNECTION = "0;-;%RESPONSE_FLAGS%;%UPSTREAM_REQUEST_ATTEMPT_COUNT%"
 _UPSTREAM_FAILURE = "%UPSTREAM_TRANSPORT_FAILURE_REASON%"
 _DOWNSTREAM_FAILURE = "%DOWNSTREAM_TRANSPORT_FAILURE_REASON%"
+# The caller has sent something, or has waited, and has received nothing. A probe of the port does neither.
+_UNANSWERED = "%CEL(response.size == 0 && (request.size > 0 || request.duration > duration('0.5s')))%"
 _GRPC_FAILURES = ("DEADLINE_EXCEEDED", "UNIMPLEMENTED", "INTERNAL", "UNAVAILABLE", "DATA_LOSS")
 # Eviction leaves the series of at most five reports. So Envoy, which does not count what it drops, only reaches its cap
 # after a report that the control plane has counted as capped.
@@ -113,6 +115,7 @@ def _of_connections(counting: Counting, side: str, name: str) -> tuple[Any, ...]
     """`cx`: connections, when they close. `dial`: those that failed, with their addresses."""
     why = f"%CONNECTION_TERMINATION_DETAILS% {_UPSTREAM_FAILURE}"
     why += f" downstream:{_DOWNSTREAM_FAILURE}" if side in (INBOUND, ZONE) else ""
+    why += f" unanswered:{_UNANSWERED}" if side == OUTBOUND else ""
     closed = _logger(counting, {"counters": [_counter("cx", f"{_head(side, name)};{_OF_CONNECTION};{why}")]})
     if side == INBOUND:
         return (closed,)

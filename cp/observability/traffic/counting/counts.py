@@ -22,6 +22,7 @@ import msgspec
 from cp.observability.traffic.counting.outcomes import ATTEMPTS, FAILURES
 from cp.observability.traffic.counting.series import Key
 from cp.observability.traffic.edges import LATENCY_BOUNDS_MS
+from cp.observability.traffic.failures import Reason
 from cp.observability.traffic.limits import RECENT_S, SLOW_MS, STEP_S, STEPS
 
 LANE = (1 << 64) - 1
@@ -40,7 +41,7 @@ class Series:
         row: Of its edge in the table.
         failing: FAILURES or ATTEMPTS if it counts these, else "".
         total: As which outcome it counts in the totals of its edge; None if it does not.
-        notable: The least count that shows trouble, although nothing failed: a retry, or a slow response.
+        notable: The least count that shows trouble, although nothing failed: a retry, a slow or a missing response.
     """
 
     __slots__ = ("__weakref__", "failing", "key", "notable", "row", "total")
@@ -50,7 +51,8 @@ class Series:
         self.row = row
         outcome = key.outcome
         self.failing = outcome.shares if outcome.shares in (FAILURES, ATTEMPTS) else ""
-        self.notable = 1 if outcome.retried else _SLOW
+        is_unanswered = outcome.failure is not None and outcome.failure.reason == Reason.CANCELLED
+        self.notable = 1 if outcome.retried or is_unanswered else _SLOW
         self.total = None
         if key.part is None and outcome.shares != ATTEMPTS:
             self.total = outcome if outcome.failure is None else outcome.without_facts()

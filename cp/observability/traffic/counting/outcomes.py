@@ -129,6 +129,8 @@ def of_request(logged: Logged, *, is_last_hop: bool, is_inbound: bool = False) -
         return named._replace(failure=_failure(reason, logged, is_inbound), shares=FAILURES)
     if status >= 400 or (grpc or 0) > 1:
         named = named._replace(failure=Failure(Reason.APPLICATION_ERROR, status, grpc or 0), shares=SUSPECTS)
+    elif has_left:
+        named = named._replace(failure=Failure(Reason.CANCELLED.value, status), shares=SUSPECTS)
     return named._replace(retried=logged.attempts - 1)
 
 
@@ -138,6 +140,8 @@ def of_connection(logged: Logged, *, is_inbound: bool = False) -> Outcome:
     if flags == {"UF"}:  # without URX, a later attempt succeeded
         flags = frozenset()
     reason = Reason.RATE_LIMITED if flags == {"URX"} else _of_proxy(logged._replace(flags=flags))
+    if reason is None and logged.details.endswith("unanswered:true"):
+        return Outcome(failure=Failure(Reason.CANCELLED.value), shares=SUSPECTS, retried=logged.attempts - 1)
     if reason is None:
         return Outcome(retried=logged.attempts - 1)
     return Outcome(failure=_failure(reason, logged, is_inbound), shares=FAILURES)

@@ -207,7 +207,7 @@ def _outcome(kind: str, side: str, text: str, *, has_cluster: bool, is_named: bo
         ):
             return None
         outcome = outcomes.of_connection(logged, is_inbound=is_inbound)
-        if not has_cluster and not is_inbound and outcome.failure is None:  # it had no TCP proxy
+        if not has_cluster and not is_inbound and outcome.shares != FAILURES:  # it had no TCP proxy
             failure = Failure(Reason.UNKNOWN_DESTINATION.value)
             return Outcome(failure=failure, shares=FAILURES) if side == sides.OUTBOUND and is_named else None
     else:

@@ -20,7 +20,7 @@ from mesh.documents.codec import rfc3339
 from mesh.health.diagnosis import diagnose_topology, unreachable_external_services
 from mesh.health.diagnostic import CODES, Change, Diagnostic
 from mesh.health.topology import topology_of
-from mesh.resource import CANARY, LEAVING
+from mesh.resource import CANARY, DISPLAY_NAME, LEAVING, ZONE
 from tests.support.mesh.health.documents import (
     MESH,
     NOON,
@@ -435,3 +435,109 @@ def test_past_failures_do_not_make_successes_look_slow(failed: float, expected: 
     edges = call("ab", failed=0, last_error=0, buckets=[0] * 19 + [10])
     usual = call("ab", failed=failed, buckets=[5] + [0] * 18 + [5])
     assert brief(problems(edges, usual=usual)) == expected
+
+
+@pytest.mark.parametrize(
+    ("now", "usually", "last_seen", "is_problem"),
+    [
+        ((10, 10), (10, 0), NOW, True),
+        ((10, 5), (10, 0), NOW, True),  # one of two instances
+        ((0.3, 0.3), (10, 0), NOW, True),  # callers that wait make few calls
+        ((10, 10), (10, 10), NOW, False),  # streams, or a one-way protocol
+        ((0.5, 0.4), (0.5, 0.25), NOW, False),  # chance
+        ((30, 20), (10, 0), NOW, False),  # a caller has left its streams, and goes on
+        ((22, 20), (10, 0), NOW - 20, False),  # or has stopped
+    ],
+)
+def test_missing_responses_are_a_problem_if_they_replace_complete_ones(
+    now: tuple[float, float], usually: tuple[float, float], last_seen: float, is_problem: bool
+) -> None:
+    (edge,) = call("ab")
+    edges, usual = (
+        {edge: Values(0, last_seen, rate, suspects=[(Failure(Reason.CANCELLED, 200), unanswered)])}
+        for rate, unanswered in (now, usually)
+    )
+    assert needs_usual_latency(Summary(0, NOW, edges=edges))
+    assert brief(problems(edges, usual=usual)) == ["error no-response b"] * is_problem
+
+
+def test_a_mistyped_name_of_the_mesh_is_one_problem_of_its_caller() -> None:
+    misled = [insight(each, unknownName="bakend.mesh") for each in ("a-1", "a-2")]
+    others = proxy("a-2", a="Ready"), proxy("backend-1", backend="Ready"), insight("backend-1")
+    (problem,) = problems(call("ba"), *misled, *others)
+    assert (problem.code, problem.name, problem.instances) == ("name-not-resolved", "a", ("a-1", "a-2"))
+    assert problem.detail == "bakend.mesh; did you mean backend?"
+
+
+def on_global(edges: dict[Edge, Values], *documents: Json, frozen: str = "") -> list[Diagnostic]:
+    """The problems of `a` in east, and of `b` behind an ingress in west. frozen: has ceased to report."""
+    ingress = {"type": "ZoneIngress", "name": "door", "networking": {"address": "10.0.0.9", "port": 1}}
+    of_ingress = {"type": "ZoneIngressInsight", "name": "door", "subscriptions": insight("")["subscriptions"]}
+    running = (
+        proxy("a-1", a="Ready"),
+        insight("a-1"),
+        proxy("b-1", b="Ready"),
+        insight("b-1"),
+        ingress,
+        of_ingress,
+    )
+    copies = {}
+    for each in (*running, *documents):
+        labels = {ZONE: "east" if each["name"] == "a-1" else "west", DISPLAY_NAME: each["name"]}
+        copies[each["type"], each["name"]] = each | {"name": f"{each['name']}-x", "labels": labels}
+    view = view_of([MESH, *copies.values()], "")
+    topology = topology_of(view, "")
+    reporting = {
+        tuple(key): Reporting(
+            *(NOW - 20, NOW - 5) if key.name == f"{frozen}-x" else (NOW, NOW + 15), interval_s=5
+        )
+        for key in topology.proxies
+    }
+    edges = {(source, target._replace(zone="west")): each for (source, target), each in edges.items()}
+    traffic = Summary(0, NOW, edges=edges, reporting=reporting, zones={"east": Summary(0, NOW)})
+    return diagnose(Evidence(view, topology, "", traffic, 30), diagnose_topology(topology, NOW))
+
+
+def test_global_sees_an_outbound_that_leads_nowhere() -> None:
+    def calling(name: str) -> Json:
+        caller = proxy("a-1", a="Ready")
+        caller["networking"]["outbound"] = [{"port": 1, "tags": {"kuma.io/service": name}}]
+        return caller
+
+    assert on_global({}, calling("b")) == []
+    assert [(each.code, each.name) for each in on_global({}, calling("c"))] == [("unknown-destination", "a")]
+
+
+def test_global_names_an_instance_as_its_zone_does() -> None:
+    (problem,) = on_global(call("ab", REFUSED._replace(instance="b-1-x")))
+    assert problem.instances == ("b-1",) and problem.detail.startswith("b-1: ")
+
+
+def test_an_application_is_not_blamed_for_an_ingress_that_has_frozen() -> None:
+    waiting = call("ab", Failure(Reason.CANCELLED))
+    assert brief(on_global(waiting)) == ["error slow-application b"]
+    assert brief(on_global(waiting, frozen="door"))[0] == "error ingress-down west"
+    assert [each.severity for each in on_global({}, frozen="door")] == ["unknown"]
+
+
+def test_a_service_that_fails_is_one_problem_by_whichever_name_it_is_called() -> None:
+    spec = {"selector": {"meshService": {"matchLabels": {DISPLAY_NAME: "b"}}}, "ports": [{"port": 80}]}
+    whole = {"type": "MeshMultiZoneService", "mesh": "default", "name": "m", "spec": spec}
+    edges = call("ab", REFUSED) | {
+        (source, target._replace(kind="MeshMultiZoneService")): each
+        for (source, target), each in call("cm", REFUSED).items()
+    }
+    (problem,) = problems(edges, whole, mesh_service("b"))
+    assert (problem.name, [each.service for each in problem.calls]) == ("b", ["b", "m"])
+
+
+def test_a_zone_whose_calls_another_one_begins_to_deny_has_an_error() -> None:
+    (((source, target), values),) = call(
+        "ab", failed=0, suspects=[(Failure(Reason.APPLICATION_ERROR, 403), 10)]
+    ).items()
+    edge = source, target._replace(name="far", zone="west")
+    (problem,) = problems({edge: values}, usual={edge: Values(0, NOW, 10)})
+    assert (problem.severity, problem.detail) == (
+        "error",
+        "a MeshTrafficPermission in zone west may reject them",
+    )
