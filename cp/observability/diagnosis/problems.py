@@ -227,7 +227,7 @@ def _unanswered_calls(evidence: Evidence) -> Iterator[Finding]:
         rate, usual_rate = (each.rate - each.error_rate for each in (values, usual))
         answered, usually = rate - unanswered, usual_rate - usual.unanswered_rate()
         if (
-            usually <= 0 or unanswered <= values.error_rate
+            usually <= 0 or unanswered <= 2 * values.error_rate
         ):  # a known failure also leaves connections unanswered
             continue
         share = min(usually / usual_rate, 1.0)

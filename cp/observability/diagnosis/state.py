@@ -407,6 +407,7 @@ def _is_effect(effect: Diagnostic, cause: Diagnostic) -> bool:
             "certificate-rejected",
             "tls-mismatch",
             "calls-failing",
+            "no-response",
         )
     if cause.code == "proxy-offline":
         is_frozen = effect.code == "no-response" or (effect.code == "slow-application" and effect.instances)

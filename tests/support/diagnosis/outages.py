@@ -191,10 +191,10 @@ async def slow_application_without_errors(scene: Scene) -> Steps:
 
 @outage
 async def tcp_application_does_not_respond(scene: Scene) -> Steps:
-    instance = await scene.service("queue", Protocol.TCP)
+    instance = await scene.service("broker", Protocol.TCP)
     yield []
     instance.status = 500
-    yield [Expected("no-response", "queue", "connections that it accepts")]
+    yield [Expected("no-response", "broker", "connections that it accepts")]
     instance.status = 200
 
 

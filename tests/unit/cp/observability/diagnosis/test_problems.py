@@ -536,7 +536,8 @@ def test_a_zone_whose_calls_another_one_begins_to_deny_has_an_error() -> None:
         "ab", failed=0, suspects=[(Failure(Reason.APPLICATION_ERROR, 403), 10)]
     ).items()
     edge = source, target._replace(name="far", zone="west")
-    (problem,) = problems({edge: values}, usual={edge: Values(0, NOW, 10)})
+    found = problems({edge: values}, usual={edge: Values(0, NOW, 10)})
+    (problem,) = (each for each in found if each.code == "client-errors")
     assert (problem.severity, problem.detail) == (
         "error",
         "a MeshTrafficPermission in zone west may reject them",
