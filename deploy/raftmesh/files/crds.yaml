@@ -2659,27 +2659,22 @@ spec:
                 description: Tags of its Dataplanes. Their service is NAME_NAMESPACE_svc.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
-                properties: {}
               resources:
                 description: The requests and limits of the container.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
-                properties: {}
               serviceTemplate:
                 description: Labels and annotations in `metadata`, and `spec.loadBalancerIP`.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
-                properties: {}
               podTemplate:
                 description: Labels and annotations in `metadata`, and `spec.serviceAccountName`.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
-                properties: {}
           status:
             description: The condition Ready, and the load balancer.
             type: object
             x-kubernetes-preserve-unknown-fields: true
-            properties: {}
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
