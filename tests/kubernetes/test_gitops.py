@@ -45,9 +45,8 @@ async def test_the_installed_chart_does_not_differ_from_its_manifests(
     (file := tmp_path / "chart.yaml").write_text(
         await zone.helm("get", "manifest", chart.RELEASE, "-n", SYSTEM_NAMESPACE)
     )
-    assert not await zone.kubectl(
-        "diff", "--server-side", "--field-manager=kustomize-controller", "-f", str(file)
-    )
+    as_flux = ("--server-side", "--force-conflicts", "--field-manager=kustomize-controller")
+    assert not await zone.kubectl("diff", *as_flux, "-f", str(file))
 
 
 @pytest.mark.parametrize("tool", TOOLS)
