@@ -289,10 +289,10 @@ def pod(address: str, **tags: str) -> Json:
     return document | {"labels": IN_SHOP | {POD_UID: "1", "kuma.io/workload": "cart"}}
 
 
-def of_service(address: str, is_headless: str) -> Json:
+def of_service(address: str, is_headless: str, target: int | str = 8080) -> Json:
     spec = {
         "selector": {"dataplaneTags": OF_CART},
-        "ports": [{"port": 80, "targetPort": 8080, "appProtocol": "http"}],
+        "ports": [{"port": 80, "targetPort": target, "appProtocol": "http"}],
     }
     labels = IN_SHOP | OF_CART | {"kuma.io/managed-by": MANAGER, HEADLESS: is_headless}
     return of_mesh("MeshService", "cart.shop", spec, labels=labels, status={"vips": [{"ip": address}]})
@@ -329,7 +329,10 @@ def pool() -> list[Variants]:
         (collector(4317), collector(4318)),
         ({"type": "Zone", "name": ZONE, "enabled": True}, {"type": "Zone", "name": ZONE, "enabled": False}),
         (pod("10.244.0.2"), pod("10.244.0.2", **{INSTANCE_TAG: "cart-0"})),
-        (of_service("10.96.0.2", "false"), of_service("10.244.0.2", "true")),
+        (
+            of_service("10.96.0.2", "false"),
+            *(of_service("10.244.0.2", "true", port) for port in (8080, "http")),
+        ),
         tuple(CLUSTER_IP.document(address, "cart.shop") for address in ("10.96.0.2", "10.96.0.3")),
     ]
 

@@ -279,6 +279,7 @@ def test_the_walk_puts_every_kind_that_proxies_depend_on(walk: Walk) -> None:
     assert walk.kinds >= {"Dataplane", "ZoneIngress", "ZoneEgress", "MeshIdentity", "MeshTrust", "Secret"}
 
 
+@pytest.mark.slow
 def test_the_walk_runs_nearly_every_derivation(walk: Walk) -> None:
     """All of them when this was written; what comes new may need something new in the pool."""
     assert len(all_derivations() - walk.ran) <= UNTRIED_MAX, all_derivations() - walk.ran
