@@ -85,16 +85,16 @@ def _failures(evidence: Evidence) -> Iterator[Finding]:
     totals: dict[Call, float] = defaultdict(float)
     for edge, values in evidence.traffic.outbounds():
         totals[_call(edge)] += values.rate
-    confirmed_at: dict[Target, float] = defaultdict(float)
+    has_recovered: dict[Target, bool] = {}
     for _, values in evidence.traffic.inbounds():
         for target in values.serves if values.failures else ():
-            confirmed_at[target] = max(confirmed_at[target], values.last_error)
+            has_recovered[target] = has_recovered.get(target, True) and _has_ended(evidence, values)
     failing = set()
     for edge, values in evidence.traffic.outbounds():
         if values.failures or values.retried:
             failing.add(target := edge[1].addressed())
             for finding in _of_edge(evidence, edge, values, totals[_call(edge)]):
-                if not _is_premature(evidence, finding, values, confirmed_at[target]):
+                if not _is_out_of_step(evidence, finding, values, has_recovered.get(target)):
                     yield finding
     for edge, values in evidence.traffic.inbounds():
         if values.failures:
@@ -106,8 +106,8 @@ def _of_edge(
     evidence: Evidence, edge: Edge, values: Values, total: float, only: str = ""
 ) -> Iterator[Finding]:
     """total: the rate of all calls between the two services. only: the one reason that is of interest, if any."""
-    if values.last_seen - values.last_error >= evidence.lag_s and values.last_error:
-        return  # all callers have since reported calls, and no failure
+    if _has_ended(evidence, values):
+        return
     shares = [(each, Rates(total, rate, 0.0)) for each, rate in values.failures[:FAILURES_PER_EDGE_MAX]]
     shares += [(each, Rates(total, 0.0, rate)) for each, rate in values.retried[:FAILURES_PER_EDGE_MAX]]
     call = _call(edge)
@@ -132,14 +132,23 @@ def _of_edge(
             yield finding
 
 
-def _is_premature(evidence: Evidence, finding: Finding, values: Values, confirmed_at: float) -> bool:
-    """Whether failures have just resumed, and the destination, which may only pass them on, is yet to report them.
+def _has_ended(evidence: Evidence, values: Values) -> bool:
+    """Whether all proxies have reported calls since the last failure."""
+    return values.last_error > 0 and values.last_seen - values.last_error >= evidence.lag_s
 
-    confirmed_at: when the destination last reported failures; 0 if it has none in the window.
+
+def _is_out_of_step(evidence: Evidence, finding: Finding, values: Values, has_recovered: bool | None) -> bool:
+    """Whether only the callers show failures that have just resumed or ceased, because the two ends report at different
+    times. The destination may merely have passed them on, which only its own reports tell.
+
+    has_recovered: whether the failures that the destination reported have ended; None if it has none in the window.
     """
-    is_awaited = finding.is_unconfirmed or (confirmed_at > 0 and finding.problem.code in _PASSED_ON)
-    resumed, lag_s = values.errors_resumed, evidence.lag_s
-    return is_awaited and confirmed_at + lag_s / 2 < resumed > evidence.traffic.now - lag_s
+    if has_recovered is None:
+        is_one_sided = finding.is_unconfirmed
+    else:
+        is_one_sided = has_recovered and finding.problem.code in _PASSED_ON
+    has_resumed = values.errors_resumed > evidence.traffic.now - evidence.lag_s
+    return is_one_sided and (has_resumed or values.last_seen > values.last_error)
 
 
 def _is_usual(edge: Edge, failure: Failure, rates: Rates) -> bool:

@@ -140,19 +140,19 @@ def test_an_application_is_not_blamed_before_its_proxy_confirms_it() -> None:
     assert brief(problems(call("ab", unconfirmed), silent="b-1"))[0] == "error application-errors b"
 
 
-def test_failures_that_resume_wait_for_the_report_of_the_destination() -> None:
+@pytest.mark.parametrize("times", [{"errors_resumed": NOW - 1}, {"last_error": NOW - 5}])
+def test_failures_that_resume_or_cease_need_the_report_of_the_destination(times: dict[str, float]) -> None:
     unconfirmed = Failure(Reason.APPLICATION_ERROR, 503)
-    assert not problems(call("ab", unconfirmed, errors_resumed=NOW - 1))
+    assert not problems(call("ab", unconfirmed, **times))
     assert brief(problems(call("ab", unconfirmed, errors_resumed=NOW - 12))) == ["error calls-failing b"]
 
     # The window still has the failures of an outage of c, which b passed on.
-    resumed = call("ab", errors_resumed=NOW - 1)
-    ended = call("bc", REFUSED, last_error=NOW - 20)
-    for reported_at, found in ((NOW - 20, []), (NOW, ["error application-errors b"])):
+    failing, ended = call("ab", **times), call("bc", REFUSED, last_error=NOW - 12)
+    for reported_at, found in ((NOW - 12, []), (NOW, ["error application-errors b"])):
         served = Values(0, NOW, 10, 10, last_error=reported_at, failures=[(ERROR, 10)])
-        served.serves = [target.addressed() for _, target in resumed]
+        served.serves = [target.addressed() for _, target in failing]
         inbound = {(Source("default", "b"), Target(INBOUND, "default", "b")): served}
-        assert brief(problems(resumed | ended | inbound)) == found
+        assert brief(problems(failing | ended | inbound)) == found
 
 
 @pytest.mark.parametrize("reason", [*Reason, "of-a-later-release"])
