@@ -164,6 +164,13 @@ async def _has_no_warning(scenes: Sequence[Scene]) -> None:
     )
     zones = [each for each in ("", EAST, WEST) if each in ("", *world.zones)]
 
+    def is_warning(problem: Json) -> bool:
+        """The worlds share their zone proxies, and another one may still wait for its first call to get through."""
+        meshes = {each["callerMesh"] for each in problem.get("calls", ())}
+        return problem["severity"] != "unknown" and (
+            problem["type"] != "Zone" or not meshes or world.mesh in meshes
+        )
+
     async def is_silent() -> bool:
         for key, scene in list(calling.items()):
             if (await clients.ask(scene, scene.target)).status != 200:
@@ -171,7 +178,7 @@ async def _has_no_warning(scenes: Sequence[Scene]) -> None:
         lists = [
             await (await world.site.zone(each)).call("GET", f"/problems?mesh={world.mesh}") for each in zones
         ]
-        problems[:] = [each for found in lists for each in found["items"] if each["severity"] != "unknown"]
+        problems[:] = [each for found in lists for each in found["items"] if is_warning(each)]
         if problems:
             await asyncio.sleep(2)
         return not problems
