@@ -6,8 +6,8 @@ A service of zone-1 calls one of zone-2 all the time, through the zone's egress 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -138,19 +138,23 @@ async def flows(started: Running) -> None:
         await until("requests reach the other zone", answered)
 
 
-@contextmanager
-def none_failed(traffic: Traffic) -> Iterator[None]:
-    before = traffic.tally.ok
+@asynccontextmanager
+async def none_failed(traffic: Traffic) -> AsyncIterator[None]:
     yield
-    assert traffic.tally.failed == 0, traffic.tally.failures
-    assert traffic.tally.ok > before + 20
+    before = traffic.tally.ok
+
+    async def goes_on() -> bool:
+        assert traffic.tally.failed == 0, traffic.tally.failures
+        return traffic.tally.ok > before + 20
+
+    await until("requests go on", goes_on)
 
 
 @pytest.mark.long
 async def test_global_is_away(started: Running, traffic: Traffic) -> None:
     """Requests go on, and a zone can change its own policies, which Global gets later."""
     global_, zone = started.zones.global_, started.zones.zones[0].cluster
-    with none_failed(traffic):
+    async with none_failed(traffic):
         for replica in global_.replicas:
             await replica.process.kill()
         path = await started.writes(zone, 1, {"kuma.io/origin": "zone"})
@@ -168,7 +172,7 @@ async def test_a_replica_of_global_is_away(started: Running, traffic: Traffic) -
     link = await started.api.get(global_.replicas[0].api, "/zone-links/zone-1")
     victim = next(replica for replica in global_.replicas if replica.name == link["replica"])
     before = await started.copies(zone)
-    with none_failed(traffic):
+    async with none_failed(traffic):
         await victim.process.kill()
         path = await started.writes(global_, 4)
         await until("the zone has the policy", lambda: started.has(started.zones.zones[0].cluster, path))
@@ -180,7 +184,7 @@ async def test_a_replica_of_global_is_away(started: Running, traffic: Traffic) -
 async def test_the_control_plane_of_a_zone_is_away(started: Running, traffic: Traffic) -> None:
     """Proxies keep their configuration; the zone gets later what was changed meanwhile."""
     zone = started.zones.zones[1].cluster
-    with none_failed(traffic):
+    async with none_failed(traffic):
         await zone.replicas[0].process.kill()
         path = await started.writes(started.zones.global_, 2)
         await asyncio.sleep(AWAY_S)
@@ -193,14 +197,15 @@ async def test_a_zone_is_cut_off_from_global(started: Running, traffic: Traffic)
     zone, global_ = started.zones.zones[1], started.zones.global_
     link = f"/zone-links/{zone.name}"
 
-    async def is_cut_off() -> bool:
+    async def both_say(is_connected: bool) -> bool:
         sides = [cluster.replicas[0].api for cluster in (global_, zone.cluster)]
-        return not any([(await started.api.get(side, link))["connected"] for side in sides])
+        return {bool((await started.api.get(side, link))["connected"]) for side in sides} == {is_connected}
 
-    with none_failed(traffic):
+    await until("both sides are connected", lambda: both_say(True))
+    async with none_failed(traffic):
         started.to_global.how.silent = True
         path = await started.writes(global_, 3)
-        await until("both sides notice", is_cut_off)
+        await until("both sides notice", lambda: both_say(False))
         assert not await started.has(zone.cluster, path)
     started.to_global.how.silent = False
     started.to_global.reset()
