@@ -25,8 +25,8 @@ from cp.runtime.settings.federation import is_federated, signs_dataplane_tokens
 from cp.runtime.settings.schema import Config
 from cp.write.provisioning import Absent, Need
 from mesh.admission.defaults import default_access, default_mesh, hostname_generators
-from mesh.admission.ownership import SOURCE_KIND
 from mesh.documents.codec import to_document
+from mesh.documents.ownership import SOURCE_KIND
 from mesh.features import Feature
 from mesh.kinds.mesh import MESH
 from mesh.kinds.security.accessrole import ACCESS_ROLE_BINDING

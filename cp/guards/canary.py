@@ -17,8 +17,8 @@ from typing import Any
 from cp.guards.changes import content_of
 from cp.guards.versions import LABEL, Ref, Versions, own_labels
 from mesh.admission.labels import ControlPlane, check_delete
-from mesh.admission.ownership import is_from_kubernetes
 from mesh.documents.codec import to_document
+from mesh.documents.ownership import is_from_kubernetes
 from mesh.records.guards import Content
 from mesh.registry import policies_with
 from mesh.resource import EFFECT, POLICY_ROLE, Resource, ResourceKey

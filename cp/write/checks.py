@@ -13,8 +13,8 @@ from cp.write.operations import PutOp
 from mesh.admission import custom_resources
 from mesh.admission.admit import AdmissionResult
 from mesh.admission.labels import ControlPlane, Mode
-from mesh.admission.ownership import SOURCE_KIND, is_from_kubernetes, where_to_change
 from mesh.documents.codec import to_document
+from mesh.documents.ownership import SOURCE_KIND, is_from_kubernetes, where_to_change
 from mesh.errors import FieldError, Invalid
 from mesh.kinds.removed import REMOVED
 from mesh.reader import Reader

@@ -21,8 +21,8 @@ from cp.auth.tokens import of_dataplanes
 from kds.apply.batch import CopyChange
 from mesh.admission import labels
 from mesh.admission.labels import ControlPlane
-from mesh.admission.ownership import without_source
 from mesh.documents.codec import decode
+from mesh.documents.ownership import without_source
 from mesh.naming import hashed_name
 from mesh.records import CLUSTER_ID, LINK_POSITION, RETIRED_STATES
 from mesh.redaction import secret_references

@@ -23,8 +23,8 @@ from kds.submission import guard_unchanged, put_of
 from kube.api.client import ApiFailure
 from kube.api.objects import SECRET, Json
 from kube.replicas.pod import Pod
-from mesh.admission.ownership import MIRROR, is_from_kubernetes
 from mesh.documents.kubernetes import DEFAULT_MESH, SECRET_TYPES
+from mesh.documents.ownership import MIRROR, is_from_kubernetes
 from mesh.kinds.security.secrets import SecretSpec
 from mesh.records import CLUSTER_ID, KEYS_RESTORED
 from mesh.records.record import RECORD_KIND

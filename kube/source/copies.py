@@ -21,9 +21,9 @@ from kds.rules.receiver import Refused
 from kds.submission import guard_unchanged, put_of
 from kube.source.graph import Graph, Source
 from mesh.admission.admit import with_available_services, with_serving_kept
-from mesh.admission.ownership import SOURCE_KIND, is_from_kubernetes, without_source
 from mesh.admission.validation import validate_delete
 from mesh.documents.codec import encode_value
+from mesh.documents.ownership import SOURCE_KIND, is_from_kubernetes, without_source
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.kinds.zone import ZONE_INSIGHT
 from mesh.reader import Reader

@@ -17,7 +17,7 @@ from cp.runtime.settings.schema import Config
 from kube.api.cache import Objects
 from kube.api.objects import Meta, Ref, Watch
 from kube.source.translation import Inputs, NotListed, Patch, Translation, Translator
-from mesh.admission.ownership import SOURCE_KIND, SOURCE_NAMESPACE
+from mesh.documents.ownership import SOURCE_KIND, SOURCE_NAMESPACE
 from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
 
@@ -193,7 +193,7 @@ def _claims_of(translation: Translation) -> Iterator[tuple[ResourceKey, object]]
 
 
 def _labelled(translation: Translation, source: Source) -> Translation:
-    """The translation with the labels that tell where its resources come from (mesh/admission/ownership.py)."""
+    """The translation with the labels that tell where its resources come from (mesh/documents/ownership.py)."""
 
     def labelled(resource: Resource) -> Resource:
         labels = {**resource.labels, SOURCE_KIND: source.kind, SOURCE_NAMESPACE: source.ref.namespace}

@@ -26,7 +26,7 @@ from kube.api.objects import CONFIG_MAP
 from kube.source.copies import Copies, FromKubernetes
 from kube.source.graph import Graph
 from kube.source.translation import Translator
-from mesh.admission.ownership import SOURCE_KIND, source_namespace
+from mesh.documents.ownership import SOURCE_KIND, source_namespace
 from mesh.records import KUBERNETES_CONFIRMED, KUBERNETES_POSITION, KUBERNETES_STATUS
 from mesh.records.kubernetes import SourceStatus
 from mesh.records.links import NAMES_MAX, Held

@@ -29,8 +29,8 @@ from kube.webhooks import defaults
 from kube.webhooks.reviews import Request, Response
 from mesh.admission.custom_resources import key_of, kind_of, labels_of, namespace_of
 from mesh.admission.defaults import default_mesh
-from mesh.admission.ownership import MIRROR, is_from_kubernetes
 from mesh.documents.kubernetes import SECRET_TYPES
+from mesh.documents.ownership import MIRROR, is_from_kubernetes
 from mesh.formats.dns_names import is_1123_subdomain
 from mesh.kinds.base import required
 from mesh.resource import MESH, SERVICE_TAG, ResourceKey

@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from mesh.admission.labels import ControlPlane
-from mesh.admission.ownership import SOURCE_KIND, SOURCE_NAMESPACE
 from mesh.documents.kubernetes import CLUSTER_SCOPED, DEFAULT_MESH, SECRET_TYPES
+from mesh.documents.ownership import SOURCE_KIND, SOURCE_NAMESPACE
 from mesh.errors import FieldError, Invalid
 from mesh.kinds.mesh import MESH as MESH_KIND
 from mesh.kinds.proxies.pods import parse_service_tag

@@ -23,8 +23,8 @@ from cp.auth.rights import Right
 from cp.limits import TRANSACTION_DOCUMENTS_MAX
 from cp.net.responses import json_response
 from cp.problems import Problem, bad_parameter
-from mesh.admission.ownership import is_from_kubernetes, where_to_change
 from mesh.documents.codec import to_document
+from mesh.documents.ownership import is_from_kubernetes, where_to_change
 from mesh.records.record import RECORD_KIND
 from mesh.redaction import redact_resource
 from mesh.registry import KINDS

@@ -7,8 +7,8 @@ from typing import Literal, NamedTuple
 
 from cp.runtime.provenance import ACTOR, OTHER_CLUSTERS
 from cp.runtime.view.history import Entry
-from mesh.admission.ownership import SOURCE_KIND
 from mesh.documents.codec import rfc3339
+from mesh.documents.ownership import SOURCE_KIND
 from mesh.health.diagnostic import Change
 from mesh.health.proxies import rejections_of
 from mesh.proxies.types import INSIGHT_OF_KIND

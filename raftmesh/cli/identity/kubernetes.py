@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from mesh.admission.ownership import MIRROR, SOURCE_KIND, is_from_kubernetes, source_namespace, without_source
 from mesh.documents.codec import decode
 from mesh.documents.kubernetes import to_kubernetes
+from mesh.documents.ownership import MIRROR, SOURCE_KIND, is_from_kubernetes, source_namespace, without_source
 from mesh.kinds.security.transition import Transition
 from mesh.redaction import redact_resource
 from mesh.resource import ORIGIN, Resource, ResourceKey

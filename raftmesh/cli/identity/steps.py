@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from mesh.admission.ownership import SOURCE_KIND
 from mesh.documents.codec import decode, to_document
+from mesh.documents.ownership import SOURCE_KIND
 from mesh.formats.go_templates import TemplateError
 from mesh.kinds.security.meshidentity import MANAGER, origin_of
 from mesh.kinds.security.transition import RECORD, Side, Step, Transition

@@ -17,8 +17,8 @@ from typing import Any, NamedTuple
 import click
 
 from cp.net.headers import INDEX_HEADER
-from mesh.admission.ownership import SOURCE_KIND, without_source
 from mesh.documents.codec import decode, to_kubernetes
+from mesh.documents.ownership import SOURCE_KIND, without_source
 from mesh.errors import BadRequest, Invalid
 from mesh.kinds.proxies.pods import MANAGER
 from mesh.registry import KINDS, Kind

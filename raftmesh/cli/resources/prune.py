@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from mesh.admission.ownership import SOURCE_KIND
+from mesh.documents.ownership import SOURCE_KIND
 from mesh.naming import HASHED_NAME_CHARS_MAX
 from mesh.registry import KINDS, Kind
 from mesh.resource import DISPLAY_NAME, ORIGIN, ZONE, Resource, ResourceKey
