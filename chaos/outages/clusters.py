@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import shutil
 import time
+import uuid
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -19,6 +20,7 @@ from chaos.trials import RigFailed, merged, path_of, until
 from cp.auth.tokens import new_key, public_pem, sign, user_claims
 from cp.net.api_client import FAILURES, ApiClient
 from cp.net.api_response import ApiResponse
+from cp.net.headers import REQUEST_ID_HEADER
 from raftstore.net.certificates import create_ca, issue
 
 API_PORT, PROXY_PORT, KDS_PORT, DIAGNOSTICS_PORT = 5681, 5678, 5685, 5680
@@ -60,10 +62,12 @@ class Replica(Machine):
 
         await until(f"{self.name} is ready", is_ready, START_S, POLL_S)
 
-    async def ask(self, method: str, path: str, body: Any = None) -> ApiResponse | None:
+    async def ask(
+        self, method: str, path: str, body: Any = None, headers: Mapping[str, str] | None = None
+    ) -> ApiResponse | None:
         """The response of its API to the administrator; None if there is none."""
         with contextlib.suppress(*FAILURES):
-            return await self.client.ask(method, self.url + path, body=body)
+            return await self.client.ask(method, self.url + path, body=body, headers=headers)
         return None
 
 
@@ -144,17 +148,22 @@ class Cluster:
         leader = await self.leader()
         return [each for each in self.replicas if each is not leader]
 
-    async def call(self, method: str, path: str, body: Any = None) -> Any:
-        """The body of the first running replica's response that is no error of the server. Raises RigFailed."""
+    async def ask(self, method: str, path: str, body: Any = None) -> ApiResponse:
+        """The first response of a running replica that is no error of the server. A write is applied once."""
+        headers = {REQUEST_ID_HEADER: uuid.uuid4().hex}
 
         async def answered() -> ApiResponse | None:
             for replica in self.replicas:
-                answer = await replica.ask(method, path, body) if replica.process.running else None
+                answer = await replica.ask(method, path, body, headers) if replica.process.running else None
                 if answer is not None and answer.status < 500 and answer.status != 429:
                     return answer
             return None
 
-        answer = await until(f"{self.name} answers {method} {path}", answered, poll_s=POLL_S)
+        return await until(f"{self.name} answers {method} {path}", answered, poll_s=POLL_S)
+
+    async def call(self, method: str, path: str, body: Any = None) -> Any:
+        """The body of that response. Raises RigFailed."""
+        answer = await self.ask(method, path, body)
         if answer.status >= 300:
             raise RigFailed(f"{method} {path}: {answer.status} {answer.body}")
         return answer.body

@@ -151,10 +151,8 @@ class Scene:
             policy = policy | {
                 "labels": {NAMESPACE: self.target.namespace, "kuma.io/policy-role": "producer"}
             }
-        (replica,) = (await self.world.site.zone(zone)).replicas
-        response = await replica.ask("PUT", path_of(policy), with_origin(zone, policy))
-        if response is None or response.status >= 500:
-            raise RigFailed(f"{replica.name} does not take {path_of(policy)}: {response and response.body}")
+        cluster = await self.world.site.zone(zone)
+        response = await cluster.ask("PUT", path_of(policy), with_origin(zone, policy))
         if response.status >= 400:
             raise Declined(str(response.body))
         return response.body.get("warnings") or () if isinstance(response.body, dict) else ()
