@@ -65,7 +65,9 @@ CREDENTIAL_BYTES_MAX = 64 << 10
 # may contain instead of a CA certificate. Certificates are shown (the pattern is their beginning in base64).
 _CREDENTIAL = re.compile(
     rb'("key":\s*"authorization",\s*"(?:raw_)?value":\s*"'
-    rb'|"inline_bytes":\s*"(?!LS0tLS1CRUdJTiBDRVJUSUZJQ0FURS|"))(?:[^"\\]|\\.)*(?=")',
+    rb'|"inline_bytes":\s*"(?!LS0tLS1CRUdJTiBDRVJUSUZJQ0FURS|"))'
+    # A long value is hidden before its end has arrived, and its rest with the next chunks.
+    rb'(?:[\w+/=\[\]]{1024,}+\Z|(?:[^"\\]|\\.)*(?="))',
     re.IGNORECASE,
 )
 

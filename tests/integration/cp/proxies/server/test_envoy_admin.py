@@ -214,6 +214,12 @@ def test_what_a_secret_holds_is_hidden_and_certificates_are_not() -> None:
     assert told == b'[{"inline_bytes": "%b"}, {"inline_bytes": "[redacted]"}]' % certificate
 
 
+def test_a_value_that_is_longer_than_what_is_held_back_is_hidden() -> None:
+    dump, hiding = b'{"inline_bytes": "%b"}' % (b"QUJD" * CREDENTIAL_BYTES_MAX), CredentialFilter()
+    told = b"".join(hiding.feed(dump[at : at + 9000]) for at in range(0, len(dump), 9000)) + hiding.end()
+    assert told == b'{"inline_bytes": "[redacted]"}'
+
+
 async def test_who_may_look_at_a_proxy_does_not_get_its_token(api: Api) -> None:
     async with Envoy(web.Response(body=DUMP, content_type="application/json")) as envoy:
         await with_proxy(api, envoy.port)
