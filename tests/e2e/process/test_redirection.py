@@ -325,12 +325,14 @@ async def test_doctor_reports_a_name_of_the_mesh_that_keeps_failing(site: Site) 
 
 async def test_requests_go_on_without_runner_and_control_plane(site: Site) -> None:
     """Each request looks the name up, and opens a connection."""
-    script = f"while :; do curl -s -o /dev/null -m 20 -w '%{{http_code}}\\n' {BACKEND}; done"
+    # A query from the port of an earlier one that was not redirected follows that one's conntrack entry, for 30 s.
+    site.client.run("sh", "-c", "echo 20000 30000 > /proc/sys/net/ipv4/ip_local_port_range")
+    script = f"while :; do curl -s -o /dev/null -m 20 -w '%{{http_code}}%{{errormsg}}\\n' {BACKEND}; done"
     path = site.directory / "statuses"
     load = Process("load", site.client.command("sh", "-c", script, uid=OTHER_UID), path)
 
     def statuses() -> Counter[str]:
-        return Counter(path.read_text().split())
+        return Counter(path.read_text().splitlines())
 
     async def more() -> None:
         wanted = statuses()["200"] + 20
