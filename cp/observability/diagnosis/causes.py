@@ -7,9 +7,7 @@ in the log tells them apart.
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
-from functools import cached_property
+from collections.abc import Callable, Iterator, Mapping
 
 from msgspec.structs import replace
 
@@ -17,22 +15,19 @@ from cp.observability.diagnosis import destinations
 from cp.observability.diagnosis.evidence import (
     Evidence,
     Finding,
-    Setting,
     Suspects,
     any_of,
     did_you_mean,
     named,
     of_resources,
     of_service,
-    service_name,
 )
-from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Source, Target, Values
-from cp.observability.traffic.failures import CALLER, Failure, Reason, describe, grpc_name
+from cp.observability.diagnosis.symptom import Symptom
+from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED
+from cp.observability.traffic.failures import CALLER, Reason, describe, grpc_name
 from cp.write.denied_traffic import denies_everything
 from mesh.formats.durations import parse_s
-from mesh.health.diagnostic import Diagnostic, diagnostic
-from mesh.health.services import ServiceSummary
-from mesh.kinds.proxies.pods import name_in_zone
+from mesh.health.diagnostic import diagnostic
 from mesh.policy.matching.proxy import item_of
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import SERVICE_TAG, Resource, ResourceKey
@@ -54,95 +49,17 @@ OF_DESTINATION = frozenset({
 })  # fmt: skip
 
 
-@dataclass
-class Symptom:
-    """One kind of failure on one edge. values: of the whole edge."""
-
-    evidence: Evidence
-    source: Source
-    target: Target
-    values: Values
-    failure: Failure
-
-    @cached_property
-    def service(self) -> ServiceSummary | None:
-        return self.evidence.service(self.target)
-
-    @cached_property
-    def name(self) -> str:
-        """Of the service that is called; the caller's, if the call has no destination in the mesh."""
-        return self.source.name if self.target.kind in (PASSTHROUGH, UNROUTED) else service_name(self.target)
-
-    @cached_property
-    def servers(self) -> Sequence[Resource]:
-        """The Dataplanes of the destination; the one that failed, if it is known."""
-        dataplanes = self.evidence.dataplanes(self.service)
-        return [
-            each for each in dataplanes if self.failure.instance in (each.name, name_in_zone(each))
-        ] or dataplanes
-
-    @property
-    def callers(self) -> Sequence[Resource]:
-        return () if self.target.kind == INBOUND else self.evidence.callers(self.source)
-
-    @property
-    def zone(self) -> str:
-        """Of the destination."""
-        return (self.service.zone if self.service else "") or self.target.zone or self.evidence.zone
-
-    @property
-    def is_remote(self) -> bool:
-        return self.failure.via == "ZoneIngress" or (
-            bool(self.evidence.zone) and self.zone != self.evidence.zone
-        )
-
-    @property
-    def crosses_zones(self) -> bool:
-        """As `is_remote`, but also on Global."""
-        callers = () if self.evidence.zone or not self.zone else self.callers
-        return self.is_remote or (bool(callers) and all(each.zone != self.zone for each in callers))
-
-    @property
-    def is_external(self) -> bool:
-        return self.target.kind in ("MeshExternalService", PASSTHROUGH)
-
-    @property
-    def of_servers(self) -> Suspects:
-        """Suspects the instance that failed; if that is not known, all of the service."""
-        if self.failure.instance and not self.failure.via and len(self.servers) == 1:
-            return of_resources(self.servers[0].key)
-        return of_service(self.target.mesh, self.target.name)
-
-    def setting(self, kind: str, path: str) -> Setting | None:
-        """Return a value in force at the end that saw the failure, or else at the other."""
-        at_caller = self.evidence.setting(kind, path, self.source, self.target) if self.callers else None
-        if at_caller is not None and self.failure.seen_by == CALLER:
-            return at_caller
-        return self.evidence.inbound_setting(kind, path, self.servers) or at_caller
-
-    def problem(
-        self, code: str, message: str, detail: str | None = None, *, of_instance: bool = False
-    ) -> Diagnostic:
-        """Return a problem of the destination. detail: by default, the reason."""
-        instance = self.failure.instance if of_instance and not self.failure.via else ""
-        if instance and (dataplane := self.evidence.view.get("Dataplane", self.target.mesh, instance)):
-            instance = name_in_zone(dataplane)  # on Global, its name has a suffix
-        if detail is None:
-            detail = f"{instance}: {describe(self.failure)}" if instance else describe(self.failure)
-        subject = "Service", self.target.mesh or self.source.mesh, self.name, self.zone
-        return diagnostic(code, subject, message, detail, self.name, (instance,) if instance else ())
-
-    def by_policy(self, code: str, message: str, setting: Setting | None, kind: str) -> Finding:
-        """Return a finding that a policy causes. `{}` in the message stands for that policy."""
-        problem = self.problem(code, message.format(named(setting.policy) if setting else f"a {kind}"))
-        if setting is None:
-            return Finding(problem, self.evidence.of_policies([kind], self.servers or self.callers), True)
-        return Finding(problem, of_resources(setting.policy.key), is_configured=True)
-
-
 def cause_of(symptom: Symptom) -> Finding:
     """Return the cause of a symptom, without its calls and times."""
-    return _RULES.get(symptom.failure.reason, _unreachable_outside)(symptom) or _unexplained(symptom)
+    finding = _RULES.get(symptom.failure.reason, _unreachable_outside)(symptom)
+    return finding or _unavailable_elsewhere(symptom) or _unexplained(symptom)
+
+
+def _unavailable_elsewhere(symptom: Symptom) -> Finding | None:
+    """An egress without endpoints only closes connections, but the service's zone says that it is unavailable."""
+    if symptom.is_remote and symptom.service and symptom.service.status in ("offline", "empty"):
+        return _no_endpoints(symptom)
+    return None
 
 
 def _unexplained(symptom: Symptom) -> Finding:

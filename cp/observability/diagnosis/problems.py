@@ -15,10 +15,11 @@ from http import HTTPStatus
 from msgspec.structs import replace
 
 from cp.observability.diagnosis import state
-from cp.observability.diagnosis.causes import OF_DESTINATION, Symptom, cause_of, client_errors, no_response
+from cp.observability.diagnosis.causes import OF_DESTINATION, cause_of, client_errors, no_response
 from cp.observability.diagnosis.changes import Noted
 from cp.observability.diagnosis.destinations import dead_ends
 from cp.observability.diagnosis.evidence import Call, Evidence, Finding, Rates, any_of, nothing, service_name
+from cp.observability.diagnosis.symptom import Symptom
 from cp.observability.traffic.coverage import format_names
 from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Edge, Target, Values, timestamp
 from cp.observability.traffic.failures import Failure, Reason

@@ -542,3 +542,15 @@ def test_a_zone_whose_calls_another_one_begins_to_deny_has_an_error() -> None:
         "error",
         "a MeshTrafficPermission in zone west may reject them",
     )
+
+
+@pytest.mark.parametrize(
+    ("state", "code"), [("Unavailable", "no-healthy-endpoint"), ("Available", "calls-failing")]
+)
+def test_a_service_of_another_zone_is_called_through_an_egress(state: str, code: str) -> None:
+    (((source, target), values),) = call(
+        "ab", Failure(Reason.CONNECTION_CLOSED, 503, via="ZoneEgress")
+    ).items()
+    far = mesh_service("far", state=state) | {"labels": {ZONE: "west", "kuma.io/origin": "zone"}}
+    found = problems({(source, target._replace(kind="MeshService", name="far", zone="west")): values}, far)
+    assert brief(found) == [f"error {code} far"] and "in zone west" in found[0].message

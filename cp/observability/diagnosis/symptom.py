@@ -1,0 +1,110 @@
+"""One reason of failure on one edge, with what the rules of causes.py ask about it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cached_property
+
+from cp.observability.diagnosis.evidence import (
+    Evidence,
+    Finding,
+    Setting,
+    Suspects,
+    named,
+    of_resources,
+    of_service,
+    service_name,
+)
+from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Source, Target, Values
+from cp.observability.traffic.failures import CALLER, Failure, describe
+from mesh.health.diagnostic import Diagnostic, diagnostic
+from mesh.health.services import ServiceSummary
+from mesh.kinds.proxies.pods import name_in_zone
+from mesh.resource import Resource
+
+
+@dataclass
+class Symptom:
+    """One kind of failure on one edge. values: of the whole edge."""
+
+    evidence: Evidence
+    source: Source
+    target: Target
+    values: Values
+    failure: Failure
+
+    @cached_property
+    def service(self) -> ServiceSummary | None:
+        return self.evidence.service(self.target)
+
+    @cached_property
+    def name(self) -> str:
+        """Of the service that is called; the caller's, if the call has no destination in the mesh."""
+        return self.source.name if self.target.kind in (PASSTHROUGH, UNROUTED) else service_name(self.target)
+
+    @cached_property
+    def servers(self) -> Sequence[Resource]:
+        """The Dataplanes of the destination; the one that failed, if it is known."""
+        dataplanes = self.evidence.dataplanes(self.service)
+        return [
+            each for each in dataplanes if self.failure.instance in (each.name, name_in_zone(each))
+        ] or dataplanes
+
+    @property
+    def callers(self) -> Sequence[Resource]:
+        return () if self.target.kind == INBOUND else self.evidence.callers(self.source)
+
+    @property
+    def zone(self) -> str:
+        """Of the destination."""
+        return (self.service.zone if self.service else "") or self.target.zone or self.evidence.zone
+
+    @property
+    def is_remote(self) -> bool:
+        return self.failure.via == "ZoneIngress" or (
+            bool(self.evidence.zone) and self.zone != self.evidence.zone
+        )
+
+    @property
+    def crosses_zones(self) -> bool:
+        """As `is_remote`, but also on Global."""
+        callers = () if self.evidence.zone or not self.zone else self.callers
+        return self.is_remote or (bool(callers) and all(each.zone != self.zone for each in callers))
+
+    @property
+    def is_external(self) -> bool:
+        return self.target.kind in ("MeshExternalService", PASSTHROUGH)
+
+    @property
+    def of_servers(self) -> Suspects:
+        """Suspects the instance that failed; if that is not known, all of the service."""
+        if self.failure.instance and not self.failure.via and len(self.servers) == 1:
+            return of_resources(self.servers[0].key)
+        return of_service(self.target.mesh, self.target.name)
+
+    def setting(self, kind: str, path: str) -> Setting | None:
+        """Return a value in force at the end that saw the failure, or else at the other."""
+        at_caller = self.evidence.setting(kind, path, self.source, self.target) if self.callers else None
+        if at_caller is not None and self.failure.seen_by == CALLER:
+            return at_caller
+        return self.evidence.inbound_setting(kind, path, self.servers) or at_caller
+
+    def problem(
+        self, code: str, message: str, detail: str | None = None, *, of_instance: bool = False
+    ) -> Diagnostic:
+        """Return a problem of the destination. detail: by default, the reason."""
+        instance = self.failure.instance if of_instance and not self.failure.via else ""
+        if instance and (dataplane := self.evidence.view.get("Dataplane", self.target.mesh, instance)):
+            instance = name_in_zone(dataplane)  # on Global, its name has a suffix
+        if detail is None:
+            detail = f"{instance}: {describe(self.failure)}" if instance else describe(self.failure)
+        subject = "Service", self.target.mesh or self.source.mesh, self.name, self.zone
+        return diagnostic(code, subject, message, detail, self.name, (instance,) if instance else ())
+
+    def by_policy(self, code: str, message: str, setting: Setting | None, kind: str) -> Finding:
+        """Return a finding that a policy causes. `{}` in the message stands for that policy."""
+        problem = self.problem(code, message.format(named(setting.policy) if setting else f"a {kind}"))
+        if setting is None:
+            return Finding(problem, self.evidence.of_policies([kind], self.servers or self.callers), True)
+        return Finding(problem, of_resources(setting.policy.key), is_configured=True)
