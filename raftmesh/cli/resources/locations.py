@@ -126,6 +126,8 @@ def _suggestion(document: Loaded, field: str, reason: str, value: Any, rest: str
     if reason.startswith("unknown field"):
         parent, _, name = field.rpartition(".")
         return _did_you_mean(name, _known_fields(document, parent))
+    if reason.startswith("the origin label must be set to") and value in ("global", "zone"):
+        return f"if this is a copy from {'Global' if value == 'global' else 'a zone'}, change it there"
     if reason == "in body is required" and isinstance(value, dict):
         similar = closest(rest, value.keys() - _known_fields(document, field.rpartition(".")[0]))
         return f"is {similar} a misspelling of {rest}?" if similar else ""

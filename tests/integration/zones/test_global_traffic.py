@@ -126,6 +126,16 @@ async def test_a_zone_offers_no_undo_for_what_global_has_written(zones: TwoZones
     assert "there is no change to undo" in ran.err
 
 
+async def test_a_zone_says_where_to_edit_a_copy(
+    zones: TwoZones, cli: Cli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    east = zones.zones["east"]
+    (copy, *_) = (await east.call("GET", "/meshes/default/meshtrafficpermissions"))["items"]
+    monkeypatch.setenv("VISUAL", "sed -i 's/^spec:$/spec: /'")
+    ran = await cli("edit", "mtp", copy["name"], "--no-config", f"--cp-address={east.api}")
+    assert "a copy from Global, change it there" in ran.err
+
+
 async def test_a_zone_without_counts_is_unknown_and_its_calls_are_seen_by_their_destination(
     zones: TwoZones,
 ) -> None:
