@@ -165,16 +165,18 @@ async def test_the_status_of_a_leader_tells_how_far_each_is(three: Replicas) -> 
     assert status.commit_index == status.applied_index == last >= outcome.index
 
 
-async def test_an_unexpected_error_ends_the_replica(three: Replicas) -> None:
-    """A machine that raises must not go on with half an entry."""
-    leader = await three.leader()
-    leader.core.machine.state = None  # type: ignore[assignment]
+async def test_an_unexpected_error_ends_the_replica(tmp_path: Path) -> None:
+    """A machine that raises must not go on with half an entry. Alone, a replica stays the leader through any pause."""
+    replica = await Replica.start(StoreConfig(node_id="n1", data_dir=str(tmp_path / "data")))
+    await replica.submit(put("first"), timeout_s=DEADLINE_S)
+    replica.core.machine.apply = None  # type: ignore[method-assign, assignment]
     with pytest.raises(UnknownOutcome):
-        await leader.submit(put("w"))
-    with pytest.raises(AttributeError):
-        await leader.failed
+        await replica.submit(put("w"), timeout_s=DEADLINE_S)
+    with pytest.raises(TypeError):
+        await replica.failed
     with pytest.raises(Unavailable, match="shutting down"):
-        await leader.submit(put("w"))
+        await replica.submit(put("w"))
+    await replica.close()
 
 
 async def test_an_unexpected_error_of_the_timer_ends_it_too(tmp_path: Path) -> None:
