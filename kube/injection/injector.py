@@ -17,7 +17,7 @@ from kube.api.objects import Json
 from kube.injection import containers, keys, probes
 from kube.injection.containers import Plan, Ports, control_plane_url
 from kube.injection.keys import Refused
-from kube.injection.patches import patched
+from kube.injection.patches import mistakes_of, patched
 from kube.injection.selection import INIT, Candidate, why_skipped
 from kube.pods.annotations import annotation_errors, mesh_of
 from kube.pods.objects import SIDECAR
@@ -132,6 +132,8 @@ def _add_sidecar(pod: Json, candidate: Candidate, around: Surroundings) -> list[
     default = {_DEFAULT_CONTAINER: own[0].get("name", "")} if len(own) == 1 else {}
     metadata["annotations"] = {**default, **candidate.annotations, **_recorded(plan, uid)}
     warnings = [*keys.without_effect(candidate.labels, candidate.annotations, values)]
+    for patch in patches:  # Kuma's webhook, or none, may have admitted it
+        warnings += (f"ContainerPatch {patch['metadata']['name']}: {each}" for each in mistakes_of(patch))
     if spec.get("dnsPolicy") == "Default":
         url = plan.control_plane_url
         warnings.append(f"spec.dnsPolicy: with Default, the sidecar may not resolve {url}; use ClusterFirst")

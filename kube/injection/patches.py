@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, Literal
 
 from kube.api.objects import Json
+from kube.injection.container_fields import field_errors
 from kube.injection.keys import Refused
 from xds.envoy.messages.json_patch import PatchError, apply
 
@@ -34,6 +35,19 @@ def check_patch(patch: Mapping[str, Any]) -> list[str]:
         for index, operation in enumerate(operations):
             errors += (f"spec.{section}[{index}]{error}" for error in _errors(operation))
     return errors
+
+
+def mistakes_of(patch: Mapping[str, Any]) -> Iterator[str]:
+    """Yield `field: problem` for what the API server would drop or refuse of a patch that passes `check_patch`."""
+    for section in _SECTIONS:
+        for index, operation in enumerate((patch.get("spec") or {}).get(section) or ()):
+            where, op = f"spec.{section}[{index}]", operation["op"]
+            for name in sorted(operation.keys() - {"op", "path", "from", "value"}):
+                yield f"{where}.{name[:63]}: is unknown; use op, path, from or value"
+            value = (_value(operation),) if op in ("add", "replace") else ()
+            errors = field_errors(operation["path"], *value)
+            errors += field_errors(operation["from"]) if op in ("move", "copy") else ()
+            yield from (f"{where}: {error}" for error in errors[:1])
 
 
 def _errors(operation: object) -> Iterator[str]:

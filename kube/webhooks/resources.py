@@ -21,7 +21,7 @@ from cp.write.provided_cas import is_missing_secret
 from cp.write.writer import allow_everything, run_check
 from kube.api.client import ApiFailure
 from kube.api.objects import NAMESPACE, ApiKind, Json
-from kube.injection.patches import check_patch
+from kube.injection.patches import check_patch, mistakes_of
 from kube.resources.conversion import describe, is_left_by_kuma, missing_mesh, rights_of
 from kube.resources.crds import CONTAINER_PATCH, CUSTOM_KINDS
 from kube.resources.gateway_instances import GATEWAY_INSTANCE, spec_of
@@ -98,7 +98,8 @@ class ResourceWebhooks:
     def _validate_patch(self, obj: Json) -> Response:
         if namespace_of(obj) != (system := self._config.system_namespace):
             return Response(403, f"a ContainerPatch can be created only in the system namespace {system}")
-        return Response(422, "; ".join(errors)) if (errors := check_patch(obj)) else Response()
+        errors = check_patch(obj) or list(mistakes_of(obj))
+        return Response(422, "; ".join(errors)) if errors else Response()
 
     def _validate_instance(self, obj: Json) -> Response:
         if self._config.mode == "global":

@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from chaos.commands import CommandFailed
 from chaos.trials import merged, until
 from cp.pki.certificates.x509 import self_signed
 from tests.support.kubernetes import chart
@@ -78,14 +79,12 @@ def abrupt_backend(namespace: str, version: str) -> list[Json]:
 async def test_the_api_server_accepts_what_the_injector_adds_and_shows_what_it_says(zone: Kubernetes) -> None:
     operation = {"op": "replace", "path": "/resources/limits/memory", "value": '"1Gi"'}
     metadata = {"name": "bigger", "namespace": chart.SYSTEM_NAMESPACE}
-    await zone.apply_when_ready(
-        {
-            "apiVersion": KUMA_API,
-            "kind": "ContainerPatch",
-            "metadata": metadata,
-            "spec": {"sidecarPatch": [operation]},
-        }
-    )
+    patch = {"apiVersion": KUMA_API, "kind": "ContainerPatch", "metadata": metadata}
+    await zone.apply_when_ready(patch | {"spec": {"sidecarPatch": [operation]}})
+    with pytest.raises(CommandFailed, match="did you mean resources"):
+        await zone.apply(
+            patch | {"spec": {"sidecarPatch": [operation | {"path": "/resourcs/limits/memory"}]}}
+        )
     namespace = await meshed_namespace(zone)
     annotations = {"kuma.io/container-patches": "bigger", "kuma.io/init-first": "false"}
     created, warnings = await admitted(zone, namespace, pod("web", annotations=annotations))

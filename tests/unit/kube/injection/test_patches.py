@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from kube.injection.keys import Refused
-from kube.injection.patches import check_patch
+from kube.injection.patches import check_patch, mistakes_of
 from tests.support.kube.injection import Json, injected, pod
 
 PATCHED = pod(annotations={"kuma.io/container-patches": "mine"})
@@ -67,3 +69,50 @@ def test_all_errors_of_a_patch_are_named() -> None:
         "spec.initPatch[1].path",
         "spec.initPatch[1].from",
     ]
+
+
+@pytest.mark.parametrize(
+    ("path", "value", "message"),
+    [
+        (
+            "/resourcs/limits/memory",
+            '"1Gi"',
+            "/resourcs: is not a field of a container; did you mean resources?",
+        ),
+        ("/securityContext", '{"runAsuser": 7}', "/securityContext/runAsuser: is not a field"),
+        ("/image/tag", '"1"', "/image/tag: is not a field"),
+        ("/env/NAME", '"1"', "/env/NAME: is in a list"),
+        ("/resources/limits/memory", '"1GB"', "/resources/limits/memory: must be a quantity"),
+        ("/env/-", '{"name": "A", "value": 1}', "/env/-/value: must be a string"),
+        ("/securityContext/runAsUser", "true", "/securityContext/runAsUser: must be an integer"),
+        ("/args", '"x"', "/args: must be a list"),
+        ("/volumeMounts", '["x"]', "/volumeMounts/0: must be an object"),
+    ],
+)
+def test_what_the_api_server_would_drop_or_not_decode_is_named(path: str, value: str, message: str) -> None:
+    patch = {"initPatch": [{"op": "add", "path": path, "value": value}]}
+    (mistake,) = mistakes_of({"spec": patch})
+    assert mistake.startswith(f"spec.initPatch[0]: {message}")
+
+
+def test_a_stored_patch_with_an_unknown_field_is_a_warning() -> None:
+    operation = {"op": "add", "path": "/securityContext/readOnlyRootFileSystem", "value": "false", "note": ""}
+    of_key, of_path = injected(PATCHED, patches={"mine": {"sidecarPatch": [operation]}}).warnings
+    assert of_key.startswith("ContainerPatch mine: spec.sidecarPatch[0].note: is unknown")
+    assert of_path.endswith("did you mean readOnlyRootFilesystem?")
+
+
+@pytest.mark.parametrize("name", ["kuma-init", "kuma-sidecar"])
+def test_valid_fields_are_no_mistakes(name: str) -> None:
+    values = injected(pod()).container(name) | {
+        "resources/limits": {"cpu": 0.5, "memory": "1e9", "example.com/device": 1},
+        "resources/limits/example.com~1device": "1",
+        "env/-1/valueFrom": {"resourceFieldRef": {"resource": "limits.cpu", "divisor": 1}},
+        "livenessProbe/httpGet/port": "admin",
+        "lifecycle": None,
+    }
+    operations = [
+        {"op": "add", "path": f"/{path}", "value": json.dumps(each)} for path, each in values.items()
+    ]
+    operations.append({"op": "copy", "from": "/resources/limits", "path": "/resources/requests"})
+    assert list(mistakes_of({"spec": {"sidecarPatch": operations}})) == []
