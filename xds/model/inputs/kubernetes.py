@@ -20,7 +20,7 @@ from mesh.kinds.proxies.pods import (
 )
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.records import CLUSTER_IP
-from mesh.resource import ENV
+from mesh.resource import ENV, ResourceKey
 from xds.engine import Context, derivation
 from xds.model.inputs.facts import Destination, destination, destinations, mesh_facts
 from xds.model.inputs.vips import service_vips
@@ -64,6 +64,34 @@ def is_headless_address(ctx: Context, mesh: str, address: str) -> bool:
     return bool(ctx.lookup("by_headless_address", mesh, address))
 
 
+@derivation
+def _superseded(ctx: Context, mesh: str, address: str) -> tuple[ResourceKey, ...]:
+    """The Dataplanes and MeshServices of pods that have lost an address of a headless Service to another pod.
+
+    A pod on a failed node stays in the API server after its address was reused. A ready pod wins, then the newest.
+    """
+    keys = ctx.lookup("by_headless_address", mesh, address)
+    pods = {key: key.name if key.kind == "Dataplane" else _pod_of(ctx, mesh, key.name) for key in keys}
+    if len(names := set(pods.values())) < 2:
+        return ()
+
+    def rank(name: str) -> tuple[bool, int, str]:
+        found = DATAPLANE.get(ctx, mesh, name)
+        if found is None or found.spec.networking is None:
+            return False, -1, name
+        return any(each.is_ready for each in found.spec.networking.inbound), found.created_ms, name
+
+    holder = max(sorted(names), key=rank)
+    return tuple(key for key in keys if pods[key] != holder)
+
+
+def _pod_of(ctx: Context, mesh: str, service: str) -> str:
+    """The name of the Dataplane for which a headless Service's MeshService stands; "" if it has none."""
+    stored = MESH_SERVICE.get(ctx, mesh, service)
+    ref = stored.spec.selector.dataplane_ref if stored is not None else None
+    return (ref.name or "") if ref is not None else ""
+
+
 def is_instance(facts: Destination) -> bool:
     """Return whether a destination is one pod of a headless Service, whose address it has."""
     return facts.kind == "MeshService" and is_of_headless(dict(facts.labels))
@@ -99,7 +127,9 @@ def tagged_instances(ctx: Context, mesh: str) -> tuple[Tagged, ...]:
 def _instances(ctx: Context, mesh: str, name: str) -> tuple[Tagged, ...]:
     dataplane = DATAPLANE.get(ctx, mesh, name)
     networking = dataplane.spec.networking if dataplane is not None else None
-    if networking is None:
+    if networking is None or ResourceKey("Dataplane", mesh, name) in _superseded(
+        ctx, mesh, networking.address
+    ):
         return ()
     return tuple(
         Tagged(each.service, networking.address, each.port, each.tags[INSTANCE_TAG])
@@ -110,16 +140,21 @@ def _instances(ctx: Context, mesh: str, name: str) -> tuple[Tagged, ...]:
 
 @derivation
 def mesh_service_instances(ctx: Context, mesh: str) -> tuple[str, ...]:
-    """Return the stored names of the MeshServices that are pods of headless Services."""
-    return tuple(key.name for key in ctx.lookup("by_headless_address", mesh, "") if key.kind == "MeshService")
+    """Return the stored names of the MeshServices that are pods of headless Services, and still have their address."""
+    keys = (key for key in ctx.lookup("by_headless_address", mesh, "") if key.kind == "MeshService")
+    return tuple(key.name for key in keys if _has_its_address(ctx, mesh, key.name))
+
+
+@derivation
+def _has_its_address(ctx: Context, mesh: str, service: str) -> bool:
+    facts, key = destination(ctx, "MeshService", mesh, service), ResourceKey("MeshService", mesh, service)
+    return facts is not None and not any(key in _superseded(ctx, mesh, each) for each in facts.vips)
 
 
 @derivation
 def named_port(ctx: Context, mesh: str, service: str, name: str) -> int:
     """Return the number of a named port at the pod of a headless Service's MeshService; 0 if it has none."""
-    stored = MESH_SERVICE.get(ctx, mesh, service)
-    ref = stored.spec.selector.dataplane_ref if stored is not None else None
-    dataplane = DATAPLANE.get(ctx, mesh, ref.name) if ref is not None and ref.name else None
+    dataplane = DATAPLANE.get(ctx, mesh, pod) if (pod := _pod_of(ctx, mesh, service)) else None
     networking = dataplane.spec.networking if dataplane is not None else None
     return next((each.port for each in (networking.inbound if networking else ()) if each.name == name), 0)
 
@@ -152,5 +187,7 @@ def _addresses(ctx: Context, mesh: str, zone: str, reach: Reach) -> Iterator[tup
     for kind, name in destinations(ctx, mesh):
         facts = destination(ctx, kind, mesh, name) if kind == "MeshService" and reaches(reach, name) else None
         if facts is not None and is_of_service(labels := dict(facts.labels)):
+            if is_instance(facts) and not _has_its_address(ctx, mesh, name):
+                continue
             pod = labels.get(_POD_NAME, "") if is_instance(facts) else ""
             yield from ((f"{labels.get(SERVICE_NAME)}.{facts.namespace}", pod, vip) for vip in facts.vips[:1])

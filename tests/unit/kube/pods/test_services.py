@@ -221,3 +221,20 @@ def test_the_pod_of_a_headless_service_is_called_at_a_target_port_that_has_a_nam
     headless = service("db", "None", ports=[{"port": 80, "targetPort": "http"}])
     found = zone(pod(), pod("db-1", "10.244.1.1"), headless)
     assert ("10.244.1.1", 8080) in addresses(config(found, "web-1.shop"))
+
+
+@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize(("stale", "running"), [("cart", "stock"), ("stock", "cart")])
+def test_an_address_that_was_reused_leads_to_the_pod_that_runs(mode: str, stale: str, running: str) -> None:
+    def member(name: str, **more: Any) -> list[Json]:
+        labels = {"statefulset.kubernetes.io/pod-name": f"{name}-0"}
+        return [pod(f"{name}-0", "10.244.1.1", labels=labels, **more), service(name, "None")]
+
+    lost = member(stale, deletionTimestamp="2026-01-01T00:00:00Z")
+    found = zone(pod(), *lost, *member(running), mode=mode, more=[MACHINE])
+    listener = str(config(found, "web-1.shop")[LISTENER]["outbound:10.244.1.1:8080"])
+    assert running in listener and stale not in listener
+    known = names(config(found, "vm-1"))
+    assert [name for name in known if name.endswith("shop.svc.cluster.local") and "-0." in name] == [
+        f"{running}-0.{running}.shop.svc.cluster.local"
+    ]
