@@ -26,7 +26,7 @@ from tests.support.howto.pages import PAGES, Step, Terminal, steps, terminal
 from tests.support.kubernetes import chart, images
 from tests.support.kubernetes.cluster import Kubernetes, unavailable
 from tests.support.paths import ROOT
-from tests.support.process.hosts import PROXY_UID, as_user, run
+from tests.support.process.hosts import PROXY_UID, run
 
 DEMO = ("kubernetes.md", "kubernetes-zones.md")
 ADDRESSES = {
@@ -34,8 +34,9 @@ ADDRESSES = {
 }
 _MARKER = re.compile(r"^<!-- on: (\w+) -->$", re.MULTILINE)
 # The reader is root already, and the proxy's user must be able to read an interpreter in root's home directory.
-_SUDO = f"""#!/bin/sh
-[ "$1" = -u ] && shift 2 && exec {" ".join(as_user(PROXY_UID))} env TMPDIR=/run/proxy XDG_RUNTIME_DIR=/run/proxy "$@"
+_SUDO = """#!/bin/sh
+[ "$1" = setpriv ] && shift && XDG_RUNTIME_DIR=/run/proxy TMPDIR=/run/proxy \\
+    exec setpriv --inh-caps=+dac_read_search --ambient-caps=+dac_read_search "$@"
 exec "$@"
 """
 
