@@ -50,8 +50,14 @@ async def test_a_gateway_instance_gets_a_deployment_and_a_service(scene: Scene, 
     await scene.delete(in_the_way)
     await scene.apply(mesh_gateway(scene, 80, 81))
     await scene.until_condition(instance, "Ready", "DeploymentNotAvailable")
-    before = await scene.admin.get(SERVICE, scene.shop, "edge")
-    assert [each["port"] for each in before["spec"]["ports"]] == [80, 81]
+
+    async def with_both_ports() -> Json | None:
+        """The Service may have been created before the change of the MeshGateway had arrived."""
+        await asyncio.sleep(POLL_S)
+        found = await scene.admin.get(SERVICE, scene.shop, "edge")
+        return found if found and [each["port"] for each in found["spec"]["ports"]] == [80, 81] else None
+
+    before = await eventually(with_both_ports)
 
     async def pods() -> list[Json]:
         await asyncio.sleep(POLL_S)
