@@ -1,4 +1,4 @@
-"""What Argo CD and Flux depend on, for the chart and the example of every policy. Their programs do not run here."""
+"""What Argo CD and Flux depend on, for the chart and the example of every policy. It runs without their programs."""
 
 from __future__ import annotations
 
@@ -6,30 +6,18 @@ import json
 from pathlib import Path
 
 import pytest
-import yaml
 
 from chaos.trials import until
-from mesh.registry import KINDS, POLICY_KINDS
 from tests.support.kubernetes import chart
 from tests.support.kubernetes.chart import SYSTEM_NAMESPACE
 from tests.support.kubernetes.cluster import POLL_S, Kubernetes
 from tests.support.kubernetes.pods import Json
-from tests.support.kubernetes.workloads import KUMA_API, mesh_without_retries
+from tests.support.kubernetes.workloads import every_policy
 
 pytestmark = pytest.mark.long
 
 # Argo CD applies as kubectl does by default; Flux always on the server's side.
 TOOLS = {"argocd-controller": (), "kustomize-controller": ("--server-side",)}
-
-
-def manifests(mesh: str) -> list[Json]:
-    """The Mesh is the last."""
-    metadata = {"name": mesh, "namespace": SYSTEM_NAMESPACE, "labels": {"kuma.io/mesh": mesh}}
-    specs = {kind: yaml.safe_load(KINDS[kind].example)["spec"] for kind in POLICY_KINDS}
-    policies = [
-        {"apiVersion": KUMA_API, "kind": kind, "metadata": metadata, "spec": specs[kind]} for kind in specs
-    ]
-    return [*policies, mesh_without_retries(mesh)[0]]
 
 
 def is_current(obj: Json) -> bool:
@@ -54,7 +42,7 @@ async def test_a_sync_ends_healthy_and_without_drift_and_is_pruned(
     zone: Kubernetes, tmp_path: Path, tool: str
 ) -> None:
     file = tmp_path / "all.json"
-    file.write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": manifests(tool)}))
+    file.write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": every_policy(tool)}))
     options = (
         *TOOLS[tool],
         f"--field-manager={tool}",

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import yaml
+
 from chaos.trials import until
+from mesh.registry import KINDS, POLICY_KINDS
 from tests.support.kubernetes.cluster import POLL_S, START_S, Kubernetes
 from tests.support.kubernetes.images import APP, APP_PORT
 from tests.support.kubernetes.pods import Json
@@ -78,3 +81,13 @@ def permission(name: str, namespace: str, mesh: str, action: str) -> Json:
         "metadata": {"name": name, "namespace": namespace, "labels": labels},
         "spec": {"from": [{"targetRef": {"kind": "Mesh"}, "default": {"action": action}}]},
     }
+
+
+def every_policy(mesh: str) -> list[Json]:
+    """The example of every policy, in the system namespace, and then their Mesh."""
+    metadata = {"name": mesh, "namespace": "kuma-system", "labels": {"kuma.io/mesh": mesh}}
+    specs = {kind: yaml.safe_load(KINDS[kind].example)["spec"] for kind in POLICY_KINDS}
+    policies = [
+        {"apiVersion": KUMA_API, "kind": kind, "metadata": metadata, "spec": specs[kind]} for kind in specs
+    ]
+    return [*policies, mesh_without_retries(mesh)[0]]
