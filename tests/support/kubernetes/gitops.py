@@ -289,6 +289,7 @@ class ArgoCd(Tool):
         self._spawn(
             "controller",
             *(program, redis, "--repo-server=127.0.0.1:7081", "--persist-resource-health"),
+            *("--app-resync=20", "--app-resync-jitter=0"),
             ARGOCD_BINARY_NAME="argocd-application-controller",
             ARGOCD_FAKE_IN_CLUSTER="true",
             ARGOCD_GPG_ENABLED="false",
