@@ -46,6 +46,7 @@ FEATURES = (
 # The runner renews its token, and Envoy's next stream has the new one.
 RENEWAL_FEATURE = "feature-token-renewal"
 DNS_FEATURE = "feature-embedded-dns"
+NAMES_ON_DEMAND_FEATURE = "feature-names-on-demand"
 # The address of the control planes is that of a load balancer, such as a Service of Kubernetes.
 BALANCED_FEATURE = "feature-load-balanced-control-plane"
 # Only if the host redirects its traffic: Kuma's control plane would take that for granted.
@@ -135,7 +136,7 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
     if options.readiness_port:
         request["readinessPort"] = options.readiness_port
     if options.may_resolve_names:
-        request["features"].append(DNS_FEATURE)
+        request["features"] += [DNS_FEATURE, NAMES_ON_DEMAND_FEATURE]
         request["dnsPort"] = options.dns_port
     if options.redirection is not None and options.overrides_dataplane:
         request["features"].append(REDIRECTION_FEATURE)

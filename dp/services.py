@@ -29,6 +29,7 @@ from dp.logs.pipe import read_entries
 from dp.options import Options
 from dp.ports import any_address
 from dp.redirection import Redirection
+from dp.workdir import socket_in
 
 if TYPE_CHECKING:
     from dp.metrics.service import Metrics
@@ -36,8 +37,6 @@ if TYPE_CHECKING:
 log = logging.getLogger("raftmesh.dp")
 
 FLUSH_S: Final = 2.0
-# Of a Unix socket's path, without `.sock`: Kuma's control plane cuts there, too.
-STEM_CHARS_MAX: Final = 98
 
 
 @contextlib.asynccontextmanager
@@ -50,7 +49,7 @@ async def services(
         collectors = Collectors()
         stack.push_async_callback(collectors.close, FLUSH_S)
         stack.enter_context(
-            read_entries(_socket(directory, f"kuma-al-{stem}"), collectors.send, _not_an_entry)
+            read_entries(socket_in(directory, f"kuma-al-{stem}"), collectors.send, _not_an_entry)
         )
         if options.probe_port:
             stack.enter_context(_probe_proxy(options, bootstrap.address))
@@ -61,7 +60,7 @@ async def services(
             return Metrics(admin, bootstrap, redirection, collectors)
 
         metrics = _WhenNeeded(make)
-        listening = unix_socket(_socket(directory, f"kuma-mh-{stem}"))
+        listening = unix_socket(socket_in(directory, f"kuma-mh-{stem}"))
         stack.enter_context(serve_http(listening, lambda asked: metrics.get().respond(asked)))
         receivers: dict[str, Receiver] = {METRICS_PATH: lambda body: metrics.get().publish(body)}
         if options.otel:
@@ -73,7 +72,7 @@ async def services(
         stack.push_async_callback(metrics.close)  # before the forwarder closes: there is a last push
         if redirection.options.may_resolve_names and options.dns_port:
             receivers[NAMES_PATH] = redirection.receive_names
-        config = asyncio.ensure_future(DynamicConfig(_socket(directory, SOCKET_STEM), receivers).run())
+        config = asyncio.ensure_future(DynamicConfig(socket_in(directory, SOCKET_STEM), receivers).run())
         stack.callback(config.cancel)
         yield
 
@@ -101,10 +100,6 @@ def _probe_proxy(options: Options, host: str) -> contextlib.AbstractContextManag
 
     listening = tcp_socket(any_address(), options.probe_port, "--application-probe-proxy-port")
     return serve_http(listening, ProbeProxy(host or "127.0.0.1", options.probes).respond)
-
-
-def _socket(directory: Path, stem: str) -> str:
-    return f"{directory}/{stem}"[:STEM_CHARS_MAX] + ".sock"
 
 
 def _not_an_entry(line: bytes) -> None:

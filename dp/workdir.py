@@ -22,6 +22,13 @@ TOKEN = "current.token"
 LOCK = "lock"
 # Longer ones leave no room for the names of sockets, of which Linux takes 107 bytes.
 PATH_BYTES_MAX = 85
+# Kuma cuts what comes before ".sock" here.
+STEM_CHARS_MAX = 98
+
+
+def socket_in(directory: Path, stem: str) -> str:
+    """Return the path of a socket, cut in the same way as by the control plane."""
+    return f"{directory}/{stem}"[:STEM_CHARS_MAX] + ".sock"
 
 
 @contextlib.contextmanager

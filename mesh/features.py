@@ -44,6 +44,8 @@ class Feature(Enum):
     TAP = 2, "tap"
     # It cannot read this query.
     STALLED_CONTROLLERS = 2, "asking the leader which controllers it runs"
+    # It would take the listeners that hold connections away from a proxy, and not answer its questions.
+    ON_DEMAND = 2, "loading destinations on demand"
 
     def __init__(self, version: int, title: str) -> None:
         self.version = version

@@ -24,6 +24,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
+from xds.questions import Question
 from xds.types import Delta, Snapshot
 
 
@@ -37,6 +38,8 @@ class NodeInfo:
     version: Envoy's version, "1.40.0", or "" if the client does not send it.
     address: IP address that the stream came from, as the connection shows it; "" if unknown.
     resumed: the client has resources from an earlier stream.
+    questions: those that it has asked on earlier streams.
+    is_on_demand: whether it has only the destinations that it uses; None if that is unknown.
     """
 
     id: str
@@ -45,6 +48,8 @@ class NodeInfo:
     version: str = ""
     address: str = field(default="", compare=False)
     resumed: bool = field(default=False, compare=False)
+    questions: Sequence[Question] = field(default=(), compare=False)
+    is_on_demand: bool | None = field(default=None, compare=False)
 
 
 OnChange = Callable[[Sequence[Delta]], None]
@@ -58,6 +63,9 @@ class ProxyHandle(Protocol):
 
     def pending_secrets(self) -> Collection[str]:
         """Return the names of the secrets that are being issued and not yet in the snapshot."""
+
+    def ask(self, questions: Sequence[Question]) -> None:
+        """The proxy asks for destinations. Those that it may reach are added to the snapshot."""
 
     def close(self) -> None:
         """The stream ended: `on_change` is not called again. Idempotent."""

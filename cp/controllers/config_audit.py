@@ -16,7 +16,7 @@ from cp.proxies.lifecycle.connections import Connection, Connections
 from cp.runtime.metrics import Metrics
 from xds.config_source import NodeInfo
 from xds.envoy.proxies.audit import Difference, audit, copy_held
-from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.envoy.proxies.derived_config import DerivedConfigSource, demand_of
 
 log = logging.getLogger(__name__)
 
@@ -67,9 +67,10 @@ class Auditor:
         if source is None or source.engine.halted or snapshot is None:
             return []
         view, have = source.engine.view, copy_held(snapshot)
+        demand = demand_of(connection.stream.handle)
         try:
             differences = await asyncio.to_thread(
-                audit, view, node, self._zone, have, source.restrict_outbound, source.log_dirs
+                audit, view, node, self._zone, have, source.restrict_outbound, source.log_dirs, demand
             )
         except Exception:
             log.exception("cannot audit the configuration of %s", node.id)

@@ -52,6 +52,7 @@ from cp.process.telemetry.export import Telemetry
 from cp.process.telemetry.problems import ProblemMetrics
 from cp.proxies.lifecycle.applied_steps import Progress
 from cp.proxies.lifecycle.connections import Connections
+from cp.proxies.loading.memory import Memories
 from cp.proxies.server.server import Proxies
 from cp.runtime.metrics import Metrics
 from cp.runtime.provenance import ACTOR
@@ -79,6 +80,8 @@ from mesh.tasks.concurrency import race
 from mesh.view import View
 from raftstore.port import Store, Workers
 from xds.engine.turns import Breakers
+from xds.envoy.proxies.demand import Pace
+from xds.envoy.proxies.demands import Demands
 from xds.envoy.proxies.mesh_sources import MeshSources
 from xds.model.identity.provider import IdentityProvider
 
@@ -96,6 +99,7 @@ CONTROLLER_PACKAGES: tuple[str, ...] = (
     "cp.pki.controllers",
     "cp.pki.encryption",
     "cp.proxies.lifecycle",
+    "cp.proxies.loading",
     "cp.restore",
     "cp.services",
     "cp.write",
@@ -381,6 +385,7 @@ class Worker:
             zone=self.config.multizone.zone.name,
             restrict_outbound=self.config.defaults.restrict_outbound,
             log_dirs=self.config.defaults.access_log_dirs,
+            demands=self._demands(),
         )
         unsubscribe = self.live.subscribe(
             lambda view, changes, _: source.advance(*effective.follow(view, changes))
@@ -416,6 +421,15 @@ class Worker:
             issuer.close()
 
         self._stops.append(stop)
+
+    def _demands(self) -> Demands:
+        """Connect the questions and the reports of proxies to the memories of their workloads."""
+        settings, now = self.config.xds_server.on_demand, self.live.clock.now
+        memories = Memories(settings.unload_after, now)
+        self.environment.services.append(memories)
+        self.traffic.collector.on_calls = partial(memories.note, is_report=True)
+        pace = Pace(settings.switch_step, settings.unload_after)
+        return Demands(pace, now, asyncio.get_running_loop().call_later, memories.note)
 
     async def _serve_prometheus(self) -> None:
         """Serve the addresses of metrics to Prometheus."""

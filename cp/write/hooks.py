@@ -38,6 +38,7 @@ from mesh.health.log_files import log_file_warnings
 from mesh.health.outbounds import unreachable_outbounds
 from mesh.kinds.zone import ZONE_INSIGHT
 from mesh.proxies.external_access import is_unreachable
+from mesh.proxies.loading import loading_of
 from mesh.reader import Reader
 from mesh.records import IDENTITY_ARRIVALS, ZONE_REMOVAL
 from mesh.resource import Resource
@@ -70,6 +71,15 @@ def _mode_errors(plan: WriteContext, update: RequestedUpdate) -> Iterable[FieldE
 def _patch_errors(plan: WriteContext, update: RequestedUpdate) -> Iterable[FieldError]:
     """Find what Envoy would refuse."""
     return proxypatch_values.validation_errors(update.resource.spec, plan.patch_budget)
+
+
+def _loading_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
+    """Find what an older replica would ignore."""
+    resource, refusal = update.resource, Feature.ON_DEMAND.refusal(plan.view)
+    if refusal and resource.kind == "Mesh" and resource.spec.loading == "OnDemand":
+        yield FieldError("networking.outbound.loading", refusal)
+    elif refusal and resource.kind == "Dataplane" and loading_of(resource, None) == "OnDemand":
+        yield FieldError("networking.transparentProxying.loading", refusal)
 
 
 def _role_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
@@ -195,6 +205,7 @@ AUTHORIZE: Hooks[Callable[[Edit, Config], Iterable[needed_secrets.Needed]]] = Ho
 VALIDATE: Hooks[Callable[[WriteContext, RequestedUpdate], Iterable[FieldError]]] = Hooks(
     ("Mesh", _mesh_errors),
     ("Mesh", _mode_errors),
+    (("Mesh", "Dataplane"), _loading_errors),
     ("MeshProxyPatch", _patch_errors),
     ("AccessRole", _role_errors),
 )

@@ -46,10 +46,11 @@ _ANCILLARY_BYTES: Final = 64
 
 
 class DnsServer:
-    """table: replaced as a whole when the names change."""
+    """table: replaced as a whole when the names change. ask: see Questions.ask."""
 
     def __init__(self, upstream: Upstream, table: Table | None = None) -> None:
         self.table = table or Table()
+        self.ask: Callable[[bytes, Callable[[], None]], bool] = lambda name, then: False
         self.counts, self.misses = Counts(), Misses()
         self._upstream = upstream
         self._clients = 0
@@ -98,6 +99,20 @@ class DnsServer:
 
     def forward(
         self, query: bytes, question: Question, reply: Callable[[bytes], None], *, by_tcp: bool = False
+    ) -> None:
+        """Call `reply` with the answer to a query that the table lacks: the control plane's, or the name servers'."""
+
+        def resume() -> None:
+            if (answer := self.answer(query, question, by_tcp=by_tcp)) is not None:
+                reply(answer)
+            else:
+                self._ask_upstream(query, question, reply, by_tcp=by_tcp)
+
+        if not self.ask(question.name, resume):
+            self._ask_upstream(query, question, reply, by_tcp=by_tcp)
+
+    def _ask_upstream(
+        self, query: bytes, question: Question, reply: Callable[[bytes], None], *, by_tcp: bool
     ) -> None:
         """Call `reply` with the answer of the host's name servers. A name of the mesh exists, whatever they say."""
 

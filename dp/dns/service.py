@@ -13,12 +13,15 @@ from typing import Final
 from dp.dns.kept_sockets import KeptSockets
 from dp.dns.message import text
 from dp.dns.name_servers import NameServers
+from dp.dns.questions import Questions
 from dp.dns.server import DnsServer
 from dp.dns.table import read
 from dp.dns.upstream import Upstream
+from dp.dynamic_config import SOCKET_STEM
 from dp.transparent_proxy.record import Installed
 from dp.transparent_proxy.resolution import INSTALL, ports_of
 from dp.transparent_proxy.settings import Settings
+from dp.workdir import socket_in
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -32,6 +35,10 @@ class NameService:
     def __init__(self, directory: Path) -> None:
         self._name_servers = NameServers()
         self.server = DnsServer(Upstream(self._name_servers))
+        self._questions = Questions(
+            socket_in(directory, SOCKET_STEM), lambda: self.server.table, self.receive
+        )
+        self.server.ask = self._questions.ask
         self._path = directory / NAMES_FILE
         self._started_s = time.monotonic()
         self._has_received = False
@@ -75,6 +82,7 @@ class NameService:
 
     def close(self) -> None:
         """Stop serving."""
+        self._questions.close()
         self.server.close()
         self._sockets.close()
 

@@ -9,7 +9,7 @@ from ipaddress import ip_address
 
 import msgspec
 
-from dp.dns.message import AAAA, A, record, wire
+from dp.dns.message import AAAA, A, record, text, wire
 
 TTL_S_MAX = 86_400
 
@@ -21,12 +21,20 @@ class Entry(msgspec.Struct):
     ips: list[str] = []
 
 
+class OnDemand(msgspec.Struct):
+    """domains: in which the records are incomplete. asked: names in them that have a record if they exist."""
+
+    domains: list[str] = []
+    asked: list[str] = []
+
+
 class Document(msgspec.Struct, rename="camel"):
     """ttl: seconds. extra_labels: for metrics."""
 
     records: list[Entry] = []
     ttl: int = 30
     extra_labels: dict[str, str] = {}
+    on_demand: OnDemand = msgspec.field(default_factory=OnDemand)
 
 
 class Table:
@@ -36,12 +44,14 @@ class Table:
         document = document or Document()
         self._records: dict[bytes, tuple[bytes, bytes]] = {}
         self.labels = document.extra_labels
+        self._incomplete = tuple(map(wire, document.on_demand.domains))
+        self._asked = set(document.on_demand.asked)
         ttl_s = min(max(document.ttl, 0), TTL_S_MAX)
         for entry in document.records:
             packed = {4: b"", 16: b""}
-            for text in entry.ips:
+            for ip in entry.ips:
                 # `::ffff:f000:1` is an answer for AAAA, though it stands for an IPv4 address.
-                address = ip_address(text).packed
+                address = ip_address(ip).packed
                 packed[len(address)] += record(address, ttl_s)
             self._records[wire(entry.name)] = (packed[4], packed[16])
 
@@ -50,6 +60,11 @@ class Table:
 
     def __contains__(self, name: bytes) -> bool:
         return name in self._records
+
+    def may_lack(self, name: bytes) -> bool:
+        """Return whether the control plane may know a name that it has not sent."""
+        is_unknown = name.endswith(self._incomplete) and name not in self._records
+        return is_unknown and text(name) not in self._asked
 
     def find(self, name: bytes, kind: bytes) -> bytes | None:
         """The address records for a name and type; empty if it has no address of this type, None if somebody else has

@@ -6,6 +6,8 @@ from typing import Literal
 
 from mesh.kinds.base import FreeForm, KeyBytes, KeyMaterial, Labels, Model, SecretName, UInt32
 
+Loading = Literal["All", "OnDemand"]
+
 
 class DataSource(Model):
     """The source of data: a Secret of the mesh, a file of the control plane, or the document itself.

@@ -11,7 +11,7 @@ from mesh.formats.durations import parse_long_ms, parse_s
 from mesh.kinds import checks, mesh_backends
 from mesh.kinds.base import Duration, Kds, Kind, Model, Tags, UInt32
 from mesh.kinds.checks import Errors
-from mesh.kinds.common import DataSource
+from mesh.kinds.common import DataSource, Loading
 from mesh.kinds.mesh_backends import Conf, Logging, Metrics, Tracing
 from mesh.kinds.security.transition import is_trusted
 from mesh.limits import CERTIFICATES_BYTES_MAX, KEY_BYTES_MAX, MESH_NAME_CHARS_MAX, NEW_RSA_BITS_MAX
@@ -90,9 +90,11 @@ class Mtls(Model):
 
 
 class Outbound(Model):
-    """passthrough: whether redirected traffic may reach unknown destinations."""
+    """passthrough: whether redirected traffic may reach unknown destinations. loading: whether a redirected proxy gets
+    `All` destinations (the default), or each one `OnDemand`, when its workload first calls it."""
 
     passthrough: bool | None = None
+    loading: Loading | None = None
 
 
 class Networking(Model):
@@ -184,6 +186,12 @@ class Mesh(Model):
         if outbound is None or outbound.passthrough is None:
             return not self.is_3_0
         return outbound.passthrough
+
+    @property
+    def loading(self) -> Loading:
+        """How redirected proxies load their destinations, unless their Dataplanes say."""
+        outbound = self.networking.outbound if self.networking else None
+        return (outbound.loading if outbound else None) or "All"
 
     @property
     def zone_egress(self) -> bool:

@@ -17,7 +17,7 @@ from mesh.records.kubernetes import SourceStatus
 from mesh.records.links import Allowed, GlobalLink, Holder, LinkStatus, Position, Takeover
 from mesh.records.permissions import Permissions
 from mesh.records.record import Record
-from mesh.records.values import Epoch, Failure, JoinedName, JoinTokenUses, ServiceAccountKeys
+from mesh.records.values import Called, Epoch, Failure, JoinedName, JoinTokenUses, ServiceAccountKeys
 
 # --- the cluster -------------------------------------------------------------------------------
 # The version that all replicas support (mesh/features.py).
@@ -54,6 +54,8 @@ MTLS_STEP = Record("mtls-rollout.", int, unreadable=0)
 MTLS_SKIPPED = Record("mtls-skipped.", str)
 # By mesh: its version changes with each proxy that newly needs an issuer (cp/write/lost_identities.py).
 IDENTITY_ARRIVALS = Record("identity-arrivals-", str)
+# By a hash of the workload: the destinations that its proxies load at once (mesh/proxies/loading.py).
+CALLED = Record("called.", Called, unreadable=None, cached=1024)
 
 # --- Kubernetes --------------------------------------------------------------------------------
 # By SERVICE.NAMESPACE: its cluster IPs, separated by spaces, for meshes whose services are known by tags.

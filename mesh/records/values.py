@@ -23,6 +23,18 @@ class Epoch(msgspec.Struct, frozen=True):
     confirmed: tuple[str, ...] = ()
 
 
+class Called(msgspec.Struct, frozen=True):
+    """What a workload has called (mesh/proxies/loading.py).
+
+    caller: the fields of its Caller. destinations: by KIND/NAME, a time at which it was called, in Unix seconds; later
+    calls only renew it from time to time. is_observed: reports of traffic have contributed, not only questions.
+    """
+
+    caller: tuple[str, ...]
+    destinations: dict[str, int] = {}
+    is_observed: bool = False
+
+
 class JoinTokenUses(msgspec.Struct, frozen=True):
     """How often a join token was used. expires_s: when the token expires, in Unix seconds."""
 

@@ -57,3 +57,23 @@ CONDITIONS_PER_EXPRESSION = 32
 # Elements of policies for which an explanation derives the configuration again to tell whether they are overridden:
 # the most important ones of each kind.
 OVERRIDES_CHECKED_MAX = 20
+
+# How long a proxy holds a connection while it asks for the destination: longer than it takes to find another replica.
+HOLD_S = 15
+
+# Questions for virtual addresses in the life of one Envoy, which keeps each of them for ever. One that asks more often
+# is scanning, or keeps calling what does not exist: it gets a list of the addresses for which it may ask.
+RANGE_ASKED_MAX = 512
+
+# The same for host names; beyond it, the proxy gets all names.
+NAMES_ASKED_MAX = 512
+
+# Questions for addresses that are in effect for one proxy. Each further one derives its plan again, at a cost that
+# grows with their number, so beyond this it gets all destinations, which it shares with other proxies.
+ADDRESSES_ASKED_MAX = 1_500
+
+# Connections wait for the questions of this minute and of the last one, at each of the two holding chains.
+QUESTIONS_PER_ADDRESS_MAX = 3
+
+# A timer keeps a proxy in memory after it has gone, so none is set for longer.
+WAKE_S_MAX = 300.0

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from mesh import naming
 from xds.model.inputs.client import Counting
+from xds.model.inputs.kubernetes import Reach
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.telemetry import TelemetrySource
 
@@ -44,12 +45,22 @@ class Match(NamedTuple):
         return self.kind == "Domain" and self.value.startswith("*")
 
 
+class Holding(NamedTuple):
+    """Whose connections a proxy holds while it asks for them. lists_all: not those to unknown virtual addresses."""
+
+    mesh: str
+    zone: str
+    reach: Reach
+    lists_all: bool
+
+
 @dataclass(frozen=True, slots=True)
 class Passthrough:
     """What a passthrough listener depends on.
 
     ports: for inbound traffic only: the ports that it may reach; None for all. closed: ports that it never reaches.
     matches: for outbound traffic only: the allowed destinations; if empty, all or no traffic is allowed.
+    holding: for outbound traffic only: None unless destinations are loaded on demand.
     """
 
     direction: str
@@ -63,6 +74,7 @@ class Passthrough:
     configs: KindConfigs = ()
     source: TelemetrySource | None = None
     counting: Counting = Counting.NONE
+    holding: Holding | None = None
 
     @property
     def name(self) -> str:

@@ -8,7 +8,7 @@ listener takes half a millisecond. A string that is equal by chance delays a res
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import lru_cache
 
 from xds.encode import varint
@@ -21,9 +21,13 @@ class Blocked:
 
     until: the names that must not be referred to yet, each with the time when the wait ends; infinity: when the named
     resource is available. `retry_at` is the earliest time at which one of the waits so far ends.
+    also: returns until when a resource waits for another reason; None if it does not.
     """
 
-    def __init__(self, until: Mapping[str, float]) -> None:
+    def __init__(
+        self, until: Mapping[str, float], also: Callable[[Encoded], float | None] | None = None
+    ) -> None:
+        self._also = also
         self.retry_at = math.inf
         self.found = False
         if len(until) > NAMES_SEARCHED_MAX:  # everything waits
@@ -41,6 +45,9 @@ class Blocked:
                 self.found = True
                 self.retry_at = min(self.retry_at, at)
                 return True
+        if self._also is not None and (ends_at := self._also(resource)) is not None:
+            self.retry_at = min(self.retry_at, ends_at)
+            return True
         return False
 
 

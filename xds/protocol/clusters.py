@@ -6,6 +6,7 @@ from functools import lru_cache
 from typing import Any
 
 from xds.proto import msg
+from xds.questions import LISTENERS_METADATA
 
 
 @lru_cache(maxsize=4096)
@@ -24,3 +25,10 @@ def endpoints_of(cluster: bytes) -> str | None:
 def is_warm_with_endpoints(cluster: bytes) -> bool:
     """Whether a cluster can be used as soon as it has endpoints. With active health checks, it waits for the first."""
     return _facts(cluster)[1]
+
+
+@lru_cache(maxsize=1024)
+def listeners_needed_by(answer: bytes) -> tuple[str, ...]:
+    """Return the listeners to which the cluster that answers a question hands its connections."""
+    message: Any = msg("envoy.config.cluster.v3.Cluster").FromString(answer)
+    return tuple(message.metadata.filter_metadata[LISTENERS_METADATA].fields)

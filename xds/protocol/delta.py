@@ -7,7 +7,7 @@ so every replica recognises them: equal resources are not sent, deleted ones are
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from xds.encode import delta_response, with_version
@@ -15,6 +15,7 @@ from xds.limits import NAMES_PER_TYPE_MAX
 from xds.proto import msg, parse
 from xds.protocol.session import EPOCH_CHARS_MAX, EPOCH_MARK, WILDCARD, WILDCARD_TYPES, ProtocolError, Session
 from xds.protocol.subscription import ResponseContent, Subscription
+from xds.questions import PREFIX, question_in
 from xds.types import CLUSTER
 
 
@@ -47,10 +48,11 @@ class DeltaSession(Session):
                     "RESOURCE_EXHAUSTED", f"{field}: more than {NAMES_PER_TYPE_MAX} names of one type"
                 )
         known = self._resources(subscription.type_url)
+        subscribed = request.resource_names_subscribe
+        if subscription.type_url == CLUSTER:
+            subscribed = self._without_questions(subscribed)
         # The strings of the resources, which all streams share.
-        names = {
-            found.name if (found := known.get(name)) else name for name in request.resource_names_subscribe
-        }
+        names = {found.name if (found := known.get(name)) else name for name in subscribed}
         dropped = set(request.resource_names_unsubscribe)
         first = not subscription.started
         if first:
@@ -66,6 +68,12 @@ class DeltaSession(Session):
         if WILDCARD in dropped:
             subscription.unsubscribe_wildcard()
         subscription.unsubscribe(dropped - {WILDCARD})
+
+    def _without_questions(self, names: Sequence[str]) -> list[str]:
+        """The names of clusters, without the questions, which are recorded. Their answers come with the wildcard; to
+        say that there is none yet would close the connections that wait for one."""
+        self.questions += filter(None, map(question_in, names))
+        return [name for name in names if not name.startswith(PREFIX)]
 
     def _unmarked(self, versions: Mapping[str, str]) -> dict[str, str]:
         """The versions of clusters without their epochs, which are recorded."""

@@ -10,6 +10,8 @@ Clusters and listeners whose certificate is still being issued are not sent at a
 secret, then it replaces the working version by one without a certificate. They are sent if the client has an earlier
 certificate of that name, e.g. from another replica: a CA's outage must not keep policies from it.
 
+The cluster that answers a question (xds/questions.py) comes last, because it releases connections to a listener.
+
 Removals go the other way: a listener, then its routes, then their clusters. A cluster's endpoints
 come last: when the cluster is gone the client unsubscribes by itself. What an old version refers to stays as long as
 the client keeps that version: because it rejected the new one, or because the new one waits for a certificate.
@@ -28,6 +30,7 @@ from collections.abc import Mapping
 from xds.limits import ORDER_WAIT_S, RESUME_WAIT_S
 from xds.protocol.clusters import endpoints_of, is_warm_with_endpoints
 from xds.protocol.subscription import Subscription
+from xds.questions import PREFIX
 from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, SEND_ORDER, Encoded, Snapshot
 
 # Resources of these types refer to clusters.
@@ -72,6 +75,8 @@ def unusable_clusters(subscriptions: Mapping[str, Subscription], snapshot: Snaps
     if clusters is not None and clusters.started:
         known = snapshot.get(CLUSTER, _NOTHING)
         for name in clusters.adding(known):
+            if name.startswith(PREFIX):  # an answer waits for listeners, and nothing refers to it
+                continue
             if name in clusters.dirty or endpoints is None:
                 names.add(name)
                 continue
@@ -79,6 +84,12 @@ def unusable_clusters(subscriptions: Mapping[str, Subscription], snapshot: Snaps
             if not (endpoints.has_accepted(endpoints_of(body)) and is_warm_with_endpoints(body)):
                 names.add(name)
     return names | awaited
+
+
+def is_serving(listener: str, subscriptions: Mapping[str, Subscription], snapshot: Snapshot) -> bool:
+    """Return whether the client has accepted a listener, and its routes, which have the same name."""
+    needed = (each for each in ROUTING if listener in snapshot.get(each, _NOTHING))
+    return all(each in subscriptions and subscriptions[each].has_accepted(listener) for each in needed)
 
 
 def removal_wait(type_url: str, subscriptions: Mapping[str, Subscription], snapshot: Snapshot) -> float:

@@ -46,6 +46,7 @@ from xds.protocol.ordering import REJECTED_BECAUSE_OF, in_send_order
 from xds.protocol.status import StreamStatus
 from xds.protocol.subscription import Change, InFlight, ResponseContent, Subscription
 from xds.protocol.waits import Waits
+from xds.questions import Question
 from xds.types import CLUSTER, ENDPOINT, LISTENER, SECRET, Delta, Encoded, Snapshot
 
 # A first request without names means "everything" for these types only (xDS protocol).
@@ -88,6 +89,7 @@ class Session(ABC):
         self.is_resumed = False  # the client has resources from an earlier stream
         # The epochs in the versions that the client presented, each with a cluster that has it.
         self.presented_epochs: dict[str, str] = {}
+        self.questions: list[Question] = []  # for destinations on demand; the caller takes them
         self._epoch = ""
         self._marked = ""  # the cluster whose version has the epoch
         self._is_withheld: IsWithheld | None = None
@@ -207,6 +209,11 @@ class Session(ABC):
         """Return whether the client came with resources of a type."""
         subscription = self._subscriptions.get(type_url)
         return subscription is not None and (subscription.resumed or subscription.has_unnamed)
+
+    def has(self, type_url: str, name: str) -> bool | None:
+        """Return whether the client has a resource in any version; None if it has not subscribed to the type yet."""
+        subscription = self._subscriptions.get(type_url)
+        return name in subscription.has if subscription is not None and subscription.started else None
 
     def lacking(self, type_url: str) -> tuple[Collection[str], Collection[str]]:
         """Return the names of the rejected resources of which the client has no version, and of those of which that is

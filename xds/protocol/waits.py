@@ -7,11 +7,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Mapping
+from functools import partial
 
-from xds.limits import FIRST_SECRET_WAIT_S, ORDER_WAIT_S, SWITCH_WAIT_S
+from xds.limits import ANSWER_WAIT_S, FIRST_SECRET_WAIT_S, ORDER_WAIT_S, SWITCH_WAIT_S
 from xds.protocol.blocking import NOTHING_BLOCKED, Blocked
-from xds.protocol.ordering import ROUTING, SECURED, removal_wait, unusable_clusters
+from xds.protocol.clusters import listeners_needed_by
+from xds.protocol.ordering import ROUTING, SECURED, is_serving, removal_wait, unusable_clusters
 from xds.protocol.subscription import Subscription
+from xds.questions import PREFIX
 from xds.types import CHECKED, CLUSTER, ENDPOINT, SECRET, Encoded, Snapshot
 
 _NOTHING: Mapping[str, Encoded] = {}
@@ -90,7 +93,19 @@ class Waits:
                     until[name] = math.inf
                 elif now < (ends_at := self._clusters.setdefault(name, now) + ORDER_WAIT_S):
                     until[name] = ends_at
+        if type_url == CLUSTER:
+            return Blocked(until, partial(self._answer_waits_until, now))
         return Blocked(until) if until else NOTHING_BLOCKED
+
+    def _answer_waits_until(self, now: float, cluster: Encoded) -> float | None:
+        """Until when the answer to a question waits for its listeners; None if it does not, or is no answer."""
+        if not cluster.name.startswith(PREFIX):
+            return None
+        needed = listeners_needed_by(cluster.body)
+        if all(is_serving(each, self._subscriptions, self._snapshot) for each in needed):
+            return None
+        ends_at = self._since.setdefault((CLUSTER, cluster.name), now) + ANSWER_WAIT_S
+        return ends_at if now < ends_at else None
 
     def look_again(self, type_url: str, at: float) -> None:
         """Something of this type cannot be sent before this time; infinity: before another event."""

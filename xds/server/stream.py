@@ -15,14 +15,15 @@ from dataclasses import dataclass, field, replace
 from typing import Protocol
 
 from xds.config_source import ConfigSource, NodeInfo, ProxyHandle, StreamRefused
-from xds.limits import FIRST_REQUEST_CHECKS, FIRST_REQUEST_TIMEOUT_S
+from xds.limits import FIRST_REQUEST_CHECKS, FIRST_REQUEST_TIMEOUT_S, NAMES_PER_TYPE_MAX
 from xds.protocol.effects import Effect, Opened, Refuse, Send
 from xds.protocol.session import Session
 from xds.protocol.status import StreamStatus
+from xds.questions import MARKER, Question
 from xds.server.pacing import Pacer
 from xds.server.stream_admission import STAGES, Admission, Peer
 from xds.server.unconfirmed import UnconfirmedResources
-from xds.types import Delta, Snapshot
+from xds.types import CLUSTER, Delta, Snapshot
 
 log = logging.getLogger(__name__)
 
@@ -104,6 +105,11 @@ class Stream:
         """Return the resources that the proxy should have now; None while they are unknown."""
         return None if self._handle is None else self._handle.snapshot()
 
+    @property
+    def handle(self) -> ProxyHandle | None:
+        """The proxy as its source sees it; None until it is admitted."""
+        return self._handle
+
     def probe(self, on_answer: Callable[[], None]) -> None:
         """Call back when the client has shown that it is still there; at once if the transport cannot ask it."""
         getattr(self._transport, "probe", lambda call: call())(on_answer)
@@ -118,7 +124,14 @@ class Stream:
         now, effects = self._loop.time(), []
         for data in requests:
             effects += self.session.record(data, now)
+        if self.session.questions and self._handle is not None:
+            self._handle.ask(self._take_questions())
+        del self.session.questions[NAMES_PER_TYPE_MAX:]  # of a stream that waits for admission
         self._do(effects + self.session.tick(now))
+
+    def _take_questions(self) -> list[Question]:
+        questions, self.session.questions = self.session.questions, []
+        return questions
 
     def on_close(self) -> None:
         """Release everything; called when either side has ended the stream. Idempotent."""
@@ -169,7 +182,10 @@ class Stream:
                     peer.close()
                     return
             self.session.only_certificates = peer.only_certificates
-            self._handle = self._context.source.connect(node, self._on_change)
+            earlier = replace(
+                node, questions=self._take_questions(), is_on_demand=self.session.has(CLUSTER, MARKER)
+            )
+            self._handle = self._context.source.connect(earlier, self._on_change)
             self.session.doubt(self._context.unconfirmed.take(node.id))
             for observer in self._observers:
                 observer.stream_opened(self)

@@ -17,10 +17,11 @@ from cp.observability.traffic.failures import Failure
 from mesh import naming
 from mesh.kinds.base import required
 from mesh.kinds.proxies.dataplane import Dataplane
-from mesh.kinds.proxies.pods import name_in_zone
+from mesh.kinds.proxies.pods import is_of_headless, name_in_zone
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.proxies.external_access import is_open_to_all, services_open_to
 from mesh.proxies.identity import announced_ids, caller_name, services_of
+from mesh.proxies.loading import Place
 from mesh.resource import DISPLAY_NAME, Resource
 from mesh.view import View
 from xds.engine import Query
@@ -69,6 +70,18 @@ def inbound_at(dataplane: Resource[Dataplane], source: Source, port: str, zone: 
 def tagged_service(cluster: str) -> str:
     """Return the service of a cluster whose destination is known by tags."""
     return _HASH.sub("", cluster)
+
+
+def places_of(view: View, target: Target) -> Iterator[Place]:
+    """Yield the destination that a proxy must have loaded to call a target, if there is one."""
+    if target.kind == TAGGED:
+        yield Place("", target.name)
+    for key in view.lookup("by_display_name", target.kind, target.mesh, target.name):
+        resource = required(view.get(*key))
+        known = naming.identifier_of(resource)
+        is_in_zone = key.kind != "MeshService" or known.zone in ("", target.zone)
+        if known.namespace == target.namespace and is_in_zone and not is_of_headless(resource.labels):
+            yield Place(key.kind, key.name)
 
 
 def version_of(dataplane: Resource[Dataplane], port: int) -> str:

@@ -46,6 +46,7 @@ from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.dataplane_networking import Networking
+from mesh.proxies.loading import DELTA_FEATURE, loading_of
 from mesh.proxies.scraping import prometheus_of
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
 from mesh.resource import Resource
@@ -157,6 +158,8 @@ class Bootstrap:
         interval_s = self._settings.stats_interval_s() if self._settings.traffic else 0.0
         counting = [name for name, since in _COUNTING_SINCE.items() if interval_s and request.envoy >= since]
         announced = [name for name in request.features or () if name not in _COUNTING_SINCE]
+        if proxy_type == SIDECAR and DELTA_FEATURE not in announced and self._is_on_demand(resource):
+            announced.append(DELTA_FEATURE)  # which only Envoy has to speak, not its runner
         parameters = Parameters(
             mesh=resource.mesh,
             name=resource.name,
@@ -188,6 +191,10 @@ class Bootstrap:
         return BootstrapResponse(self._rereading(build(parameters), request), sidecar)
 
     # --- identity of the proxy -----------------------------------------------------------------
+
+    def _is_on_demand(self, dataplane: Resource) -> bool:
+        mesh = self._find("Mesh", "", dataplane.mesh)
+        return loading_of(dataplane, mesh) == "OnDemand"
 
     def _rereading(self, config: dict[str, Any], request: BootstrapRequest) -> dict[str, Any]:
         """Let the Envoy of a runner that does not renew its token, such as kuma-dp, use a replaced token file."""

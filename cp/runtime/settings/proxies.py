@@ -184,6 +184,15 @@ class SilentProxies(Section, frozen=True):
     hold_removals: bool = True
 
 
+class OnDemand(Section, frozen=True):
+    """For proxies that load destinations on demand. unload_after: a destination that a workload has not called for this
+    long is unloaded; at least a minute. switch_step: how long each step takes in which a running proxy changes its way
+    of loading; longer than Envoy's drain time, and than two reports of traffic."""
+
+    unload_after: Annotated[float, Meta(ge=60, extra={"duration": True})] = 604_800.0
+    switch_step: Annotated[float, Meta(ge=1, extra={"duration": True})] = 120.0
+
+
 class XdsServer(Section, frozen=True):
     """dataplane_deregistration_delay: how long a Dataplane that its proxy registered is kept after a goodbye. A
     proxy that disconnects without one is silent after half of this time.
@@ -195,6 +204,7 @@ class XdsServer(Section, frozen=True):
     consistency_check_interval: Duration = 0.0
     streams: Streams = Streams()
     silent_proxies: SilentProxies = SilentProxies()
+    on_demand: OnDemand = OnDemand()
 
 
 class MonitoringAssignmentServer(Section, frozen=True):

@@ -13,7 +13,7 @@ from mesh.formats.durations import parse_ns
 from mesh.kinds import checks
 from mesh.kinds.base import Duration, Labels, Model, Tags, UInt32
 from mesh.kinds.checks import Errors
-from mesh.kinds.common import EnvoyAdmin
+from mesh.kinds.common import EnvoyAdmin, Loading
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG, section_of
 
 InboundState = Literal["Ready", "NotReady", "Ignored"]
@@ -140,7 +140,7 @@ class TransparentProxying(Model):
     """For a host whose traffic is redirected. redirectPortInbound: gets incoming connections. redirectPortOutbound:
     gets outgoing ones. directAccessServices: those whose instances are called by their own addresses.
     reachableServices: configure only these, by `kuma.io/service`. ipFamilyMode: which versions of IP are
-    redirected."""
+    redirected. loading: overrides `networking.outbound.loading` of the Mesh."""
 
     redirect_port_inbound: UInt32 = 0
     redirect_port_outbound: UInt32 = 0
@@ -148,6 +148,7 @@ class TransparentProxying(Model):
     reachable_services: tuple[str, ...] = ()
     ip_family_mode: Literal["UnSpecified", "DualStack", "IPv4", "IPv6"] = "UnSpecified"
     reachable_backends: ReachableBackends | None = None
+    loading: Loading | None = None
 
 
 class Listener(Model):

@@ -5,6 +5,7 @@ raftmesh inspect dataplane web --type policies --inbound KRI          the polici
 raftmesh inspect dataplane web --type policies --outbound KRI [--route KRI]
 raftmesh inspect dataplane web --type routes --outbound KRI
 raftmesh inspect dataplane web --type rules                           the result of policy matching for the whole proxy
+raftmesh inspect dataplane web --type loading                         the destinations that it has loaded, and why
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from raftmesh.cli.tables import table
 from raftmesh.client.client import Client
 
 Document = Mapping[str, Any]
-ASPECTS = ("layout", "rules", "routes")
+ASPECTS = ("layout", "rules", "routes", "loading")
 
 
 @dataclass(frozen=True)
@@ -52,12 +53,14 @@ def part_text(client: Client, base: str, aspect: str, part: Part, output: str) -
     document = client.call("GET", f"{base}/{_suffix(aspect, part)}").body
     if output == "table" and aspect == "layout":
         return layout_text(document)
+    if output == "table" and aspect == "loading":
+        return loading_text(document)
     return render(document, "yaml" if output == "table" else output)
 
 
 def _suffix(aspect: str, part: Part) -> str:
     inbound, outbound, route = (quote(each, safe="") for each in (part.inbound, part.outbound, part.route))
-    if aspect in ("layout", "rules"):
+    if aspect in ("layout", "rules", "loading"):
         if inbound or outbound or route:
             raise CommandError(
                 f"--type={aspect}: shows the whole proxy; omit --inbound, --outbound and --route"
@@ -76,6 +79,18 @@ def _suffix(aspect: str, part: Part) -> str:
     if inbound:
         return f"_inbounds/{inbound}/_policies"
     return f"_outbounds/{outbound}/_routes/{route}/_policies" if route else f"_outbounds/{outbound}/_policies"
+
+
+def loading_text(loading: Document) -> str:
+    """Return how a proxy loads its destinations, and those that it has because its workload has called them."""
+    text = f"Loading: {loading['loading']}, because {loading['reason']}.\n"
+    if loading["loading"] == "All":
+        return text
+    if not loading["destinations"]:
+        return f"{text}The workload {loading['workload']} has not called any destination yet.\n"
+    rows = [[each["kind"], each["name"], each["called"]] for each in loading["destinations"]]
+    heading = f"Loaded because the workload {loading['workload']} has called them:"
+    return f"{text}{heading}\n\n{table(['KIND', 'NAME', 'CALLED'], rows)}"
 
 
 def layout_text(layout: Document) -> str:

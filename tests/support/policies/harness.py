@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -33,11 +34,13 @@ from dp.ports import free_ports
 from dp.readiness import Readiness
 from dp.redirection import Redirection
 from dp.services import services
+from dp.transparent_proxy.resolution import resolve
 from dp.workdir import work_dir, write_bootstrap
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.registry import KINDS
 from raftmesh.demo.scenario import until
 from xds.envoy.proxies.audit import audit, copy_held
+from xds.envoy.proxies.derived_config import demand_of
 from xds.model.identity.provider import IdentityProvider
 
 HOST = "127.0.0.1"
@@ -175,12 +178,14 @@ class World:
     drain_time_s = 1.0
     environ: Mapping[str, str] = {}
     generates = False
+    resolves_names = False
 
     def __init__(self, directory: Path, identities: IdentityProvider | None = None) -> None:
         self.directory = directory
         self._identities = identities
         self._stack = contextlib.AsyncExitStack()
         self.proxies: dict[str, Proxy] = {}
+        self.redirections: dict[str, Redirection] = {}
         self.apps: dict[str, App] = {}
 
     async def start(self, mesh: Mapping[str, Any]) -> None:
@@ -261,7 +266,8 @@ class World:
             node, snapshot = connection.stream.node, connection.stream.snapshot()
             assert node is not None and snapshot is not None
             zone = self.worker.config.multizone.zone.name
-            found = audit(self.worker.live.view, node, zone, copy_held(snapshot))
+            demand = demand_of(connection.stream.handle)
+            found = audit(self.worker.live.view, node, zone, copy_held(snapshot), demand=demand)
             assert not found, f"{node.id}: {found}"
 
     # --- applications and proxies ---
@@ -302,15 +308,15 @@ class World:
             drain_time_s=self.drain_time_s,
         )
         options = self._stack.enter_context(with_admin_port(options))
+        if self.resolves_names:
+            options = resolve(options, resource["networking"], None, os.geteuid())
         binary = find_envoy("")
         bootstrap = await fetch_bootstrap(options, envoy_version(binary), time.monotonic)
         directory = self._stack.enter_context(work_dir(options.work_dir))
         config = write_bootstrap(directory, bootstrap.config)
         address = admin_address(bootstrap.config)
-        beside = services(
-            options, directory, bootstrap, address, Redirection(options, directory, Readiness())
-        )
-        await self._stack.enter_async_context(beside)
+        self.redirections[name] = redirection = Redirection(options, directory, Readiness())
+        await self._stack.enter_async_context(services(options, directory, bootstrap, address, redirection))
         proxy = Proxy(name, options.work_dir, Admin(address))
         await self._stack.enter_async_context(running(command_line(binary, config, options), proxy))
         self.proxies[name] = proxy

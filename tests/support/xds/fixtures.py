@@ -28,6 +28,9 @@ class Handle:
     def pending_secrets(self) -> Collection[str]:
         return self.source.pending_secrets
 
+    def ask(self, questions: object) -> None:
+        return
+
     def close(self) -> None:
         self.closed = True
 

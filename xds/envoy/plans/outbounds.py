@@ -13,6 +13,7 @@ from mesh.policy.metadata import Meta
 from mesh.proxies.external_access import services_open_to, stand_in
 from mesh.resource import K8S_NAMESPACE, ORIGIN, ZONE
 from xds.engine import Context, Query, derivation
+from xds.envoy.plans.loading import Loaded
 from xds.envoy.plans.proxy_policies import ProxyPolicies
 from xds.envoy.resources.backends import Item, Profile
 from xds.envoy.resources.cross_mesh import MESH_TAG, cross_mesh_destinations, cross_mesh_items
@@ -86,6 +87,7 @@ def outbound_groups(
     settings: MeshFacts,
     profile: Profile,
     of_mesh: KindConfigs,
+    loaded: Loaded,
     *,
     restricted: bool,
     binds: bool = False,
@@ -116,18 +118,21 @@ def outbound_groups(
     reach = reach_of(ctx, facts, settings, proxying, restricted=restricted)
     if reach == NOTHING:
         return
+    on_kubernetes = not binds and has_pods(ctx, facts.mesh)  # its addresses are not those of this host
     if not settings.exclusive:
-        yield service_destinations.query(profile, reach.services or ())
+        yield from loaded.instead_of(service_destinations.query(profile, reach.services or ()))
     if profile.security is not None and not profile.security.spiffe:
         yield cross_mesh_destinations.query(profile)
     if reach.resources is None:
-        yield all_destinations.query(profile, proxying.ipv6)
+        yield from loaded.instead_of(all_destinations.query(profile, proxying.ipv6))
     elif reach.resources:
-        yield some_destinations.query(profile, reach.resources, proxying.ipv6)
-    if binds or not has_pods(ctx, facts.mesh):  # the addresses of Kubernetes are not those of this host
+        yield from loaded.instead_of(some_destinations.query(profile, reach.resources, proxying.ipv6))
+    if loaded.group is not None:
+        yield loaded.group
+    if not on_kubernetes:
         return
     if not settings.exclusive:
-        yield cluster_ip_destinations.query(profile, reach, proxying.ipv6)
+        yield from loaded.instead_of(cluster_ip_destinations.query(profile, reach, proxying.ipv6))
     if is_headless_address(ctx, facts.mesh, ""):
         own = facts.address if is_headless_address(ctx, facts.mesh, facts.address) else ""
         yield instance_destinations.query(profile, reach, proxying.ipv6, own)

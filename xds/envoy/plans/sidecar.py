@@ -20,6 +20,7 @@ from xds.envoy.observability import admin, metrics, otel_pipes, probes, telemetr
 from xds.envoy.observability.mesh_metrics import mesh_metric_items
 from xds.envoy.plans.identities import identities, identity_items
 from xds.envoy.plans.inbounds import inbound_items
+from xds.envoy.plans.loading import Wish, loaded_of
 from xds.envoy.plans.outbounds import outbound_groups, profile_of, reach_of
 from xds.envoy.plans.patched import patch_of, patched_group, patched_items
 from xds.envoy.plans.proxy_policies import ProxyPolicies, proxy_policies
@@ -38,20 +39,23 @@ from xds.model.inputs import policy_config
 from xds.model.inputs.client import Client
 from xds.model.inputs.dataplanes import DataplaneFacts, dataplane_facts
 from xds.model.inputs.facts import MeshFacts, Pairs, mesh_facts
-from xds.model.inputs.names import NOTHING, Names
+from xds.model.inputs.kubernetes import Reach
+from xds.model.inputs.names import NOTHING, Asking, Names
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.inputs.policy_sets import PolicySet, proxy_sets
 from xds.model.telemetry import TelemetrySource
-from xds.model.transparent_proxy import Passthrough
+from xds.model.transparent_proxy import Holding, Passthrough
 from xds.types import CLUSTER, LISTENER, SECRET
 
 
 class ProxyPlan(NamedTuple):
-    """items: the proxy's own resources. groups: derivations of the resources that it shares."""
+    """items: the proxy's own resources. groups: derivations of the resources that it shares. wish: None unless it is to
+    load its destinations on demand."""
 
     items: tuple[Item, ...]
     groups: tuple[Query, ...]
     identities: tuple[Identity, ...] = ()
+    wish: Wish | None = None
 
 
 class _Outline(NamedTuple):
@@ -78,7 +82,7 @@ def sidecar_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPla
     if outline.patch:
         items = tuple(patched_items(items, outline.patch))
         groups = tuple(patched_group.query(group, outline.patch) for group in groups)
-    return ProxyPlan(items, groups, outline.plan.identities)
+    return outline.plan._replace(items=items, groups=groups)
 
 
 @derivation
@@ -97,19 +101,22 @@ def _outline(ctx: Context, mesh: str, name: str, client: Client) -> _Outline | N
     policies = proxy_policies(ctx, sets, client.unified)
     source = source_of(facts, client, policies.log_clusters)
     inbounds = tuple(_inbounds(facts, client, security, policies.of_inbound_listeners, source))
-    items = [
-        *_probes(facts, client, inbounds),
-        *_transparent(
-            facts, settings, client, policies, source, _plain_ports(facts, client, security, policies)
-        ),
-        *admin_items(ctx, ResourceKey("Dataplane", mesh, name), facts.address, facts.admin_port, client),
-        *_telemetry(ctx, facts, settings, client, security, policies.proxy, policies.log_clusters),
-        *identity_items(mesh, client, security, spiffe),
-    ]
     as_client = None if settings.sends_plain and spiffe is None else security
     profile = profile_of(ctx, settings, facts, client, as_client, sets.outbound, policies, source)
+    restricted, proxying = settings.restricts(client), facts.transparent
+    reach = NOTHING if proxying is None else reach_of(ctx, facts, settings, proxying, restricted=restricted)
+    loaded = loaded_of(ctx, facts, client, profile, reach)
+    plain = _plain_ports(facts, client, security, policies)
+    names = _names(facts, settings, client, security, reach)
+    items = [
+        *_probes(facts, client, inbounds),
+        *_transparent(facts, settings, client, policies, source, plain, loaded.holding),
+        *loaded.items,
+        *admin_items(ctx, ResourceKey("Dataplane", mesh, name), facts.address, facts.admin_port, client),
+        *_telemetry(ctx, facts, settings, client, security, policies, names, loaded.asking),
+        *identity_items(mesh, client, security, spiffe),
+    ]
     items += _listeners(ctx, facts, client, security, profile, source)
-    restricted = settings.restricts(client)
     groups = tuple(
         outbound_groups(
             ctx,
@@ -117,11 +124,12 @@ def _outline(ctx: Context, mesh: str, name: str, client: Client) -> _Outline | N
             settings,
             profile,
             policies.passthrough,
+            loaded,
             restricted=restricted,
             binds=client.binds_outbounds,
         )
     )
-    plan = ProxyPlan(tuple(items), groups, identities(facts, client, security, spiffe))
+    plan = ProxyPlan(tuple(items), groups, identities(facts, client, security, spiffe), loaded.wish)
     return _Outline(plan, inbounds, sets.endpoints[: len(inbounds)], patch_of(policies.proxy))
 
 
@@ -202,6 +210,7 @@ def _transparent(
     policies: ProxyPolicies,
     source: TelemetrySource,
     plain: _PlainPorts,
+    holding: Holding | None,
 ) -> Iterator[Item]:
     proxying = facts.transparent
     if proxying is None:
@@ -219,6 +228,7 @@ def _transparent(
             configs=of_mesh,
             source=source if of_mesh else None,
             counting=client.counting,
+            holding=holding,
         )
         yield from _passthrough(value, reachable=allowed.everything)
         if proxying.inbound_port:
@@ -307,16 +317,17 @@ def _telemetry(
     settings: MeshFacts,
     client: Client,
     security: tls.Security | None,
-    proxy: KindConfigs,
-    log_clusters: Pairs,
+    policies: ProxyPolicies,
+    names: Names | None,
+    asking: Asking | None,
 ) -> Iterator[Item]:
+    proxy, log_clusters = policies.proxy, policies.log_clusters
     pipes = otel_pipes.pipes_of(ctx, facts.mesh, client)
     yield from telemetry.log_items(log_clusters, pipes, ipv6=client.ipv6)
     yield from telemetry.trace_items(proxy, pipes, ipv6=client.ipv6, unified=client.unified)
     protected = security if settings.is_3_0 else None
     measured = list(metrics.metric_items(proxy, facts, client, protected, pipes))
     yield from measured or mesh_metric_items(ctx, facts, client, security)
-    names = _names(ctx, facts, settings, client, security)
     if names is not None and not client.embedded_dns:
         yield dns_item(names, client)
         names = None
@@ -332,22 +343,21 @@ def _telemetry(
     if published or otel or names is not None:
         labels = dynamic_config.name_labels(facts) if names is not None else ()
         socket = client.socket("kuma-mesh-metric-config")
-        value = dynamic_config.Dynamic(socket, published, names, labels, client.unified, otel)
+        value = dynamic_config.Dynamic(socket, published, names, labels, client.unified, otel, asking)
         yield Item(LISTENER, value.name, dynamic_config.dynamic_listener.query(value))
 
 
 def _names(
-    ctx: Context,
     facts: DataplaneFacts,
     settings: MeshFacts,
     client: Client,
     security: tls.Security | None,
+    reach: Reach,
 ) -> Names | None:
     """The host names that lead to outbounds of the proxy; None if nothing is redirected to it."""
     proxying = facts.transparent
     if proxying is None or not client.resolves_names:
         return None
-    reach = reach_of(ctx, facts, settings, proxying, restricted=settings.restricts(client))
     encrypts = security is not None and not security.spiffe and not settings.sends_plain
     declared = tuple(sorted({found.address for found in facts.outbounds}))
     zone = facts.zone or client.zone

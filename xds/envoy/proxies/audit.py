@@ -11,8 +11,10 @@ from typing import NamedTuple
 
 from mesh.reader import Reader
 from xds.config_source import NodeInfo
+from xds.envoy.proxies.demands import Assumed
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.envoy.proxies.precompute import ConfigTooLarge
+from xds.model.inputs.client import Demand
 from xds.types import SECRET, Encoded, Snapshot
 
 Held = Mapping[str, Mapping[str, Encoded]]
@@ -40,13 +42,17 @@ def audit(
     have: Held,
     restrict_outbound: bool | None = None,
     log_dirs: tuple[str, ...] = (),
+    demand: Demand | None = None,
 ) -> list[Difference] | None:
     """Return the differences; None if the Dataplane does not exist any more, or a derivation fails.
 
     In both cases a proxy keeps its configuration, as intended. Secrets that come from a CA are not
     derived, and not compared. The other arguments are those of the source that derived `have`.
+    demand: what the proxy had asked for.
     """
-    source = DerivedConfigSource(view, zone=zone, restrict_outbound=restrict_outbound, log_dirs=log_dirs)
+    source = DerivedConfigSource(
+        view, zone=zone, restrict_outbound=restrict_outbound, log_dirs=log_dirs, demands=Assumed(demand)
+    )
     try:
         fresh = source.connect(node, lambda deltas: None).snapshot()
     except ConfigTooLarge:

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Any
+import math
+from dataclasses import replace
+from typing import Any, cast
 
 from xds.engine import Query
 from xds.envoy.plans.sidecar import ProxyPlan
+from xds.envoy.proxies.demand import Asker
 from xds.envoy.proxies.resource_layers import Layer, snapshot_of
 from xds.model.identity.provider import Identity, IdentityHandle
+from xds.model.inputs.client import Client, Demand
 from xds.types import Snapshot
 
 
@@ -15,9 +19,16 @@ class ConnectedProxy:
     """A proxy with at least one stream. Its layers: own resources, secrets, then groups."""
 
     def __init__(self, plan: Query) -> None:
+        self.identity = plan  # as `query`, without the client's `demand`
         self.query = plan
+        self.asker: Asker | None = None
+        self.wakes_at = math.inf  # of the timer for its asker
+        self.is_awaited = False  # the snapshot is that of an earlier Envoy, which had asked for other things
         self.plan: ProxyPlan | None = None
-        self.watched = False  # whether the engine keeps the plan up to date; set when it is first applied
+        self.watched: Query | None = (
+            None  # the plan that the engine keeps up to date, since it was first applied
+        )
+        self.outdated: list[Query] = []  # watched until that is applied, which shares most of their results
         self.current_permissions: Query | None = None  # watched while the plan cannot be derived
         self.own = Layer()
         self.secrets = Layer()
@@ -28,6 +39,18 @@ class ConnectedProxy:
         self.streams: dict[Any, None] = {}
         self.own.users[self] = None
         self.secrets.users[self] = None
+
+    @property
+    def demand(self) -> Demand:
+        """What its plan is derived for."""
+        return cast(Client, self.query.args[2]).demand
+
+    def query_for(self, demand: Demand) -> Query:
+        """Return the query of its plan for a demand."""
+        mesh, name, client = self.identity.args
+        if demand == Demand():
+            return self.identity
+        return Query(self.identity.derivation, (mesh, name, replace(cast(Client, client), demand=demand)))
 
     def pending_secrets(self) -> set[str]:
         """Return the names of the secrets that are being issued."""

@@ -17,10 +17,12 @@ from __future__ import annotations
 
 import contextlib
 import logging
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
+from mesh.proxies.loading import is_on_demand
 from mesh.reader import Reader
 from xds.config_source import NodeInfo, OnChange, StreamRefused
 from xds.engine import DerivationFailed, Engine, Query
@@ -33,6 +35,7 @@ from xds.envoy.limits import PROXIES_MAX
 from xds.envoy.plans.fallback import current_permissions, with_permissions
 from xds.envoy.plans.sidecar import ProxyPlan, sidecar_plan
 from xds.envoy.proxies.connected_proxy import ConnectedProxy
+from xds.envoy.proxies.demands import Assumed, Demands
 from xds.envoy.proxies.derived_layers import DerivedLayers
 from xds.envoy.proxies.node_metadata import client_of
 from xds.envoy.proxies.plan_queries import key_of, name_of, plan_of
@@ -41,7 +44,8 @@ from xds.envoy.proxies.proxy_secrets import ProxySecrets
 from xds.envoy.proxies.resource_layers import Change
 from xds.envoy.proxies.scheduler import Later, Scheduler, Work
 from xds.model.identity.provider import IdentityProvider, NoIdentities
-from xds.model.inputs.client import Client
+from xds.model.inputs.client import Client, Demand
+from xds.questions import Question
 from xds.types import SECRET, Delta, Snapshot
 
 log = logging.getLogger(__name__)
@@ -58,7 +62,12 @@ class ProxyStream:
 
     def snapshot(self) -> Snapshot | None:
         """All resources that the proxy should have now; None while its Dataplane is unknown to this worker."""
-        return self.proxy.snapshot
+        return None if self.proxy.is_awaited else self.proxy.snapshot
+
+    def ask(self, questions: Sequence[Question]) -> None:
+        """Add the destinations that the proxy asks for."""
+        if self.open:
+            self._source.ask(self.proxy, questions)
 
     def pending_secrets(self) -> Collection[str]:
         """Return the names of the secrets that are being issued."""
@@ -72,11 +81,17 @@ class ProxyStream:
             self.on_change = lambda deltas: None  # breaks the reference cycle between server and source
 
 
+def demand_of(handle: object) -> Demand:
+    """Return what the configuration behind the handle of a stream is derived for."""
+    return handle.proxy.demand if isinstance(handle, ProxyStream) else Demand()
+
+
 class DerivedConfigSource:
     """Derives the configuration of each proxy. Implements xds.config_source.ConfigSource.
 
     breakers, mesh: if it serves one of several meshes on an event loop; see mesh_sources.py. neighbours: the sources
-    of all those meshes, which share the limit of proxies.
+    of all those meshes, which share the limit of proxies. demands: for destinations on demand; by default, a proxy has
+    all that it could ask for.
     """
 
     def __init__(
@@ -93,7 +108,9 @@ class DerivedConfigSource:
         breakers: Breakers | None = None,
         mesh: str = SHARED,
         neighbours: Callable[[], Collection[DerivedConfigSource]] | None = None,
+        demands: Demands | Assumed | None = None,
     ) -> None:
+        self._demands = demands or Assumed()
         self.engine = Engine(view, breakers, mesh)
         self._layers = DerivedLayers(self.engine)
         self._secrets = ProxySecrets(identities or NoIdentities(), self._layers, self._notify)
@@ -107,7 +124,9 @@ class DerivedConfigSource:
         self._shadow = shadow
         self.restrict_outbound = restrict_outbound
         self.log_dirs = log_dirs
+        # Proxies by the query of their plan, which changes with what they ask for; and by the one that does not.
         self._proxies: dict[Query, ConnectedProxy] = {}
+        self._identified: dict[Query, ConnectedProxy] = {}
         # Proxies by the key of their Dataplane.
         self._by_dataplane: dict[Key, dict[ConnectedProxy, None]] = {}
         self._scheduler = Scheduler(
@@ -139,19 +158,25 @@ class DerivedConfigSource:
             log_dirs=self.log_dirs,
         )
         query = plan_of(node)(mesh, name, client)
-        proxy = self._proxies.get(query)
+        proxy = self._identified.get(query)
         if proxy is None:
             if not self._make_room():
                 raise StreamRefused(
                     "RESOURCE_EXHAUSTED",
                     f"replica: {PROXIES_MAX} proxies are connected, the maximum; connect to another replica",
                 )
-            proxy = self._proxies[query] = ConnectedProxy(query)
+            proxy = self._identified[query] = ConnectedProxy(query)
+            proxy.query = proxy.query_for(self._first_demand(proxy, node, client))
+            self._proxies[proxy.query] = proxy
             self._by_dataplane.setdefault(key_of(query), {})[proxy] = None
-            self._scheduler.prioritize(query)
-            if self._scheduler.apply_at_once(query):
+            self._scheduler.prioritize(proxy.query)
+            if self._scheduler.apply_at_once(proxy.query):
                 self._layers.pending.pop(proxy, None)
             self._scheduler.schedule()
+        elif proxy.streams:
+            self.ask(proxy, node.questions, earlier=True)
+        else:
+            self._reconnect(proxy, self._first_demand(proxy, node, client))
         self._lingering.pop(proxy, None)
         stream = ProxyStream(self, proxy, on_change)
         proxy.streams[stream] = None
@@ -183,15 +208,15 @@ class DerivedConfigSource:
 
     def _forget(self, proxy: ConnectedProxy) -> None:
         del self._lingering[proxy]
-        del self._proxies[proxy.query]
+        del self._proxies[proxy.query], self._identified[proxy.identity]
         of_dataplane = self._by_dataplane[key_of(proxy.query)]
         del of_dataplane[proxy]
         if not of_dataplane:
             del self._by_dataplane[key_of(proxy.query)]
         self._layers.pending.pop(proxy, None)
         self._dequeue(proxy.query)
-        if proxy.watched:
-            self.engine.unwatch(proxy.query)
+        for query in filter(None, (proxy.watched, *proxy.outdated)):
+            self.engine.unwatch(query)
         self._layers.failures.pop(proxy.query, None)
         self._end_fallback(proxy)
         self._layers.set_items(proxy.own, ())
@@ -201,6 +226,57 @@ class DerivedConfigSource:
         proxy.own.users.clear()
         proxy.secrets.users.clear()
         self._scheduler.schedule()
+
+    # --- destinations on demand --------------------------------------------------------------------
+
+    def _first_demand(self, proxy: ConnectedProxy, node: NodeInfo, client: Client) -> Demand:
+        view = self.engine.view
+        dataplane = view.get(*key_of(proxy.identity)) if proxy.identity.derivation is sidecar_plan else None
+        is_wished = client.can_ask and dataplane is not None and is_on_demand(view, dataplane)
+        return self._demands.begin(proxy, node, is_wished=is_wished)
+
+    def _reconnect(self, proxy: ConnectedProxy, demand: Demand) -> None:
+        """Serve a proxy that has lingered. Its Envoy may be another one, or have been at another replica."""
+        if demand != proxy.demand:
+            proxy.is_awaited = True
+            self._set_demand(proxy, demand)
+        elif proxy.plan is not None and proxy.asker is not None and not proxy.is_awaited:
+            proxy.asker.is_new = False
+            self._follow_demand(proxy)
+        self._scheduler.schedule()
+
+    def ask(self, proxy: ConnectedProxy, questions: Sequence[Question], *, earlier: bool = False) -> None:
+        """Answer the questions of a proxy. Those that arrive while its plan is derived share the next one."""
+        self._demands.ask(proxy, questions, earlier=earlier)
+        self._wake(proxy)
+
+    def _wake(self, proxy: ConnectedProxy) -> None:
+        if self._proxies.get(proxy.query) is proxy:
+            self._follow_demand(proxy)
+            self._scheduler.schedule()
+
+    def _follow_demand(self, proxy: ConnectedProxy) -> None:
+        if proxy.plan is not None and not self._scheduler.has_priority(proxy.query):
+            self._set_demand(proxy, self._demands.follow(proxy, proxy.plan.wish, partial(self._wake, proxy)))
+
+    def _set_demand(self, proxy: ConnectedProxy, demand: Demand) -> bool:
+        """Queue the plan for a demand, unless the proxy has that one. Returns whether it did."""
+        if demand == proxy.demand:
+            return False
+        self._dequeue(proxy.query)
+        self._layers.failures.pop(proxy.query, None)
+        self._end_fallback(proxy)
+        del self._proxies[proxy.query]
+        proxy.query = proxy.query_for(demand)
+        self._proxies[proxy.query] = proxy
+        self._scheduler.prioritize(proxy.query)
+        return True
+
+    def _begins_otherwise(self, proxy: ConnectedProxy, plan: ProxyPlan | None) -> bool:
+        """Queue another first plan for a new Envoy, if this one was derived for the wrong way of loading."""
+        if plan is None or proxy.asker is None or not proxy.asker.is_new:
+            return False
+        return self._set_demand(proxy, self._demands.follow(proxy, plan.wish, partial(self._wake, proxy)))
 
     # --- inspection ------------------------------------------------------------------------------
 
@@ -230,7 +306,7 @@ class DerivedConfigSource:
     def _client(self, mesh: str, name: str) -> Client:
         """What a proxy reported about itself; defaults if it is not connected to this worker."""
         for proxy in self._by_dataplane.get(("Dataplane", mesh, name), ()):
-            client = proxy.query.args[2]
+            client = proxy.identity.args[2]
             assert isinstance(client, Client)
             return client
         return Client(zone=self._zone)
@@ -283,12 +359,16 @@ class DerivedConfigSource:
         """Apply a changed plan or group, if its needs can be derived before the engine has run `until` derivations."""
         proxy = self._proxies.get(query)
         # The plan is not watched earlier, because the engine's update runs new nodes before all others.
-        if proxy is not None and not proxy.watched:
-            proxy.watched = True
+        if proxy is not None and proxy.watched != query:
             self.engine.watch(query)
+            if proxy.watched is not None:
+                proxy.outdated.append(proxy.watched)
+            proxy.watched = query
         if not self.engine.prepare(query):
             return False
         value = self._layers.value(query)
+        if proxy is not None and self._begins_otherwise(proxy, value):
+            return True
         needs = self._needs_of_items if proxy is None else self._needs_of_plan
         try:
             if value is not None and not self._precomputation.advance(query, value, needs, until):
@@ -298,12 +378,25 @@ class DerivedConfigSource:
                 raise
             self.engine.halt(str(error))
             return False
-        if proxy is not None:
-            self._replan(proxy)
-        else:
+        if proxy is None:
             self._layers.regroup(query)
-        self._dequeue(query)
+            self._dequeue(query)
+        else:
+            self._replan(proxy)
+            self._dequeue(query)
+            self._applied(proxy)
         return True
+
+    def _applied(self, proxy: ConnectedProxy) -> None:
+        """Release the former plans of a proxy, and go on with what it has asked for meanwhile."""
+        while proxy.outdated:
+            self.engine.unwatch(proxy.outdated.pop())
+        if proxy.is_awaited:
+            proxy.is_awaited = False
+            self._layers.pending.setdefault(proxy, [])
+        if proxy.asker is not None and proxy.plan is not None:
+            proxy.asker.is_new = False
+        self._follow_demand(proxy)
 
     def _dequeue(self, query: Query) -> None:
         self._scheduler.dequeue(query)
@@ -373,7 +466,7 @@ class DerivedConfigSource:
         if proxy.query.derivation is not sidecar_plan:
             return last  # permissions do not apply at zone proxies for all meshes
         if proxy.current_permissions is None:
-            proxy.current_permissions = Query(current_permissions, proxy.query.args)
+            proxy.current_permissions = Query(current_permissions, proxy.identity.args)
             self._failed_plans[proxy.current_permissions] = proxy.query
             self.engine.watch(proxy.current_permissions)
         return with_permissions(last, self._layers.value(proxy.current_permissions) or {})

@@ -47,7 +47,7 @@ from xds.types import LISTENER, ROUTE
 def all_destinations(ctx: Context, profile: Profile, ipv6: bool) -> tuple[Item, ...]:
     """Listeners on the virtual addresses of all destinations of the mesh."""
     keys = destinations(ctx, profile.mesh)
-    return tuple(item for kind, name in keys for item in _at_vips(ctx, profile, kind, name, ipv6))
+    return tuple(item for kind, name in keys for item in at_vips(ctx, profile, kind, name, ipv6))
 
 
 @derivation
@@ -56,13 +56,14 @@ def some_destinations(
 ) -> tuple[Item, ...]:
     """As `all_destinations`, only for certain (kind, stored name, port or 0)."""
     return tuple(
-        item for kind, name, port in wanted for item in _at_vips(ctx, profile, kind, name, ipv6, port)
+        item for kind, name, port in wanted for item in at_vips(ctx, profile, kind, name, ipv6, port)
     )
 
 
-def _at_vips(
+def at_vips(
     ctx: Context, profile: Profile, kind: str, name: str, ipv6: bool, only: int = 0
 ) -> Iterator[Item]:
+    """Yield the resources for the virtual addresses of a destination. only: one of its ports, or 0 for all."""
     facts = destination(ctx, kind, profile.mesh, name)
     if facts is None or kubernetes.is_instance(facts):
         return
@@ -103,16 +104,23 @@ def service_destinations(ctx: Context, profile: Profile, wanted: tuple[str, ...]
 @derivation
 def cluster_ip_destinations(ctx: Context, profile: Profile, reach: Reach, ipv6: bool) -> tuple[Item, ...]:
     """Listeners on the cluster IPs of services known by tags, unless that of a MeshService has the address."""
-    items: list[Item] = []
-    for service, address, port, *_ in kubernetes.tagged_cluster_ips(ctx, profile.mesh, profile.zone):
-        if (reach.services is not None and service not in reach.services) or (":" in address and not ipv6):
-            continue
-        name = ".".join(service.split("_")[:2])
-        facts = destination(ctx, "MeshService", profile.mesh, name)
-        is_taken = facts is not None and address in facts.vips and facts.port(port) is not None
-        if not is_taken or not kubernetes.reaches(reach, name, port):
-            items += service_items(ctx, profile, ((SERVICE_TAG, service),), address, port)
-    return tuple(items)
+    known = kubernetes.tagged_cluster_ips(ctx, profile.mesh, profile.zone)
+    return tuple(item for each in known for item in at_cluster_ip(ctx, profile, reach, ipv6, each))
+
+
+def at_cluster_ip(
+    ctx: Context, profile: Profile, reach: Reach, ipv6: bool, tagged: kubernetes.Tagged
+) -> tuple[Item, ...]:
+    """Return the part of `cluster_ip_destinations` for one service and address."""
+    service, address, port, *_ = tagged
+    if (reach.services is not None and service not in reach.services) or (":" in address and not ipv6):
+        return ()
+    name = ".".join(service.split("_")[:2])
+    facts = destination(ctx, "MeshService", profile.mesh, name)
+    is_taken = facts is not None and address in facts.vips and facts.port(port) is not None
+    if is_taken and kubernetes.reaches(reach, name, port):
+        return ()
+    return service_items(ctx, profile, ((SERVICE_TAG, service),), address, port)
 
 
 @derivation

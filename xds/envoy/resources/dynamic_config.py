@@ -17,15 +17,16 @@ from mesh.formats import regexes
 from mesh.formats.durations import canonical
 from mesh.kinds.observability import meshmetric
 from mesh.resource import K8S_NAMESPACE, WORKLOAD, ZONE
+from xds import questions
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, serialized, wrap_value
-from xds.envoy.messages import hcm
+from xds.envoy.draft import Draft, duration_ns, named_extension, serialized, wrap_value
+from xds.envoy.messages import hcm, holding
 from xds.envoy.messages.collectors import otel_collector
 from xds.model.inputs.client import SOCKET_STEM_CHARS_MAX
 from xds.model.inputs.dataplanes import DataplaneFacts
 from xds.model.inputs.facts import Pairs
-from xds.model.inputs.names import Names, addresses_by_name
+from xds.model.inputs.names import DOMAINS_ON_DEMAND, Asking, Names, addresses_by_name, loaded_names
 from xds.model.inputs.policy_config import KindConfigs, config_of
 from xds.types import LISTENER, STAT_SCOPE, Encoded
 
@@ -34,13 +35,15 @@ NAME = "_kuma:dynamicconfig"
 UNIFIED_NAME = "system_dynamicconfig"
 _NOT_IN_LABELS = re.compile(r"[^a-zA-Z0-9_]")
 _REFRESH = "1m0s"
+_ON_DEMAND = "envoy.extensions.filters.http.on_demand.v3.OnDemand"
+_QUESTION = "x-question"
 _LABELS_OF_NAMES = {"kuma_workload": WORKLOAD, "k8s_kuma_io_namespace": K8S_NAMESPACE, "kuma_io_zone": ZONE}
 
 
 @dataclass(frozen=True, slots=True)
 class Dynamic:
     """What the listener depends on. metrics, otel: the documents `/meshmetric` and `/otel`, "" for none. names: what
-    `/dns` lists, None if there is none. labels: of the metrics about names."""
+    `/dns` lists, None if there is none. labels: of the metrics about names. asking: None if `/dns` lists all."""
 
     socket: str
     metrics: str
@@ -48,6 +51,7 @@ class Dynamic:
     labels: Pairs
     unified: bool
     otel: str = ""
+    asking: Asking | None = None
 
     @property
     def name(self) -> str:
@@ -59,10 +63,7 @@ def dynamic_listener(ctx: Context, value: Dynamic) -> Encoded:
     """Return the listener for the requests of the runner."""
     documents = {}
     if value.names is not None:
-        labels = _text(dict(value.labels))
-        documents["dns"] = (
-            f'{{"records":{name_records(ctx, value.names)},"ttl":{DNS_TTL_S},"extraLabels":{labels}}}'
-        )
+        documents["dns"] = _names_document(ctx, value, value.names)
     if value.metrics:
         documents["meshmetric"] = value.metrics
     if value.otel:
@@ -76,6 +77,8 @@ def dynamic_listener(ctx: Context, value: Dynamic) -> Encoded:
     }
     manager = hcm.http_manager(value.name, config)
     manager["typed_config"]["internal_address_config"] = hcm.networks(hcm.LOOPBACK)
+    if value.names is not None and value.asking is not None:
+        _add_questions(manager["typed_config"])
     draft: Draft = {
         "name": value.name,
         "address": {"pipe": {"path": value.socket}},
@@ -84,6 +87,18 @@ def dynamic_listener(ctx: Context, value: Dynamic) -> Encoded:
     if value.unified:
         draft["stat_prefix"] = value.name
     return encode(LISTENER, value.name, serialized(hcm.LISTENER, draft))
+
+
+def _add_questions(manager: Draft) -> None:
+    """Let the runner ask for a name: Envoy subscribes to the cluster in a header. The answer is a new `/dns`."""
+    source = {"odcds": {"source": holding.SOURCE, "timeout": duration_ns(1_000_000)}}
+    hcm.insert_http_filter(manager, named_extension("envoy.filters.http.on_demand", _ON_DEMAND, source))
+    is_question = {"name": _QUESTION, "string_match": {"prefix": f"{questions.PREFIX}{questions.NAME}:"}}
+    route = {
+        "match": {"path": "/dns/question", "headers": [is_question]},
+        "route": {"cluster_header": _QUESTION},
+    }
+    manager["route_config"]["virtual_hosts"][0]["routes"].append(route)
 
 
 def _routes(value: Dynamic, key: str, body: str) -> Iterator[Draft]:
@@ -104,10 +119,22 @@ def _routes(value: Dynamic, key: str, body: str) -> Iterator[Draft]:
 # --- documents -----------------------------------------------------------------------------------
 
 
+def _names_document(ctx: Context, value: Dynamic, names: Names) -> str:
+    rest = f'"ttl":{DNS_TTL_S},"extraLabels":{_text(dict(value.labels))}'
+    if value.asking is None:
+        return f'{{"records":{name_records(ctx, names)},{rest}}}'
+    records = _records(loaded_names(ctx, names, value.asking))
+    on_demand = _text({"domains": DOMAINS_ON_DEMAND, "asked": value.asking.names})
+    return f'{{"records":{records},{rest},"onDemand":{on_demand}}}'
+
+
 @derivation
 def name_records(ctx: Context, names: Names) -> str:
     """The names of destinations with their virtual addresses, as a JSON list. It is long, and many proxies share it."""
-    by_name = addresses_by_name(ctx, names)
+    return _records(addresses_by_name(ctx, names))
+
+
+def _records(by_name: Iterable[tuple[str, tuple[str, ...]]]) -> str:
     return _text([{"name": name, "ips": list(addresses)} for name, addresses in by_name])
 
 

@@ -11,8 +11,9 @@ from mesh import naming
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, serialized, wrap_value
-from xds.envoy.messages import cluster, hcm, traffic_stats
+from xds.envoy.messages import cluster, hcm, holding, traffic_stats
 from xds.envoy.policies import hooks
+from xds.model.loading import listed_addresses
 from xds.model.transparent_proxy import Passthrough
 from xds.types import CLUSTER, LISTENER, Encoded
 
@@ -31,6 +32,10 @@ def passthrough_listener(ctx: Context, passthrough: Passthrough) -> Encoded:
     draft["filter_chains"] = _chains(passthrough)
     hooks.PASSTHROUGH.apply(draft, passthrough)
     traffic_stats.count_traffic(draft, passthrough.counting, traffic_stats.PASSTHROUGH)
+    if (held := passthrough.holding) is not None:
+        is_ipv6 = passthrough.ip_version == 6
+        listed = [each for each in listed_addresses(ctx, *held) if (":" in each) == is_ipv6]
+        holding.hold_connections(draft, listed, in_range=not (is_ipv6 or held.lists_all))
     return encode(LISTENER, name, serialized(hcm.LISTENER, draft))
 
 

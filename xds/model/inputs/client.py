@@ -7,6 +7,9 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import NamedTuple
 
+from mesh.proxies.loading import DELTA_FEATURE
+from xds.questions import Question
+
 # Unix sockets have paths of at most 107 bytes; Kuma cuts what comes before ".sock" here.
 SOCKET_STEM_CHARS_MAX = 98
 READINESS_SOCKET = "kuma-readiness-reporter.sock"
@@ -19,6 +22,30 @@ class Counting(IntEnum):
     NONE = 0
     PLAIN = 1
     SCOPED = 2
+
+
+class Stage(IntEnum):
+    """How far a proxy is from having all destinations (xds/envoy/proxies/demand.py).
+
+    HOLDING: it has all, and can ask. DRAINING: of those that it does not use, it has lost only the listeners.
+    """
+
+    ALL = 0
+    HOLDING = 1
+    DRAINING = 2
+    ON_DEMAND = 3
+
+
+class Demand(NamedTuple):
+    """What a proxy has asked for. lists_all: it only asks for listed addresses. names: None if it needs all."""
+
+    stage: Stage = Stage.ALL
+    addresses: tuple[Question, ...] = ()
+    lists_all: bool = False
+    names: tuple[str, ...] | None = ()
+
+
+NO_DEMAND = Demand()
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +76,8 @@ class Client:
     no other proxy of its host has it. metrics_certificate: files of the certificate and key for the metrics listener.
     probe_proxy: whether the runner answers probes for the application. zone: of the control plane to which it is
     connected. redirect: how its host redirects traffic, if reported. otel: of all signals, if its runner passes
-    telemetry on, and its host has any such variable. log_dirs: in which policies may write logs.
+    telemetry on, and its host has any such variable. log_dirs: in which policies may write logs. demand: the only
+    field that changes during a stream.
     """
 
     features: frozenset[str] = frozenset()
@@ -72,6 +100,17 @@ class Client:
     otel: tuple[OtelSettings, ...] = ()
     spire_socket: str = ""
     log_dirs: tuple[str, ...] = ()
+    demand: Demand = NO_DEMAND
+
+    @property
+    def can_ask(self) -> bool:
+        """Whether Envoy can ask for a destination."""
+        return DELTA_FEATURE in self.features
+
+    @property
+    def asks_for_names(self) -> bool:
+        """Whether the runner asks for the names of the mesh that it lacks."""
+        return "feature-names-on-demand" in self.features
 
     @property
     def unified(self) -> bool:

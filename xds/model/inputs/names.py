@@ -15,6 +15,8 @@ from xds.model.inputs.kubernetes import Reach, cluster_names, has_pods
 from xds.model.inputs.vips import cross_mesh_vips, hostnames, service_of, service_vips
 
 NOTHING = Reach((), ())
+DOMAINS_ON_DEMAND = ("mesh", "mesh.local")
+"""Where a runner asks for names. No other server knows them, so no look-up of anything else waits for a replica."""
 
 
 class Names(NamedTuple):
@@ -31,6 +33,41 @@ class Names(NamedTuple):
     declared: tuple[str, ...]
     ipv6: bool
     is_pod: bool = False
+
+
+class Asking(NamedTuple):
+    """Which names a runner gets that asks for the others: those of these addresses, and those that it has asked for."""
+
+    addresses: tuple[str, ...]
+    names: tuple[str, ...]
+
+
+class _Table(NamedTuple):
+    addresses: dict[str, tuple[str, ...]]
+    names: dict[str, list[str]]
+    elsewhere: tuple[str, ...]
+
+
+@derivation
+def _table(ctx: Context, names: Names) -> _Table:
+    """`addresses_by_name` in both directions, and the names outside DOMAINS_ON_DEMAND."""
+    addresses, suffixes = dict(addresses_by_name(ctx, names)), tuple(f".{each}" for each in DOMAINS_ON_DEMAND)
+    table = _Table(addresses, {}, tuple(name for name in addresses if not name.endswith(suffixes)))
+    for name, known in addresses.items():
+        for address in known:
+            table.names.setdefault(address, []).append(name)
+    return table
+
+
+@derivation
+def loaded_names(ctx: Context, names: Names, asking: Asking) -> tuple[tuple[str, tuple[str, ...]], ...]:
+    """Return the part of `addresses_by_name` for a runner that asks for the rest."""
+    table = _table(ctx, names)
+    loaded = (
+        name for address in (*asking.addresses, *names.declared) for name in table.names.get(address, ())
+    )
+    wanted = {*loaded, *table.elsewhere, *asking.names}
+    return tuple((name, table.addresses[name]) for name in sorted(wanted) if name in table.addresses)
 
 
 @derivation

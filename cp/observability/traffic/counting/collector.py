@@ -6,7 +6,7 @@ import copy
 import random
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache, partial
 from itertools import chain, islice
 
@@ -29,9 +29,11 @@ from cp.observability.traffic.edges import (
     Target,
 )
 from cp.observability.traffic.failures import Failure, Reason
-from cp.observability.traffic.names import Names, NamesCache, inbound_of, source_of, tagged_service
+from cp.observability.traffic.names import Names, NamesCache, inbound_of, places_of, source_of, tagged_service
 from cp.runtime.settings.schema import Config
 from mesh.features import Feature
+from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.proxies.loading import Caller, Place, caller_of, is_on_demand
 from mesh.proxies.types import KIND_OF_TYPE, type_in
 from mesh.resource import SERVICE_TAG, Resource
 from mesh.view import View
@@ -138,6 +140,7 @@ class Collector:
     """A StatSink and a LoadSink of xds.server. view: returns the newest one. clock: Unix seconds.
 
     reports, lost, capped: how many reports arrived, were missing between two others, and exceeded a limit.
+    on_calls: is told what each report shows to be in use, of proxies that load destinations on demand.
     """
 
     def __init__(self, config: Config, view: Callable[[], View], clock: Callable[[], float]) -> None:
@@ -145,6 +148,7 @@ class Collector:
         self.reporters: dict[ProxyKey, Reporter] = {}
         self.reports = self.lost = self.capped = self.load_streams = 0
         self.clock = clock
+        self.on_calls: Callable[[Caller, Mapping[Place, float]], object] = lambda caller, calls: None
         self._config = config
         self._view = view
         self._zone = config.multizone.zone.name
@@ -294,6 +298,13 @@ class Collector:
             self.capped += 1
         reporter.sample = Sample(start, now, series, counts)
         self.table.add(reporter.source, reporter.sample, [each for each, _ in reporter.active])
+        view = self._view()
+        proxy = DATAPLANE.get(view, *reporter.key[1:]) if reporter.source is not None else None
+        if proxy is not None and is_on_demand(view, proxy):
+            keys = (each.key for each in chain(series, (each for each, _ in reporter.active)))
+            targets = {key.requested or key.target for key in keys}
+            places = (place for each in targets if each.mesh == proxy.mesh for place in places_of(view, each))
+            self.on_calls(caller_of(proxy), dict.fromkeys(places, now))
 
     def _target(self, proxy: Resource, mesh: str, cluster: str, zone: str) -> Target | None:
         """The destination of a cluster. A service that is known by tags leaves the view with its last proxy, but its

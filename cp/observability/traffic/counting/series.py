@@ -17,6 +17,7 @@ from cp.observability.traffic.edges import PASSTHROUGH, UNROUTED, Source, Target
 from cp.observability.traffic.failures import CALLER, DESTINATION, ZONE_PROXY, Failure, Reason
 from cp.observability.traffic.names import inbound_at, version_of
 from mesh.resource import Resource
+from xds import questions
 from xds.envoy.messages import traffic_stats as sides
 from xds.types import STAT_SCOPE
 
@@ -78,6 +79,10 @@ class Reader(NamedTuple):
         if len(fields) < _FIELDS:
             return []
         side, named, cluster, endpoint, peer, logged = ("" if each == "-" else each for each in fields)
+        if cluster.startswith(
+            questions.PREFIX
+        ):  # it was held, and is counted by the listener of its destination
+            return []
         outcome = _outcome(kind, side, logged, has_cluster=bool(cluster), is_named=bool(named))
         if outcome is None:
             return []

@@ -56,6 +56,9 @@ class EmptyHandle:
     def snapshot(self) -> Snapshot:
         return MappingProxyType({})
 
+    def ask(self, questions: object) -> None:
+        return
+
     def pending_secrets(self) -> tuple[str, ...]:
         return ()
 

@@ -1,0 +1,82 @@
+"""`…/dataplanes/{dp}/_loading`: which destinations a proxy loads, and why (ADR 119)."""
+
+from __future__ import annotations
+
+import msgspec
+from aiohttp import web
+
+from cp.api.context import Context
+from cp.api.requests.consistency import view_for
+from cp.api.routing import route
+from cp.api.schemas import READ
+from cp.auth.rights import Right
+from cp.problems import not_found
+from mesh.documents.codec import rfc3339
+from mesh.kinds.base import required
+from mesh.kinds.common import Loading
+from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
+from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
+from mesh.proxies.loading import called_by, caller_of, is_on_demand, places_in
+from mesh.resource import Resource
+from mesh.view import View
+from xds.config_source import NodeInfo
+from xds.envoy.proxies.node_metadata import client_of
+from xds.model.inputs.dataplanes import is_redirected
+
+
+class LoadedDestination(msgspec.Struct, rename="camel"):
+    """kind: "Service" for one that is known by tags. called: a time at which the workload called it; later calls renew
+    that only from time to time."""
+
+    kind: str
+    name: str
+    called: str
+
+
+class ProxyLoading(msgspec.Struct, rename="camel"):
+    """reason: why the proxy loads destinations in this way. workload: whose memory it has. destinations: those in that
+    memory, which it has as far as it may reach them; none if it loads all."""
+
+    loading: Loading
+    reason: str
+    workload: str
+    destinations: list[LoadedDestination]
+
+
+@route("GET /meshes/{mesh}/dataplanes/{name}/_loading", right=Right.READ, tag="inspection", parameters=READ)
+async def get_proxy_loading(request: web.Request, context: Context, mesh: str, name: str) -> ProxyLoading:
+    """Which destinations a proxy loads, and why."""
+    view = await view_for(request, context)
+    dataplane = DATAPLANE.get(view, mesh, name)
+    if dataplane is None:
+        raise not_found("Failed to retrieve Dataplane")
+    (loading, reason), caller = _why(view, dataplane), caller_of(dataplane)
+    places = places_in(called_by(view, caller)) if loading == "OnDemand" else {}
+    destinations = [
+        LoadedDestination(place.kind or "Service", place.name, rfc3339(1000 * at))
+        for place, at in sorted(places.items())
+        if (view.get(place.kind, mesh, place.name) if place.kind else True)
+    ]
+    return ProxyLoading(loading, reason, caller.name, destinations)
+
+
+def _why(view: View, dataplane: Resource[Dataplane]) -> tuple[Loading, str]:
+    networking = required(dataplane.spec.networking)
+    is_own = (
+        networking.transparent_proxying is not None and networking.transparent_proxying.loading is not None
+    )
+    setting = (
+        "networking.transparentProxying.loading of its Dataplane"
+        if is_own
+        else "networking.outbound.loading of its Mesh"
+    )
+    insight = DATAPLANE_INSIGHT.get(view, dataplane.mesh, dataplane.name)
+    metadata = insight.spec.metadata if insight is not None else None
+    client = client_of(NodeInfo("", metadata=metadata or {}))
+    if client.binds_outbounds or not is_redirected(networking, client.redirect):
+        return "All", "its traffic is not redirected, so it has a listener for each of its outbounds"
+    if not is_on_demand(view, dataplane):
+        return "All", f"{setting} is not OnDemand"
+    if metadata and not client.can_ask:
+        return "All", f"{setting} is OnDemand, but its Envoy was started without delta xDS; restart it"
+    return "OnDemand", f"{setting} is OnDemand"

@@ -1,0 +1,126 @@
+"""Writes what workloads call into the log, so that every replica preloads it for their proxies (ADR 119).
+
+A worker learns of calls from the questions of the proxies that it serves, and from the reports of traffic that it
+receives. Neither waits for the log. Only destinations that exist are noted, each workload has a limit, and a call of a
+destination that is remembered already is written a few times in a period, whatever proxies send.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+
+from cp.runtime.reconciliation.controller import Context, Controller, Placement
+from cp.runtime.reconciliation.reconciler import Result, Writes
+from kds.submission import guard_unchanged, put_of
+from mesh.proxies.loading import Caller, Place, called_by, places_in
+from mesh.records import CALLED
+from mesh.records.values import Called
+from mesh.view import View
+
+# Destinations in the memory of one workload: a record of some 20 kB. Its proxies ask for the others after each start.
+DESTINATIONS_MAX = 500
+# The questions of a proxy that starts share a write.
+GATHER_S = 0.25
+# In parts of the time after which a destination is unloaded: a call renews an entry that is older than the first, but
+# only that long after the last write.
+RENEW_AFTER, WRITE_AFTER = 1 / 4, 1 / 32
+# For how long a worker must have received reports before it unloads anything: the control plane may have been away.
+LISTEN_S_MAX = 3600.0
+
+
+@dataclass
+class _Notes:
+    """The calls that a worker has not compared with the log yet. is_observed: some are from a report."""
+
+    calls: dict[Place, int] = field(default_factory=dict)
+    is_observed: bool = False
+
+
+class Memories:
+    """The notes of one worker. unload_s: after how long without a call a destination is forgotten. now: Unix seconds.
+
+    on_noted: is called with a workload that has new notes.
+    """
+
+    def __init__(self, unload_s: float, now: Callable[[], float]) -> None:
+        self.notes: dict[Caller, _Notes] = {}
+        self.on_noted: Callable[[Caller], object] = lambda caller: None
+        self._unload_s, self._now = unload_s, now
+        self._listens_since = self._last_report = 0.0
+
+    def note(self, caller: Caller, calls: Mapping[Place, float], *, is_report: bool = False) -> None:
+        """Note when a workload has called destinations. is_report: they are all that one of its proxies has called."""
+        if caller not in self.notes:
+            self.notes[caller] = _Notes()
+            self.on_noted(caller)
+        notes = self.notes[caller]
+        for place, at in calls.items():
+            if place in notes.calls or len(notes.calls) < DESTINATIONS_MAX:
+                notes.calls[place] = max(int(at), notes.calls.get(place, 0))
+        if is_report:
+            now, notes.is_observed = self._now(), True
+            if now - self._last_report > self._listen_s:
+                self._listens_since = now
+            self._last_report = now
+
+    @property
+    def _listen_s(self) -> float:
+        return min(self._unload_s * RENEW_AFTER, LISTEN_S_MAX)
+
+    def reconcile(self, caller: Caller, view: View, loop_s: float) -> Result:
+        """Return the write that the memory of a workload lacks. The notes are kept until it lacks none."""
+        notes, now = self.notes.get(caller), self._now()
+        if notes is None:
+            return None
+        before, stored = called_by(view, caller), CALLED.stored(view, caller.suffix)
+        may_unload = notes.is_observed and now - self._listens_since >= self._listen_s
+        known = places_in(before)
+        places = merged(known, notes.calls, now, self._unload_s, may_unload=may_unload)
+        is_observed = before.is_observed or notes.is_observed
+        is_urgent = bool(places.keys() - known.keys()) or is_observed != before.is_observed
+        is_due = stored is None or abs(now - stored.modified_ms / 1000) >= self._unload_s * WRITE_AFTER
+        if not (is_urgent or (is_due and places != known)):
+            del self.notes[caller]
+            return None
+        after = Called(tuple(caller), {str(place): places[place] for place in sorted(places)}, is_observed)
+        record = CALLED.resource(after, caller.suffix)
+        return Writes(
+            (put_of(record),), (guard_unchanged(view, record.key),), "workloads called destinations"
+        )
+
+
+def merged(
+    known: Mapping[Place, int], calls: Mapping[Place, int], now: float, unload_s: float, *, may_unload: bool
+) -> dict[Place, int]:
+    """Return a memory with new calls. A full one takes no others, so that a scan cannot displace what is in use."""
+    places = dict(known)
+    for place, at in calls.items():
+        if place in places and at - places[place] >= unload_s * RENEW_AFTER:
+            places[place] = at
+    oldest = now - unload_s * (
+        1 + RENEW_AFTER + WRITE_AFTER
+    )  # the last call may be that much later than its entry
+    if may_unload:
+        places = {place: at for place, at in places.items() if at > oldest}
+    for place, at in calls.items():
+        if len(places) < DESTINATIONS_MAX and at > oldest:
+            places.setdefault(place, at)
+    return places
+
+
+def _state(context: Context) -> Memories:
+    memories, loop = context.get(Memories), asyncio.get_running_loop()
+    memories.on_noted = lambda caller: context.enqueue(caller, loop.time() + GATHER_S)
+    return memories
+
+
+CONTROLLER = Controller(
+    name="called-destinations",
+    mode="zone",
+    runs_on=Placement.EVERY_WORKER,
+    state=_state,
+    resync=lambda memories, view: list(memories.notes),
+    reconcile=Memories.reconcile,
+)

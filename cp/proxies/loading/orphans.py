@@ -1,0 +1,46 @@
+"""Deletes the memories of workloads that have had no Dataplane for long."""
+
+from __future__ import annotations
+
+from cp.runtime.reconciliation.controller import Context, Controller, single_key
+from cp.runtime.reconciliation.reconciler import Result, Writes
+from kds.submission import guard_unchanged
+from mesh.proxies.loading import Caller, has_proxies
+from mesh.records import CALLED
+from mesh.resource import Resource
+from mesh.view import View
+from raftstore.types import Delete, Key
+
+# Memories without a Dataplane that are kept for jobs that come back. A proxy may register under ever new names.
+ORPHANS_MAX = 1_000
+DELETED_AT_ONCE = 100
+LOOK_S = 600.0
+
+
+def outdated(view: View, oldest_ms: float) -> list[Resource]:
+    """Return the records without a Dataplane that were last written before a time, or exceed the limit."""
+    orphans = sorted(
+        (each for each in CALLED.all(view) if _is_orphan(view, each)), key=lambda each: -each.modified_ms
+    )
+    return [each for rank, each in enumerate(orphans) if rank >= ORPHANS_MAX or each.modified_ms < oldest_ms]
+
+
+def _is_orphan(view: View, record: Resource) -> bool:
+    called = CALLED.value_of(record)
+    return called is None or not has_proxies(view, Caller(*called.caller[:3]))
+
+
+def reconcile(context: Context, key: None, view: View, now: float) -> Result:
+    """Return the next deletions. A workload that runs renews its record, so one that is this old has been gone long."""
+    oldest_s = context.live.clock.now() - 2 * context.config.xds_server.on_demand.unload_after
+    records = outdated(view, oldest_s * 1000)[:DELETED_AT_ONCE]
+    if not records:
+        return None
+    deletions = tuple(Delete(Key(*each.key)) for each in records)
+    guards = tuple(guard_unchanged(view, each.key) for each in records)
+    return Writes(deletions, guards, "workloads are gone", is_progress=True)
+
+
+CONTROLLER = Controller(
+    name="forgotten-workloads", mode="zone", resync=single_key, resync_s=LOOK_S, reconcile=reconcile
+)

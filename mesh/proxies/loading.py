@@ -1,0 +1,85 @@
+"""Destinations on demand: which proxies load them so, and what the mesh remembers of their workloads (ADR 119)."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import NamedTuple
+
+from mesh.features import Feature
+from mesh.kinds.common import Loading
+from mesh.kinds.mesh import MESH, Mesh
+from mesh.kinds.proxies.dataplane import Dataplane
+from mesh.kinds.proxies.pods import is_pod, workload_name
+from mesh.reader import Reader
+from mesh.records import CALLED
+from mesh.records.values import Called
+from mesh.resource import SERVICE_TAG, Resource
+
+DELTA_FEATURE = "feature-delta-grpc"
+"""Envoy can only ask for a destination over delta xDS."""
+
+
+class Place(NamedTuple):
+    """A destination: a resource by its kind and stored name, or, with the kind "", a service that is known by tags."""
+
+    kind: str
+    name: str
+
+    def __str__(self) -> str:
+        return f"{self.kind}/{self.name}"
+
+
+class Caller(NamedTuple):
+    """The proxies that share one memory. by: what they have in common: "pod", "service", "workload" or "name"."""
+
+    mesh: str
+    by: str
+    name: str
+
+    @property
+    def suffix(self) -> str:
+        """The suffix of its record."""
+        return hashlib.sha256("\n".join(self).encode()).hexdigest()[:32]
+
+
+def loading_of(dataplane: Resource[Dataplane], mesh: Resource[Mesh] | None) -> Loading:
+    """Return how a Dataplane, or else its Mesh, says that destinations are loaded."""
+    networking = dataplane.spec.networking
+    proxying = networking.transparent_proxying if networking is not None else None
+    own = proxying.loading if proxying is not None else None
+    return own or (mesh.spec.loading if mesh is not None else "All")
+
+
+def is_on_demand(reader: Reader, dataplane: Resource[Dataplane]) -> bool:
+    """Return whether a proxy is to load its destinations on demand. A copy from Global may say so before this cluster
+    has finished its upgrade."""
+    loading = loading_of(dataplane, MESH.get(reader, "", dataplane.mesh))
+    return loading == "OnDemand" and Feature.ON_DEMAND.is_enabled(reader)
+
+
+def caller_of(dataplane: Resource[Dataplane]) -> Caller:
+    """Return whose memory a proxy has: by what its credentials vouch for, so that it cannot write to another's."""
+    workload = workload_name(dataplane.labels)
+    if workload and is_pod(dataplane):
+        return Caller(dataplane.mesh, "pod", workload)
+    if service := next((tags.get(SERVICE_TAG) for tags in dataplane.spec.tag_sets), ""):
+        return Caller(dataplane.mesh, "service", service)
+    return Caller(dataplane.mesh, "workload" if workload else "name", workload or dataplane.name)
+
+
+def has_proxies(reader: Reader, caller: Caller) -> bool:
+    """Return whether any Dataplane may have this memory."""
+    if caller.by == "name":
+        return reader.get("Dataplane", caller.mesh, caller.name) is not None
+    index = "dataplane_by_service" if caller.by == "service" else "dataplane_by_workload"
+    return bool(reader.lookup(index, caller.mesh, caller.name))
+
+
+def called_by(reader: Reader, caller: Caller) -> Called:
+    """Return what the mesh remembers of a workload."""
+    return CALLED.get(reader, caller.suffix) or Called(tuple(caller))
+
+
+def places_in(called: Called) -> dict[Place, int]:
+    """Return the destinations of a memory, each with a time at which it was called, in Unix seconds."""
+    return {Place(*text.partition("/")[::2]): at for text, at in called.destinations.items()}

@@ -1,0 +1,416 @@
+"""Destinations on demand, with real Envoys, mTLS and iptables.
+
+The test lives in a network namespace of its own, in which iptables redirects what a client at CLIENT sends to the proxy
+`web`. All services are ports of the proxy `backend`. External services have addresses like those of a cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import socket
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import pytest
+import pytest_asyncio
+
+from dp.dns.message import A, wire
+from dp.ports import free_ports
+from raftmesh.demo.scenario import until
+from tests.support.policies.fixtures import show_logs
+from tests.support.policies.harness import DEADLINE_S, HOST, MESH, App, World, serving
+from tests.support.policies.namespace import run
+from tests.support.xds.envoy.worlds import MTLS
+from xds.envoy.limits import RANGE_ASKED_MAX
+
+pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
+
+CLIENT, SECOND_CLIENT, OUTSIDE = "198.51.100.1", "198.51.100.2", "10.96.200.7"
+HTTP, LINES, GREETING = 80, 90, 91
+MESH_FIELDS = {"meshServices": {"mode": "Exclusive"}, "mtls": MTLS}
+ALLOW = {"from": [{"targetRef": {"kind": "Mesh"}, "default": {"action": "Allow"}}]}
+
+
+async def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    writer.write(b"welcome\n")
+    writer.close()
+
+
+class Lazy(World):
+    generates = resolves_names = True
+    environ = {
+        "RAFTMESH_DEFAULTS_SKIP_HOSTNAME_GENERATORS": "false",
+        "RAFTMESH_IPAM_MESH_EXTERNAL_SERVICE_CIDR": "10.96.0.0/17",
+        "RAFTMESH_TRAFFIC_REPORT_INTERVAL": "1s",
+        "RAFTMESH_XDS_SERVER_ON_DEMAND_SWITCH_STEP": "3s",
+    }
+
+    async def begin(self) -> None:
+        await self.start(MESH_FIELDS | {"networking": {"outbound": {"loading": "OnDemand"}}})
+        await self.put("meshtrafficpermissions", "MeshTrafficPermission", "all", spec=ALLOW)
+        for address in (CLIENT, SECOND_CLIENT, OUTSIDE):
+            run(f"ip address add {address}/32 dev lo")
+        run("ip route add default dev lo")
+        self.app_of_backend, self.numbers = await self.app("backend"), itertools.count()
+        self.outside = await self._stack.enter_async_context(serving(App("outside", address=OUTSIDE)))
+        greeter = await self._stack.enter_async_context(await asyncio.start_server(greet, HOST, 0))
+        ports = (self.app_of_backend.port, await self.lines("lines"), greeter.sockets[0].getsockname()[1])
+        inbounds = [
+            {"name": name, "port": free, "servicePort": port, "serviceAddress": HOST}
+            | {
+                "tags": {
+                    "kuma.io/service": "backend",
+                    "kuma.io/protocol": "http" if name == "http" else "tcp",
+                }
+            }
+            for name, port, free in zip(("http", "lines", "greeting"), ports, free_ports(3), strict=True)
+        ]
+        await asyncio.gather(self.proxy("backend", {"inbound": inbounds}), self.caller("web", CLIENT))
+        await self.redirections["web"].follow_rules()
+        self._stack.callback(lambda: (names := self.redirections["web"].names) and names.close())
+
+    async def caller(self, name: str, client: str) -> None:
+        """Start an instance of the service `web`, which gets what is sent from an address."""
+        outbound, inbound, port = free_ports(3)
+        run(
+            f"iptables -t nat -A OUTPUT -s {client} ! -d 198.51.100.0/24 -p tcp -j REDIRECT --to-ports {outbound}"
+        )
+        redirected = {"redirectPortOutbound": outbound, "redirectPortInbound": inbound}
+        listening = {"port": port, "servicePort": 1, "tags": {"kuma.io/service": "web"}}
+        await self.proxy(name, {"inbound": [listening], "transparentProxying": redirected})
+
+    async def settled(self) -> None:
+        """Also waits for the derivation, which reports of traffic and timers may start at any time."""
+
+        async def is_settled() -> bool:
+            with contextlib.suppress(AssertionError):
+                self.equals_full()
+                return all(each.stream.session.quiet() for each in self.worker.connections)
+            return False
+
+        await until("every proxy has what a build from scratch gives", is_settled)
+        assert not any(stream["responsesRejected"] for stream in await self.streams())
+
+    async def load(self, loading: str) -> None:
+        body = {"type": "Mesh", "name": MESH, **MESH_FIELDS, "networking": {"outbound": {"loading": loading}}}
+        await self.call("PUT", f"/meshes/{MESH}", body)
+
+    async def service(self, name: str = "") -> tuple[str, str]:
+        """Add a service that nobody has called. Returns its name and address once clients can use mTLS with it."""
+        name = name or f"service-{next(self.numbers)}"
+        ports = [
+            {"port": HTTP, "targetPort": "http", "appProtocol": "http"},
+            {"port": LINES, "targetPort": "lines", "appProtocol": "tcp"},
+            {"port": GREETING, "targetPort": "greeting", "appProtocol": "tcp"},
+        ]
+        spec = {"selector": {"dataplaneTags": {"kuma.io/service": "backend"}}, "ports": ports}
+        await self.put("meshservices", "MeshService", name, spec=spec)
+
+        async def is_ready() -> bool:
+            stored = self.worker.live.view.get("MeshService", MESH, name)
+            status = stored and stored.status
+            return bool(status and status.vips and status.addresses and status.tls.status == "Ready")
+
+        await until(f"{name} is ready", is_ready)
+        return name, (await self.call("GET", f"/meshes/{MESH}/meshservices/{name}"))["status"]["vips"][0][
+            "ip"
+        ]
+
+    @contextlib.asynccontextmanager
+    async def client(
+        self, source: str = CLIENT, *, keeps: bool = False
+    ) -> AsyncIterator[aiohttp.ClientSession]:
+        connector = aiohttp.TCPConnector(local_addr=(source, 0), force_close=not keeps)
+        async with aiohttp.ClientSession(
+            connector=connector, timeout=aiohttp.ClientTimeout(DEADLINE_S)
+        ) as session:
+            yield session
+
+    async def fetch(self, address: str, port: int = HTTP, source: str = CLIENT) -> str:
+        """The text of a response with status 200; else the status, or "closed"."""
+        async with self.client(source) as session:
+            return await get(session, address, port)
+
+    @contextlib.asynccontextmanager
+    async def connection(self, address: str, port: int) -> AsyncIterator[tuple[Any, Any]]:
+        reader, writer = await asyncio.open_connection(address, port, local_addr=(CLIENT, 0))
+        with contextlib.closing(writer):
+            async with asyncio.timeout(DEADLINE_S):
+                yield reader, writer
+
+    async def listeners(self, proxy: str = "web") -> str:
+        return (await self.proxies[proxy].admin.request("GET", "/listeners"))[1]
+
+    async def questions(self, proxy: str = "web") -> int:
+        """How many connections have waited for an answer."""
+        return await self.proxies[proxy].stat("on_demand_cluster_attempt$")
+
+    async def remembered(self) -> set[str]:
+        loading = await self.call("GET", f"/meshes/{MESH}/dataplanes/web/_loading")
+        return {each["name"] for each in loading["destinations"]}
+
+
+async def get(session: aiohttp.ClientSession, address: str, port: int = HTTP) -> str:
+    try:
+        async with session.post(f"http://{address}:{port}/") as response:  # which aiohttp does not repeat
+            return await response.text() if response.status == 200 else str(response.status)
+    except aiohttp.ClientError:
+        return "closed"
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def started(namespace: None, directory: Path) -> AsyncIterator[Lazy]:
+    world = Lazy(directory)
+    try:
+        await world.begin()
+        _, address = await world.service()
+
+        async def is_served() -> bool:
+            return await world.fetch(address) == "backend"
+
+        await until("the backend serves", is_served)
+        yield world
+    finally:
+        show_logs(world)
+        await world.close()
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def lazy(started: Lazy) -> AsyncIterator[Lazy]:
+    yield started
+    await started.settled()
+
+
+async def test_first_calls_at_once_take_their_routes_with_the_address_of_the_client(lazy: Lazy) -> None:
+    names, addresses = zip(*await asyncio.gather(*(lazy.service() for _ in range(4))), strict=True)
+    header = {"set": [{"name": "x-client", "value": "routed"}]}
+    filters = [{"type": "RequestHeaderModifier", "requestHeaderModifier": header}]
+    rule = {"matches": [{"path": {"type": "PathPrefix", "value": "/"}}], "default": {"filters": filters}}
+    route = {"to": [{"targetRef": {"kind": "MeshService", "name": names[0]}, "rules": [rule]}]}
+    path = lazy.directory / "logs" / "calls.log"
+    backend = {"type": "File", "file": {"path": str(path)}}
+    backend["file"]["format"] = {
+        "type": "Plain",
+        "plain": "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT% %RESPONSE_CODE%",
+    }
+    logs = {"to": [{"targetRef": {"kind": "Mesh"}, "default": {"backends": [backend]}}]}
+    async with lazy.policy("MeshHTTPRoute", route), lazy.policy("MeshAccessLog", logs):
+        await lazy.settled()
+        listeners = await lazy.listeners()
+        assert not any(f"{each}:" in listeners for each in addresses)
+        lazy.app_of_backend.forget()
+        assert await asyncio.gather(*map(lazy.fetch, addresses * 2)) == ["backend"] * 8
+        assert sum(each.headers.get("x-client") == "routed" for each in lazy.app_of_backend.seen) == 2
+        assert await lazy.proxies["web"].stat("passthrough.*upstream_cx_total$") == 0
+
+        async def are_logged() -> bool:
+            await lazy.proxies["web"].admin.request("POST", "/reopen_logs")
+            return path.read_text().splitlines() == [f"{CLIENT} 200"] * 8
+
+        await until("each call is logged once", are_logged)
+    asked = await lazy.questions()
+    assert await lazy.fetch(addresses[0]) == "backend"
+    assert await lazy.questions() == asked
+
+
+async def test_the_first_call_needs_a_permission(lazy: Lazy) -> None:
+    (_, known), (_, new) = await lazy.service(), await lazy.service()
+    deny = {"from": [{"targetRef": {"kind": "MeshService", "name": "web"}, "default": {"action": "Deny"}}]}
+
+    async def answers(text: str) -> bool:
+        return await lazy.fetch(known) == text
+
+    async with lazy.policy("MeshTrafficPermission", deny, "a-denial"):
+        await until("calls are denied", lambda: answers("403"))
+        assert await lazy.fetch(new) == "403"
+    await until("calls are allowed", lambda: answers("backend"))
+
+
+async def test_a_server_may_speak_first(lazy: Lazy) -> None:
+    async with lazy.connection((await lazy.service())[1], GREETING) as (reader, _):
+        assert await reader.read() == b"welcome\n"
+
+
+async def test_a_first_connection_outlasts_new_addresses_and_only_those_are_asked_for(lazy: Lazy) -> None:
+    async with lazy.connection((await lazy.service())[1], LINES) as (reader, writer):
+        writer.write(b"one\n")
+        assert await reader.readline() == b"lines: one\n"
+        match = {"type": "HostnameGenerator", "port": HTTP, "protocol": "http"}
+        spec = {"match": match, "endpoints": [{"address": OUTSIDE, "port": lazy.outside.port}]}
+        await lazy.put(
+            "meshexternalservices",
+            "MeshExternalService",
+            "listed",
+            spec=spec,
+            labels={"direct.raftmesh.io/web": "true"},
+        )
+
+        async def address() -> str:
+            stored = await lazy.call("GET", f"/meshes/{MESH}/meshexternalservices/listed")
+            return str(stored.get("status", {}).get("vip", {}).get("ip", ""))
+
+        async def is_listed() -> bool:
+            _, dump = await lazy.proxies["web"].admin.request(
+                "GET", "/config_dump?resource=dynamic_listeners"
+            )
+            return f'"{await address() or "none yet"}"' in dump
+
+        await until("the listener has the address", is_listed)
+        asked = await lazy.questions()
+        assert await lazy.fetch(OUTSIDE, lazy.outside.port) == "outside"
+        assert await lazy.questions() == asked
+        assert await lazy.fetch(await address()) == "outside"
+        assert await lazy.questions() == asked + 1
+
+        async def has_drained() -> bool:
+            return await lazy.proxies["web"].stat("listener_manager.total_.*_draining$") == 0
+
+        await until("what was replaced is drained", has_drained)
+        writer.write(b"two\n")
+        assert await reader.readline() == b"lines: two\n"
+
+
+async def test_a_call_waits_for_a_service_that_comes_back(lazy: Lazy) -> None:
+    name, address = await lazy.service()
+    assert await lazy.fetch(address) == "backend"
+    await lazy.call("DELETE", f"/meshes/{MESH}/meshservices/{name}")
+
+    async def is_gone() -> bool:
+        _, clusters = await lazy.proxies["web"].admin.request("GET", "/clusters")
+        return f":{address}::" not in clusters
+
+    await until("the answer is removed", is_gone)
+    asked = await lazy.questions()
+    async with lazy.connection(address, HTTP) as (reader, writer):
+        writer.write(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n")
+
+        async def waits() -> bool:
+            return await lazy.questions() > asked
+
+        await until("the connection is held", waits)
+        await lazy.service(name)
+        assert (await reader.readline()).startswith(
+            b"HTTP/1.1 "
+        )  # 503 until the service is known to have mTLS
+
+    async def is_served() -> bool:
+        return await lazy.fetch(address) == "backend"
+
+    await until("it is served", is_served)
+
+
+async def test_names_resolve_when_they_are_asked_for(lazy: Lazy) -> None:
+    name, address = await lazy.service()
+    names = lazy.redirections["web"].names
+    host = wire(f"{name}.svc.mesh.local")
+    assert names is not None
+    await lazy.settled()
+    assert host not in names.server.table
+
+    async def resolves() -> bool:
+        loop = asyncio.get_running_loop()
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asking:
+            asking.setblocking(False)
+            asking.connect((HOST, lazy.redirections["web"].options.dns_port))
+            await loop.sock_sendall(asking, b"\0\1\1\0\0\1\0\0\0\0\0\0" + host + A)
+            return (await loop.sock_recv(asking, 512)).endswith(socket.inet_aton(address))
+
+    await until("the name resolves", resolves)
+    assert names.server.table.may_lack(wire("other.svc.mesh.local"))
+    assert not names.server.table.may_lack(wire("example.com"))
+
+
+async def test_meshpassthrough_neither_takes_nor_blocks_a_first_call(lazy: Lazy) -> None:
+    port = lazy.outside.port
+    matches = [
+        {"type": "CIDR", "value": "241.0.0.0/8", "protocol": "tcp"},
+        {"type": "Domain", "value": "*.example", "port": 443, "protocol": "tls"},
+        {"type": "Domain", "value": "shop.example", "port": HTTP, "protocol": "http"},
+    ]
+    (_, address), outside = await lazy.service(), {"type": "IP", "value": OUTSIDE, "port": port}
+
+    async def outside_says(text: str) -> bool:
+        return await lazy.fetch(OUTSIDE, port) == text
+
+    for more, text in (([], "closed"), ([outside | {"protocol": "http"}], "outside")):
+        async with lazy.policy("MeshPassthrough", {"default": {"appendMatch": matches + more}}):
+            await until(f"outside: {text}", lambda text=text: outside_says(text))  # type: ignore[misc]
+            assert await lazy.fetch(address) == "backend"
+
+
+async def test_a_new_instance_has_what_its_workload_has_called(lazy: Lazy) -> None:
+    (name, called), (_, other) = await lazy.service(), await lazy.service()
+    assert await lazy.fetch(called) == "backend"
+
+    async def is_remembered() -> bool:
+        return name in await lazy.remembered()
+
+    await until("the mesh remembers", is_remembered)
+    await lazy.caller("web-2", SECOND_CLIENT)
+    assert f"{other}:" not in await lazy.listeners("web-2")
+    assert await lazy.fetch(called, source=SECOND_CLIENT) == "backend"
+    assert await lazy.questions("web-2") == 0
+
+
+async def test_a_scan_ends_the_questions_for_unknown_addresses(lazy: Lazy) -> None:
+    _, address = await lazy.service()
+    if "web-2" not in lazy.proxies:
+        await lazy.caller("web-2", SECOND_CLIENT)
+
+    def scan(numbers: range) -> Iterator[None]:
+        for number in numbers:
+            with socket.create_connection(
+                (f"250.0.{number >> 8}.{number & 255}", HTTP), 5, (SECOND_CLIENT, 0)
+            ):
+                yield
+
+    await asyncio.to_thread(list, scan(range(RANGE_ASKED_MAX + 1)))
+
+    async def lists_all() -> bool:
+        _, dump = await lazy.proxies["web-2"].admin.request("GET", "/config_dump?resource=dynamic_listeners")
+        return f'"{address}"' in dump
+
+    await until("the proxy has the list of all addresses", lists_all)
+    asked = await lazy.questions("web-2")
+    await asyncio.to_thread(list, scan(range(1000, 1020)))
+    assert await lazy.fetch(address, source=SECOND_CLIENT) == "backend"
+    assert await lazy.questions("web-2") == asked + 1
+
+
+@pytest.mark.long
+async def test_switching_off_and_on_loses_no_request(lazy: Lazy) -> None:
+    (_, busy), (_, idle), (name, unused) = [await lazy.service() for _ in range(3)]
+    results: list[str] = []
+
+    async def call() -> None:
+        async with lazy.client(keeps=True) as kept:
+            while True:
+                results.extend((await get(kept, busy), await lazy.fetch(busy)))
+                await asyncio.sleep(0.01)
+
+    async def has(listener: str, expected: bool) -> bool:
+        return (listener in await lazy.listeners()) == expected
+
+    async def has_no_cluster() -> bool:
+        return f"_{name}_" not in (await lazy.proxies["web"].admin.request("GET", "/clusters"))[1]
+
+    assert await lazy.fetch(busy) == "backend"
+    calling = asyncio.create_task(call())
+    try:
+        await lazy.load("All")
+        await until("the proxy cannot ask any more", lambda: has("on_demand", False))
+        assert await has(f"{unused}:", True)
+        async with lazy.connection(idle, LINES) as (reader, writer):
+            await lazy.load("OnDemand")
+            await until("the unused listener is gone", lambda: has(f"{unused}:", False))
+            await until("its cluster is gone", has_no_cluster)
+            writer.write(b"still\n")
+            assert await reader.readline() == b"lines: still\n"
+        assert await lazy.fetch(unused) == "backend"
+    finally:
+        calling.cancel()
+    assert set(results) == {"backend"}

@@ -1,0 +1,319 @@
+"""Destinations on demand, from questions on a stream to the log and back."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from cp.proxies.loading.memory import DESTINATIONS_MAX
+from mesh.features import version_record
+from mesh.records import CLUSTER_IP
+from tests.support.xds.envoy.worlds import dataplane, policy, resource
+from tests.support.xds.on_demand import (
+    DAY_S,
+    FEATURES,
+    PACE,
+    Envoy,
+    Plane,
+    address_of,
+    caller,
+    service,
+    settings,
+)
+from xds.envoy import limits
+from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.envoy.resources.on_demand import WAY_BACK
+from xds.model.inputs.vips import service_vips
+from xds.questions import LISTED, NAME, PREFIX
+from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE
+
+A, B, C = map(address_of, (1, 2, 3))
+EVERYTHING = set(map(address_of, range(10)))
+PASSTHROUGH, NAMES = "outbound:passthrough:ipv4", "_kuma:dynamicconfig"
+
+
+def test_the_answer_follows_the_same_resources_that_a_proxy_with_everything_has() -> None:
+    timeout = policy(
+        "MeshTimeout", "t", to=[{"targetRef": {"kind": "Mesh"}, "default": {"idleTimeout": "7s"}}]
+    )
+    plane = Plane(10, timeout, caller("web-2", loading="All"))
+    envoy, other = Envoy(plane), Envoy(plane, "web-2")
+    assert (envoy.loaded, other.loaded) == (set(), EVERYTHING)
+    envoy.log.clear()
+    envoy.ask(A)
+    sent = [(kind, name) for kind, name in envoy.log if name != NAMES]
+    assert [kind for kind, _ in sent] == [CLUSTER, ENDPOINT, LISTENER, ROUTE, CLUSTER]
+    assert all(envoy.has[kind][name] == other.has[kind][name] for kind, name in sent[:4])
+    assert envoy.answered == {A}
+    envoy.check()
+
+
+def test_many_answers_do_not_delay_the_listeners_for_which_they_wait() -> None:
+    envoy = Envoy(Plane(40))
+    envoy.ask(*map(address_of, range(40)))
+    assert envoy.loaded == envoy.answered == set(map(address_of, range(40)))
+
+
+def test_a_dataplane_overrides_its_mesh() -> None:
+    plane = Plane(10, settings("All"), caller("web-2", loading="OnDemand"))
+    assert (Envoy(plane).loaded, Envoy(plane, "web-2").loaded) == (EVERYTHING, set())
+
+
+def test_a_proxy_loads_everything_without_delta_xds_or_before_an_upgrade_is_finished() -> None:
+    for envoy in (Envoy(Plane(), features=FEATURES[1:]), Envoy(Plane(10, version_record(1)))):
+        envoy.ask(A)
+        assert (envoy.loaded, envoy.answered) == (EVERYTHING, set())
+        assert WAY_BACK not in envoy.has[LISTENER]
+
+
+def test_a_proxy_whose_dataplane_arrives_after_it_is_never_sent_everything() -> None:
+    plane = Plane()
+    envoy = Envoy(plane, "web-2")
+    plane.write(caller("web-2"))
+    assert WAY_BACK in envoy.has[LISTENER]
+    assert not any("msvc" in name for _, name in envoy.log)
+
+
+def test_neither_questions_nor_the_memory_reach_beyond_reachable_backends() -> None:
+    refs = {"refs": [{"kind": "MeshService", "name": "s1"}]}
+    plane = Plane(10, caller(reachableBackends=refs), caller("web-2"))
+    envoy = Envoy(plane)
+    envoy.ask(A, B)
+    envoy.ask("s3.svc.mesh.local", kind=NAME)
+    assert plane.remembered() == {"s1"}
+    Envoy(plane, "web-2").ask(C)
+    assert plane.remembered() == {"s1", "s3"}
+    assert envoy.loaded == envoy.answered == {A}
+    assert not envoy.mentions(NAMES, C)
+
+
+def test_a_service_is_sent_unasked_when_it_appears_and_again_after_its_deletion() -> None:
+    plane, late = Plane(), address_of(77)
+    envoy = Envoy(plane)
+    envoy.log.clear()
+    envoy.ask(late)
+    assert (envoy.log, plane.writes) == ([], 0)
+    for _ in range(2):
+        plane.write(service(77))
+        assert envoy.loaded == envoy.answered == {late}
+        plane.write(deletes=[service(77)])
+        assert envoy.loaded == envoy.answered == set()
+    envoy.check()
+
+
+def test_services_by_tags_are_loaded_by_their_virtual_addresses_and_cluster_ips() -> None:
+    pod = replace(
+        resource(dataplane("db-0", service="db_shop_svc_5432")), labels={"kuma.io/env": "kubernetes"}
+    )
+    plane = Plane(0, settings(mode="Disabled"), pod, CLUSTER_IP.resource("10.96.0.9", "db.shop"))
+    envoy, vips = Envoy(plane), dict(plane.source.engine.get(service_vips, "default", ""))
+    assert envoy.mentions(PASSTHROUGH, "10.96.0.9")
+    envoy.ask("10.96.0.9", kind=LISTED)
+    assert envoy.loaded == {"10.96.0.9", vips["db_shop_svc_5432"]}
+    envoy.ask(vips["web"])
+    assert plane.remembered() == {"db_shop_svc_5432", "web"}
+
+
+def test_a_runner_gets_the_names_that_it_uses_and_those_outside_the_domains_of_the_mesh() -> None:
+    public = service(50)
+    public["status"]["addresses"] = [{"hostname": "api.example.com"}]
+    plane = Plane(10, public, caller("web-2"))
+    envoy, kuma_dp = Envoy(plane), Envoy(plane, "web-2", FEATURES[:3])
+    envoy.ask(A)
+    envoy.ask("s2.svc.mesh.local", "s77.svc.mesh.local", kind=NAME)
+    plane.write(service(77))
+    assert [n for n in range(80) if envoy.mentions(NAMES, f'"{address_of(n)}"')] == [1, 2, 50, 77]
+    assert envoy.loaded == {A}
+    assert kuma_dp.mentions(NAMES, C)
+    envoy.ask(*(f"guess-{number}.mesh" for number in range(limits.NAMES_ASKED_MAX)), kind=NAME)
+    assert envoy.mentions(NAMES, C)
+    assert not envoy.mentions(NAMES, "guess")
+
+
+# --- memory ----------------------------------------------------------------------------------------
+
+
+def test_instances_of_a_workload_share_a_memory_that_outlasts_the_control_plane() -> None:
+    stranger = caller("other-1", "other") | {"labels": {"kuma.io/workload": "web"}}
+    plane = Plane(10, caller("web-2"), stranger)
+    Envoy(plane).ask(A)
+    Envoy(plane, "other-1").ask(B)
+    plane.restart()
+    assert (Envoy(plane, "web-2").loaded, Envoy(plane, "other-1").loaded) == ({A}, {B})
+
+
+@pytest.mark.parametrize("restarts", [True, False])
+def test_without_a_quorum_questions_are_answered_and_a_new_stream_takes_nothing_away(restarts: bool) -> None:
+    plane = Plane(40)
+    plane.has_quorum = False
+    envoy = Envoy(plane)
+    envoy.ask(*map(address_of, range(30)))
+    envoy.disconnect()
+    if restarts:
+        plane.restart()
+    else:  # what the replica has kept of the proxy is that of another Envoy
+        Envoy(plane).disconnect()
+    envoy.log.clear()
+    envoy.connect()
+    assert (len(envoy.loaded), envoy.log) == (30, [])
+    plane.has_quorum = True
+    plane.settle()
+    assert len(plane.remembered()) == 30
+
+
+@pytest.mark.slow
+def test_what_is_not_called_for_long_is_unloaded_and_can_be_asked_for_again() -> None:
+    plane = Plane()
+    envoy = Envoy(plane)
+    envoy.ask(A, B)
+    for hour in range(10 * 24 * 2):
+        assert envoy.loaded == {A, B} or hour / 2 > 7 * 24
+        plane.wait(1800)
+        plane.report(1)
+    assert (envoy.loaded, envoy.answered, plane.remembered()) == ({A}, set(), {"s1"})
+    assert plane.writes < 10
+    envoy.disconnect()
+    envoy.connect()
+    assert envoy.loaded == {A}
+    envoy.ask(B)
+    assert (envoy.loaded, envoy.answered) == ({A, B}, {B})
+
+
+def test_nothing_is_unloaded_without_reports_nor_by_the_first_one_after_an_outage() -> None:
+    plane = Plane()
+    Envoy(plane).ask(A, B)
+    plane.report(1, 2)
+    plane.restart()
+    plane.now += 30 * DAY_S
+    envoy = Envoy(plane)
+    plane.report(1)
+    assert envoy.loaded == {A, B}
+
+
+# --- switching -------------------------------------------------------------------------------------
+
+
+def test_a_running_proxy_loses_listeners_after_its_calls_are_known_and_clusters_after_the_drain() -> None:
+    plane = Plane(10, settings("All"))
+    envoy = Envoy(plane)
+    plane.write(settings())
+    plane.wait(10 * PACE.switch_s)
+    assert envoy.loaded == EVERYTHING
+    assert envoy.mentions(PASSTHROUGH, PREFIX)
+    plane.report(1)
+    plane.wait(PACE.switch_s - 1)
+    plane.report(2)
+    assert envoy.loaded == EVERYTHING
+    plane.wait(1)
+    assert (envoy.loaded, len(envoy.has[ENDPOINT])) == ({A, B}, 10)
+    plane.wait(PACE.switch_s)
+    assert (envoy.loaded, len(envoy.has[ENDPOINT])) == ({A, B}, 2)
+    envoy.check()
+
+
+def test_a_proxy_that_was_away_during_the_switch_keeps_everything_at_first() -> None:
+    plane = Plane(10, settings("All"))
+    envoy = Envoy(plane)
+    envoy.disconnect()
+    plane.write(settings())
+    plane.restart()
+    envoy.connect()
+    assert envoy.loaded == EVERYTHING
+    assert WAY_BACK in envoy.has[LISTENER]
+
+
+def test_switching_off_keeps_the_holding_chains_for_a_step_and_then_leaves_no_trace() -> None:
+    plane = Plane()
+    envoy = Envoy(plane)
+    envoy.ask(A)
+    plane.write(settings("All"))
+    assert (envoy.loaded, envoy.answered) == (EVERYTHING, {A})
+    assert envoy.mentions(PASSTHROUGH, PREFIX)
+    plane.wait(PACE.switch_s)
+    assert envoy.has == Envoy(Plane(10, settings("All"))).has
+
+
+def test_inspection_shows_all_that_a_proxy_could_ask_for() -> None:
+    plane = Plane()
+    snapshot = DerivedConfigSource(plane.view).connect(Envoy(plane).node, lambda deltas: None).snapshot()
+    assert snapshot is not None
+    assert {WAY_BACK, f"outbound:{A}:80"} <= set(snapshot[LISTENER])
+    assert plane.source.explain("default", "web-1", LISTENER, f"outbound:{A}:80") is not None
+
+
+# --- limits ----------------------------------------------------------------------------------------
+
+
+@pytest.mark.slow
+def test_a_scan_ends_in_a_list_of_addresses_which_every_replica_keeps_to() -> None:
+    plane = Plane()
+    envoy = Envoy(plane)
+    envoy.ask(*(f"250.0.{number >> 8}.{number & 255}" for number in range(5_000)), A)
+    envoy.subscribe(
+        f"{PREFIX}range:yesterday:{A}", f"{PREFIX}{'x' * 9000}", f"{PREFIX}listed:999999999999:.:"
+    )
+    assert (envoy.loaded, plane.writes) == (set(), 0)
+    assert len(envoy.stream.proxy.demand.addresses) <= limits.RANGE_ASKED_MAX + 2
+    envoy.disconnect()
+    plane.restart()
+    envoy.connect()
+    assert envoy.mentions(PASSTHROUGH, A)
+    assert not envoy.mentions(PASSTHROUGH, "240.0.0.0")
+    envoy.ask(A, kind=LISTED)
+    assert envoy.loaded == envoy.answered == {A}
+
+
+@pytest.mark.slow
+def test_a_proxy_that_asks_without_end_gets_everything_and_then_costs_nothing() -> None:
+    plane = Plane()
+    envoy = Envoy(plane)
+    envoy.ask(*(f"10.0.{number >> 8}.{number & 255}" for number in range(3_000)), kind=LISTED)
+    assert envoy.loaded == EVERYTHING
+    ran = plane.source.engine.ran
+    envoy.ask(*(f"10.1.{number >> 8}.{number & 255}" for number in range(3_000)), kind=LISTED)
+    assert (plane.source.engine.ran, plane.writes) == (ran, 0)
+
+
+@pytest.mark.slow
+def test_a_full_memory_keeps_what_it_has_and_is_not_written_again() -> None:
+    plane = Plane(DESTINATIONS_MAX + 50)
+    plane.report(DESTINATIONS_MAX + 49)
+    for start in range(100):
+        plane.wait(10)
+        plane.report(*range(start // 2, DESTINATIONS_MAX + 49))
+    assert (len(plane.remembered()), plane.writes) == (DESTINATIONS_MAX, 2)
+    assert f"s{DESTINATIONS_MAX + 49}" in plane.remembered()
+
+
+def test_a_proxy_that_has_gone_leaves_no_results_behind() -> None:
+    plane = Plane()
+    envoy = Envoy(plane)
+    envoy.ask(A)
+    envoy.ask(B)
+    envoy.disconnect()
+    plane.wait(DAY_S)
+    assert (len(plane.source), len(plane.source.engine)) == (0, 0)
+
+
+# --- costs -----------------------------------------------------------------------------------------
+
+
+def costs(services: int) -> tuple[int, int, int]:
+    """Bytes and derivations for a second instance that has called ten services, and bytes for a new service."""
+    plane = Plane(services, caller("web-2"))
+    Envoy(plane).ask(*map(address_of, range(10)))
+    ran = plane.source.engine.ran
+    envoy = Envoy(plane, "web-2")
+    sent, ran = envoy.received_bytes, plane.source.engine.ran - ran
+    assert len(envoy.loaded) == 10
+    plane.write(service(services))
+    return sent, ran, envoy.received_bytes - sent
+
+
+@pytest.mark.slow
+def test_what_a_proxy_costs_does_not_depend_on_the_size_of_the_mesh() -> None:
+    sent, _, per_service = small = costs(20)
+    assert costs(1_000) == small
+    assert sent < 2_041_000 / 20
+    assert per_service == 0

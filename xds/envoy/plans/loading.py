@@ -1,0 +1,87 @@
+"""The part of a sidecar's plan that depends on how it loads its destinations (ADR 118)."""
+
+from __future__ import annotations
+
+import zlib
+from typing import NamedTuple
+
+from mesh.proxies.loading import Caller, Place
+from xds import questions
+from xds.engine import Context, Query
+from xds.envoy.resources import on_demand
+from xds.envoy.resources.backends import Item, Profile
+from xds.model.inputs.client import Client, Stage
+from xds.model.inputs.dataplanes import DataplaneFacts
+from xds.model.inputs.kubernetes import Reach
+from xds.model.inputs.names import NOTHING, Asking
+from xds.model.loading import Memory, addresses_of, memory_of, on_demand_caller, places_at
+from xds.model.transparent_proxy import Holding
+from xds.types import CLUSTER, LISTENER
+
+
+class Wish(NamedTuple):
+    """What a plan tells its source about a proxy that is to load its destinations on demand.
+
+    is_observed: the memory of the workload includes what its proxies report. asked: for each answered question, the
+    destinations at its address.
+    """
+
+    caller: Caller
+    is_observed: bool
+    asked: tuple[tuple[questions.Question, Place], ...] = ()
+
+
+class Loaded(NamedTuple):
+    """How a proxy loads destinations; by default, all of them.
+
+    items: its own resources for that. group: the destinations that it has, unless it has all. holding, asking: for
+    its listeners for redirected traffic and for its runner.
+    """
+
+    wish: Wish | None = None
+    stage: Stage = Stage.ALL
+    items: tuple[Item, ...] = ()
+    group: Query | None = None
+    holding: Holding | None = None
+    asking: Asking | None = None
+
+    def instead_of(self, group: Query) -> tuple[Query, ...]:
+        """Return what the proxy has of a group with all destinations of some kind."""
+        if self.group is None:
+            return (group,)
+        return (on_demand.without_listeners.query(group),) if self.stage == Stage.DRAINING else ()
+
+
+def loaded_of(ctx: Context, facts: DataplaneFacts, client: Client, profile: Profile, reach: Reach) -> Loaded:
+    """Return how a proxy loads the destinations that it reaches."""
+    if facts.transparent is None or reach == NOTHING or not client.can_ask:
+        return Loaded()
+    caller = on_demand_caller(ctx, facts.mesh, facts.name)
+    memory = Memory() if caller is None else memory_of(ctx, caller)
+    demand, mesh, zone = client.demand, profile.mesh, profile.zone
+    if demand.stage == Stage.ALL:
+        return Loaded(caller and Wish(caller, memory.is_observed))
+    scope = (profile, reach, facts.transparent.ipv6)
+    socket = client.socket(f"on-demand-{zlib.crc32(f'{mesh}.{facts.name}'.encode()):08x}")
+    items = [Item(LISTENER, on_demand.WAY_BACK, on_demand.way_back.query(socket))]
+    asked = []
+    for question in demand.addresses:
+        places = places_at(ctx, mesh, zone, question.subject)
+        listeners = {place: on_demand.listeners_of(ctx, *scope, place) for place in places}
+        if names := tuple(name for each in listeners.values() for name in each):
+            asked += [(question, place) for place in places if listeners[place]]
+            items.append(
+                Item(CLUSTER, question.cluster, on_demand.answer.query(question.cluster, socket, names))
+            )
+    wish = caller and Wish(caller, memory.is_observed, tuple(asked))
+    holding = Holding(mesh, zone, reach, demand.lists_all)
+    if demand.stage == Stage.HOLDING or caller is None:
+        return Loaded(wish, demand.stage, tuple(items), None, holding)
+    items.append(Item(CLUSTER, questions.MARKER, on_demand.marker.query()))
+    loaded = tuple(sorted(memory.places.union(place for _, place in asked)))
+    asking = None
+    if client.asks_for_names and demand.names is not None:
+        addresses = tuple(each for place in loaded for each in addresses_of(ctx, mesh, zone, place))
+        asking = Asking(addresses, demand.names)
+    group = on_demand.loaded_destinations.query(*scope, loaded)
+    return Loaded(wish, demand.stage, tuple(items), group, holding, asking)

@@ -1,0 +1,107 @@
+"""The resources of a proxy that loads its destinations on demand (ADR 118).
+
+    application --> holding chain --asks--> answer (a cluster) --> way back (a listener) --> the destination's listener
+
+Only a connection that arrives before the destination's listener takes this way. The way back is a Unix socket: where
+connections are tracked, Envoy would replace the address of the PROXY header by that of a TCP socket.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from mesh.proxies.loading import Place
+from mesh.resource import SERVICE_TAG
+from xds import questions
+from xds.encode import encode
+from xds.engine import Context, Query, derivation
+from xds.envoy.draft import Draft, Fields, named_extension, serialized, wrap_value
+from xds.envoy.messages import cluster, hcm
+from xds.envoy.resources.backends import Item, Profile
+from xds.envoy.resources.destinations import at_cluster_ip, at_vips, service_items
+from xds.model.inputs.kubernetes import Reach
+from xds.model.loading import ports_in, tagged_addresses
+from xds.types import CLUSTER, LISTENER, Encoded
+
+WAY_BACK = "system_on_demand_return"
+_SOCKETS = "envoy.extensions.transport_sockets"
+_PROXY_PROTOCOL = "envoy.extensions.filters.listener.proxy_protocol.v3.ProxyProtocol"
+_UNLIMITED = wrap_value(2**32 - 1)
+
+
+@derivation
+def loaded_destinations(
+    ctx: Context, profile: Profile, reach: Reach, ipv6: bool, places: tuple[Place, ...]
+) -> tuple[Item, ...]:
+    """Return the resources of some destinations, as far as the proxy reaches them."""
+    return tuple(item for place in places for item in place_items(ctx, profile, reach, ipv6, place))
+
+
+@derivation
+def place_items(ctx: Context, profile: Profile, reach: Reach, ipv6: bool, place: Place) -> tuple[Item, ...]:
+    """Return the resources of one destination: the same that a proxy has which loads all of them."""
+    return tuple(
+        item for port in ports_in(reach, place) for item in _at(ctx, profile, reach, ipv6, place, port)
+    )
+
+
+def _at(ctx: Context, profile: Profile, reach: Reach, ipv6: bool, place: Place, port: int) -> Iterator[Item]:
+    if place.kind:
+        yield from at_vips(ctx, profile, place.kind, place.name, ipv6, port)
+    elif known := tagged_addresses(ctx, profile.mesh, profile.zone, place.name):
+        yield from service_items(ctx, profile, ((SERVICE_TAG, place.name),), known[0].address, known[0].port)
+        for each in known[1:]:
+            yield from at_cluster_ip(ctx, profile, reach, ipv6, each)
+
+
+@derivation
+def listeners_of(ctx: Context, profile: Profile, reach: Reach, ipv6: bool, place: Place) -> tuple[str, ...]:
+    """Return the names of the listeners of a destination."""
+    items = place_items(ctx, profile, reach, ipv6, place)
+    return tuple(item.name for item in items if item.type_url == LISTENER)
+
+
+@derivation
+def without_listeners(ctx: Context, group: Query) -> tuple[Item, ...]:
+    """Return what the connections of a group's listeners need while Envoy drains them."""
+    return tuple(item for item in ctx.derive(group) if item.type_url != LISTENER)
+
+
+@derivation
+def way_back(ctx: Context, socket: str) -> Encoded:
+    """Return the listener that hands a held connection to the listener of its address, or else closes it."""
+    draft = {
+        "name": WAY_BACK,
+        "address": {"pipe": {"path": socket, "mode": 0o600}},
+        "stat_prefix": WAY_BACK,
+        "use_original_dst": wrap_value(True),
+        "listener_filters": [named_extension("envoy.filters.listener.proxy_protocol", _PROXY_PROTOCOL)],
+        "filter_chains": [{"filters": []}],
+    }
+    return encode(LISTENER, WAY_BACK, serialized(hcm.LISTENER, draft))
+
+
+@derivation
+def answer(ctx: Context, name: str, socket: str, listeners: tuple[str, ...]) -> Encoded:
+    """Return the cluster that answers a question. listeners: those that its connections need."""
+    plain = named_extension("envoy.transport_sockets.raw_buffer", f"{_SOCKETS}.raw_buffer.v3.RawBuffer")
+    limits = dict.fromkeys(("max_connections", "max_pending_requests"), _UNLIMITED)
+    draft: Draft = cluster.static(name, socket, 0) | {
+        "alt_stat_name": questions.MARKER,  # all share one set of statistics
+        "circuit_breakers": {"thresholds": [limits]},
+        "metadata": {
+            "filter_metadata": {questions.LISTENERS_METADATA: Fields(dict.fromkeys(listeners, True))}
+        },
+        "transport_socket": named_extension(
+            "envoy.transport_sockets.upstream_proxy_protocol",
+            f"{_SOCKETS}.proxy_protocol.v3.ProxyProtocolUpstreamTransport",
+            {"config": {"version": "V2"}, "transport_socket": plain},
+        ),
+    }
+    return encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
+
+
+@derivation
+def marker(ctx: Context) -> Encoded:
+    """Return the cluster `questions.MARKER`."""
+    return encode(CLUSTER, questions.MARKER, serialized(cluster.CLUSTER, cluster.nowhere(questions.MARKER)))

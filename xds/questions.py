@@ -1,0 +1,58 @@
+"""How a proxy asks for a destination that it has not loaded (ADR 118).
+
+It subscribes to a cluster whose name is the question:
+
+    on-demand:range:202601311200:241.0.0.7     an address in the range of virtual addresses
+    on-demand:listed:202601311200:10.96.0.7    an address that its listener lists
+    on-demand:name:web.svc.mesh.local          a host name, for its runner
+
+Envoy never asks for a name twice, and presents all of them on each new stream. So a question for an address contains
+the minute in which it was asked (UTC), and a destination that was unloaded can be asked for again.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+PREFIX = "on-demand:"
+RANGE, LISTED, NAME = "range", "listed", "name"
+MINUTE = "%Y%m%d%H%M"
+MARKER = "system_on_demand"
+"""A cluster that a proxy has while it lacks listeners of the mesh, so that every replica knows that on a new stream."""
+LISTENERS_METADATA = "io.raftmesh.on_demand"
+"""In the cluster that answers a question: its keys are the listeners that must serve before the cluster is sent."""
+
+_QUESTION = re.compile(
+    rf"{PREFIX}(?:({RANGE}|{LISTED}):([0-9]{{12}}):([0-9a-f.:]{{2,45}})|{NAME}:([a-z0-9_.-]{{1,253}}))"
+)
+
+
+class Question(NamedTuple):
+    """subject: an IP address or a host name. minute: by the proxy's clock; "" for a host name."""
+
+    kind: str
+    minute: str
+    subject: str
+
+    @property
+    def cluster(self) -> str:
+        """The name to which the proxy subscribes."""
+        return PREFIX + ":".join(filter(None, self))
+
+    @property
+    def asked_s(self) -> float:
+        """The end of its minute in Unix seconds; 0 if that is no time."""
+        try:
+            return datetime.strptime(self.minute, MINUTE).replace(tzinfo=UTC).timestamp() + 60
+        except ValueError:
+            return 0.0
+
+
+def question_in(cluster: str) -> Question | None:
+    """Return the question in the name of a cluster; None if it is malformed, or no question."""
+    match = _QUESTION.fullmatch(cluster)
+    if match is None:
+        return None
+    return Question(match[1], match[2], match[3]) if match[1] else Question(NAME, "", match[4])
