@@ -1848,6 +1848,10 @@ spec:
                       passthrough:
                         description: whether redirected traffic may reach unknown destinations.
                         x-kubernetes-preserve-unknown-fields: true
+                      loading:
+                        description: 'whether a redirected proxy gets `All` destinations (the default), or each one `OnDemand`,
+                          when its workload first calls it. One of: All, OnDemand.'
+                        x-kubernetes-preserve-unknown-fields: true
               routing:
                 description: Where traffic goes.
                 type: object
