@@ -77,6 +77,7 @@ nav:
     - kubernetes-resources.md
     - kubernetes-sidecars.md
     - kubernetes-pods.md
+    - on-demand.md
     - observability.md
     - traffic.md
     - troubleshooting.md

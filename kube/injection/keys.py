@@ -200,6 +200,10 @@ _key("kuma.io/ingress-public-address", "the address at which other zones reach t
 _key("kuma.io/ingress-public-port", "its port", _PORT)
 TAGS: Final = _key("kuma.io/tags", "the tags of a built-in gateway, as a JSON object")
 _key("kuma.io/reachable-backends", "YAML with `refs`: what the pod calls; everything")
+_key(
+    "raftmesh.io/outbound-loading",
+    "`All` or `OnDemand`: when the sidecar loads destinations; as the Mesh says",
+)
 _key("kuma.io/transparent-proxying-reachable-services", "the same by `kuma.io/service`, with commas")
 _key(
     "kuma.io/direct-access-services", "the services whose pods it calls by address, with commas; `*` for all"

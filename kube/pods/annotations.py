@@ -14,7 +14,7 @@ import msgspec
 
 from mesh.documents.kubernetes import DEFAULT_MESH
 from mesh.formats import yaml_loader
-from mesh.kinds.common import EnvoyAdmin
+from mesh.kinds.common import EnvoyAdmin, Loading
 from mesh.kinds.proxies.dataplane import MetricsBackend, ProbeEndpoint, Probes
 from mesh.kinds.proxies.dataplane_networking import (
     Networking,
@@ -91,6 +91,7 @@ class Annotations:
             direct_access_services=self._get("kuma.io/direct-access-services", _items) or (),
             reachable_services=self._get(f"{_PROXYING}-reachable-services", _items) or (),
             reachable_backends=self._get("kuma.io/reachable-backends", reachable_backends),
+            loading=self._get("raftmesh.io/outbound-loading", _loading),
         )
         if not is_on(self._annotations.get(_PROXYING)):
             return None if proxying == TransparentProxying() else proxying
@@ -169,6 +170,14 @@ def reachable_backends(text: str) -> ReachableBackends:
     ):
         raise ValueError(f"{each.field.partition('reachableBackends.')[2]}: {each.reason}")
     return backends
+
+
+def _loading(text: str) -> Loading:
+    try:
+        loading: Loading = msgspec.convert(text, Loading)
+    except msgspec.ValidationError:
+        raise ValueError(f"{text[:40]!r} must be All or OnDemand") from None
+    return loading
 
 
 def _port(text: str) -> int:

@@ -46,7 +46,9 @@ _AGAIN = r".*\.(?:internal|external|canary|retry|zone\.[^.]*\.[^.]*)\.upstream_r
 # Listeners that only the runner, probes and scrapers call. A runner also asks for documents that a proxy does not have.
 _OWN_LISTENERS = "_?kuma_|system_|probe_"
 # These clusters take their endpoints from each connection, are a check that should fail, or close connections.
-_WITHOUT_ENDPOINTS = f"passthrough|direct_access|envoy_draining|{NO_DESTINATION_INBOUND}|{_REPLICAS}"
+_WITHOUT_ENDPOINTS = (
+    f"passthrough|direct_access|system_on_demand|envoy_draining|{NO_DESTINATION_INBOUND}|{_REPLICAS}"
+)
 
 _APPLICATION = r"cluster\.((?:localhost|self_inbound)_[^.]+)\."
 _CLUSTER = rf"cluster\.(?!{_REPLICAS}|{_AGAIN})(.+)\."

@@ -203,6 +203,10 @@ CODES: dict[str, tuple[Severity, str]] = {
         "error",
         "allow the address in a MeshPassthrough, or declare a MeshExternalService",
     ),
+    "destination-not-loaded": (
+        "error",
+        "check that a service has this address, that reachableBackends includes it, and that the proxies are connected",
+    ),
     "health-checks-failing": ("error", "correct the check, or make the application pass it"),
     "instances-ejected": (
         "error",

@@ -142,6 +142,13 @@ class OtherZone(StrEnum):
         return self in (OtherZone.KUBERNETES, OtherZone.PODS)
 
 
+class Loading(StrEnum):
+    """When the caller's proxy gets its destinations."""
+
+    ALL = "all destinations"
+    ON_DEMAND = "destinations on demand"
+
+
 class Case(NamedTuple):
     """One value of each dimension."""
 
@@ -155,6 +162,7 @@ class Case(NamedTuple):
     protocol: Protocol
     line: Line
     other_zone: OtherZone
+    loading: Loading
 
     def __str__(self) -> str:
         return "; ".join(f"{name}: {value}" for name, value in self._asdict().items())
@@ -164,7 +172,10 @@ Value = StrEnum | Policy
 DIMENSIONS: dict[str, tuple[Value, ...]] = dict(
     zip(
         Case._fields,
-        map(tuple, (Destination, Path, Identity, POLICIES, By, Written, Proxy, Protocol, Line, OtherZone)),
+        map(
+            tuple,
+            (Destination, Path, Identity, POLICIES, By, Written, Proxy, Protocol, Line, OtherZone, Loading),
+        ),
         strict=True,
     )
 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from chaos.outages.rig import STRICT_MTLS
 from tests.crossings.behaviours import rules as of_kinds
-from tests.crossings.dimensions import By, Line, OtherZone, Policy, Protocol, Proxy, Written
+from tests.crossings.dimensions import By, Line, Loading, OtherZone, Policy, Protocol, Proxy, Written
 from tests.crossings.dimensions import Destination as To
 from tests.crossings.dimensions import Identity as Id
 from tests.crossings.dimensions import Path as Via
@@ -60,6 +60,16 @@ _PATHS = (
         "A builtin gateway has no outbounds, and no application whose traffic could be redirected.",
         path={Via.BUILTIN_GATEWAY},
         proxy={Proxy.DECLARED, Proxy.REDIRECTED},
+    ),
+    impossible(
+        "Only a proxy whose traffic is redirected loads destinations on demand.",
+        loading={Loading.ON_DEMAND},
+        proxy=but(Proxy.REDIRECTED, Proxy.SELF_REGISTERED, Proxy.OWN_RUNNER),
+    ),
+    impossible(
+        "Only a proxy whose traffic is redirected loads destinations on demand.",
+        loading={Loading.ON_DEMAND},
+        path={Via.BUILTIN_GATEWAY},
     ),
     impossible("No other zone takes part in a direct call.", path={Via.DIRECT}, other_zone=_TAKES_PART),
     impossible(

@@ -5,7 +5,8 @@
     builtin-…, delegated-…: gateways          egress -^
 
 The letter is the style of a proxy. `a` has declared outbounds, is registered by the API, and is behind NAT. `b`
-registers itself, and its host is redirected. Both run under `raftmesh dp run`, and `k` under kuma-dp.
+registers itself, and its host is redirected. Both run under `raftmesh dp run`, and `k` under kuma-dp. `d` is as
+`b`, and loads its destinations on demand.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from chaos.outages.rig import STRICT_MTLS
 from chaos.trials import until
 from tests.crossings import parties
 from tests.crossings.applications import serve
-from tests.crossings.dimensions import Case, Destination, Identity, Line, OtherZone, Path, Proxy
+from tests.crossings.dimensions import Case, Destination, Identity, Line, Loading, OtherZone, Path, Proxy
 from tests.crossings.parties import BEHIND_NAT, REDIRECTION, Party
 from tests.crossings.services import (
     EAST,
@@ -57,7 +58,7 @@ _COMMANDS = {
 def caller_of(case: Case) -> str:
     """The role of the proxy at which the requests of a case begin."""
     kind = {Path.BUILTIN_GATEWAY: "builtin", Path.DELEGATED_GATEWAY: "delegated"}.get(case.path, "sidecar")
-    return f"{kind}-{STYLES[case.proxy]}"
+    return f"{kind}-{'d' if case.loading is Loading.ON_DEMAND else STYLES[case.proxy]}"
 
 
 def sorts_of(case: Case) -> dict[str, Sort]:
@@ -219,7 +220,7 @@ class World:
         if style == "a":
             await parties.hide_behind_nat(machine)
             networking = {"address": BEHIND_NAT, "advertisedAddress": machine.address}
-        elif style == "b" and kind != "builtin":
+        elif style in ("b", "d") and kind != "builtin":
             await parties.redirect(machine)
         elif style == "k":
             machine.kuma_dp = program("KUMA_DP", self.line)
@@ -249,8 +250,9 @@ class World:
             await self.site.write("", gateway, *(each.route(role) for each in called))
             return {"gateway": {"type": "BUILTIN", "tags": {SERVICE: role}}}
         found: Json = {"outbound": [each.outbound() for each in called]}
-        if style == "b":
-            found = {"transparentProxying": REDIRECTION | self._reachable(called)}
+        if style in ("b", "d"):
+            loading = {"loading": "OnDemand"} if style == "d" else {}
+            found = {"transparentProxying": REDIRECTION | self._reachable(called) | loading}
         if kind == "delegated":
             return found | {"gateway": {"type": "DELEGATED", "tags": {SERVICE: role}}}
         return found | {"inbound": await self._serve(role, machine)}

@@ -77,3 +77,7 @@ QUESTIONS_PER_ADDRESS_MAX = 3
 
 # A timer keeps a proxy in memory after it has gone, so none is set for longer.
 WAKE_S_MAX = 300.0
+
+# A proxy earns a plan for new questions in this time, and some more for each question in effect: far more than
+# that takes. It may be ahead by the burst, which is enough for 200 first calls one after the other.
+REPLANNING_S, REPLANNING_S_PER_QUESTION, REPLANNING_BURST_S = 0.05, 0.001, 30.0

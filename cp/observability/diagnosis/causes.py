@@ -436,6 +436,11 @@ def _passthrough_blocked(symptom: Symptom) -> Finding:
     return Finding(symptom.problem("passthrough-blocked", message), suspects, is_configured=True)
 
 
+def _not_loaded(symptom: Symptom) -> Finding:
+    message = "calls addresses of the mesh for which its proxies get no destination"
+    return Finding(symptom.problem("destination-not-loaded", message))
+
+
 _UNREACHABLE = _of_instance(
     "application-unreachable", "has instances whose application does not accept connections"
 )
@@ -447,6 +452,7 @@ _RULES: Mapping[str, Callable[[Symptom], Finding | None]] = {
     Reason.UNKNOWN_DESTINATION: _no_route,
     Reason.NAME_NOT_RESOLVED: _unresolved_name,
     Reason.PASSTHROUGH_BLOCKED: _passthrough_blocked,
+    Reason.NOT_LOADED: _not_loaded,
     Reason.REQUEST_REJECTED: _request_rejected,
     Reason.CIRCUIT_OPEN: _policy(
         "circuit-breaker-open",

@@ -15,6 +15,7 @@ class Reason(StrEnum):
     UNKNOWN_DESTINATION = "unknown-destination"
     NAME_NOT_RESOLVED = "name-not-resolved"
     PASSTHROUGH_BLOCKED = "passthrough-blocked"
+    NOT_LOADED = "not-loaded"
     REQUEST_REJECTED = "request-rejected"
     CIRCUIT_OPEN = "circuit-open"
     TIMEOUT = "timeout"
@@ -89,6 +90,7 @@ _WORDING: dict[str, str] = {
     Reason.UNKNOWN_DESTINATION: "the route leads to a destination that does not exist",
     Reason.NAME_NOT_RESOLVED: "the host name{named} does not resolve",
     Reason.PASSTHROUGH_BLOCKED: "the address{named} is outside the mesh, and passthrough is not allowed",
+    Reason.NOT_LOADED: "the caller's proxy asked for the address{named}, and got no destination in time",
     Reason.REQUEST_REJECTED: "the caller's proxy responded with status {status}, because the request {fault}",
     Reason.CIRCUIT_OPEN: "the circuit breaker is open: too many connections or pending requests",
     Reason.TIMEOUT: "the response did not arrive within the timeout",

@@ -105,7 +105,21 @@ function status(mesh, proxy, /** @type {any} */ { networking = {}, availableServ
       card("Inbounds", inbounds(proxy, networking)),
       card("Outbounds", outbounds(proxy, services[0], networking)),
     ),
+    config.mode !== "global" && (networking.transparentProxying || insight.metadata?.transparentProxy) &&
+    card("Loaded destinations", loaded(read(`${proxyPath(proxy)}/_loading`, {}, live.index), loading)),
     card("Traffic since Envoy started", clusterTable(proxy)),
+  ];
+}
+
+function loading({ loading, reason, workload, destinations }) {
+  const columns = {
+    Destination: (each) => each.name,
+    Kind: (each) => each.kind,
+    [`Called by ${workload}`]: { value: (each) => each.called, cell: (each) => ago(each.called) },
+  };
+  return [
+    facts({ Loading: `${loading}, because ${reason}` }),
+    loading === "OnDemand" && table("loaded", destinations, columns, { none: "None has been called yet." }),
   ];
 }
 

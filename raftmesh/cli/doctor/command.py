@@ -22,7 +22,7 @@ import click
 
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.doctor import bundle, patterns, pods, problems, proxies, replicas
+from raftmesh.cli.doctor import bundle, loading, patterns, pods, problems, proxies, replicas
 from raftmesh.cli.doctor.results import CheckResult, Status, count, print_fitted, report
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names, mesh_option, stored_name
@@ -191,6 +191,7 @@ def _of_cluster(
             listed = problems.of_meshes(newest, mesh)
             results = [each for each in results if not _is_listed(each, listed)] + listed
             results += [*patterns.of_policies(newest, mesh), *pods.of_cluster(newest, mesh)]
+            results += loading.of_meshes(newest, mesh)
         except CommandError as error:
             results.append(_unanswered(mesh or "meshes", "proxies", error))
     return results

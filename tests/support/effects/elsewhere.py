@@ -15,6 +15,7 @@ _CHECKS = "tests/unit/xds/envoy/observability/test_health_checks.py::test_a_prob
 _STATUS = "tests/unit/cp/pki/controllers/test_identity_status.py::"
 _BUNDLED = "tests/unit/cp/pki/certificates/test_bundled.py::"
 _SPIFFE = "tests/unit/xds/model/identity/test_spiffe.py::"
+_ON_DEMAND = "tests/unit/xds/envoy/test_on_demand.py::"
 _TARGETS = f"{_ROLES}test_the_target_of_a_policy"
 
 # Kind -> test -> fields.
@@ -36,15 +37,19 @@ _SHOWN: dict[str, dict[str, str]] = {
         f"{_ROLES}test_roles_are_given_by_name_and_by_group": "subjects[].type subjects[].name roles[]"
     },
     "Dataplane": {
+        f"{_ON_DEMAND}test_a_dataplane_overrides_its_mesh": "networking.transparentProxying.loading",
         _CHECKS: " ".join(
             f"networking.inbound[].serviceProbe.{field}"
             for field in ("interval", "timeout", "unhealthyThreshold", "healthyThreshold", "tcp")
-        )
+        ),
     },
     "GlobalSecret": {
         "tests/integration/cp/auth/test_token_life.py::test_keys_are_rotated_without_an_outage": "data"
     },
     "Mesh": {
+        f"{_ON_DEMAND}test_switching_off_keeps_the_holding_chains_for_a_step_and_then_leaves_no_trace": (
+            "networking.outbound.loading"
+        ),
         "tests/unit/xds/envoy/test_kuma_lines.py::test_services_by_tags_exist_unless_only_resources_are_services": (
             "compatibility"
         ),

@@ -44,15 +44,18 @@ _GRPC_FAILURES = ("DEADLINE_EXCEEDED", "UNIMPLEMENTED", "INTERNAL", "UNAVAILABLE
 _SERIES_MAX = 5 * STAT_SERIES_MAX
 
 
-def count_traffic(listener: Draft, counting: Counting, side: str, name: str = "") -> None:
+def count_traffic(
+    listener: Draft, counting: Counting, side: str, name: str = "", *, holds: bool = False
+) -> None:
     """Add the loggers to a finished listener, after those of policies.
 
     Args:
         name: What the listener stands for: the KRI or the service of an outbound, or the port of an inbound.
+        holds: It holds connections for destinations on demand, so each series names its filter chain instead.
     """
     if not counting:
         return
-    name = name.replace("%", "").replace(";", "")
+    name = "%FILTER_CHAIN_NAME%" if holds else name.replace("%", "").replace(";", "")
     managers = list(hcm.managers(listener))
     for manager in managers:
         _append(manager, "access_log", _of_requests(counting, side, name))
@@ -120,7 +123,8 @@ def _of_connections(counting: Counting, side: str, name: str) -> tuple[Any, ...]
     if side == INBOUND:
         return (closed,)
     address = "%DOWNSTREAM_LOCAL_ADDRESS%" if side == PASSTHROUGH else "%UPSTREAM_HOST%"
-    fields = f"{side};{address};{_CLUSTER};{_ENDPOINT};;{_OF_CONNECTION};{_UPSTREAM_FAILURE}"
+    chain = name if side == PASSTHROUGH else ""
+    fields = f"{side};{address};{_CLUSTER};{_ENDPOINT};{chain};{_OF_CONNECTION};{_UPSTREAM_FAILURE}"
     failed: Draft = {"response_flag_filter": {}}
     return closed, _logger(counting, {"counters": [_counter("dial", fields)]}, failed, "failures")
 

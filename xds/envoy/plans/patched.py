@@ -22,7 +22,15 @@ from xds.engine import Context, Derivation, Query, derivation
 from xds.envoy.messages.cluster import with_checks
 from xds.envoy.observability import admin, metrics, telemetry
 from xds.envoy.policies import proxypatch
-from xds.envoy.resources import direct_access, dns, external_service, inbound, outbound, transparent_proxy
+from xds.envoy.resources import (
+    direct_access,
+    dns,
+    external_service,
+    inbound,
+    on_demand,
+    outbound,
+    transparent_proxy,
+)
 from xds.envoy.resources.backends import Item
 from xds.envoy.resources.gateway import encoding as gateway
 from xds.envoy.resources.gateway.destinations import ORIGIN
@@ -54,6 +62,8 @@ ORIGINS: Mapping[Derivation[Any, Any], str] = {
     gateway.gateway_routes: ORIGIN,
     telemetry.trace_cluster: "mesh-trace",
 }
+# A patch of all clusters or listeners must not apply to a first call twice.
+_UNPATCHED = (on_demand.answer, on_demand.way_back, on_demand.marker)
 ADDED = "mesh-proxy-patch"
 _RELEVANT_MAX = 1_000
 _REGEX_FIELD = re.compile(rb'"regex":("(?:[^"\\]|\\.)*+")')
@@ -86,7 +96,7 @@ def _added(patch: str) -> Iterator[Item]:
 
 def patched_item(item: Item, patch: str) -> Item:
     """Return the item with its resource patched."""
-    if item.type_url not in PATCHED:
+    if item.type_url not in PATCHED or item.query.derivation in _UNPATCHED:
         return item
     # "" for resources that patches cannot select by origin.
     origin = item.origin or ORIGINS.get(item.query.derivation, "")

@@ -43,6 +43,7 @@ class Asker:
         self._in_range: set[Question] = set()
         self._names: set[str] = set()
         self._overflow_ends = 0.0
+        self._paid_until = 0.0  # when the work for its plans will have been earned
 
     def ask(self, questions: Iterable[Question], now: float, *, earlier: bool = False) -> None:
         """Record questions. earlier: they were asked on another stream, so only they tell their time."""
@@ -103,6 +104,16 @@ class Asker:
         if self.stage == Stage.HOLDING:
             return Stage.DRAINING if is_due and wish.is_observed else Stage.HOLDING
         return Stage.ON_DEMAND if is_due else self.stage
+
+    def spend(self, now: float) -> float:
+        """Pay for another plan. Returns 0, or for how many seconds the proxy has to wait for that."""
+        if (wait_s := self._paid_until - now - limits.REPLANNING_BURST_S) > 0:
+            return max(wait_s, limits.REPLANNING_S)
+        size = len(self.asked) + len(self._names)
+        self._paid_until = (
+            max(self._paid_until, now) + limits.REPLANNING_S + size * limits.REPLANNING_S_PER_QUESTION
+        )
+        return 0.0
 
     def demand(self) -> Demand:
         """Return what the proxy's plan depends on of all this."""

@@ -58,6 +58,9 @@ class Demands:
             if asked:
                 self.remember(wish.caller, asked)
         at = asker.advance(wish, now)
+        demand = asker.demand()
+        if demand != proxy.demand and not asker.is_new and (wait_s := asker.spend(now)):
+            at, demand = now + wait_s, proxy.demand
         if math.isfinite(at) and min(at, now + WAKE_S_MAX) < proxy.wakes_at:
             proxy.wakes_at = at = min(at, now + WAKE_S_MAX)
 
@@ -67,7 +70,7 @@ class Demands:
                     again()
 
             self.after(max(at - now, 0.0), wake)
-        return asker.demand()
+        return demand
 
 
 @dataclass(frozen=True)

@@ -31,11 +31,13 @@ def passthrough_listener(ctx: Context, passthrough: Passthrough) -> Encoded:
         draft["enable_reuse_port"] = wrap_value(passthrough.reuse_port)
     draft["filter_chains"] = _chains(passthrough)
     hooks.PASSTHROUGH.apply(draft, passthrough)
-    traffic_stats.count_traffic(draft, passthrough.counting, traffic_stats.PASSTHROUGH)
     if (held := passthrough.holding) is not None:
         is_ipv6 = passthrough.ip_version == 6
         listed = [each for each in listed_addresses(ctx, *held) if (":" in each) == is_ipv6]
         holding.hold_connections(draft, listed, in_range=not (is_ipv6 or held.lists_all))
+    traffic_stats.count_traffic(
+        draft, passthrough.counting, traffic_stats.PASSTHROUGH, holds=held is not None
+    )
     return encode(LISTENER, name, serialized(hcm.LISTENER, draft))
 
 

@@ -23,6 +23,7 @@ from xds.types import STAT_SCOPE
 
 _NAME = re.compile(rf"{STAT_SCOPE}\.(\w+)\.k\.(.*)", re.DOTALL)
 _FIELDS = 6
+_HOLDING_CHAINS = (questions.RANGE, questions.LISTED)
 _ADDRESS = re.compile(r"[\w.-]{1,253}(:\d{1,5})?|\[[0-9a-f:.]{2,45}\]:\d{1,5}|[0-9a-f:.]{2,45}", re.ASCII)
 _IDENTITY = re.compile(r"spiffe://[!-~]{1,300}")
 _VERSION = re.compile(r"\w[\w.:/+-]{0,62}", re.ASCII)
@@ -79,13 +80,12 @@ class Reader(NamedTuple):
         if len(fields) < _FIELDS:
             return []
         side, named, cluster, endpoint, peer, logged = ("" if each == "-" else each for each in fields)
-        if cluster.startswith(
-            questions.PREFIX
-        ):  # it was held, and is counted by the listener of its destination
-            return []
+        is_held = side == sides.PASSTHROUGH and (peer if kind == "dial" else named) in _HOLDING_CHAINS
         outcome = _outcome(kind, side, logged, has_cluster=bool(cluster), is_named=bool(named))
-        if outcome is None:
+        if outcome is None or (is_held and cluster):  # once released, its destination's listener counts it
             return []
+        if is_held and outcome.failure is not None:
+            outcome = outcome._replace(failure=Failure(Reason.NOT_LOADED.value))
         peer = _valid(_ADDRESS if kind == "reject" else _IDENTITY, peer)
         if side == sides.INBOUND:
             return self._inbound(named, outcome, peer, _valid(_ADDRESS, endpoint))

@@ -18,6 +18,7 @@ OF_DATAPLANE = {
     "kuma.io/ingress-public-address": "192.0.2.7",
     "kuma.io/ingress-public-port": "7",
     "kuma.io/reachable-backends": "refs: [{kind: MeshService, name: web}]",
+    "raftmesh.io/outbound-loading": "OnDemand",
     "kuma.io/tags": '{"team": "edge"}',
     "kuma.io/transparent-proxying-reachable-services": "web",
     "prometheus.metrics.kuma.io/*": "7",

@@ -193,6 +193,7 @@ def test_annotations_of_destinations_and_metrics() -> None:
         "kuma.io/reachable-backends": "refs: [{kind: MeshService, name: db, namespace: data, port: 5432}]",
         "kuma.io/transparent-proxying-reachable-services": "a_shop_svc_80, b_shop_svc_80",
         "kuma.io/transparent-proxying-ip-family-mode": "ipv4",
+        "raftmesh.io/outbound-loading": "OnDemand",
         "prometheus.metrics.kuma.io/aggregate-app-port": "9100",
     }
     found = zone(pod(annotations=annotations)).get("Dataplane", "web-1.shop")
@@ -201,7 +202,7 @@ def test_annotations_of_destinations_and_metrics() -> None:
         {"kind": "MeshService", "name": "db", "namespace": "data", "port": 5432}
     ]
     assert proxying["reachableServices"] == ["a_shop_svc_80", "b_shop_svc_80"]
-    assert proxying["ipFamilyMode"] == "IPv4"
+    assert (proxying["ipFamilyMode"], proxying["loading"]) == ("IPv4", "OnDemand")
     assert found["metrics"]["conf"]["aggregate"] == [
         {"name": "app", "port": 9100, "path": "/metrics", "enabled": True}
     ]
@@ -213,6 +214,7 @@ def test_annotations_of_destinations_and_metrics() -> None:
         ("kuma.io/reachable-backends", "refs: ["),
         ("kuma.io/reachable-backends", "refs: 5"),
         ("kuma.io/reachable-backends", "refs: [{kind: Pod, name: db}]"),
+        ("raftmesh.io/outbound-loading", "lazy"),
         ("kuma.io/envoy-admin-port", "70000"),
         ("prometheus.metrics.kuma.io/aggregate-app-path", "/metrics"),
     ],

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from cp.proxies.loading.memory import DESTINATIONS_MAX
+from cp.proxies.loading.orphans import outdated
 from mesh.features import version_record
 from mesh.records import CLUSTER_IP
 from tests.support.xds.envoy.worlds import dataplane, policy, resource
@@ -273,6 +274,28 @@ def test_a_proxy_that_asks_without_end_gets_everything_and_then_costs_nothing() 
     ran = plane.source.engine.ran
     envoy.ask(*(f"10.1.{number >> 8}.{number & 255}" for number in range(3_000)), kind=LISTED)
     assert (plane.source.engine.ran, plane.writes) == (ran, 0)
+
+
+@pytest.mark.slow
+def test_a_proxy_that_keeps_asking_waits_for_its_plans_and_gets_the_last_one() -> None:
+    plane = Plane()
+    envoy = Envoy(plane)
+    for minute in range(1_000):
+        envoy.subscribe(f"{PREFIX}listed:{minute:012}:{A}")
+    assert sum(name.startswith(PREFIX) for _, name in envoy.log) < 600
+    envoy.ask(B)
+    assert envoy.answered == {A}
+    plane.wait(1)
+    assert (envoy.answered, plane.writes) == ({A, B}, 2)
+
+
+def test_the_memory_of_a_workload_is_deleted_only_long_after_its_last_dataplane() -> None:
+    plane = Plane()
+    Envoy(plane).ask(A)
+    written_ms = 1000 * plane.now
+    assert not outdated(plane.view, written_ms + 1)
+    plane.write(deletes=[caller()])
+    assert (len(outdated(plane.view, written_ms)), len(outdated(plane.view, written_ms + 1))) == (0, 1)
 
 
 @pytest.mark.slow
