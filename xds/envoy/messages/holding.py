@@ -65,12 +65,18 @@ def _holding_chain(kind: str) -> Draft:
     return {"name": kind, "filters": [naming, proxy]}
 
 
-def _precedence(chain: Draft) -> tuple[bool, int, bool, int]:
-    """The order in which Envoy prefers a `filter_chain_match`: by port, then by address, then by server name."""
+def _precedence(chain: Draft) -> tuple[bool, int, bool, int, bool]:
+    """The order in which Envoy prefers a `filter_chain_match`: by port, address, server name, and protocol."""
     match = chain.get("filter_chain_match", {})
-    bits = max((each["prefix_len"]["value"] for each in match.get("prefix_ranges", ())), default=-1)
+    bits = max((each["prefix_len"]["value"] for each in match.get("prefix_ranges", ())), default=0)
     name = next(iter(match.get("server_names", ())), "*")
-    return "destination_port" not in match, -bits, name.startswith("*"), -len(name)
+    return (
+        "destination_port" not in match,
+        -bits,
+        name.startswith("*"),
+        -len(name),
+        "application_protocols" not in match,
+    )
 
 
 def _conditions(match: Draft) -> Iterator[Draft]:

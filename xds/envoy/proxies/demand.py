@@ -43,6 +43,7 @@ class Asker:
         self._in_range: set[Question] = set()
         self._names: set[str] = set()
         self._overflow_ends = 0.0
+        self._is_waiting = False  # for reports of traffic, or for questions to expire
         self._paid_until = 0.0  # when the work for its plans will have been earned
 
     def ask(self, questions: Iterable[Question], now: float, *, earlier: bool = False) -> None:
@@ -84,10 +85,14 @@ class Asker:
         for question in [each for each, at in self.asked.items() if at + self._pace.unload_s <= now]:
             self._drop(question)
         is_overflowing = now < self._overflow_ends or len(self.asked) >= limits.ADDRESSES_ASKED_MAX
+        if self._is_waiting:  # the step begins when that ends
+            self._since = now
         stage = self._next_stage(wish, is_overflowing, is_due=now >= self._since + self._pace.switch_s)
-        is_waiting = stage == Stage.HOLDING and wish is not None and (is_overflowing or not wish.is_observed)
-        if stage != self.stage or is_waiting:
+        if stage != self.stage:
             self.stage, self._since = stage, now
+        self._is_waiting = (
+            stage == Stage.HOLDING and wish is not None and (is_overflowing or not wish.is_observed)
+        )
         ends = [min(self.asked.values(), default=math.inf) + self._pace.unload_s]
         if stage in (Stage.HOLDING, Stage.DRAINING):
             ends.append(self._since + self._pace.switch_s)

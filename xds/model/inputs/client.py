@@ -104,8 +104,8 @@ class Client:
 
     @property
     def can_ask(self) -> bool:
-        """Whether Envoy can ask for a destination."""
-        return DELTA_FEATURE in self.features
+        """Whether Envoy can ask for a destination, and has a directory for the socket that this needs."""
+        return DELTA_FEATURE in self.features and bool(self.work_dir)
 
     @property
     def asks_for_names(self) -> bool:

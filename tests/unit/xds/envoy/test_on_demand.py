@@ -26,6 +26,7 @@ from xds.envoy import limits
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.envoy.resources.on_demand import WAY_BACK
 from xds.model.inputs.vips import service_vips
+from xds.proto import msg_of_url, parse
 from xds.questions import LISTED, NAME, PREFIX
 from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE
 
@@ -54,6 +55,24 @@ def test_many_answers_do_not_delay_the_listeners_for_which_they_wait() -> None:
     envoy = Envoy(Plane(40))
     envoy.ask(*map(address_of, range(40)))
     assert envoy.loaded == envoy.answered == set(map(address_of, range(40)))
+
+
+def test_the_chains_of_meshpassthrough_are_tried_after_the_holding_one_and_as_envoy_prefers_them() -> None:
+    matches = [
+        {"type": "CIDR", "value": "0.0.0.0/0", "protocol": "tcp"},
+        {"type": "IP", "value": "192.0.2.7", "port": 80, "protocol": "tcp"},
+        {"type": "Domain", "value": "shop.example", "port": 80, "protocol": "http"},
+    ]
+    envoy = Envoy(Plane(1, policy("MeshPassthrough", "p", default={"appendMatch": matches})))
+    listener = parse(msg_of_url(LISTENER), envoy.has[LISTENER][PASSTHROUGH].resource.value)
+    rules = listener.filter_chain_matcher.matcher_list.matchers
+    assert [rule.on_match.action.name.removeprefix("meshpassthrough_") for rule in rules] == [
+        "range",
+        "tcp_192.0.2.7_80",
+        "http_80",
+        "tcp_0.0.0.0/0_80",
+        "tcp_0.0.0.0/0_*",
+    ]
 
 
 def test_a_dataplane_overrides_its_mesh() -> None:
@@ -199,7 +218,7 @@ def test_a_running_proxy_loses_listeners_after_its_calls_are_known_and_clusters_
     plane = Plane(10, settings("All"))
     envoy = Envoy(plane)
     plane.write(settings())
-    plane.wait(10 * PACE.switch_s)
+    plane.wait(10.5 * PACE.switch_s)
     assert envoy.loaded == EVERYTHING
     assert envoy.mentions(PASSTHROUGH, PREFIX)
     plane.report(1)
