@@ -38,9 +38,9 @@ from mesh.health.log_files import log_file_warnings
 from mesh.health.outbounds import unreachable_outbounds
 from mesh.kinds.zone import ZONE_INSIGHT
 from mesh.proxies.external_access import is_unreachable
-from mesh.proxies.loading import loading_of
 from mesh.reader import Reader
 from mesh.records import IDENTITY_ARRIVALS, ZONE_REMOVAL
+from mesh.records.loading import loading_of
 from mesh.resource import Resource
 from mesh.view import View
 from mesh.write_hooks import ALL_KINDS, Hooks

@@ -29,7 +29,7 @@ class ContainerPort(NamedTuple):
 class Pod(msgspec.Struct, frozen=True, kw_only=True):
     """A pod that has an address, and has not completed.
 
-    annotations: only those of Kuma. owner: the name of its Deployment or CronJob, else of its controller, else its
+    annotations: only those of the mesh. owner: the name of its Deployment or CronJob, else of its controller, else its
     own. unready: its containers that are not ready. is_gated: a readiness gate holds it back. is_lost: it is not ready
     for neither reason, because its node has stopped reporting. probes: (port, path) of its HTTP probes,
     only if Envoy serves them. other_addresses: that of the second IP family, in a dual-stack cluster.
@@ -120,7 +120,7 @@ def pod_of(document: Json) -> Pod | None:
     unready = frozenset(each["name"] for each in containers if not ready.get(each["name"], is_ready))
     gates = (_condition(status, each["conditionType"]) for each in spec.get("readinessGates") or ())
     is_gated = any(each != "True" for each in gates)
-    annotations = _annotations(metadata, "kuma.io/")
+    annotations = _annotations(metadata, "kuma.io/") | _annotations(metadata, "raftmesh.io/outbound-loading")
     return Pod(
         namespace=metadata["namespace"],
         name=metadata["name"],

@@ -54,7 +54,7 @@ MTLS_STEP = Record("mtls-rollout.", int, unreadable=0)
 MTLS_SKIPPED = Record("mtls-skipped.", str)
 # By mesh: its version changes with each proxy that newly needs an issuer (cp/write/lost_identities.py).
 IDENTITY_ARRIVALS = Record("identity-arrivals-", str)
-# By a hash of the workload: the destinations that its proxies load at once (mesh/proxies/loading.py).
+# By a hash of the workload: the destinations that its proxies load at once (mesh/records/loading.py).
 CALLED = Record("called.", Called, unreadable=None, cached=1024)
 
 # --- Kubernetes --------------------------------------------------------------------------------

@@ -24,7 +24,7 @@ class Epoch(msgspec.Struct, frozen=True):
 
 
 class Called(msgspec.Struct, frozen=True):
-    """What a workload has called (mesh/proxies/loading.py).
+    """What a workload has called (mesh/records/loading.py).
 
     caller: the fields of its Caller. destinations: by KIND/NAME, a time at which it was called, in Unix seconds; later
     calls only renew it from time to time. is_observed: reports of traffic have contributed, not only questions.

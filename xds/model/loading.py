@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from mesh.kinds.proxies.dataplane import DATAPLANE
-from mesh.proxies.loading import Caller, Place, called_by, caller_of, is_on_demand, places_in
+from mesh.records.loading import Caller, Place, called_by, caller_of, is_on_demand, places_in
 from xds.engine import Context, derivation
 from xds.model.inputs import kubernetes, vips
 from xds.model.inputs.facts import destination, destinations

@@ -20,7 +20,7 @@ from mesh.kinds.mesh import MESH, Mesh, restricts_outbound
 from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
 from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
 from mesh.proxies.layout import DESTINATION_KINDS, ports_of
-from mesh.proxies.loading import called_by, caller_of, is_on_demand, places_in
+from mesh.records.loading import called_by, caller_of, is_on_demand, places_in
 from mesh.resource import Resource
 from mesh.view import View
 from xds.config_source import NodeInfo

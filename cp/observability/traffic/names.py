@@ -21,7 +21,7 @@ from mesh.kinds.proxies.pods import is_of_headless, name_in_zone
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.proxies.external_access import is_open_to_all, services_open_to
 from mesh.proxies.identity import announced_ids, caller_name, services_of
-from mesh.proxies.loading import Place
+from mesh.records.loading import Place
 from mesh.resource import DISPLAY_NAME, Resource
 from mesh.view import View
 from xds.engine import Query

@@ -14,8 +14,8 @@ from dataclasses import dataclass, field
 from cp.runtime.reconciliation.controller import Context, Controller, Placement
 from cp.runtime.reconciliation.reconciler import Result, Writes
 from kds.submission import guard_unchanged, put_of
-from mesh.proxies.loading import Caller, Place, called_by, places_in
 from mesh.records import CALLED
+from mesh.records.loading import Caller, Place, called_by, places_in
 from mesh.records.values import Called
 from mesh.view import View
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from cp.runtime.reconciliation.controller import Context, Controller, single_key
 from cp.runtime.reconciliation.reconciler import Result, Writes
 from kds.submission import guard_unchanged
-from mesh.proxies.loading import Caller, has_proxies
 from mesh.records import CALLED
+from mesh.records.loading import Caller, has_proxies
 from mesh.resource import Resource
 from mesh.view import View
 from raftstore.types import Delete, Key

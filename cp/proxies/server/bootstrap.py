@@ -46,9 +46,9 @@ from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.dataplane_networking import Networking
-from mesh.proxies.loading import DELTA_FEATURE, loading_of
 from mesh.proxies.scraping import prometheus_of
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
+from mesh.records.loading import DELTA_FEATURE, loading_of
 from mesh.resource import Resource
 from xds.config_source import Authenticator, NodeInfo, StreamRefused
 from xds.model.inputs.client import SCOPED_STATS_FEATURE, STATS_FEATURE

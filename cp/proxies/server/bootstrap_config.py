@@ -22,7 +22,7 @@ from dp.control_plane import BALANCED_FEATURE
 from dp.envoy.reconnection import add_retry_policy
 from dp.envoy.stats_tags import FASTER
 from dp.envoy.token_file import TAP, token_filters
-from mesh.proxies.loading import DELTA_FEATURE
+from mesh.records.loading import DELTA_FEATURE
 from xds.server.stat_reports import INTERVAL_HEADER, NODE_HEADER, TYPE_HEADER
 from xds.types import LATENCY_BOUNDS_MS, STAT_SCOPE
 

@@ -14,7 +14,7 @@ from cp.proxies.loading.memory import Memories
 from cp.runtime.reconciliation.reconciler import Writes
 from mesh.documents.codec import decode_value
 from mesh.features import version_record
-from mesh.proxies.loading import Place, called_by, caller_of, places_in
+from mesh.records.loading import Place, called_by, caller_of, places_in
 from mesh.resource import Resource, ResourceKey
 from raftstore.types import Put
 from tests.support.xds.envoy.worlds import TRANSPARENT, dataplane, mesh, mesh_service, node, resource, view_of

@@ -19,7 +19,7 @@ _INPUTS = "envoy.extensions.matching.common_inputs.network.v3"
 _ADDRESS = named_extension("address", f"{_INPUTS}.DestinationIPInput")
 _PASSTHROUGH = "passthrough"
 SOURCE: Draft = ADS | {"initial_fetch_timeout": seconds(0)}
-"""For questions. One that has no answer stays open without a warning, because its destination may still appear."""
+"""For questions. One without a response stays open without a warning, because its destination may still appear."""
 
 
 def hold_connections(listener: Draft, listed: Sequence[str], *, in_range: bool) -> None:

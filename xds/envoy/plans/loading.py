@@ -5,7 +5,7 @@ from __future__ import annotations
 import zlib
 from typing import NamedTuple
 
-from mesh.proxies.loading import Caller, Place
+from mesh.records.loading import Caller, Place
 from xds import questions
 from xds.engine import Context, Query
 from xds.envoy.resources import on_demand

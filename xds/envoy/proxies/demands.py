@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from mesh.proxies.loading import Caller, Place
+from mesh.records.loading import Caller, Place
 from xds.config_source import NodeInfo
 from xds.envoy.limits import WAKE_S_MAX
 from xds.envoy.plans.loading import Wish

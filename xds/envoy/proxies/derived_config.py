@@ -22,8 +22,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from mesh.proxies.loading import is_on_demand
 from mesh.reader import Reader
+from mesh.records.loading import is_on_demand
 from xds.config_source import NodeInfo, OnChange, StreamRefused
 from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.derivation import Key

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from mesh.proxies.loading import Place
+from mesh.records.loading import Place
 from mesh.resource import SERVICE_TAG
 from xds import questions
 from xds.encode import encode

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import NamedTuple
 
-from mesh.proxies.loading import DELTA_FEATURE
+from mesh.records.loading import DELTA_FEATURE
 from xds.questions import Question
 
 # Unix sockets have paths of at most 107 bytes; Kuma cuts what comes before ".sock" here.

@@ -33,8 +33,8 @@ from cp.observability.traffic.names import Names, NamesCache, inbound_of, places
 from cp.runtime.settings.schema import Config
 from mesh.features import Feature
 from mesh.kinds.proxies.dataplane import DATAPLANE
-from mesh.proxies.loading import Caller, Place, caller_of, is_on_demand
 from mesh.proxies.types import KIND_OF_TYPE, type_in
+from mesh.records.loading import Caller, Place, caller_of, is_on_demand
 from mesh.resource import SERVICE_TAG, Resource
 from mesh.view import View
 from xds.config_source import NodeInfo

@@ -7,8 +7,8 @@ import json
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
 from mesh.features import version_record
-from mesh.proxies.loading import Caller
 from mesh.records import CALLED
+from mesh.records.loading import Caller
 from mesh.records.values import Called
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api, ApiFactory

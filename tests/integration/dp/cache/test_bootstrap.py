@@ -8,7 +8,7 @@ import pytest
 from cp.proxies.server.bootstrap_config import Parameters, build
 from dp.cache.bootstrap import control_planes_in, point_at_relay
 from dp.errors import BadInput
-from mesh.proxies.loading import DELTA_FEATURE
+from mesh.records.loading import DELTA_FEATURE
 
 
 def bootstrap(**more: Any) -> dict[str, Any]:

@@ -60,7 +60,7 @@ def test_many_answers_do_not_delay_the_listeners_for_which_they_wait() -> None:
 def test_the_chains_of_meshpassthrough_are_tried_after_the_holding_one_and_as_envoy_prefers_them() -> None:
     matches = [
         {"type": "CIDR", "value": "0.0.0.0/0", "protocol": "tcp"},
-        {"type": "IP", "value": "192.0.2.7", "port": 80, "protocol": "tcp"},
+        {"type": "IP", "value": "192.0.2.7", "protocol": "tcp"},
         {"type": "Domain", "value": "shop.example", "port": 80, "protocol": "http"},
     ]
     envoy = Envoy(Plane(1, policy("MeshPassthrough", "p", default={"appendMatch": matches})))
@@ -71,6 +71,7 @@ def test_the_chains_of_meshpassthrough_are_tried_after_the_holding_one_and_as_en
         "tcp_192.0.2.7_80",
         "http_80",
         "tcp_0.0.0.0/0_80",
+        "tcp_192.0.2.7_*",
         "tcp_0.0.0.0/0_*",
     ]
 

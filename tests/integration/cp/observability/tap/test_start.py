@@ -14,7 +14,7 @@ from cp.proxies.server.bootstrap_config import Parameters, build
 from dp.cache.bootstrap import EITHER, point_at_relay
 from dp.envoy.process import find_envoy
 from dp.envoy.token_file import reading_token
-from mesh.proxies.loading import DELTA_FEATURE
+from mesh.records.loading import DELTA_FEATURE
 from raftstore.net.certificates import create_ca
 
 # Less than the 15 s for which Envoy awaits a runtime by default, by its own log.
