@@ -59,9 +59,10 @@ async def test_first_calls_at_once_take_their_routes_with_the_address_of_the_cli
         listeners = await lazy.listeners()
         assert not any(f"{each}:" in listeners for each in addresses)
         lazy.app_of_backend.forget()
+        passed = await lazy.proxies["web"].stat("passthrough.*upstream_cx_total$")
         assert await asyncio.gather(*map(lazy.fetch, addresses * 2)) == ["backend"] * 8
         assert sum(each.headers.get("x-client") == "routed" for each in lazy.app_of_backend.seen) == 2
-        assert await lazy.proxies["web"].stat("passthrough.*upstream_cx_total$") == 0
+        assert await lazy.proxies["web"].stat("passthrough.*upstream_cx_total$") == passed
 
         async def are_logged() -> bool:
             await lazy.proxies["web"].admin.request("POST", "/reopen_logs")
@@ -196,6 +197,7 @@ async def test_meshpassthrough_neither_takes_nor_blocks_a_first_call(lazy: Lazy)
         async with lazy.policy("MeshPassthrough", {"default": {"appendMatch": matches + more}}):
             await until(f"outside: {text}", lambda text=text: outside_says(text))  # type: ignore[misc]
             assert await lazy.fetch(address) == "backend"
+    await until("outside is open again", lambda: outside_says("outside"))
 
 
 async def test_a_new_instance_has_what_its_workload_has_called(lazy: Lazy) -> None:
@@ -231,6 +233,9 @@ async def test_a_scan_ends_the_questions_for_unknown_addresses(lazy: Lazy) -> No
         return f'"{address}"' in dump
 
     await until("the proxy has the list of all addresses", lists_all)
+    assert (
+        await lazy.fetch(OUTSIDE, lazy.outside.port, SECOND_CLIENT) == "outside"
+    )  # so its worker has it, too
     asked = await lazy.questions("web-2")
     await asyncio.to_thread(list, scan(range(1000, 1020)))
     assert await lazy.fetch(address, source=SECOND_CLIENT) == "backend"
