@@ -38,6 +38,8 @@ class Feature(Enum):
     ZONE_SERVICES = 2, "the kind ZoneServices"
     # It refuses these reports, and its listeners lack the loggers, so each failover would drain all connections.
     TRAFFIC_STATS = 2, "counting every request in proxies"
+    # Its listeners lack the matcher for statistics, so each failover would drain all connections.
+    LEAN_STATS = 2, "leaving out the statistics of outbound listeners"
     # As the leader, it would neither watch a guarded change nor undo it.
     GUARDS = 2, "a guard or a canary"
     # It cannot read a role with this access, nor the queries of a tap.

@@ -66,6 +66,7 @@ class Outbound(msgspec.Struct, frozen=True, cache_hash=True):
     client_tags: Pairs = ()
     kafka: bool = False
     counting: Counting = Counting.NONE
+    lean_stats: bool = False
 
     @property
     def http(self) -> bool:

@@ -51,7 +51,7 @@ from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
 from mesh.records.loading import DELTA_FEATURE, loading_of
 from mesh.resource import Resource
 from xds.config_source import Authenticator, NodeInfo, StreamRefused
-from xds.model.inputs.client import SCOPED_STATS_FEATURE, STATS_FEATURE
+from xds.model.inputs.client import LEAN_FEATURE, SCOPED_STATS_FEATURE, STATS_FEATURE
 from xds.server.addresses import plain_address
 
 PORT_MAX = 65535
@@ -62,6 +62,8 @@ HTTP_STATUS = {"UNAUTHENTICATED": 401, "NOT_FOUND": 404, "UNAVAILABLE": 503}
 ADMIN_SOCKET_SINCE = (2, 14)
 # By version of Envoy. An older one does not start with the sink in its bootstrap.
 _COUNTING_SINCE = {STATS_FEATURE: (1, 38), SCOPED_STATS_FEATURE: (1, 39)}
+# Before, the loggers that count traffic have no scope of their own, and the matcher of a listener would apply to them.
+_LEAN_SINCE = _COUNTING_SINCE[SCOPED_STATS_FEATURE]
 
 TOKEN_REQUIRED = (
     "dataplaneToken: is required; generate a token with `raftmesh generate dataplane-token -f DATAPLANE_FILE "
@@ -86,6 +88,7 @@ class Settings:
     cert_pem: the certificate that this dp-server presents (with its chain). ca_pem: by what proxies verify it that do
     not bring a CA; with b"", by the certificate itself.
     traffic: proxies report it. stats_interval_s: how often a new proxy sends statistics; 0 while it must not.
+    lean_stats: whether a new sidecar leaves out most statistics of destinations.
     """
 
     cert_pem: bytes
@@ -101,6 +104,7 @@ class Settings:
     hds: bool = True
     traffic: bool = False
     stats_interval_s: Callable[[], float] = lambda: 0.0
+    lean_stats: Callable[[], bool] = lambda: False
     dp_token_required: bool = True
     zone_token_required: bool = True
     reloadable_tokens: bool = False
@@ -157,7 +161,8 @@ class Bootstrap:
         addresses = self._addresses(request)
         interval_s = self._settings.stats_interval_s() if self._settings.traffic else 0.0
         counting = [name for name, since in _COUNTING_SINCE.items() if interval_s and request.envoy >= since]
-        announced = [name for name in request.features or () if name not in _COUNTING_SINCE]
+        is_lean = proxy_type == SIDECAR and request.envoy >= _LEAN_SINCE and self._settings.lean_stats()
+        announced = [name for name in request.features or () if name not in (*_COUNTING_SINCE, LEAN_FEATURE)]
         if proxy_type == SIDECAR and DELTA_FEATURE not in announced and self._is_on_demand(resource):
             announced.append(DELTA_FEATURE)  # which only Envoy has to speak, not its runner
         parameters = Parameters(
@@ -168,7 +173,7 @@ class Bootstrap:
             ca_pem=self._ca(request, addresses[0][0]),
             proxy_type=proxy_type,
             workdir=request.workdir or "",
-            features=(*features_of(announced, request.release), *counting),
+            features=(*features_of(announced, request.release), *counting, *[LEAN_FEATURE] * is_lean),
             token="" if self._settings.reloadable_tokens else request.dataplane_token or "",
             token_path=(request.dataplane_token_path or "") if self._settings.reloadable_tokens else "",
             admin=self._admin(request, admin_port),

@@ -1,7 +1,8 @@
 """The bootstrap configuration of an Envoy: a pure function from parameters to YAML.
 
-It is identical to that of Kuma 2.14, byte for byte, because proxies, scripts and people read it. There are two
-additions. With `traffic.enabled`, Envoy sends statistics of its traffic (ADR 94), or else load reports (ADR 47).
+It is identical to that of Kuma 2.14, byte for byte, because proxies, scripts and people read it. There are three
+additions. A sidecar creates fewer statistics, and its clusters on first use (ADR 121).
+With `traffic.enabled`, Envoy sends statistics of its traffic (ADR 94), or else load reports (ADR 47).
 And if the data-plane runner lists several control planes, all of them become endpoints of the ADS
 cluster, so that Envoy can fail over, and HTTP/2 keep-alives detect a dead one. Afterwards, bootstrap.py may add the
 filter that reads the token from its file (ADR 59).
@@ -23,6 +24,8 @@ from dp.envoy.reconnection import add_retry_policy
 from dp.envoy.stats_tags import FASTER
 from dp.envoy.token_file import TAP, token_filters
 from mesh.records.loading import DELTA_FEATURE
+from xds.envoy.messages.lean_stats import EXCLUDED
+from xds.model.inputs.client import LEAN_FEATURE
 from xds.server.stat_reports import INTERVAL_HEADER, NODE_HEADER, TYPE_HEADER
 from xds.types import LATENCY_BOUNDS_MS, STAT_SCOPE
 
@@ -155,6 +158,11 @@ def build(p: Parameters) -> dict[str, Any]:
         config["statsConfig"]["histogramBucketSettings"] = [
             {"match": {"prefix": f"{STAT_SCOPE}."}, "buckets": buckets}
         ]
+    if LEAN_FEATURE in p.features:
+        patterns = [{"safeRegex": {"regex": regex}} for regex in EXCLUDED]
+        config["statsConfig"]["statsMatcher"] = {"exclusionList": {"patterns": patterns}}
+        config["deferredStatOptions"] = {"enableDeferredCreationStats": True}
+        config.setdefault("clusterManager", {})["enableDeferredClusterCreation"] = True
     if p.admin is not None:
         config["admin"] = _admin(p.admin)
     overload = _overload(p)

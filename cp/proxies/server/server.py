@@ -32,6 +32,7 @@ from cp.runtime.provenance import wall_time
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.catch_up import CatchUp
 from cp.runtime.view.live import LiveView
+from mesh.features import Feature
 from mesh.resource import Resource
 from raftstore.port import Store
 from xds.config_source import WatchToken
@@ -170,6 +171,7 @@ class Proxies:
             hds=server.hds.enabled,
             traffic=self._config.traffic.enabled,
             stats_interval_s=self._stats_interval_s,
+            lean_stats=lambda: params.lean_stats and Feature.LEAN_STATS.is_enabled(self._live.view),
             dp_token_required=server.authn.dp_proxy.type != "none",
             zone_token_required=server.authn.zone_proxy.type != "none",
             reloadable_tokens=server.authn.enable_reloadable_tokens,

@@ -127,7 +127,8 @@ class BootstrapParams(Section, frozen=True):
     admin_address, admin_port: of Envoy's admin API, if it has no Unix socket. admin_access_log_path: where requests
     to it are logged. envoy_admin_unix_socket: serve it on a Unix socket. xds_host: to which proxies connect; "" for
     the one that they asked. xds_port: to which they connect; 0 to find it out. xds_connect_timeout: for this
-    connection.
+    connection. lean_stats: sidecars with Envoy 1.39 or newer leave out the statistics of outbound listeners and
+    some of clusters, and create clusters on first use; a change applies to proxies that start afterwards.
     """
 
     admin_address: str = "127.0.0.1"
@@ -137,6 +138,7 @@ class BootstrapParams(Section, frozen=True):
     xds_host: str = ""
     xds_port: Port = 0
     xds_connect_timeout: Duration = 1.0
+    lean_stats: bool = True
 
 
 class BootstrapServer(Section, frozen=True):

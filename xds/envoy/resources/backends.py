@@ -105,6 +105,7 @@ class Profile(msgspec.Struct, frozen=True, cache_hash=True):
     kafka: bool = False
     is_3_0: bool = False
     counting: Counting = Counting.NONE
+    lean_stats: bool = False
     log_dirs: tuple[str, ...] = ()
     direct: tuple[str, ...] = ()
 
@@ -129,7 +130,14 @@ class Backends:
         self._ctx = ctx
         # Without what only listeners depend on, so that more clients share the clusters.
         self._profile = msgspec.structs.replace(
-            profile, bind=True, dynamic_routes=False, proxy=(), source=None, client_tags=(), kafka=False
+            profile,
+            bind=True,
+            dynamic_routes=False,
+            proxy=(),
+            source=None,
+            client_tags=(),
+            kafka=False,
+            lean_stats=False,
         )
         self._legacy = legacy
         self._items: dict[str, tuple[Item, ...]] = {}

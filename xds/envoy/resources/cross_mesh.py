@@ -107,6 +107,7 @@ def _items(
         proxy=profile.proxy,
         source=profile.source,
         counting=profile.counting,
+        lean_stats=profile.lean_stats,
     )
     yield Item(LISTENER, outbound.name, outbound_listener.query(outbound))
     if outbound.dynamic_routes and outbound.http:

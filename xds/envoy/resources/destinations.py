@@ -201,6 +201,7 @@ def outbound_items(
         client_tags=profile.client_tags,
         kafka=profile.kafka and port.protocol == "kafka",
         counting=profile.counting,
+        lean_stats=profile.lean_stats,
     )
     return (*_listener_items(outbound), *backends.items())
 
@@ -242,6 +243,7 @@ def service_items(
         client_tags=profile.client_tags,
         kafka=profile.kafka and protocol == "kafka",
         counting=profile.counting,
+        lean_stats=profile.lean_stats,
     )
     return (*_listener_items(outbound), *backends.items())
 

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, seconds, serialized, wrap_value
-from xds.envoy.messages import cluster, hcm, traffic_stats
+from xds.envoy.messages import cluster, hcm, lean_stats, traffic_stats
 from xds.envoy.messages.routes import route_drafts
 from xds.envoy.policies import hooks
 from xds.model.outbound import Backend, Outbound
@@ -69,6 +69,8 @@ def _parts(ctx: Context, outbound: Outbound) -> _Parts:
     hooks.OUTBOUND_LISTENER.apply(draft, outbound)
     addressed = outbound.route_config if outbound.resource else outbound.service
     traffic_stats.count_traffic(draft, outbound.counting, traffic_stats.OUTBOUND, addressed)
+    if outbound.lean_stats and not outbound.kafka:  # that filter exists for its statistics
+        lean_stats.limit_stats(draft)
     routes = None
     if outbound.dynamic_routes and outbound.http:
         taken = hcm.take_routes(draft, outbound.name)

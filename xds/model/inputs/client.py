@@ -14,6 +14,7 @@ from xds.questions import Question
 SOCKET_STEM_CHARS_MAX = 98
 READINESS_SOCKET = "kuma-readiness-reporter.sock"
 STATS_FEATURE, SCOPED_STATS_FEATURE = "feature-traffic-stats", "feature-traffic-stats-scopes"
+LEAN_FEATURE = "feature-lean-stats"
 
 
 class Counting(IntEnum):
@@ -176,6 +177,11 @@ class Client:
         if STATS_FEATURE not in self.features:
             return Counting.NONE
         return Counting.SCOPED if SCOPED_STATS_FEATURE in self.features else Counting.PLAIN
+
+    @property
+    def lean_stats(self) -> bool:
+        """Whether its outbound listeners leave out most statistics. The bootstrap decides that (ADR 121)."""
+        return LEAN_FEATURE in self.features
 
     @property
     def reuse_port(self) -> bool:

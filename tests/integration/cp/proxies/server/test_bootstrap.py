@@ -26,7 +26,7 @@ from raftstore.net.certificate_parts import certificate_builder, common_name, ne
 from tests.support.certificates import make_certificate
 from xds import proto
 from xds.config_source import Authenticator, NodeInfo, StreamRefused
-from xds.model.inputs.client import STATS_FEATURE, Client, Counting
+from xds.model.inputs.client import LEAN_FEATURE, STATS_FEATURE, Client, Counting
 
 DATAPLANE = {
     "type": "Dataplane",
@@ -377,3 +377,16 @@ async def test_a_proxy_counts_its_traffic_if_its_envoy_and_the_cluster_can(
     answer = await config(counted, version={"envoy": {"version": envoy}}, features=[STATS_FEATURE])
     assert Client(frozenset(answer["node"]["metadata"]["features"])).counting == counting
     assert ("statsSinks" in answer, "clusterManager" in answer) == (bool(counting), not counting)
+
+
+@pytest.mark.parametrize(
+    ("envoy", "is_enabled", "is_lean"),
+    [("1.38.2", True, False), ("1.39.0", True, True), ("1.40.2", False, False)],
+)
+async def test_a_proxy_has_lean_statistics_if_its_envoy_and_the_cluster_can(
+    certificate: bytes, envoy: str, is_enabled: bool, is_lean: bool
+) -> None:
+    lean = Settings(cert_pem=certificate, listen_port=5678, lean_stats=lambda: is_enabled)
+    answer = await config(lean, version={"envoy": {"version": envoy}}, features=[LEAN_FEATURE])
+    assert Client(frozenset(answer["node"]["metadata"]["features"])).lean_stats == is_lean
+    assert ("statsMatcher" in answer["statsConfig"], "deferredStatOptions" in answer) == (is_lean, is_lean)

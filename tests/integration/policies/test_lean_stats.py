@@ -1,0 +1,51 @@
+"""Which statistics a real Envoy has for a destination (ADR 121)."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from dp.envoy.draining import open_connections
+from raftmesh.demo.scenario import until
+from tests.support.policies.harness import HOST, Services
+
+pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
+
+
+async def test_a_destination_has_few_statistics_until_it_is_called(mesh: Services) -> None:
+    web, cluster = mesh.proxies["web"], "default_backend__default_msvc_80"
+
+    async def names() -> set[str]:
+        found = await web.stats(rf"\.{cluster}\.|_{mesh.ports.backend}\.")
+        return {name.replace(cluster, "NAME") for name in found}
+
+    unused = await names()
+    assert {name for name in unused if not name.startswith("cluster.")} == {
+        f"listener.{HOST}_{mesh.ports.backend}.downstream_cx_active",
+        "http.NAME.no_route",
+    }
+    assert "cluster.NAME.membership_healthy" in unused and len(unused) <= 25, unused
+
+    assert (await mesh.request(mesh.ports.backend)).status == 200
+    assert await web.stat(rf"^cluster\.{cluster}\.upstream_rq_(total|200)$") == 2
+
+
+async def test_an_inbound_has_all_statistics(mesh: Services) -> None:
+    found = await mesh.proxies["backend-v1"].stats(r"^http\.localhost_\d+\.downstream_rq_(2xx|timeout)$")
+    assert len(found) == 2
+
+
+async def test_a_stopping_runner_sees_the_connections_of_its_application(mesh: Services) -> None:
+    async def are_open(count: int) -> bool:
+        _, text = await mesh.proxies["web"].admin.request(
+            "GET", r"/stats?filter=^listener\..*\.downstream_cx_active$"
+        )
+        return open_connections(text) == count
+
+    await until("no connection is open", lambda: are_open(0))
+    _, writer = await asyncio.open_connection(HOST, mesh.ports.lines)
+    try:
+        await until("the connection is counted", lambda: are_open(1))
+    finally:
+        writer.close()

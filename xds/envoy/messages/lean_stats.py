@@ -1,0 +1,48 @@
+"""Which of Envoy's statistics a sidecar creates for each destination (ADR 121).
+
+Unless told otherwise, Envoy creates 260 for each, whether it is called or not. A sidecar that has `LEAN_FEATURE` keeps
+those of the destination's cluster, and creates most of them with the first call. **Any change of `limit_stats` drains
+the connections of every proxy.**
+"""
+
+from __future__ import annotations
+
+from xds.envoy.draft import Draft, Typed
+from xds.envoy.messages import hcm
+
+_OF_CLUSTERS = (
+    # The subscription to endpoints, except its successes, failures and time-outs.
+    r"assignment_\w+|update_(attempt|duration|empty|no_rebuild|time)|version|version_text|warming_state",
+    r"max_host_weight|membership_(change|excluded)|total_match_count",
+    # Features that no policy uses.
+    r"circuit_breakers\.high\.\w+|lb_(local_cluster|recalculate_zone|subsets|zone)_\w+",
+    r"ssl\.(fail_verify_cert_hash|no_certificate|ocsp_\w+|session_reused)",
+    # Equal for all clusters; the listeners and the server report them, too.
+    r"ssl\.certificate\..*|\w+_context_secrets_not_ready",
+)
+EXCLUDED = (rf"cluster\..*\.({'|'.join(_OF_CLUSTERS)})", r"http\..*\.rds\..*")
+"""Patterns for the bootstrap: the whole names of statistics that are not created."""
+
+_MATCHER = "envoy.config.metrics.v3.StatsMatcher"
+
+
+def limit_stats(listener: Draft) -> None:
+    """Let the listener of a destination count only its open connections, for which a stopping runner waits, and the
+    requests without a route, which no cluster sees.
+
+    The names are prefixes that end with a dot. Envoy compares those by whole segments, and remembers nothing; with any
+    other kind of pattern, it stores each rejected name for each listener, which takes 6 kB.
+    """
+    socket = listener["address"]["socket_address"]
+    # Envoy may spell an IPv6 address in another way.
+    own = (
+        ""
+        if ":" in socket["address"]
+        else f"{socket['address']}_{socket['port_value']}.downstream_cx_active."
+    )
+    prefixes = [
+        f"listener.{own}",
+        *(f"http.{each['stat_prefix']}.no_route." for each in hcm.managers(listener)),
+    ]
+    matcher = Typed(_MATCHER, {"inclusion_list": {"patterns": [{"prefix": prefix} for prefix in prefixes]}})
+    listener.setdefault("metadata", {})["typed_filter_metadata"] = {"envoy.stats_matcher": matcher}
