@@ -67,6 +67,7 @@ def _framed(type_url: str, name: str, body: bytes, version: str) -> Encoded:
     return Encoded(name, version, frame, end - len(body), end)
 
 
+@lru_cache(maxsize=1024)  # many streams mark the same cluster
 def with_version(type_url: str, resource: Encoded, version: str) -> Encoded:
     """Return the resource under another version than its hash."""
     return _framed(type_url, resource.name, resource.body, version)

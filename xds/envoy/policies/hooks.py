@@ -7,20 +7,24 @@
 The derivation of a resource calls `apply`, which calls the registered functions in the order of their kinds. Each reads
 its config from the value from which the draft is built, so the configs are part of the identity of the resource. That
 value only has the configs of the kinds that are registered for it: a change of another kind does not derive it again.
+Neither does a change of a field that its kind has declared with `only_for_clusters` derive a listener or its routes.
 """
 
 from __future__ import annotations
 
 from bisect import insort
 from collections.abc import Callable
+from functools import lru_cache
 from typing import Generic, ParamSpec
+
+import msgspec
 
 from mesh.registry import PolicyKind
 from xds.envoy.draft import Draft
 from xds.model.external_service import External
 from xds.model.gateway import GatewayListener
 from xds.model.inbound import Inbound
-from xds.model.inputs.policy_config import KindConfigs
+from xds.model.inputs.policy_config import KindConfigs, only, text_of
 from xds.model.outbound import Backend, Outbound
 from xds.model.routes import Route
 from xds.model.transparent_proxy import Passthrough
@@ -98,3 +102,24 @@ INGRESS_CHAIN: Hook[Draft, Chain, ZoneListener] = Hook()
 def outbound_kinds() -> set[str]:
     """Return the kinds whose `to` configures the listener of a destination, or its routes."""
     return OUTBOUND_LISTENER.sidecar_kinds | ROUTE.sidecar_kinds
+
+
+_CLUSTER_FIELDS: dict[str, tuple[str, ...]] = {}
+
+
+def only_for_clusters(kind: PolicyKind, *fields: str) -> None:
+    """Declare the fields of a config, by their JSON names, that OUTBOUND_LISTENER and ROUTE do not get."""
+    _CLUSTER_FIELDS[kind.name] = fields
+
+
+def outbound_configs(configs: KindConfigs) -> KindConfigs:
+    """Return the part of a destination's configs on which its listener and its routes depend."""
+    return tuple(
+        (kind, _without(text, _CLUSTER_FIELDS[kind]) if kind in _CLUSTER_FIELDS else text)
+        for kind, text in only(configs, outbound_kinds())
+    )
+
+
+@lru_cache(maxsize=256)
+def _without(text: str, fields: tuple[str, ...]) -> str:
+    return text_of({name: value for name, value in msgspec.json.decode(text).items() if name not in fields})

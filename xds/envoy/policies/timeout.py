@@ -31,6 +31,7 @@ _GATEWAY_STREAM_IDLE_NS = 5 * _SECOND_NS
 
 
 callers.note(KIND)
+hooks.only_for_clusters(KIND, "connectionTimeout")
 
 
 @hooks.CLUSTER.register(KIND)

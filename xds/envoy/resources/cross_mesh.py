@@ -103,7 +103,7 @@ def _items(
         dynamic_routes=profile.dynamic_routes,
         routes=http_routes,
         splits=splits,
-        configs=policy_config.only(policies, hooks.outbound_kinds()),
+        configs=hooks.outbound_configs(policies),
         proxy=profile.proxy,
         source=profile.source,
         counting=profile.counting,

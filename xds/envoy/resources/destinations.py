@@ -166,23 +166,39 @@ def outbound_items(
     ctx: Context, profile: Profile, kind: str, name: str, port_number: int, address: str, listen_port: int
 ) -> tuple[Item, ...]:
     """Return the listener for one port of a destination at an address, with the resources to which it refers."""
+    # With redirection, a destination has the same address for all clients: a result of its own would not be shared.
+    resolve = _unplaced if profile.bind else _unplaced.fn
+    if (unplaced := resolve(ctx, profile, kind, name, port_number)) is None:
+        return ()
+    outbound, backends = unplaced
+    listener = naming.outbound_listener_name(
+        address, listen_port, outbound.route_config, unified=profile.unified
+    )
+    return (*_listener_items(replace(outbound, name=listener, address=address, port=listen_port)), *backends)
+
+
+@derivation
+def _unplaced(
+    ctx: Context, profile: Profile, kind: str, name: str, port_number: int
+) -> tuple[Outbound, tuple[Item, ...]] | None:
+    """An outbound without its name and address, and its clusters: clients declare one destination at many ports."""
     facts = destination(ctx, kind, profile.mesh, name)
     port = facts.port(port_number) if facts is not None else None
     if facts is None or port is None:
-        return ()
+        return None
     policies = policy_sets.destination_configs(ctx, profile.policies, facts.kri, port.section)
     backends = Backends(ctx, profile, legacy=False)
     own = routes.Split(cluster_name(facts, port, profile), external=kind == "MeshExternalService")
     matched_routes, splits = routes_to(ctx, profile, policies, port.protocol, own, backends)
     if not matched_routes and splits is None:
-        return ()
+        return None
     if _uses(own, matched_routes, splits):
         backends.add_port(facts, port)
     kri = with_section(facts.kri, port.section)
     outbound = Outbound(
-        name=naming.outbound_listener_name(address, listen_port, kri, unified=profile.unified),
-        address=address,
-        port=listen_port,
+        name="",
+        address="",
+        port=0,
         protocol=port.protocol,
         service=own.cluster,
         display_service=facts.display_name,
@@ -193,7 +209,7 @@ def outbound_items(
         dynamic_routes=profile.dynamic_routes,
         routes=matched_routes,
         splits=splits,
-        configs=policy_config.only(policies, hooks.outbound_kinds()),
+        configs=hooks.outbound_configs(policies),
         proxy=_without_trace(profile.proxy)
         if profile.proxy and is_traced_by_egress(ctx, profile, facts)
         else profile.proxy,
@@ -203,7 +219,7 @@ def outbound_items(
         counting=profile.counting,
         lean_stats=profile.lean_stats,
     )
-    return (*_listener_items(outbound), *backends.items())
+    return outbound, tuple(backends.items())
 
 
 @derivation
@@ -237,7 +253,7 @@ def service_items(
         dynamic_routes=profile.dynamic_routes,
         routes=matched_routes,
         splits=splits,
-        configs=policy_config.only(policies, hooks.outbound_kinds()),
+        configs=hooks.outbound_configs(policies),
         proxy=profile.proxy,
         source=_source(profile, policies, matched_routes),
         client_tags=profile.client_tags,

@@ -94,8 +94,17 @@ def test_a_log_of_inbounds_leaves_outbounds_alone_and_shared() -> None:
     runs = mesh.put(documents.access_log(0, PROXIES).document)
     assert runs["inbound._listener_body"] == SERVICES
     assert not {"sidecar._outline", "inbound.inbound_cluster", "destinations.outbound_items"} & runs.keys()
-    runs = mesh.put(documents.timeout(0, PROXIES).document)
+    runs = mesh.put(
+        to_all("MeshTimeout", {"http": {"requestTimeout": "1s"}}, targetRef={"kind": "Dataplane"})
+    )
     assert not PLANS & runs.keys() and runs["outbound._parts"] == SERVICES * SERVICES
+
+
+def test_a_field_of_clusters_encodes_no_listener_and_resolves_each_destination_once() -> None:
+    mesh = Mesh()
+    runs = mesh.put(documents.timeout(0, PROXIES).document)
+    assert runs["outbound.backend_cluster"] == runs["destinations._unplaced"] == SERVICES
+    assert not runs["outbound._parts"] and len(mesh.told) == PROXIES
 
 
 @pytest.mark.slow
