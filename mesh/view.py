@@ -15,6 +15,7 @@ and the changes since, and patches that tuple at the next read.
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -27,6 +28,8 @@ __all__ = ["INDEXES", "Change", "Changes", "View"]
 
 Change = tuple[ResourceKey, Resource | None]
 IndexKey = tuple[Any, ...]
+# For each index key, whether each key is added to it (True) or removed (None).
+_IndexChanges = defaultdict[IndexKey, dict[ResourceKey, bool | None]]
 _T = TypeVar("_T")
 KIND: Final = "kind"
 # If a larger share of the members changed, sorting is cheaper than patching.
@@ -211,6 +214,15 @@ class View:
         listed = self._entries.get((index, *parts), ())
         return listed if isinstance(listed, tuple) else tuple(key for key, _ in listed.ordered())
 
+    def is_listed(self, index: str, *parts: str) -> bool:
+        """Return whether `lookup` has a result, without sorting it."""
+        return (INDEXES[index].name, *parts) in self._entries
+
+    def listed(self, index: str) -> Sequence[tuple[str, ...]]:
+        """Return all parts for which `lookup` has a result, sorted. Takes time in proportion to all indexes."""
+        name = INDEXES[index].name
+        return sorted([key[1:] for key in self._entries if key[0] == name])
+
     def keys(self) -> Iterable[ResourceKey]:
         """Return the keys of all resources, in any order."""
         return self._records.keys()
@@ -237,16 +249,16 @@ class View:
         real = self._differing(changes)
         if not real:
             return View(index, self._records, self._kinds, self._entries), _NO_CHANGES
-        kinds: dict[tuple[str, str | None], dict[Any, Any]] = {}
-        index_changes: dict[IndexKey, dict[ResourceKey, bool | None]] = {}
+        kinds: defaultdict[tuple[str, str | None], dict[Any, Any]] = defaultdict(dict)
+        index_changes: _IndexChanges = defaultdict(dict)
         with self._records.mutate() as draft:
             for key, (old, new) in real.items():
                 if new is None:
                     del draft[key]
                 else:
                     draft[key] = new
-                kinds.setdefault((key.kind, key.mesh), {})[key.name] = new
-                kinds.setdefault((key.kind, None), {})[key.mesh, key.name] = new
+                kind, mesh, name = key
+                kinds[kind, mesh][name] = kinds[kind, None][mesh, name] = new
                 _index_changes(key, old, new, index_changes)
             records = draft.finish()
         lists, indexes = (
@@ -273,16 +285,16 @@ def _index_changes(
     key: ResourceKey,
     old: Resource | None,
     new: Resource | None,
-    changed: dict[IndexKey, dict[ResourceKey, bool | None]],
+    changed: _IndexChanges,
 ) -> None:
     after = entries(new) if new is not None else frozenset()
     if old is not None:
         before = entries(old)
         for gone in before - after:
-            changed.setdefault(gone, {})[key] = None
+            changed[gone][key] = None
         after -= before
     for come in after:
-        changed.setdefault(come, {})[key] = True
+        changed[come][key] = True
 
 
 def _apply(
@@ -309,10 +321,12 @@ def _next_list(bucket: _Bucket | None, changed: Mapping[Any, Any]) -> _Bucket | 
 
 
 def _next_listed(listed: _Listed | None, changed: Mapping[ResourceKey, bool | None]) -> _Listed | None:
-    if isinstance(listed, _Bucket):
-        return _next_list(listed, changed)
     if listed is None:
+        if len(changed) == 1:  # the usual case, such as a name or an address
+            return tuple(changed)
         keys = list(changed)
+    elif isinstance(listed, _Bucket):
+        return _next_list(listed, changed)
     else:
         keys = [key for key, is_listed in {**dict.fromkeys(listed, True), **changed}.items() if is_listed]
     if len(keys) > _FEW:

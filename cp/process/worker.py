@@ -282,7 +282,11 @@ class Worker:
     def _log_warnings(self) -> None:
         open_to = list(grants(self.config, self.live.view))
         log.log(log_level(open_to), "%s", summary(open_to))
-        for message in stored_without_effect(self.live.view):
+        self.background.start("warnings", self._log_fields_without_effect())
+
+    async def _log_fields_without_effect(self) -> None:
+        """Reads every resource, which the start need not wait for."""
+        for message in await asyncio.to_thread(list, stored_without_effect(self.live.view)):
             log.warning("%s", message)
 
     def _check_quorum(self) -> None:
@@ -293,7 +297,10 @@ class Worker:
         self.background.keep("checks of the quorum", catch_up.run)
 
     async def _compare_clocks(self) -> None:
-        clock, logged_ms = self.live.clock, max((each.modified_ms for each in self.live.view), default=0)
+        clock, logged_ms = (
+            self.live.clock,
+            max((each.modified_ms for each in self.live.view.unordered()), default=0),
+        )
         await clock.start(self.context.workers, self.config.raft.node_id, logged_ms / 1000)
         self.background.keep("clocks", clock.run)
         self.metrics.gauge(

@@ -38,7 +38,6 @@ from mesh.kinds.common import EmptySpec
 from mesh.kinds.mesh import MESH
 from mesh.kinds.observability.insights import ZONE_INGRESS_INSIGHT
 from mesh.kinds.proxies import pods
-from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.zoneproxy import ZoneServices
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.proxies.serving import LABELLED_KINDS, is_serving, serving_labels
@@ -98,11 +97,10 @@ class Generators:
         for kind in KINDS:
             for resource in view.list(kind):
                 self._look_at(resource.key)
-        for dataplane in DATAPLANE.list(view):
-            for service in dataplane.spec.services:
-                self._look_at(ResourceKey("MeshService", dataplane.mesh, service))
-            if workload := pods.workload_name(dataplane.labels):
-                self._look_at_workload(dataplane.mesh, workload)
+        for mesh, service in view.listed("dataplane_by_service"):
+            self._look_at(ResourceKey("MeshService", mesh, service))
+        for mesh, workload in view.listed("dataplane_by_workload"):
+            self._look_at_workload(mesh, workload)
 
     def __len__(self) -> int:
         """Number of generated resources."""
@@ -260,8 +258,8 @@ class Generators:
         return Put(Key(*key), encode_value(wanted))
 
     def _has_dataplanes(self, mesh: str, service: str) -> bool:
-        by_label = self._view.lookup("dataplane_by_workload", mesh, service)
-        return bool(by_label or self._view.lookup("dataplane_by_service", mesh, service))
+        by_label = self._view.is_listed("dataplane_by_workload", mesh, service)
+        return by_label or self._view.is_listed("dataplane_by_service", mesh, service)
 
     def _leave(self, stored: Resource, now_s: int, clock_s: float) -> Write | None:
         """Mark a resource without proxies; delete it at the end of the grace period."""

@@ -96,12 +96,12 @@ class HostAddresses:
         """Count the host names of a changed resource, and return them."""
         resource = view.get(*key)
         names = host_names(resource) if resource is not None else set()
-        self._uses.update(names)
         for name in self._names_of.pop(key, ()):
             self._uses[name] -= 1
             if not self._uses[name]:
                 del self._uses[name]
         if names:
+            self._uses.update(names)
             self._names_of[key] = names
         return names
 

@@ -7,6 +7,7 @@ leader asks the name server (cp/services/host_addresses.py), and records the ans
 from __future__ import annotations
 
 import ipaddress
+import re
 from collections.abc import Iterator
 
 from msgspec.structs import replace
@@ -19,6 +20,7 @@ from mesh.records.record import HasRecords
 from mesh.resource import Resource
 
 KINDS = ("Dataplane", "MeshZoneAddress", "ZoneIngress", "ZoneEgress")
+_IPV4 = re.compile(r"\.".join(["(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"] * 4))
 
 
 def ip_of(reader: HasRecords, address: str) -> str:
@@ -41,6 +43,8 @@ def at_ips(reader: HasRecords, networking: Networking | None) -> Networking | No
 
 def is_ip(text: str) -> bool:
     """Return whether it is an IPv4 or IPv6 address."""
+    if _IPV4.fullmatch(text):  # ten times as fast, and asked for every proxy
+        return True
     try:
         ipaddress.ip_address(text)
     except ValueError:

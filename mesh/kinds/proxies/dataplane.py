@@ -66,7 +66,7 @@ class Dataplane(Model):
             return ()
         if networking.gateway is not None:
             return (networking.gateway.tags or {},)
-        return tuple(inbound.tags or {} for inbound in networking.inbound if inbound.state != "Ignored")
+        return tuple([inbound.tags or {} for inbound in networking.inbound if inbound.state != "Ignored"])
 
     @property
     def services(self) -> tuple[str, ...]:

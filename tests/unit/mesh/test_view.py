@@ -117,6 +117,10 @@ def assert_answers(view: View, answers: dict[tuple[Any, ...], Any]) -> None:
             assert view.count(key[1], key[2]) == len(expected)
         else:
             assert list(view.lookup(*key)) == expected
+            assert view.is_listed(*key)
+    for name in INDEXES:
+        assert view.listed(name) == sorted(key[1:] for key in answers if key[0] == name)
+    assert not view.is_listed("dataplane_by_service", "m1", "none")
     for kind in KINDS:
         for mesh in ("", *MESHES, None):
             assert list(view.list(kind, mesh)) == answers.get(("kind", kind, mesh), [])
