@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 import time
+from collections.abc import Sequence
 from typing import cast
 
 from bench.xds.envoys import Envoy
@@ -13,9 +14,10 @@ from tests.support.peers.documents import MESH
 
 
 class Fleet:
-    """The proxies of one control plane. port: of its dp-server."""
+    """The proxies of one control plane. port: of its dp-server. features: that they have beside the usual ones."""
 
-    def __init__(self, port: int) -> None:
+    def __init__(self, port: int, features: Sequence[str] = ()) -> None:
+        self.features = features
         self._port = port
         self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._tls.check_hostname, self._tls.verify_mode = False, ssl.CERT_NONE
@@ -62,7 +64,7 @@ class Fleet:
 
 class _Connection(asyncio.Protocol):
     def __init__(self, fleet: Fleet, number: int) -> None:
-        self.envoy = Envoy(f"{MESH}.dp-{number}", ack_only=False, secrets=set())
+        self.envoy = Envoy(f"{MESH}.dp-{number}", ack_only=False, secrets=set(), features=fleet.features)
         self._fleet, self._number = fleet, number
         self.envoy.on_response = self._note
 

@@ -75,13 +75,13 @@ class Race:
             await self.write("PUT", document)
         for number in range(self._proxies):
             await self.write("PUT", documents.dataplane(number, self._proxies))
-        await self._until(
+        await self.until(
             lambda: plane.call("GET", f"/meshes/{MESH}/meshservices?size=1")["total"] == services
         )
         self._registered_mb, before = plane.memory_mb(), plane.cpu_s()
         for number in range(self._proxies):
             await self.fleet.connect(number)
-        await self._until(
+        await self.until(
             lambda: self.fleet.have(ENDPOINT, min(UPSTREAMS, services)) and self.fleet.have(SECRET, 2)
         )
         self.samples["all proxies connect, CPU", "ms"].append((plane.cpu_s() - before) * 1e3)
@@ -115,14 +115,14 @@ class Race:
         for name, request in requests.items():
             seconds = await asyncio.to_thread(timed, request, REQUESTS)
             self.samples[name, "ms"].append(statistics.median(seconds) * 1e3)
-        await self._quiet()
+        await self.quiet()
 
     async def _policy(self, name: str, make: Callable[[int, int], Change]) -> None:
         for turn in range(self._turns):
             first = make(2 * turn, self._proxies)
             if turn:
                 await self.write("DELETE", first.document)
-                await self._quiet()
+                await self.quiet()
             await self.measure(f"first {name}", first)
             await self.measure(f"{name} changed", make(2 * turn + 1, self._proxies))
 
@@ -131,20 +131,22 @@ class Race:
         self.fleet.expect(change.marker)
         start, before = time.perf_counter(), self._plane.cpu_s()
         answered_s = await self.write("PUT", change.document)
-        await self._until(lambda: len(self.fleet.reached) >= change.proxies)
-        await self._quiet()
+        await self.until(lambda: len(self.fleet.reached) >= change.proxies)
+        await self.quiet()
         self.samples[f"{name}, PUT answered", "ms"].append(answered_s * 1e3)
         if change.proxies:
             self.samples[f"{name}, last proxy", "ms"].append((max(self.fleet.reached.values()) - start) * 1e3)
         self.samples[f"{name}, CPU", "ms"].append((self._plane.cpu_s() - before) * 1e3)
 
-    async def _until(self, holds: Callable[[], bool]) -> None:
+    async def until(self, holds: Callable[[], bool]) -> None:
+        """Wait for a condition. Raises TimeoutError, and ConnectionError if a proxy has lost its stream."""
         async with asyncio.timeout(TIMEOUT_S):
             while not holds():
                 self.fleet.check()
                 await asyncio.sleep(0.05)
 
-    async def _quiet(self) -> None:
+    async def quiet(self) -> None:
+        """Wait until the control plane has finished its work. Raises TimeoutError."""
         window_s = QUIET_S + self._plane.refresh_s
         async with asyncio.timeout(TIMEOUT_S):
             while True:

@@ -22,7 +22,7 @@ import select
 import socket
 import struct as structs
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 from hpack import Encoder
 
@@ -30,6 +30,7 @@ from chaos.fake_envoy import references
 from tests.support.xds import frames as wire
 from tests.support.xds.ads_frames import HEADERS, SETTINGS
 from tests.support.xds.frames import Frames, Messages, field, fields, frame, grpc_message, payload
+from xds.limits import FRAME_BYTES
 from xds.proto import serialize, struct
 from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET
 
@@ -57,7 +58,7 @@ def request(
     versions: dict[str, bytes] | None = None,
     nonce: bytes = b"",
 ) -> bytes:
-    """A DATA frame with a DeltaDiscoveryRequest."""
+    """The DATA frames with a DeltaDiscoveryRequest."""
     parts = [field(1, node)] if node else []
     parts.append(field(2, type_url.encode()))
     parts += [field(3, name.encode()) for name in subscribe]
@@ -66,15 +67,22 @@ def request(
         parts.append(field(5, field(1, name.encode()) + field(2, version)))
     if nonce:
         parts.append(field(6, nonce))
-    return frame(wire.DATA, 0, 1, grpc_message(b"".join(parts)))
+    data = grpc_message(b"".join(parts))
+    return b"".join(
+        frame(wire.DATA, 0, 1, data[at : at + FRAME_BYTES]) for at in range(0, len(data), FRAME_BYTES)
+    )
 
 
 class Envoy:
     """One simulated proxy; it keeps its resources when it reconnects."""
 
-    def __init__(self, node_id: str, ack_only: bool, secrets: set[str], token: str = "") -> None:
+    def __init__(
+        self, node_id: str, ack_only: bool, secrets: set[str], token: str = "", features: Sequence[str] = ()
+    ) -> None:
         self._opening = opening(token)
-        metadata = serialize(struct({"features": FEATURES}))
+        # Without a port for DNS, Kuma sends no names.
+        dns = {"dataplane.dns.port": "15053"} if "feature-embedded-dns" in features else {}
+        metadata = serialize(struct({"features": [*FEATURES, *features], **dns}))
         self._node = field(1, node_id.encode()) + field(2, b"bench") + field(3, metadata)
         self._ack_only = ack_only
         self.on_response: Callable[[bytes], None] = lambda message: None

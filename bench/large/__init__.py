@@ -1,0 +1,1 @@
+"""What a large mesh costs each of its sidecars."""
