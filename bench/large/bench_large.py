@@ -12,6 +12,7 @@ import contextlib
 import itertools
 import os
 import sys
+import time
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -23,7 +24,8 @@ from bench.peers.race import Race
 from bench.zones.control_planes import ControlPlane, a_durable_zone, kuma
 from chaos.commands import cli_module
 from tests.support.peers.documents import MESH, Json, settings
-from xds.types import ENDPOINT, SECRET
+from xds.questions import MINUTE, RANGE, Question
+from xds.types import CLUSTER, ENDPOINT, SECRET
 
 SIZES, QUICK = "100,1000,5000", "12"
 OTHERS_UP_TO = 1_000
@@ -33,7 +35,8 @@ SIMULATED = 3
 SETTLED_S = 12.0
 KUMA, FORMER, OURS = "Kuma", "the other build", "raftmesh"
 UNDER_KUMA_DP, LISTING = "raftmesh under kuma-dp", "raftmesh, ten reachableBackends"
-REACH = {LISTING: documents.LISTING}
+ON_DEMAND = "raftmesh, ten on demand"
+REACH = {LISTING: documents.LISTING, ON_DEMAND: documents.ON_DEMAND}
 
 Column = dict[tuple[str, str], float]
 """(name of a row, its unit) -> value."""
@@ -107,12 +110,28 @@ class _Side:
 
     async def measure(self, name: str, runner: Runner) -> Column:
         """Return the column with this name."""
+        if name == ON_DEMAND:
+            await self._call_ten()
         column = await self._real(runner, REACH.get(name, {}))
         return column if name == UNDER_KUMA_DP else column | await self._simulated(REACH.get(name, {}))
 
+    async def _call_ten(self) -> None:
+        """Let one instance ask for ten destinations, as its first calls would. The others get them when they start."""
+        call, fleet = self._plane.call, self._fleet()
+        (number,) = await self._callers(1, documents.ON_DEMAND)
+        services = (call("GET", f"/meshes/{MESH}/meshservices/s{n}") for n in range(documents.CALLED))
+        minute = time.strftime(MINUTE, time.gmtime())
+        questions = [Question(RANGE, minute, each["status"]["vips"][0]["ip"]).cluster for each in services]
+        with contextlib.closing(fleet):
+            await fleet.connect(number)
+            await self._race.until(lambda: fleet.have(SECRET, 2))
+            fleet.subscribe(number, CLUSTER, questions)
+            path = f"/meshes/{MESH}/dataplanes/dp-{number}/_loading"
+            await self._race.until(lambda: len(call("GET", path)["destinations"]) == documents.CALLED)
+
     def _fleet(self) -> Fleet:
         """A new fleet, whose proxies resolve names like our runner."""
-        features = ("feature-embedded-dns",)
+        features = ("feature-embedded-dns", "feature-names-on-demand")
         self._race.fleet = Fleet(self._plane.ports["DP_SERVER"], features)
         return self._race.fleet
 

@@ -10,6 +10,7 @@ CALLER = "caller"
 LISTING: Json = {
     "reachableBackends": {"refs": [{"kind": "MeshService", "name": f"s{n}"} for n in range(CALLED)]}
 }
+ON_DEMAND: Json = {"loading": "OnDemand"}
 
 
 def dataplane(name: str, service: str, address: str, reach: Json) -> Json:

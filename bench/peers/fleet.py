@@ -8,7 +8,7 @@ import time
 from collections.abc import Sequence
 from typing import cast
 
-from bench.xds.envoys import Envoy
+from bench.xds.envoys import Envoy, request
 from bench.zones.control_planes import HOST
 from tests.support.peers.documents import MESH
 
@@ -36,6 +36,10 @@ class Fleet:
         self._open[number] = await asyncio.get_running_loop().create_connection(
             lambda: _Connection(self, number), HOST, self._port, ssl=self._tls, local_addr=(address, 0)
         )
+
+    def subscribe(self, number: int, type_url: str, names: Sequence[str]) -> None:
+        """Let one proxy ask for further resources."""
+        self._open[number][0].write(request(type_url, subscribe=names))
 
     def disconnect(self, number: int) -> None:
         """Close the connection of one proxy."""
