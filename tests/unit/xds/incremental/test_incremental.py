@@ -53,6 +53,8 @@ MOVES_AT_ONCE = 20
 PHASES = (Phase.explicit, Phase.generate)
 CONTENTS_DECODED = 3
 UNTRIED_MAX = 9
+# No proxy of the walk loads destinations on demand, so it cannot run these derivations.
+ON_DEMAND = ("loading.", "on_demand.", "names._table", "names.loaded_names")
 
 
 class Certificates:
@@ -282,7 +284,8 @@ def test_the_walk_puts_every_kind_that_proxies_depend_on(walk: Walk) -> None:
 @pytest.mark.slow
 def test_the_walk_runs_nearly_every_derivation(walk: Walk) -> None:
     """All of them when this was written; what comes new may need something new in the pool."""
-    assert len(all_derivations() - walk.ran) <= UNTRIED_MAX, all_derivations() - walk.ran
+    untried = {name for name in all_derivations() - walk.ran if not name.startswith(ON_DEMAND)}
+    assert len(untried) <= UNTRIED_MAX, untried
 
 
 def all_derivations() -> set[str]:
