@@ -22,6 +22,7 @@ from typing import Any
 import aiohttp
 
 from chaos.memory.store import MemoryStore
+from chaos.minimal_settings import LOOPBACK, NO_DEFAULTS
 from chaos.stored_resources import transaction_of
 from cp.pki.certificates.provisioned_cas import admin_bundle
 from cp.process.worker import Worker
@@ -32,19 +33,7 @@ from raftmesh.cli import main
 from raftstore.types import DeleteScope, Scope, Txn, Write
 from xds.model.identity.admin_tls import ADMIN_CA
 
-ENVIRON = {
-    "RAFTMESH_API_SERVER_AUTHN_LOCALHOST_IS_ADMIN": "true",
-    "RAFTMESH_API_SERVER_HTTP_PORT": "0",
-    "RAFTMESH_API_SERVER_HTTP_INTERFACE": "127.0.0.1",
-    "RAFTMESH_API_SERVER_HTTPS_ENABLED": "false",
-    "RAFTMESH_DIAGNOSTICS_SERVER_PORT": "0",
-    "RAFTMESH_MONITORING_ASSIGNMENT_SERVER_PORT": "0",
-    "RAFTMESH_DP_SERVER_PORT": "0",
-    "RAFTMESH_DP_SERVER_INTERFACE": "127.0.0.1",
-    "RAFTMESH_DEFAULTS_ACCESS_LOG_DIRS": "/",  # as in Kuma
-    "RAFTMESH_DEFAULTS_SKIP_MESH_CREATION": "true",
-    "RAFTMESH_DEFAULTS_SKIP_HOSTNAME_GENERATORS": "true",
-}
+ENVIRON = LOOPBACK | NO_DEFAULTS | {"RAFTMESH_DEFAULTS_ACCESS_LOG_DIRS": "/"}  # access logs as in Kuma
 GLOBAL = {"RAFTMESH_MODE": "global"}
 # Port 1 answers nobody: the zone is federated, and alone.
 FEDERATED = {"RAFTMESH_MULTIZONE_ZONE_GLOBAL_ADDRESS": "grpcs://127.0.0.1:1"}
