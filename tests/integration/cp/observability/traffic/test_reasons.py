@@ -254,14 +254,14 @@ async def test_a_timeout_names_the_instance(shop: Shop) -> None:
 
 
 async def test_attempts_that_a_retry_hides_are_counted_with_their_reason(shop: Shop) -> None:
+    def holds(shown: Json) -> bool:
+        """The reason is unknown until the destination has reported, too."""
+        reasons = [(each["reason"], each["instance"]) for each in shown.get("retried", ())]
+        return shown["retriedRate"] == shown["rate"] > 0 and reasons == [("application-error", "server")]
+
     async with shop.policy("MeshRetry", to("api", {"http": {"numRetries": 1, "retryOn": ["5xx"]}})):
-        edge = await shop.shows(
-            "api", shop.get("api", "/flaky"), lambda each: each["retriedRate"] == each["rate"] > 0
-        )
+        edge = await shop.shows("api", shop.get("api", "/flaky"), holds)
     assert not edge["errorRate"]
-    assert [(each["reason"], each["instance"]) for each in edge["retried"]] == [
-        ("application-error", "server")
-    ]
 
 
 async def test_a_rate_limit_is_an_error_of_the_caller(shop: Shop) -> None:
