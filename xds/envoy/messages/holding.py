@@ -32,10 +32,11 @@ def hold_connections(listener: Draft, listed: Sequence[str], *, in_range: bool) 
     chains = listener["filter_chains"]
     rules = []
     if listed:
-        rules.append(_rule(questions.LISTED, [_in((each, 128 if ":" in each else 32) for each in listed)]))
+        hosts = ((each, 128 if ":" in each else 32) for each in listed)
+        rules.append(_rule(questions.LISTED, [_in(hosts), _is_first_pass()]))
     if in_range:
         virtual = (str(VIRTUAL_RANGE.network_address), VIRTUAL_RANGE.prefixlen)
-        rules.append(_rule(questions.RANGE, [_in([virtual])]))
+        rules.append(_rule(questions.RANGE, [_in([virtual]), _is_first_pass()]))
     matcher: Draft = {}
     for chain in sorted(chains, key=_precedence):
         name = chain.setdefault("name", _PASSTHROUGH)
@@ -45,6 +46,11 @@ def hold_connections(listener: Draft, listed: Sequence[str], *, in_range: bool) 
             matcher["on_no_match"] = _select(name)
     listener["filter_chain_matcher"] = matcher | ({"matcher_list": {"matchers": rules}} if rules else {})
     chains += [_holding_chain(questions.LISTED), _holding_chain(questions.RANGE)]
+
+
+def _is_first_pass() -> Draft:
+    """Whether a connection has not come over the way back, which has no IP address: none is held twice."""
+    return {"or_matcher": {"predicate": [_is("DirectSourceIPInput", contains=each) for each in ".:"]}}
 
 
 def _holding_chain(kind: str) -> Draft:

@@ -76,6 +76,17 @@ def test_the_chains_of_meshpassthrough_are_tried_after_the_holding_one_and_as_en
     ]
 
 
+def test_a_connection_that_came_over_the_way_back_is_not_held_again() -> None:
+    envoy = Envoy(Plane(1, service(1, "10.96.0.7")))
+    listener = parse(msg_of_url(LISTENER), envoy.has[LISTENER][PASSTHROUGH].resource.value)
+    rules = listener.filter_chain_matcher.matcher_list.matchers
+    assert [rule.on_match.action.name for rule in rules] == ["listed", "range"]
+    for rule in rules:
+        _, source = rule.predicate.and_matcher.predicate
+        inputs = {each.single_predicate.input.name for each in source.or_matcher.predicate}
+        assert inputs == {"DirectSourceIPInput"}
+
+
 def test_a_dataplane_overrides_its_mesh() -> None:
     plane = Plane(10, settings("All"), caller("web-2", loading="OnDemand"))
     assert (Envoy(plane).loaded, Envoy(plane, "web-2").loaded) == (EVERYTHING, set())
