@@ -26,14 +26,14 @@ from cp.auth import tokens
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.paths import FIXTURES
 from xds import proto
-from xds.model.inputs.client import SCOPED_STATS_FEATURE, STATS_FEATURE
+from xds.model.inputs.client import LEAN_FEATURE, SCOPED_STATS_FEATURE, STATS_FEATURE
 from xds.server.ads_server import DELTA_METHOD, HEALTH_METHOD, HEALTH_SERVICE, SERVICE
 from xds.types import LISTENER
 
 RECORDINGS = sorted((FIXTURES / "runners").glob("*.json"))
 PEM = tokens.new_key()
 IMPLIED = {"feature-delta-grpc", "feature-unified-resource-naming", "feature-embedded-dns"}
-COUNTING = {STATS_FEATURE, SCOPED_STATS_FEATURE}
+COUNTING = {STATS_FEATURE, SCOPED_STATS_FEATURE, LEAN_FEATURE}
 STORED = {
     "type": "Dataplane",
     "mesh": "default",
