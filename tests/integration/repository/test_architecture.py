@@ -131,7 +131,10 @@ def test_a_control_plane_without_kubernetes_imports_nothing_of_it() -> None:
         "print(sorted({name.split('.')[0] for name in sys.modules} & {'kube', 'lightkube', 'httpx2'}))"
     )
     assert subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True) == "[]\n"
-    assert _modules_with(r"(?m)^\s*(from|import) (lightkube|httpx2)", *PACKAGES) == {"kube/api/client.py"}
+    assert _modules_with(r"(?m)^\s*(from|import) (lightkube|httpx2)", *PACKAGES) == {
+        "kube/api/client.py",
+        "kube/injection/container_fields.py",  # only the model of a container (ADR 124)
+    }
 
 
 # A module that subscribes to the view itself, and why it is no controller.
