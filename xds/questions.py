@@ -2,12 +2,13 @@
 
 It subscribes to a cluster whose name is the question:
 
-    on-demand:range:202601311200:241.0.0.7     an address in the range of virtual addresses
-    on-demand:listed:202601311200:10.96.0.7    an address that its listener lists
-    on-demand:name:web.svc.mesh.local          a host name, for its runner
+    on-demand/range:202601311200:241.0.0.7     an address in the range of virtual addresses
+    on-demand/listed:202601311200:10.96.0.7    an address that its listener lists
+    on-demand/name:web.svc.mesh.local          a host name, for its runner
 
 Envoy never asks for a name twice, and presents all of them on each new stream. So a question for an address contains
-the minute in which it was asked (UTC), and a destination that was unloaded can be asked for again.
+the minute in which it was asked (UTC), and a destination that was unloaded can be asked for again. No tag has a slash, so
+no service can pose as an answer or as the marker.
 """
 
 from __future__ import annotations
@@ -16,10 +17,11 @@ import re
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-PREFIX = "on-demand:"
+PREFIX = "on-demand/"
 RANGE, LISTED, NAME = "range", "listed", "name"
 MINUTE = "%Y%m%d%H%M"
-MARKER = "system_on_demand"
+STATS = "system_on_demand"
+MARKER = f"{STATS}/marker"
 """A cluster that a proxy has while it lacks listeners of the mesh, so that every replica knows that on a new stream."""
 LISTENERS_METADATA = "io.raftmesh.on_demand"
 """In the cluster that answers a question: its keys are the listeners that must serve before the cluster is sent."""

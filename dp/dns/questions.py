@@ -64,7 +64,7 @@ class Questions:
                 Failed, ValueError
             ):  # Envoy is away; the periodic request reports a bad table
                 for name in {name for name, _, _ in self._waiting} - sent:
-                    await self._get(f"{NAMES_PATH}/question", {"x-question": f"on-demand:name:{text(name)}"})
+                    await self._get(f"{NAMES_PATH}/question", {"x-question": f"on-demand/name:{text(name)}"})
                     sent.add(name)
                     pause_s = PAUSE_S_MIN
                 if body := await self._get(NAMES_PATH, {"If-None-Match": self._tag}):

@@ -65,7 +65,11 @@ HOLD_S = 15
 # is scanning, or keeps calling what does not exist: it gets a list of the addresses for which it may ask.
 RANGE_ASKED_MAX = 512
 
-# The same for host names; beyond it, the proxy gets all names.
+# All questions in the life of one Envoy. It presents them on each new stream, which must stay within the limit of names.
+# Beyond this, it gets all destinations and holds no connection any more.
+QUESTIONS_MAX = 20_000
+
+# Questions for host names; beyond it, the proxy gets all names.
 NAMES_ASKED_MAX = 512
 
 # Questions for addresses that are in effect for one proxy. Each further one derives its plan again, at a cost that

@@ -226,7 +226,7 @@ class Envoy:
 
     @property
     def answered(self) -> set[str]:
-        return {name.split(":", 3)[3] for name in self.has[CLUSTER] if name.startswith(questions.PREFIX)}
+        return {name.split(":", 2)[2] for name in self.has[CLUSTER] if name.startswith(questions.PREFIX)}
 
     def mentions(self, listener: str, text: str) -> bool:
         return text.encode() in self.has[LISTENER][listener].resource.value

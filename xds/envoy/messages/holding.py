@@ -65,7 +65,7 @@ def _holding_chain(kind: str) -> Draft:
         "envoy.filters.network.set_filter_state", _SET_STATE, {"on_new_connection": [state]}
     )
     proxy = hcm.tcp_proxy(
-        questions.MARKER, questions.PREFIX, idle_s=0
+        questions.STATS, questions.PREFIX, idle_s=0
     )  # the destination's listener has the timeouts
     proxy["typed_config"]["on_demand"] = {"odcds_config": SOURCE, "timeout": seconds(HOLD_S)}
     return {"name": kind, "filters": [naming, proxy]}
@@ -114,7 +114,7 @@ def _is(source: str, **match: str) -> Draft:
 
 def _in(networks: Iterable[tuple[str, int]]) -> Draft:
     ranges = [{"address_prefix": address, "prefix_len": wrap_value(bits)} for address, bits in networks]
-    fields = {"cidr_ranges": ranges, "stat_prefix": questions.MARKER}
+    fields = {"cidr_ranges": ranges, "stat_prefix": questions.STATS}
     match = named_extension("ip", "envoy.extensions.matching.input_matchers.ip.v3.Ip", fields)
     return {"single_predicate": {"input": _ADDRESS, "custom_match": match}}
 

@@ -10,7 +10,7 @@ listener of its destination and the chain that holds it, and no destination that
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from xds.envoy import limits
@@ -42,12 +42,14 @@ class Asker:
         self._by_address: dict[str, list[Question]] = {}
         self._in_range: set[Question] = set()
         self._names: set[str] = set()
+        self._count = 0
         self._overflow_ends = 0.0
         self._is_waiting = False  # for reports of traffic, or for questions to expire
         self._paid_until = 0.0  # when the work for its plans will have been earned
 
-    def ask(self, questions: Iterable[Question], now: float, *, earlier: bool = False) -> None:
-        """Record questions. earlier: they were asked on another stream, so only they tell their time."""
+    def ask(self, questions: Sequence[Question], now: float, *, earlier: bool = False) -> None:
+        """Record questions. earlier: they are all that were asked on other streams, so only they tell their time."""
+        self._count = len(questions) + (0 if earlier else self._count)
         for question in questions:
             if question.kind == NAME:
                 if len(self._names) <= limits.NAMES_ASKED_MAX:
@@ -84,6 +86,8 @@ class Asker:
         """Move towards what the plan says; None for loading all. Returns when to call it again, or infinity."""
         for question in [each for each, at in self.asked.items() if at + self._pace.unload_s <= now]:
             self._drop(question)
+        if self._count > limits.QUESTIONS_MAX:
+            wish = None
         is_overflowing = now < self._overflow_ends or len(self.asked) >= limits.ADDRESSES_ASKED_MAX
         if self._is_waiting:  # the step begins when that ends
             self._since = now

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from mesh.records.loading import Caller, Place
 from xds.config_source import NodeInfo
-from xds.envoy.limits import WAKE_S_MAX
+from xds.envoy.limits import QUESTIONS_MAX, WAKE_S_MAX
 from xds.envoy.plans.loading import Wish
 from xds.envoy.proxies.connected_proxy import ConnectedProxy
 from xds.envoy.proxies.demand import Asker, Pace
@@ -34,6 +34,7 @@ class Demands:
 
     def begin(self, proxy: ConnectedProxy, node: NodeInfo, *, is_wished: bool) -> Demand:
         """Take over from what the first stream of an Envoy presents. is_wished: what its plan will probably say."""
+        is_wished = is_wished and len(node.questions) <= QUESTIONS_MAX
         if not node.resumed or node.is_on_demand is None:
             stage = Stage.ON_DEMAND if is_wished else Stage.ALL
         elif node.is_on_demand:

@@ -87,7 +87,7 @@ def answer(ctx: Context, name: str, socket: str, listeners: tuple[str, ...]) -> 
     plain = named_extension("envoy.transport_sockets.raw_buffer", f"{_SOCKETS}.raw_buffer.v3.RawBuffer")
     limits = dict.fromkeys(("max_connections", "max_pending_requests"), _UNLIMITED)
     draft: Draft = cluster.static(name, socket, 0) | {
-        "alt_stat_name": questions.MARKER,  # all share one set of statistics
+        "alt_stat_name": questions.STATS,  # all share one set of statistics
         "circuit_breakers": {"thresholds": [limits]},
         "metadata": {
             "filter_metadata": {questions.LISTENERS_METADATA: Fields(dict.fromkeys(listeners, True))}
@@ -104,4 +104,5 @@ def answer(ctx: Context, name: str, socket: str, listeners: tuple[str, ...]) -> 
 @derivation
 def marker(ctx: Context) -> Encoded:
     """Return the cluster `questions.MARKER`."""
-    return encode(CLUSTER, questions.MARKER, serialized(cluster.CLUSTER, cluster.nowhere(questions.MARKER)))
+    draft = cluster.nowhere(questions.STATS) | {"name": questions.MARKER}
+    return encode(CLUSTER, questions.MARKER, serialized(cluster.CLUSTER, draft))

@@ -27,7 +27,7 @@ from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.envoy.resources.on_demand import WAY_BACK
 from xds.model.inputs.vips import service_vips
 from xds.proto import msg_of_url, parse
-from xds.questions import LISTED, NAME, PREFIX
+from xds.questions import LISTED, MARKER, NAME, PREFIX
 from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE
 
 A, B, C = map(address_of, (1, 2, 3))
@@ -305,6 +305,29 @@ def test_a_proxy_that_asks_without_end_gets_everything_and_then_costs_nothing() 
     ran = plane.source.engine.ran
     envoy.ask(*(f"10.1.{number >> 8}.{number & 255}" for number in range(3_000)), kind=LISTED)
     assert (plane.source.engine.ran, plane.writes) == (ran, 0)
+
+
+@pytest.mark.slow
+def test_a_proxy_stops_asking_before_a_new_stream_would_be_refused_for_its_questions() -> None:
+    plane = Plane()
+    envoy = Envoy(plane)
+    envoy.subscribe(*(f"{PREFIX}listed:{minute:012}:{A}" for minute in range(limits.QUESTIONS_MAX)))
+    plane.wait(PACE.switch_s)
+    assert envoy.loaded == {A}
+    envoy.ask(A, kind=LISTED)
+    plane.wait(PACE.switch_s)
+    for _ in ("this replica", "the next one"):
+        assert envoy.loaded == EVERYTHING
+        assert not envoy.mentions(PASSTHROUGH, PREFIX)
+        envoy.disconnect()
+        plane.restart()
+        envoy.connect()
+
+
+@pytest.mark.parametrize("name", [MARKER, f"{PREFIX}range:202601311200:{A}"])
+def test_no_service_can_have_the_name_of_the_marker_or_of_an_answer(name: str) -> None:
+    with pytest.raises(ValueError, match="tag value must consist of"):
+        resource(caller(service=name))
 
 
 @pytest.mark.slow
