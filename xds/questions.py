@@ -7,8 +7,8 @@ It subscribes to a cluster whose name is the question:
     on-demand/name:web.svc.mesh.local          a host name, for its runner
 
 Envoy never asks for a name twice, and presents all of them on each new stream. So a question for an address contains
-the minute in which it was asked (UTC), and a destination that was unloaded can be asked for again. No tag has a slash, so
-no service can pose as an answer or as the marker.
+the minute in which it was asked (UTC), and a destination that was unloaded can be asked for again. No tag has a
+slash, so no service can pose as an answer or as the marker.
 """
 
 from __future__ import annotations

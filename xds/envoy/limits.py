@@ -65,7 +65,7 @@ HOLD_S = 15
 # is scanning, or keeps calling what does not exist: it gets a list of the addresses for which it may ask.
 RANGE_ASKED_MAX = 512
 
-# All questions in the life of one Envoy. It presents them on each new stream, which must stay within the limit of names.
+# All questions in the life of one Envoy. It presents them on each new stream, whose names are limited.
 # Beyond this, it gets all destinations and holds no connection any more.
 QUESTIONS_MAX = 20_000
 
