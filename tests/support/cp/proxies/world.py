@@ -10,14 +10,17 @@ import asyncio
 import json
 import logging
 from collections.abc import AsyncIterator, Callable, Mapping
+from functools import cache
 from types import MappingProxyType
 from typing import Any, Literal
+from unittest.mock import patch
 
 from google.protobuf.json_format import ParseDict
 from msgspec.structs import replace
 
 from chaos.memory.admission import admit_all
 from chaos.memory.store import MemoryStore
+from cp.auth import tokens
 from cp.proxies.lifecycle import removal
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.lifecycle.node_identity import proxy_of
@@ -42,6 +45,8 @@ from xds.config_source import NodeInfo, OnChange, ProxyHandle
 from xds.proto import msg
 from xds.server.stream import Stream
 from xds.types import CLUSTER, Snapshot
+
+_one_key = cache(tokens.new_key)  # generating one takes longer than most stories
 
 OPERATOR = "operator"
 LATENCY_S = 0.002
@@ -258,7 +263,8 @@ class World:
         self.spawn(self.live.run())
         await self.live.wait_for(0, 10.0)
         self.resources = ResourceWriter(self.log, self.live, self.config, Metrics())
-        await self.put({"type": "Mesh", "name": "default", "skipCreatingInitialPolicies": ["*"]})
+        with patch.object(tokens, "new_key", _one_key):
+            await self.put({"type": "Mesh", "name": "default", "skipCreatingInitialPolicies": ["*"]})
         self.replicas = [Replica(self, number) for number in range(self._size)]
         for replica in self.replicas:
             await replica.start()

@@ -19,7 +19,7 @@ FOUND = (302, 17)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [0, 1, *FOUND])
+@pytest.mark.parametrize("seed", FOUND)  # `make sim` runs the first seeds
 def test_a_random_schedule_keeps_all_guarantees(seed: int) -> None:
     """Seed 0 restores Global from a backup, seed 1 a zone."""
     assert Schedule(seed).violation() is None
@@ -58,6 +58,7 @@ def test_a_mesh_that_one_zone_held_is_complete_everywhere_when_it_is_created_aga
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_fifty_zones_come_back_at_once() -> None:
     directed.run(directed.many_zones, zones=50)
 
