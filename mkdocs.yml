@@ -78,6 +78,7 @@ nav:
     - kubernetes-sidecars.md
     - kubernetes-pods.md
     - on-demand.md
+    - global-rate-limits.md
     - observability.md
     - traffic.md
     - troubleshooting.md
@@ -90,6 +91,7 @@ nav:
     - identity.md
     - external-authorities.md
     - tokens.md
+    - end-users.md
     - roles.md
     - encryption.md
     - threat-model.md

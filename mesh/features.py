@@ -48,6 +48,8 @@ class Feature(Enum):
     STALLED_CONTROLLERS = 2, "asking the leader which controllers it runs"
     # It would take the listeners that hold connections away from a proxy, and not answer its questions.
     ON_DEMAND = 2, "loading destinations on demand"
+    # It does not know these kinds, and would configure proxies that admit every request.
+    REQUEST_POLICIES = 2, "a policy that Kuma does not have"
 
     def __init__(self, version: int, title: str) -> None:
         self.version = version

@@ -26,31 +26,33 @@ PERCENT_MAX = 5.0
 ROUNDS, CONNECTIONS, REQUESTS = 15, 8, 400
 _HCM = "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager"
 _ROUTER = "type.googleapis.com/envoy.extensions.filters.http.router.v3.Router"
-_REQUEST = b"GET /orders/17 HTTP/1.1\r\nHost: backend\r\nUser-Agent: bench\r\nAccept: */*\r\n\r\n"
+_REQUEST = b"GET /orders/17 HTTP/1.1\r\nHost: backend\r\nUser-Agent: bench\r\nAccept: */*\r\n"
 _MTLS = {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}
 _ANYBODY = {
     "rules": [{"default": {"allow": [{"spiffeID": {"type": "Prefix", "value": "spiffe://default/"}}]}}]
 }
 
 
-class _Pair(NamedTuple):
-    """port: of the caller's outbound. runners: the process ids of the caller's and the destination's runner."""
+class Pair(NamedTuple):
+    """port: of the caller's outbound. runners: the process ids of the caller's and the destination's runner. api: of
+    their control plane."""
 
     port: int
     runners: list[int]
+    api: str
 
 
 async def measure_envoy(report: Report, directory: Path) -> None:
     """Report the CPU time of both proxies for a request, with and without counting."""
     async with contextlib.AsyncExitStack() as stack, Api() as api:
-        application = await _start_application(stack)
+        application = await start_application(stack)
         pairs = [
-            await _start_pair(stack, api, directory / f"envoy-{each}", application, each)
+            await start_pair(stack, api, directory / f"envoy-{each}", application, each)
             for each in (False, True)
         ]
         rounds = []
         for _ in range(3 if report.quick else ROUNDS):
-            rounds.append([await _microseconds(pair) for pair in pairs])
+            rounds.append([await microseconds(pair) for pair in pairs])
     for position, name in enumerate(("the caller's Envoy", "the destination's Envoy")):
         without, counted = (statistics.median(each[kind][position] for each in rounds) for kind in (0, 1))
         report.figure(f"CPU of {name} for a request", counted, "us", without, "that without counting")
@@ -58,7 +60,8 @@ async def measure_envoy(report: Report, directory: Path) -> None:
     report.figure("more CPU of both for a request", more, "%", PERCENT_MAX, "the budget")
 
 
-async def _start_application(stack: contextlib.AsyncExitStack) -> int:
+async def start_application(stack: contextlib.AsyncExitStack) -> int:
+    """Start an Envoy that responds by itself, and return its port."""
     (port,) = free_ports(1)
     route = {"match": {"prefix": "/"}, "direct_response": {"status": 200, "body": {"inline_string": "done"}}}
     manager = {
@@ -79,9 +82,10 @@ async def _start_application(stack: contextlib.AsyncExitStack) -> int:
     return port
 
 
-async def _start_pair(
+async def start_pair(
     stack: contextlib.AsyncExitStack, api: Api, directory: Path, application: int, counts: bool
-) -> _Pair:
+) -> Pair:
+    """Start a control plane and two proxies. counts: whether they count traffic."""
     directory.mkdir()
     free = iter(free_ports(8))
     cluster = Cluster(directory, ["n1"], free, {"traffic": {"enabled": counts}})
@@ -115,26 +119,28 @@ async def _start_pair(
     async def responds() -> bool:
         with contextlib.suppress(OSError, asyncio.IncompleteReadError):
             async with asyncio.timeout(1):
-                return b"x-envoy-upstream-service-time" in await _call(outbound, 1)
+                return b"x-envoy-upstream-service-time" in await call(outbound, 1)
         return False
 
     await until("the application responds through both proxies", responds, 120)
-    return _Pair(outbound, runners)
+    return Pair(outbound, runners, replica.api)
 
 
-async def _call(port: int, count: int) -> bytes:
-    """Make requests one after the other; the last response."""
+async def call(port: int, count: int, headers: str = "", until: bytes = b"\r\n\r\ndone") -> bytes:
+    """Make requests one after the other; the last response. headers: further lines. until: ends a response."""
+    request = _REQUEST + f"{headers}\r\n".encode()
     reader, writer = await asyncio.open_connection(HOST, port)
     with contextlib.closing(writer):
         for _ in range(count):
-            writer.write(_REQUEST)
-            response = await reader.readuntil(b"\r\n\r\ndone")
+            writer.write(request)
+            response = await reader.readuntil(until)
     return response
 
 
-async def _microseconds(pair: _Pair) -> list[float]:
+async def microseconds(pair: Pair, headers: str = "") -> list[float]:
+    """Return the CPU time of one request at the caller and at the destination."""
     before = [_envoy_ns(each) for each in pair.runners]
-    await asyncio.gather(*(_call(pair.port, REQUESTS // CONNECTIONS) for _ in range(CONNECTIONS)))
+    await asyncio.gather(*(call(pair.port, REQUESTS // CONNECTIONS, headers) for _ in range(CONNECTIONS)))
     return [(_envoy_ns(each) - ns) / 1000 / REQUESTS for each, ns in zip(pair.runners, before, strict=True)]
 
 

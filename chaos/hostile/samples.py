@@ -34,6 +34,7 @@ def _single(default: Json) -> Json:
 
 _FILE = {"type": "File", "file": {"path": "/dev/stdout"}}
 _RATE = {"local": {"http": {"requestRate": {"num": 5, "interval": "10s"}}}}
+_PROVIDER = {"issuer": "login", "audiences": ["shop"], "jwks": {"url": "https://login.example.com/keys"}}
 _PORTS = [{"port": 80, "targetPort": 8080, "appProtocol": "http"}]
 _BACKEND = {"kind": "MeshService", "name": "web", "port": 80, "weight": 1}
 _SPECS: dict[str, Json] = {
@@ -106,6 +107,8 @@ _SPECS: dict[str, Json] = {
     },
     "MeshPassthrough": _single({"passthroughMode": "All"}),
     "MeshProxyPatch": _single({"appendModifications": [{"cluster": {"operation": "Remove"}}]}),
+    "MeshGlobalRateLimit": _policy({"http": {"requestRate": {"num": 5, "interval": "1s"}}}, to=False),
+    "MeshJWT": _policy({"providers": [_PROVIDER]}),
     "MeshRateLimit": _policy(_RATE, to=False),
     "MeshRetry": _policy({"tcp": {"maxConnectAttempt": 5}}),
     "MeshService": {"spec": {"selector": {"dataplaneTags": {"kuma.io/service": "web"}}, "ports": _PORTS}},

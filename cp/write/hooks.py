@@ -36,11 +36,13 @@ from mesh.health import permissions, protocols, service_modes, service_ports
 from mesh.health.diagnostic import CODES
 from mesh.health.log_files import log_file_warnings
 from mesh.health.outbounds import unreachable_outbounds
+from mesh.kinds.traffic import meshglobalratelimit
 from mesh.kinds.zone import ZONE_INSIGHT
 from mesh.proxies.external_access import is_unreachable
 from mesh.reader import Reader
 from mesh.records import IDENTITY_ARRIVALS, ZONE_REMOVAL
 from mesh.records.loading import loading_of
+from mesh.registry import policies_with
 from mesh.resource import Resource
 from mesh.view import View
 from mesh.write_hooks import ALL_KINDS, Hooks
@@ -80,6 +82,12 @@ def _loading_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[Fie
         yield FieldError("networking.outbound.loading", refusal)
     elif refusal and resource.kind == "Dataplane" and loading_of(resource, None) == "OnDemand":
         yield FieldError("networking.transparentProxying.loading", refusal)
+
+
+def _new_policy_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
+    """Find a policy whose kind an older replica does not know."""
+    if refusal := Feature.REQUEST_POLICIES.refusal(plan.view):
+        yield FieldError("type", refusal)
 
 
 def _role_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
@@ -208,6 +216,7 @@ VALIDATE: Hooks[Callable[[WriteContext, RequestedUpdate], Iterable[FieldError]]]
     (("Mesh", "Dataplane"), _loading_errors),
     ("MeshProxyPatch", _patch_errors),
     ("AccessRole", _role_errors),
+    (policies_with(lambda kind: not kind.in_kumactl), _new_policy_errors),
 )
 VALIDATE_DELETE: Hooks[Callable[[Resource, Reader], Iterable[FieldError]]] = Hooks(
     ("Secret", validate_delete)
@@ -239,5 +248,6 @@ ADVISE: Hooks[Callable[[Resource, View], Iterable[str]]] = Hooks(
     ("MeshTrust", lost_identities.trust_advice),
     ("MeshExternalService", _egress_advice),
     ("Dataplane", _port_advice),
+    (meshglobalratelimit.KIND.name, meshglobalratelimit.service_advice),
     (service_modes.KINDS, _mode_advice),
 )

@@ -17,6 +17,7 @@ from kds.rules.receiver import (
 from kds.rules.rewriting import SLASH, accepted_by_zones
 from mesh.reader import Reader
 from mesh.records import LINK_STATUS
+from mesh.registry import POLICY_KINDS
 from mesh.resource import Resource
 
 ZONES_NAMED = 3
@@ -39,6 +40,9 @@ def not_for_kuma(resource: Resource, reader: Reader) -> Iterator[str]:
 
 
 def _losses(resource: Resource, reader: Reader, receiver: Receiver) -> Iterator[str]:
+    if resource.kind in POLICY_KINDS and not POLICY_KINDS[resource.kind].in_kumactl:
+        yield f"do not get it, so their proxies do not enforce it: Kuma has no {resource.kind}"
+        return
     for part in filter(None, (resource, inbound_part(resource) if receiver.abilities.is_3_0 else None)):
         copy = ToZone(receiver).convert(part, reader)
         if isinstance(copy, Withheld):

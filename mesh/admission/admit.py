@@ -92,6 +92,8 @@ def admit_document(
     line = kuma_lines.line_of(resource, before, control_plane.compatibility)
     if line == "3.0" and not own:
         errors += kuma_lines.validation_errors(document, resource, previous)
+    elif not own and KINDS[resource.kind].is_policy and not KINDS[resource.kind].in_kumactl:
+        errors += kuma_lines.unknown(document)  # without a misspelled condition, it would allow more
     step: Step = "document" if errors else "resource"
     if previous is not None and not errors and not is_labelled:
         errors = labels.immutability(previous.labels, resource.labels)

@@ -214,6 +214,18 @@ CODES: dict[str, tuple[Severity, str]] = {
         "baseEjectionTime",
     ),
     "circuit-breaker-open": ("error", "raise its connectionLimits, or make the service respond faster"),
+    "tokens-refused": (
+        "error",
+        "compare the issuer, audience and claims of a token with the MeshJWT; callers must pass the token on",
+    ),
+    "keys-unavailable": (
+        "error",
+        "check that proxies reach jwks.url, and that jwks.caCert is the CA of that server",
+    ),
+    "rate-limiter-failed": (
+        "error",
+        "check the rate limit service and its Redis, or raise rateLimitService.timeout",
+    ),
     "rate-limited": ("error", "raise the limit, or make fewer calls"),
     "fault-injected": ("error", "delete the MeshFaultInjection when the experiment is over"),
     "timeout-too-short": ("error", "raise the timeout"),
@@ -276,6 +288,10 @@ CODES: dict[str, tuple[Severity, str]] = {
     "denial-by-label": (
         "warning",
         "add the tag to the client's inbounds, or deny its SPIFFE ID with `rules`",
+    ),
+    "needs-http": (
+        "warning",
+        "select the HTTP ports with sectionName or the tags of listeners, or declare the correct protocol",
     ),
     "other-protocol": (
         "warning",

@@ -30,7 +30,7 @@ ENTRIES_MAX = 32
 PROXIES_MAX = 100
 
 
-KINDS = frozenset(policies_with(lambda kind: kind.protocols))
+KINDS = frozenset(policies_with(lambda kind: kind.protocols or kind.needs_http))
 # The kinds whose settings belong to the listeners and routes of a builtin gateway, not to its destinations.
 _OF_LISTENERS = KINDS - {"MeshHealthCheck"}
 
@@ -56,6 +56,9 @@ def _misfits(reader: Reader, stored: Resource, policy: Item) -> Iterator[tuple[s
     inbounds, listeners = _selected(reader, stored, policy)
     for field in ("from", "rules", "to"):
         for index, entry in enumerate(islice(elements(policy, field), ENTRIES_MAX)):
+            closed = (listeners if field == "to" else inbounds) & BYTES
+            if POLICY_KINDS[kind].needs_http and closed and not (entry.get("default") or {}).get("disabled"):
+                yield "needs-http", f"closes the selected ports with the protocol {', '.join(sorted(closed))}"
             if field == "to" and listeners == {"tcp"} and _has(entry, "default.idleTimeout"):
                 yield "idle-at-gateway", f"has no effect in to[{index}].default.idleTimeout at a TCP listener"
             settings = {path: fit for path, fit in POLICY_KINDS[kind].protocols.items() if _has(entry, path)}

@@ -17,7 +17,7 @@ import msgspec
 from mesh.documents.codec import decode_value, encode_value
 from mesh.health.failures import failures, record_key
 from mesh.kinds.policy_structs import Match, SpiffeIDMatch
-from mesh.kinds.security import meshtls
+from mesh.kinds.security import meshjwt, meshtls
 from mesh.kinds.security import meshtrafficpermission as permission
 from mesh.limits import ORDINARY_PORTS, SUBSTITUTE_BYTES_MAX
 from mesh.records.values import Failure, digest_of
@@ -52,6 +52,8 @@ def substitutes(resource: Resource, earlier: Sequence[Resource]) -> Iterator[Sub
             yield Substitute(
                 shorter, f"only its first {ORDINARY_PORTS} inbounds, outbounds and listeners are used"
             )
+    if meshjwt.KIND.owns(resource):
+        yield Substitute(_allowing_nothing(resource), "the ports that it selects deny every request")
     is_mesh = resource.kind == "Mesh"
     yield Substitute(None, "no change in this mesh reaches its proxies" if is_mesh else "it has no effect")
 
@@ -78,6 +80,13 @@ def _only_mode(policy: Resource) -> Resource:
     modes = {each.default.mode for each in (*policy.spec.from_, *policy.spec.rules)}
     rule = meshtls.Rule(meshtls.PolicyConfig(mode="Strict" if "Strict" in modes else None))
     return replace(policy, spec=meshtls.MeshTLS(policy.spec.target_ref, rules=(rule,)))
+
+
+def _allowing_nothing(policy: Resource[meshjwt.MeshJWT]) -> Resource:
+    spec, closed = policy.spec, meshjwt.PolicyConfig(providers=(), allow=(), disabled=False)
+    to = tuple(meshjwt.To(each.target_ref, closed) for each in spec.to)
+    rules = tuple(meshjwt.Rule(closed) for _ in spec.rules)
+    return replace(policy, spec=meshjwt.MeshJWT(spec.target_ref, to, rules))
 
 
 def _of_permission(

@@ -255,6 +255,7 @@ class PolicyKind(Kind[SpecT], Generic[SpecT, ConfigT]):
     routes_inherit: its config for a route inherits unset fields from the config for the destination.
     has_otel_backends: its `backends` may refer to a MeshOpenTelemetryBackend.
     protocols: for each setting of an entry that depends on the protocol, the protocols to which it applies.
+    needs_http: it closes the selected ports that have another protocol.
     log_files: returns the paths of the files that a config makes proxies write (ADR 61).
     producer_fields: the fields of `default` that only affect the calls to the target, and so may apply in other zones
         (mesh/policy/producers.py). Without any, a policy that a zone writes stays in that zone.
@@ -276,6 +277,7 @@ class PolicyKind(Kind[SpecT], Generic[SpecT, ConfigT]):
     routes_inherit: bool = False
     has_otel_backends: bool = False
     protocols: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    needs_http: bool = False
     log_files: Callable[[ConfigT], Iterable[str]] | None = None
     producer_fields: tuple[str, ...] = ()
     service_owner: Literal["proxies", "callers"] | None = None

@@ -156,6 +156,23 @@ def lists(spec: Any, *, required: bool = True, replaced: tuple[str, ...] = ("to"
         yield FieldError("spec", "field 'from' must be empty when 'rules' is defined")
 
 
+def sides(ref: TargetRef | None, **entries: Sequence[Any]) -> Errors:
+    """Check a policy whose `to` is for builtin gateways, and whose other lists are for inbounds. The elements of all
+    are for the whole mesh."""
+    for field, elements in entries.items():
+        path = f"spec.{field.rstrip('_')}"
+        if elements and field == "to" and not includes_gateways(ref):
+            yield FieldError(path, "only applies to builtin gateways; use 'rules' for inbounds")
+        elif elements and field != "to" and not _includes_sidecars(ref):
+            yield FieldError(path, "has no effect on a gateway, which has no inbounds; use 'to' instead")
+        for index, element in enumerate(() if field == "rules" else elements):
+            yield from target_ref(element.target_ref, f"{path}[{index}].targetRef", ("Mesh",))
+
+
+def _includes_sidecars(ref: TargetRef | None) -> bool:
+    return ref is None or (ref.kind != "MeshGateway" and "Sidecar" in (ref.proxy_types or ("Sidecar",)))
+
+
 def matches(given: Sequence[Match] | None, path: str) -> Errors:
     """Check the matches of an inbound rule."""
     for index, match in enumerate(given or ()):

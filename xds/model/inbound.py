@@ -9,6 +9,7 @@ from xds.model.identity.tls import Security
 from xds.model.inputs.client import Counting
 from xds.model.inputs.dataplanes import InboundFacts
 from xds.model.inputs.policy_config import KindConfigs
+from xds.model.shares import Share
 from xds.model.telemetry import TelemetrySource
 
 LOOPBACK = "127.0.0.1"
@@ -19,7 +20,7 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
 
     configs: for all incoming traffic. rules: kind -> JSON of rules that depend on the client. proxy: configs for the
     proxy as a whole. source: the identity of the proxy in logs and spans, only set if there are any. kafka: whether
-    Kafka messages are counted.
+    Kafka messages are counted. share: of a MeshGlobalRateLimit.
     """
 
     facts: InboundFacts
@@ -34,6 +35,7 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
     source: TelemetrySource | None = None
     kafka: bool = False
     counting: Counting = Counting.NONE
+    share: Share | None = None
 
     @property
     def callers_mesh(self) -> str:

@@ -33,10 +33,11 @@ from mesh.registry import ROUTE_KINDS
 from mesh.resource import SERVICE_TAG, Resource, ResourceKey
 
 PERMISSION = "MeshTrafficPermission"
+_GLOBAL_LIMIT = "MeshGlobalRateLimit"
 _IDENTITY_KINDS = ("MeshIdentity", "MeshTrust")
 _DEFAULT_TIMEOUT = "15s"  # Envoy's
 # Only the destination's zone can tell these statuses of its proxies from those of the application.
-_OF_POLICIES = {403: PERMISSION, 429: "MeshRateLimit"}
+_OF_POLICIES = {401: "MeshJWT", 403: PERMISSION, 429: "MeshRateLimit"}
 _ASK_ITS_ZONE = "run raftmesh doctor on Global or in that zone"
 # A timeout that was set at most this long before calls began to exceed it is at fault, unless they were faster since.
 RECENT_POLICY_S = 300.0
@@ -426,6 +427,14 @@ def _policy(code: str, message: str, kind: str, path: str = "") -> Callable[[Sym
     return lambda symptom: symptom.by_policy(code, message, symptom.setting(kind, path), kind)
 
 
+def _rate_limited(symptom: Symptom) -> Finding:
+    """Envoy reports both kinds of limits alike, so the local one is named if there is one."""
+    local, shared = symptom.setting("MeshRateLimit", ""), symptom.setting(_GLOBAL_LIMIT, "http")
+    return symptom.by_policy(
+        "rate-limited", "rejects calls over the limit of {}", local or shared, "MeshRateLimit"
+    )
+
+
 def _passthrough_blocked(symptom: Symptom) -> Finding:
     policies = symptom.evidence.policies("MeshPassthrough", symptom.callers)
     message = f"calls addresses outside the mesh that {named(policies[0]) if policies else 'the Mesh'} does not allow"
@@ -446,6 +455,7 @@ _UNREACHABLE = _of_instance(
 )
 _UNTRUSTED = _tls("certificate-rejected", "cannot be called, because a certificate is rejected")
 _MISMATCH = _tls("tls-mismatch", "cannot be called, because the two ends do not agree on TLS")
+_TOKENS_REFUSED = _policy("tokens-refused", "refuses requests that {} does not allow", "MeshJWT")
 _RULES: Mapping[str, Callable[[Symptom], Finding | None]] = {
     Reason.NO_ENDPOINTS: _no_endpoints,
     Reason.NO_ROUTE: _no_route,
@@ -477,7 +487,15 @@ _RULES: Mapping[str, Callable[[Symptom], Finding | None]] = {
     Reason.SERVER_WITHOUT_TLS: _MISMATCH,
     Reason.TLS_FAILED: _MISMATCH,
     Reason.DENIED: _denied,
-    Reason.RATE_LIMITED: _policy("rate-limited", "rejects calls over the limit of {}", "MeshRateLimit"),
+    Reason.TOKEN_REJECTED: _TOKENS_REFUSED,
+    Reason.TOKEN_DENIED: _TOKENS_REFUSED,
+    Reason.KEYS_UNAVAILABLE: _policy(
+        "keys-unavailable", "cannot verify the tokens that {} requires", "MeshJWT"
+    ),
+    Reason.RATE_LIMITED: _rate_limited,
+    Reason.RATE_LIMITER_FAILED: _policy(
+        "rate-limiter-failed", "rejects calls, because the service of {} fails", _GLOBAL_LIMIT, "backend"
+    ),
     Reason.FAULT_INJECTED: _policy("fault-injected", "has calls aborted by {}", "MeshFaultInjection"),
     Reason.APPLICATION_REFUSED: _UNREACHABLE,
     Reason.APPLICATION_UNREACHABLE: _UNREACHABLE,

@@ -35,7 +35,11 @@ class Reason(StrEnum):
     NO_LISTENER = "no-listener"
     # A policy.
     DENIED = "denied"
+    TOKEN_REJECTED = "token-rejected"
+    TOKEN_DENIED = "token-denied"
+    KEYS_UNAVAILABLE = "keys-unavailable"
     RATE_LIMITED = "rate-limited"
+    RATE_LIMITER_FAILED = "rate-limiter-failed"
     FAULT_INJECTED = "fault-injected"
     # Behind the destination's proxy.
     APPLICATION_REFUSED = "application-refused"
@@ -108,7 +112,11 @@ _WORDING: dict[str, str] = {
     Reason.TLS_FAILED: "the TLS handshake{at} failed",
     Reason.NO_LISTENER: "the receiving proxy has no listener for this connection",
     Reason.DENIED: "denied, because no permission allows the caller{peer}",
+    Reason.TOKEN_REJECTED: "the token of the end user is missing, expired or not trusted",
+    Reason.TOKEN_DENIED: "no entry of `allow` matches the request, or the port does not have HTTP",
+    Reason.KEYS_UNAVAILABLE: "the proxy could not fetch the keys of the token's issuer",
     Reason.RATE_LIMITED: "rejected by a rate limit",
+    Reason.RATE_LIMITER_FAILED: "the rate limit service did not respond in time",
     Reason.FAULT_INJECTED: "aborted by fault injection",
     Reason.APPLICATION_REFUSED: "the application refused the connection{at}",
     Reason.APPLICATION_UNREACHABLE: "the application is unreachable{at}",

@@ -2836,6 +2836,575 @@ spec:
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
+  name: meshglobalratelimits.kuma.io
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Delete=false,Prune=false,ServerSideApply=true
+    kustomize.toolkit.fluxcd.io/prune: disabled
+spec:
+  group: kuma.io
+  names:
+    kind: MeshGlobalRateLimit
+    listKind: MeshGlobalRateLimitList
+    plural: meshglobalratelimits
+    singular: meshglobalratelimit
+    categories:
+    - kuma
+    shortNames:
+    - mgrl
+  scope: Namespaced
+  versions:
+  - name: v1alpha1
+    served: true
+    storage: true
+    subresources:
+      status: {}
+    additionalPrinterColumns:
+    - name: Mesh
+      type: string
+      jsonPath: .metadata.labels.kuma\.io/mesh
+    - name: Role
+      type: string
+      jsonPath: .metadata.labels.kuma\.io/policy-role
+    - name: TargetRef Kind
+      type: string
+      jsonPath: .spec.targetRef.kind
+    - name: TargetRef Name
+      type: string
+      jsonPath: .spec.targetRef.name
+      priority: 1
+    - name: Accepted
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Accepted")].status
+    - name: Reason
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Accepted")].reason
+    - name: Message
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Accepted")].message
+      priority: 1
+    - name: Age
+      type: date
+      jsonPath: .metadata.creationTimestamp
+    schema:
+      openAPIV3Schema:
+        description: Limits the rate of requests to all instances of a service together.
+        type: object
+        x-kubernetes-preserve-unknown-fields: true
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            type: object
+          spec:
+            description: Rate limits that the selected instances of each service share.
+            type: object
+            x-kubernetes-preserve-unknown-fields: true
+            properties:
+              targetRef:
+                description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+                properties:
+                  kind:
+                    description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
+                      MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                    type: string
+                  name:
+                    description: of one resource or service.
+                    type: string
+                  tags:
+                    description: that inbounds or listeners must have.
+                    type: object
+                    additionalProperties:
+                      type: string
+                  mesh:
+                    description: of the target.
+                    type: string
+                  proxyTypes:
+                    description: only `Sidecar`, or only `Gateway`.
+                    type: array
+                    items:
+                      type: string
+                  namespace:
+                    description: on Kubernetes.
+                    type: string
+                  labels:
+                    description: selects all that have them, instead of `name`.
+                    type: object
+                    additionalProperties:
+                      type: string
+                  sectionName:
+                    description: only the port or inbound with this name.
+                    type: string
+              from:
+                type: array
+                items:
+                  description: Limits of inbound traffic.
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    targetRef:
+                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        kind:
+                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
+                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          type: string
+                        name:
+                          description: of one resource or service.
+                          type: string
+                        tags:
+                          description: that inbounds or listeners must have.
+                          type: object
+                          additionalProperties:
+                            type: string
+                        mesh:
+                          description: of the target.
+                          type: string
+                        proxyTypes:
+                          description: only `Sidecar`, or only `Gateway`.
+                          type: array
+                          items:
+                            type: string
+                        namespace:
+                          description: on Kubernetes.
+                          type: string
+                        labels:
+                          description: selects all that have them, instead of `name`.
+                          type: object
+                          additionalProperties:
+                            type: string
+                        sectionName:
+                          description: only the port or inbound with this name.
+                          type: string
+                    default:
+                      description: A limit for all instances.
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        http:
+                          description: Limits of HTTP requests.
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            disabled:
+                              description: no limit.
+                              type: boolean
+                            requestRate:
+                              description: A number per interval.
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                num:
+                                  description: how many all instances allow together.
+                                  type: integer
+                                interval:
+                                  description: 1s, 1m, 1h or 24h.
+                                  type: string
+                            ratelimitOnRequest:
+                              type: array
+                              items:
+                                description: Further limits for requests with certain values of a header.
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  kind:
+                                    description: 'what is compared. One of: OnHeader.'
+                                    type: string
+                                  name:
+                                    description: of the header.
+                                    type: string
+                                  limits:
+                                    type: array
+                                    items:
+                                      description: The limit for one value.
+                                      type: object
+                                      x-kubernetes-preserve-unknown-fields: true
+                                      properties:
+                                        value:
+                                          description: of the header.
+                                          type: string
+                                        requestRate:
+                                          description: A number per interval.
+                                          type: object
+                                          x-kubernetes-preserve-unknown-fields: true
+                                          properties:
+                                            num:
+                                              description: how many all instances allow together.
+                                              type: integer
+                                            interval:
+                                              description: 1s, 1m, 1h or 24h.
+                                              type: string
+                            onRateLimit:
+                              description: The response to requests over the limit.
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                status:
+                                  description: instead of 429.
+                                  type: integer
+                                headers:
+                                  description: Headers of probes.
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    set:
+                                      type: array
+                                      items:
+                                        description: A header to send. Several values are separated by commas.
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          name:
+                                            description: of the header.
+                                            type: string
+                                          value:
+                                            description: of the header.
+                                            type: string
+                                    add:
+                                      type: array
+                                      items:
+                                        description: A header to send. Several values are separated by commas.
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          name:
+                                            description: of the header.
+                                            type: string
+                                          value:
+                                            description: of the header.
+                                            type: string
+                        mode:
+                          description: '`Shadow` only counts the requests over the limit; by default `Limit`. One of: Limit,
+                            Shadow.'
+                          type: string
+                        backend:
+                          description: Where requests are counted.
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            rateLimitService:
+                              description: A server of Envoy's rate limit protocol, which proxies ask for each request.
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                url:
+                                  description: '`http://host:port`, or `https://` for TLS. Without one, the limit is divided
+                                    among the healthy instances.'
+                                  type: string
+                                timeout:
+                                  description: of one call; by default 20ms.
+                                  type: string
+                                limitOnServiceFail:
+                                  description: true answers with status 500 if the call fails.
+                                  type: boolean
+              to:
+                type: array
+                items:
+                  description: Limits at a gateway.
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    targetRef:
+                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        kind:
+                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
+                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          type: string
+                        name:
+                          description: of one resource or service.
+                          type: string
+                        tags:
+                          description: that inbounds or listeners must have.
+                          type: object
+                          additionalProperties:
+                            type: string
+                        mesh:
+                          description: of the target.
+                          type: string
+                        proxyTypes:
+                          description: only `Sidecar`, or only `Gateway`.
+                          type: array
+                          items:
+                            type: string
+                        namespace:
+                          description: on Kubernetes.
+                          type: string
+                        labels:
+                          description: selects all that have them, instead of `name`.
+                          type: object
+                          additionalProperties:
+                            type: string
+                        sectionName:
+                          description: only the port or inbound with this name.
+                          type: string
+                    default:
+                      description: A limit for all instances.
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        http:
+                          description: Limits of HTTP requests.
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            disabled:
+                              description: no limit.
+                              type: boolean
+                            requestRate:
+                              description: A number per interval.
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                num:
+                                  description: how many all instances allow together.
+                                  type: integer
+                                interval:
+                                  description: 1s, 1m, 1h or 24h.
+                                  type: string
+                            ratelimitOnRequest:
+                              type: array
+                              items:
+                                description: Further limits for requests with certain values of a header.
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  kind:
+                                    description: 'what is compared. One of: OnHeader.'
+                                    type: string
+                                  name:
+                                    description: of the header.
+                                    type: string
+                                  limits:
+                                    type: array
+                                    items:
+                                      description: The limit for one value.
+                                      type: object
+                                      x-kubernetes-preserve-unknown-fields: true
+                                      properties:
+                                        value:
+                                          description: of the header.
+                                          type: string
+                                        requestRate:
+                                          description: A number per interval.
+                                          type: object
+                                          x-kubernetes-preserve-unknown-fields: true
+                                          properties:
+                                            num:
+                                              description: how many all instances allow together.
+                                              type: integer
+                                            interval:
+                                              description: 1s, 1m, 1h or 24h.
+                                              type: string
+                            onRateLimit:
+                              description: The response to requests over the limit.
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                status:
+                                  description: instead of 429.
+                                  type: integer
+                                headers:
+                                  description: Headers of probes.
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    set:
+                                      type: array
+                                      items:
+                                        description: A header to send. Several values are separated by commas.
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          name:
+                                            description: of the header.
+                                            type: string
+                                          value:
+                                            description: of the header.
+                                            type: string
+                                    add:
+                                      type: array
+                                      items:
+                                        description: A header to send. Several values are separated by commas.
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          name:
+                                            description: of the header.
+                                            type: string
+                                          value:
+                                            description: of the header.
+                                            type: string
+                        mode:
+                          description: '`Shadow` only counts the requests over the limit; by default `Limit`. One of: Limit,
+                            Shadow.'
+                          type: string
+                        backend:
+                          description: Where requests are counted.
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            rateLimitService:
+                              description: A server of Envoy's rate limit protocol, which proxies ask for each request.
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                url:
+                                  description: '`http://host:port`, or `https://` for TLS. Without one, the limit is divided
+                                    among the healthy instances.'
+                                  type: string
+                                timeout:
+                                  description: of one call; by default 20ms.
+                                  type: string
+                                limitOnServiceFail:
+                                  description: true answers with status 500 if the call fails.
+                                  type: boolean
+              rules:
+                type: array
+                items:
+                  description: Limits of inbound traffic.
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    default:
+                      description: A limit for all instances.
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        http:
+                          description: Limits of HTTP requests.
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            disabled:
+                              description: no limit.
+                              type: boolean
+                            requestRate:
+                              description: A number per interval.
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                num:
+                                  description: how many all instances allow together.
+                                  type: integer
+                                interval:
+                                  description: 1s, 1m, 1h or 24h.
+                                  type: string
+                            ratelimitOnRequest:
+                              type: array
+                              items:
+                                description: Further limits for requests with certain values of a header.
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  kind:
+                                    description: 'what is compared. One of: OnHeader.'
+                                    type: string
+                                  name:
+                                    description: of the header.
+                                    type: string
+                                  limits:
+                                    type: array
+                                    items:
+                                      description: The limit for one value.
+                                      type: object
+                                      x-kubernetes-preserve-unknown-fields: true
+                                      properties:
+                                        value:
+                                          description: of the header.
+                                          type: string
+                                        requestRate:
+                                          description: A number per interval.
+                                          type: object
+                                          x-kubernetes-preserve-unknown-fields: true
+                                          properties:
+                                            num:
+                                              description: how many all instances allow together.
+                                              type: integer
+                                            interval:
+                                              description: 1s, 1m, 1h or 24h.
+                                              type: string
+                            onRateLimit:
+                              description: The response to requests over the limit.
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                status:
+                                  description: instead of 429.
+                                  type: integer
+                                headers:
+                                  description: Headers of probes.
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    set:
+                                      type: array
+                                      items:
+                                        description: A header to send. Several values are separated by commas.
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          name:
+                                            description: of the header.
+                                            type: string
+                                          value:
+                                            description: of the header.
+                                            type: string
+                                    add:
+                                      type: array
+                                      items:
+                                        description: A header to send. Several values are separated by commas.
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          name:
+                                            description: of the header.
+                                            type: string
+                                          value:
+                                            description: of the header.
+                                            type: string
+                        mode:
+                          description: '`Shadow` only counts the requests over the limit; by default `Limit`. One of: Limit,
+                            Shadow.'
+                          type: string
+                        backend:
+                          description: Where requests are counted.
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            rateLimitService:
+                              description: A server of Envoy's rate limit protocol, which proxies ask for each request.
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                url:
+                                  description: '`http://host:port`, or `https://` for TLS. Without one, the limit is divided
+                                    among the healthy instances.'
+                                  type: string
+                                timeout:
+                                  description: of one call; by default 20ms.
+                                  type: string
+                                limitOnServiceFail:
+                                  description: true answers with status 500 if the call fails.
+                                  type: boolean
+          status:
+            description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
+            type: object
+            x-kubernetes-preserve-unknown-fields: true
+            default:
+              observedGeneration: -1
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
   name: meshhealthchecks.kuma.io
   annotations:
     helm.sh/resource-policy: keep
@@ -3817,6 +4386,391 @@ spec:
               trustDomain:
                 description: as it was rendered when the identity first became ready; it does not change.
                 x-kubernetes-preserve-unknown-fields: true
+            default:
+              observedGeneration: -1
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: meshjwts.kuma.io
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Delete=false,Prune=false,ServerSideApply=true
+    kustomize.toolkit.fluxcd.io/prune: disabled
+spec:
+  group: kuma.io
+  names:
+    kind: MeshJWT
+    listKind: MeshJWTList
+    plural: meshjwts
+    singular: meshjwt
+    categories:
+    - kuma
+    shortNames:
+    - mjwt
+  scope: Namespaced
+  versions:
+  - name: v1alpha1
+    served: true
+    storage: true
+    subresources:
+      status: {}
+    additionalPrinterColumns:
+    - name: Mesh
+      type: string
+      jsonPath: .metadata.labels.kuma\.io/mesh
+    - name: Role
+      type: string
+      jsonPath: .metadata.labels.kuma\.io/policy-role
+    - name: TargetRef Kind
+      type: string
+      jsonPath: .spec.targetRef.kind
+    - name: TargetRef Name
+      type: string
+      jsonPath: .spec.targetRef.name
+      priority: 1
+    - name: Accepted
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Accepted")].status
+    - name: Reason
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Accepted")].reason
+    - name: Message
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Accepted")].message
+      priority: 1
+    - name: Age
+      type: date
+      jsonPath: .metadata.creationTimestamp
+    schema:
+      openAPIV3Schema:
+        description: Verifies the tokens of end users, and allows requests by claim, method and path.
+        type: object
+        x-kubernetes-preserve-unknown-fields: true
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            type: object
+          spec:
+            description: The tokens that the selected proxies require. A selected port without HTTP refuses all connections.
+            type: object
+            x-kubernetes-preserve-unknown-fields: true
+            properties:
+              targetRef:
+                description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+                properties:
+                  kind:
+                    description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
+                      MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                    type: string
+                  name:
+                    description: of one resource or service.
+                    type: string
+                  tags:
+                    description: that inbounds or listeners must have.
+                    type: object
+                    additionalProperties:
+                      type: string
+                  mesh:
+                    description: of the target.
+                    type: string
+                  proxyTypes:
+                    description: only `Sidecar`, or only `Gateway`.
+                    type: array
+                    items:
+                      type: string
+                  namespace:
+                    description: on Kubernetes.
+                    type: string
+                  labels:
+                    description: selects all that have them, instead of `name`.
+                    type: object
+                    additionalProperties:
+                      type: string
+                  sectionName:
+                    description: only the port or inbound with this name.
+                    type: string
+              to:
+                type: array
+                items:
+                  description: Tokens at the listeners of a builtin gateway.
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    targetRef:
+                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        kind:
+                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
+                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          type: string
+                        name:
+                          description: of one resource or service.
+                          type: string
+                        tags:
+                          description: that inbounds or listeners must have.
+                          type: object
+                          additionalProperties:
+                            type: string
+                        mesh:
+                          description: of the target.
+                          type: string
+                        proxyTypes:
+                          description: only `Sidecar`, or only `Gateway`.
+                          type: array
+                          items:
+                            type: string
+                        namespace:
+                          description: on Kubernetes.
+                          type: string
+                        labels:
+                          description: selects all that have them, instead of `name`.
+                          type: object
+                          additionalProperties:
+                            type: string
+                        sectionName:
+                          description: only the port or inbound with this name.
+                          type: string
+                    default:
+                      description: Whose tokens are accepted, and for which requests. The lists of a more specific policy
+                        replace those of others.
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        providers:
+                          type: array
+                          items:
+                            description: An issuer whose tokens are accepted.
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              issuer:
+                                description: the claim `iss`.
+                                type: string
+                              audiences:
+                                description: the claim `aud` must have one of them.
+                                type: array
+                                items:
+                                  type: string
+                              jwks:
+                                description: The public keys of an issuer, as a JSON Web Key Set.
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  inline:
+                                    description: the key set itself.
+                                    type: string
+                                  url:
+                                    description: where each proxy fetches it; `https`, or `http` on the loopback address.
+                                    type: string
+                                  caCert:
+                                    description: the CA of that server in PEM, instead of the CAs of the proxy's host.
+                                    type: string
+                                  cacheDuration:
+                                    description: after how long the keys are fetched again; by default 5m.
+                                    type: string
+                              forwardToken:
+                                description: false removes the header `Authorization` from the request.
+                                type: boolean
+                              claimsToHeaders:
+                                type: array
+                                items:
+                                  description: Passes a claim to the application.
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    claim:
+                                      description: its name; dots lead into objects.
+                                      type: string
+                                    header:
+                                      description: begins with `x-`. A value that the client has sent is removed.
+                                      type: string
+                        allow:
+                          description: a request must match one entry; without the list, each request with a valid token is
+                            allowed.
+                          type: array
+                          items:
+                            description: Requests that are allowed; all given conditions must hold.
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              methods:
+                                description: one of them.
+                                type: array
+                                items:
+                                  description: 'One of: CONNECT, DELETE, GET, HEAD, OPTIONS, PATCH, POST, PUT, TRACE.'
+                                  type: string
+                              paths:
+                                description: one of them.
+                                type: array
+                                items:
+                                  description: A condition on the path, without the query.
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    value:
+                                      description: begins with a slash.
+                                      type: string
+                                    type:
+                                      description: 'a prefix matches whole segments. One of: Exact, PathPrefix. Default: ''PathPrefix''.'
+                                      type: string
+                              claims:
+                                description: all of them.
+                                type: array
+                                items:
+                                  description: A condition on a claim.
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    name:
+                                      description: of the claim.
+                                      type: string
+                                    values:
+                                      description: it must be one of these strings or Booleans, or a list with one of them;
+                                        `scope` and `scp` are lists of words.
+                                      type: array
+                                      items:
+                                        type: string
+                                    within:
+                                      description: the names of the objects that contain it, outermost first.
+                                      type: array
+                                      items:
+                                        type: string
+                              anonymous:
+                                description: true if the request needs no token.
+                                type: boolean
+                        disabled:
+                          description: no tokens are checked, whatever other policies say.
+                          type: boolean
+              rules:
+                type: array
+                items:
+                  description: Tokens at inbounds.
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    default:
+                      description: Whose tokens are accepted, and for which requests. The lists of a more specific policy
+                        replace those of others.
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        providers:
+                          type: array
+                          items:
+                            description: An issuer whose tokens are accepted.
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              issuer:
+                                description: the claim `iss`.
+                                type: string
+                              audiences:
+                                description: the claim `aud` must have one of them.
+                                type: array
+                                items:
+                                  type: string
+                              jwks:
+                                description: The public keys of an issuer, as a JSON Web Key Set.
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  inline:
+                                    description: the key set itself.
+                                    type: string
+                                  url:
+                                    description: where each proxy fetches it; `https`, or `http` on the loopback address.
+                                    type: string
+                                  caCert:
+                                    description: the CA of that server in PEM, instead of the CAs of the proxy's host.
+                                    type: string
+                                  cacheDuration:
+                                    description: after how long the keys are fetched again; by default 5m.
+                                    type: string
+                              forwardToken:
+                                description: false removes the header `Authorization` from the request.
+                                type: boolean
+                              claimsToHeaders:
+                                type: array
+                                items:
+                                  description: Passes a claim to the application.
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    claim:
+                                      description: its name; dots lead into objects.
+                                      type: string
+                                    header:
+                                      description: begins with `x-`. A value that the client has sent is removed.
+                                      type: string
+                        allow:
+                          description: a request must match one entry; without the list, each request with a valid token is
+                            allowed.
+                          type: array
+                          items:
+                            description: Requests that are allowed; all given conditions must hold.
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              methods:
+                                description: one of them.
+                                type: array
+                                items:
+                                  description: 'One of: CONNECT, DELETE, GET, HEAD, OPTIONS, PATCH, POST, PUT, TRACE.'
+                                  type: string
+                              paths:
+                                description: one of them.
+                                type: array
+                                items:
+                                  description: A condition on the path, without the query.
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    value:
+                                      description: begins with a slash.
+                                      type: string
+                                    type:
+                                      description: 'a prefix matches whole segments. One of: Exact, PathPrefix. Default: ''PathPrefix''.'
+                                      type: string
+                              claims:
+                                description: all of them.
+                                type: array
+                                items:
+                                  description: A condition on a claim.
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    name:
+                                      description: of the claim.
+                                      type: string
+                                    values:
+                                      description: it must be one of these strings or Booleans, or a list with one of them;
+                                        `scope` and `scp` are lists of words.
+                                      type: array
+                                      items:
+                                        type: string
+                                    within:
+                                      description: the names of the objects that contain it, outermost first.
+                                      type: array
+                                      items:
+                                        type: string
+                              anonymous:
+                                description: true if the request needs no token.
+                                type: boolean
+                        disabled:
+                          description: no tokens are checked, whatever other policies say.
+                          type: boolean
+          status:
+            description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
+            type: object
+            x-kubernetes-preserve-unknown-fields: true
             default:
               observedGeneration: -1
 ---

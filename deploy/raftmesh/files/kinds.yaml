@@ -19,9 +19,11 @@ namespaced:
 - meshexternalservices
 - meshfaultinjections
 - meshgatewayinstances
+- meshglobalratelimits
 - meshhealthchecks
 - meshhttproutes
 - meshidentities
+- meshjwts
 - meshloadbalancingstrategies
 - meshmetrics
 - meshmultizoneservices
@@ -47,9 +49,11 @@ namespacedStatus:
 - meshexternalservices/status
 - meshfaultinjections/status
 - meshgatewayinstances/status
+- meshglobalratelimits/status
 - meshhealthchecks/status
 - meshhttproutes/status
 - meshidentities/status
+- meshjwts/status
 - meshloadbalancingstrategies/status
 - meshmetrics/status
 - meshmultizoneservices/status

@@ -65,6 +65,7 @@ install control-plane --registry registry.example.com --set controlPlane.replica
 install systemd  # units for a replica, for proxies, and for daily backups
 install man  # then: man raftmesh-doctor
 install observability --replica cp-1 --replica cp-2 --replica cp-3  # files for Prometheus and Grafana
+install rate-limits --mesh default  # print the configuration of a rate limit service
 install transparent-proxy --redirect-dns --dry-run  # print the rules that would redirect traffic
 uninstall transparent-proxy  # remove the rules that redirect traffic
 cert ca --dir tls  # once for a cluster

@@ -29,6 +29,7 @@ from dp.transparent_proxy.ssh import ssh_ports, ssh_tests, with_open_ssh
 from raftmesh.cli.chart.install import control_plane
 from raftmesh.cli.command import group
 from raftmesh.cli.observability import install as monitoring
+from raftmesh.cli.operations.rate_limits import rate_limits
 from raftmesh.cli.parameters import FILE, Function
 from raftmesh.cli.processes import system_files
 from raftmesh.cli.processes.dp_host import require_root
@@ -174,6 +175,7 @@ def install_group() -> None:
 
 install_group.add_command(control_plane)
 install_group.add_command(monitoring.observability)
+install_group.add_command(rate_limits)
 install_group.add_command(system_files.systemd)
 install_group.add_command(system_files.man)
 

@@ -121,6 +121,12 @@ async def rate_limit(scene: Scene) -> None:
     await _refuses(scene, scene.spec(config, **for_the_caller(scene)))
 
 
+async def global_rate_limit(scene: Scene) -> None:
+    """The same for the share of an instance."""
+    http = {"requestRate": {"num": 1, "interval": "1h"}, "onRateLimit": {"status": INJECTED}}
+    await _refuses(scene, scene.spec({"http": http}))
+
+
 async def fault_injection(scene: Scene) -> None:
     """The calls of the selected client are aborted before they reach the application."""
     config = {"http": [{"abort": {"httpStatus": INJECTED, "percentage": 100}}]}

@@ -12,6 +12,7 @@ from tests.crossings.dimensions import Path as Via
 from tests.crossings.rules import Rule, but, fields, impossible, kinds, unsupported
 
 _BYTES = {each for each in Protocol if each.declared == "tcp"}
+_OWN_KINDS = kinds("MeshGlobalRateLimit", "MeshJWT")
 _AT_GATEWAYS = kinds("MeshFaultInjection", "MeshRateLimit") & fields("to")
 # Each of these puts the instances of the destination into another zone.
 _FAR: tuple[Mapping[str, Any], ...] = (
@@ -19,6 +20,7 @@ _FAR: tuple[Mapping[str, Any], ...] = (
     {"destination": {To.OTHER_ZONE}},
     {"other_zone": but(OtherZone.RAFTMESH)},
 )
+_NO_MESH_GATEWAY: tuple[Mapping[str, Any], ...] = ({"path": but(Via.BUILTIN_GATEWAY)}, {"by": {By.LABELS}})
 _BALANCING = kinds("MeshLoadBalancingStrategy")
 _BY_INGRESS = "In another zone, the ingress chooses the instance; only a cookie shows the caller's choice."
 _HTTP_ONLY = "A gateway's listener is HTTP also for gRPC, so it takes the settings for `http`."
@@ -27,12 +29,12 @@ RULES: tuple[Rule, ...] = (
     unsupported(
         "These settings are for requests, and proxies see only bytes of a port that is declared as `tcp`.",
         says="the protocol tcp",
-        policy=kinds("MeshFaultInjection", "MeshHTTPRoute"),
+        policy=kinds("MeshFaultInjection", "MeshGlobalRateLimit", "MeshHTTPRoute"),
         protocol=_BYTES,
     ),
     impossible(
-        "Faults for a whole proxy are for those of its ports that have requests.",
-        policy=kinds("MeshFaultInjection") & fields("from", "rules"),
+        "Faults and shared limits for a whole proxy are for those of its ports that have requests.",
+        policy=kinds("MeshFaultInjection", "MeshGlobalRateLimit") & fields("from", "rules"),
         protocol=_BYTES,
         by=but(By.SECTION),
     ),
@@ -53,6 +55,25 @@ RULES: tuple[Rule, ...] = (
         "Faults and rate limits in `to` are for all destinations, not for those of a producer.",
         policy=_AT_GATEWAYS,
         written={Written.PRODUCER},
+    ),
+    *(
+        unsupported(
+            "Tokens and shared limits in `to` are only for builtin gateways, which they select as a MeshGateway.",
+            says="only applies to builtin gateways",
+            policy=_OWN_KINDS & fields("to"),
+            **other,
+        )
+        for other in _NO_MESH_GATEWAY
+    ),
+    impossible(
+        "Tokens and shared limits in `to` are for all destinations, not for those of a producer.",
+        policy=_OWN_KINDS,
+        written={Written.PRODUCER},
+    ),
+    impossible(
+        "Kuma has neither MeshJWT nor MeshGlobalRateLimit; Global warns that its zones do not get them.",
+        policy=_OWN_KINDS & fields("from", "rules"),
+        other_zone={OtherZone.KUMA, OtherZone.KUBERNETES},
     ),
     impossible(
         "Global withholds a producer's access log from other zones, and says so in the status of its zone.",

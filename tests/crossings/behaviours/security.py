@@ -18,6 +18,7 @@ from tests.crossings.behaviours.judge import (
 from tests.crossings.clients import CLOSED, ask, send
 from tests.crossings.dimensions import Identity, Protocol
 from tests.crossings.scene import Scene, Target
+from tests.support.policies.tokens import Issuer
 
 
 async def traffic_permission(scene: Scene) -> None:
@@ -33,6 +34,23 @@ async def traffic_permission(scene: Scene) -> None:
     else:
         spec = scene.spec({"deny": identities(SOMEBODY_ELSE, *scene.caller.spiffe_ids)})
     await switches(scene, spec, observe, "denied")
+
+
+async def tokens(scene: Scene) -> None:
+    """Only a call with a token of the issuer reaches the application; without HTTP, none does."""
+    trusted, forger = Issuer(), Issuer()
+
+    async def result(target: Target, issuer: Issuer) -> str:
+        response = await ask(scene, target, call := Call(), {"authorization": f"Bearer {issuer.token()}"})
+        is_refused = response.status == (401 if has_requests(scene) else CLOSED)
+        return "refused" if is_refused and not attempts(target, call) else outcome(response)
+
+    async def observe(target: Target) -> str:
+        return f"forged {await result(target, forger)}, valid {await result(target, trusted)}"
+
+    enforced = f"forged refused, valid {SERVED if has_requests(scene) else 'refused'}"
+    spec = scene.spec({"providers": [trusted.provider()]})
+    await switches(scene, spec, observe, enforced, f"forged {SERVED}, valid {SERVED}")
 
 
 async def tls(scene: Scene) -> None:

@@ -13,6 +13,9 @@ import pytest
 from tests.support.howto.pages import PAGES, UNSHARE, Step, Terminal, matches, reading_order, steps, terminal
 
 ORDER = reading_order()
+# Pages without a number that use the practice cluster, and leave it as it was.
+_AFTER = ORDER.index("rate-limits.md") + 1
+ORDER[_AFTER:_AFTER] = ["share-a-rate-limit.md", "require-tokens.md"]
 # What the guide to migration starts from. Without KUMA_CP, a second raftmesh is the source: it has Kuma's API.
 KUMA = """
 export KUMA_API_SERVER_HTTP_PORT=6681 KUMA_API_SERVER_HTTPS_PORT=6682 KUMA_DP_SERVER_PORT=6678
@@ -92,7 +95,7 @@ def test_the_unnumbered_pages_work_as_they_are_written(tmp_path: Path) -> None:
 
 def test_every_job_is_listed_and_shows_a_result() -> None:
     index = (PAGES / "README.md").read_text()
-    assert len(ORDER) == 17
+    assert len(ORDER) == 19
     for page in ORDER[1:]:
         assert f"]({page})" in index
         assert any(step.shown for step in steps((PAGES / page).read_text())), page

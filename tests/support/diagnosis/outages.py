@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import AsyncIterator, Callable
+from typing import Any
 
 from dp.ports import free_port, free_ports
 from tests.crossings.dimensions import Protocol
@@ -24,6 +25,7 @@ from tests.support.diagnosis.stage import (
     Scene,
 )
 from tests.support.policies.refusals import BROKEN
+from tests.support.policies.tokens import Issuer
 
 Steps = AsyncIterator[list[Expected]]
 Outage = Callable[[Scene], Steps]
@@ -370,6 +372,59 @@ async def rate_limit(scene: Scene) -> Steps:
     await scene.inbound_policy("MeshRateLimit", "geo", rules=[{"default": limit}])
     yield [Expected("rate-limited", "geo", "of-geo", "created of-geo")]
     await scene.delete("MeshRateLimit", "of-geo")
+
+
+@outage
+async def shared_rate_limit(scene: Scene) -> Steps:
+    await scene.service("tariffs")
+    yield []
+    limit = {"http": {"requestRate": {"num": 1, "interval": "1m"}}}
+    await scene.inbound_policy("MeshGlobalRateLimit", "tariffs", rules=[{"default": limit}])
+    yield [Expected("rate-limited", "tariffs", "MeshGlobalRateLimit", "created of-tariffs")]
+    await scene.delete("MeshGlobalRateLimit", "of-tariffs")
+
+
+@outage
+async def rate_limit_service_is_away(scene: Scene) -> Steps:
+    await scene.service("fares")
+    yield []
+    service = {"url": "http://127.0.0.1:1", "limitOnServiceFail": True}
+    limit = {
+        "http": {"requestRate": {"num": 100, "interval": "1s"}},
+        "backend": {"rateLimitService": service},
+    }
+    await scene.inbound_policy("MeshGlobalRateLimit", "fares", rules=[{"default": limit}])
+    yield [Expected("rate-limiter-failed", "fares", "of-fares", "created of-fares")]
+    await scene.delete("MeshGlobalRateLimit", "of-fares")
+
+
+async def _tokens(scene: Scene, service: str, code: str, says: str, **config: Any) -> Steps:
+    """The caller sends a token of one issuer. config: of the MeshJWT; `provider` changes that of this issuer."""
+    issuer = Issuer()
+    await scene.service(service)
+    scene.flows[0].token = issuer.token()
+    yield []
+    providers = [issuer.provider(**config.pop("provider", {}))]
+    await scene.inbound_policy("MeshJWT", service, rules=[{"default": {"providers": providers, **config}}])
+    yield [Expected(code, service, says, f"created of-{service}")]
+    await scene.delete("MeshJWT", f"of-{service}")
+
+
+@outage
+def tokens_have_another_audience(scene: Scene) -> Steps:
+    return _tokens(scene, "wishes", "tokens-refused", "not trusted", provider={"audiences": ["bank"]})
+
+
+@outage
+def tokens_lack_a_claim(scene: Scene) -> Steps:
+    allow = [{"claims": [{"name": "groups", "values": ["admins"]}]}]
+    return _tokens(scene, "refunds", "tokens-refused", "no entry of `allow`", allow=allow)
+
+
+@outage
+def issuer_is_away(scene: Scene) -> Steps:
+    keys = {"url": "http://127.0.0.1:1/keys"}
+    return _tokens(scene, "coupons", "keys-unavailable", "of-coupons", provider={"jwks": keys})
 
 
 @outage

@@ -136,6 +136,7 @@ class Flow:
     address: str = HOST
     host: str = "shop.test"
     source: str = ""
+    token: str = ""
     is_paused: bool = False
     outcomes: deque[bool] = field(default_factory=lambda: deque(maxlen=4 * CALLS_PER_S))
 
@@ -143,7 +144,11 @@ class Flow:
         if self.protocol is Protocol.GRPC:
             return (await clients.send(self.protocol, self._connect, self.host)).status == 200
         # Without a library, because all clients share the process of the control planes. A TCP server reads one line.
-        request, loop = f"GET / HTTP/1.1\r\nHost: {self.host}\r\n\r\n".encode(), asyncio.get_running_loop()
+        bearer = f"Authorization: Bearer {self.token}\r\n" if self.token else ""
+        request, loop = (
+            f"GET / HTTP/1.1\r\nHost: {self.host}\r\n{bearer}\r\n".encode(),
+            asyncio.get_running_loop(),
+        )
         with contextlib.suppress(OSError), await self._connect() as connection:
             await loop.sock_sendall(connection, request if self.protocol is Protocol.HTTP else b"hello\n")
             return b"200 " in (await asyncio.wait_for(loop.sock_recv(connection, 4096), PATIENCE_S))[:13]

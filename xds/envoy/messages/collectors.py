@@ -1,7 +1,8 @@
-"""Telemetry collectors: their addresses, and the names of their clusters."""
+"""Telemetry collectors and other servers that proxies call: their addresses, and the names of their clusters."""
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
@@ -30,6 +31,26 @@ class Collector(NamedTuple):
     def name(self) -> str:
         """The address as a part of resource names."""
         return f"{self.host}-{self.port}"
+
+
+class Server(NamedTuple):
+    """A server that an HTTP filter calls. ca: in PEM; "" for the CAs of the proxy's host."""
+
+    cluster: str
+    host: str
+    port: int
+    tls: bool
+    grpc: bool
+    ca: str
+
+
+def server_at(purpose: str, url: str, *, grpc: bool = False, ca: str = "") -> Server:
+    """Return the server at a URL. Servers that are verified in different ways have different clusters."""
+    parts = urlsplit(url)
+    tls = parts.scheme in ("https", "grpcs")
+    host, port = parts.hostname or "", parts.port or (443 if tls else 80)
+    trust = f"_{hashlib.sha256(ca.encode()).hexdigest()[:16]}" if ca else "_tls" * tls
+    return Server(f"system_{purpose}_{host}_{port}{trust}", host, port, tls, grpc, ca)
 
 
 def otel_collector(endpoint: str) -> Collector:

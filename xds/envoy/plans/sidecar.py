@@ -75,7 +75,7 @@ def sidecar_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPla
         return None
     inbounds = zip(outline.inbounds, outline.policies, strict=True)
     items = (
-        *(item for each in inbounds for item in inbound_items(ctx, *each, client.zone)),
+        *(item for each in inbounds for item in inbound_items(ctx, *each, name, client)),
         *outline.plan.items,
     )
     groups = outline.plan.groups

@@ -21,8 +21,9 @@ import msgspec
 
 from mesh.registry import PolicyKind
 from xds.envoy.draft import Draft
+from xds.envoy.messages.collectors import Server
 from xds.model.external_service import External
-from xds.model.gateway import GatewayListener
+from xds.model.gateway import GatewayHost, GatewayListener
 from xds.model.inbound import Inbound
 from xds.model.inputs.policy_config import KindConfigs, only, text_of
 from xds.model.outbound import Backend, Outbound
@@ -88,6 +89,12 @@ PASSTHROUGH: Hook[Draft, Passthrough] = Hook()
 
 GATEWAY_LISTENER: Hook[Draft, GatewayListener] = Hook()
 """The listener of one port of a builtin gateway."""
+
+GATEWAY_HOST: Hook[list[Draft], GatewayHost] = Hook()
+"""The HTTP filters that only run for one host name on a port of a builtin gateway."""
+
+SERVERS: Hook[list[Server], KindConfigs] = Hook()
+"""The servers that the filters of an inbound or of a gateway's host name call, and which so need a cluster."""
 
 GATEWAY_ROUTE: Hook[Draft, KindConfigs] = Hook()
 """One route of a builtin gateway, after ROUTE."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from mesh.kinds.base import required
-from mesh.kinds.traffic.meshratelimit import KIND, Http, PolicyConfig, Rate
+from mesh.kinds.traffic.meshratelimit import KIND, Http, OnRateLimit, PolicyConfig, Rate
 from xds.envoy.draft import Draft, Typed, duration, named_extension, wrap_value
 from xds.envoy.messages import hcm
 from xds.envoy.messages.routes import header_option
@@ -110,19 +110,28 @@ def _limit(http: Http) -> Draft:
         "filter_enabled": {"default_value": _ALL, "runtime_key": "local_rate_limit_enabled"},
         "filter_enforced": {"default_value": _ALL, "runtime_key": "local_rate_limit_enforced"},
     }
-    response = http.on_rate_limit
-    if response is not None and response.status in _STATUSES:
-        fields["status"] = {"code": response.status}
-    if response is not None and response.headers is not None:
-        fields["response_headers_to_add"] = [
-            *(header_option(h.name, h.value, append=True) for h in response.headers.add or ()),
-            *(
-                header_option(h.name, value, append=False)
-                for h in response.headers.set or ()
-                for value in h.value.split(",")
-            ),
-        ]
-    return fields
+    if status := response_status(http.on_rate_limit):
+        fields["status"] = {"code": status}
+    return fields | {"response_headers_to_add": response_headers(http.on_rate_limit)}
+
+
+def response_status(response: OnRateLimit | None) -> int | None:
+    """Return the status for requests over a limit; None if it is not set, or Envoy does not support it."""
+    return response.status if response is not None and response.status in _STATUSES else None
+
+
+def response_headers(response: OnRateLimit | None) -> list[Draft]:
+    """Return the headers of the response to requests over a limit."""
+    if response is None or response.headers is None:
+        return []
+    return [
+        *(header_option(h.name, h.value, append=True) for h in response.headers.add or ()),
+        *(
+            header_option(h.name, value, append=False)
+            for h in response.headers.set or ()
+            for value in h.value.split(",")
+        ),
+    ]
 
 
 def _bucket(rate: Rate) -> Draft:

@@ -20,6 +20,7 @@ _UNACCEPTABLE = ("upgrade_failed", "low_version", "missing_host_header", "http1.
 _BY_FLAG = (
     ("FI", Reason.FAULT_INJECTED),
     ("RL", Reason.RATE_LIMITED),
+    ("RLSE", Reason.RATE_LIMITER_FAILED),
     ("UH", Reason.NO_ENDPOINTS),
     ("NR", Reason.NO_ROUTE),
     ("NC", Reason.UNKNOWN_DESTINATION),
@@ -162,7 +163,9 @@ def _of_proxy(logged: Logged) -> Reason | None:
     """The reason if this proxy responded by itself, or ended the call."""
     details = logged.details
     if "rbac_access_denied" in details:
-        return Reason.DENIED
+        return Reason.TOKEN_DENIED if "matched_policy[meshjwt]" in details else Reason.DENIED
+    if details.startswith("jwt_authn_access_denied"):
+        return Reason.KEYS_UNAVAILABLE if "jwks_remote_fetch" in details else Reason.TOKEN_REJECTED
     if details == "direct_response" and logged.status >= 400:
         return Reason.NO_ROUTE if logged.status == 404 else Reason.UNKNOWN_DESTINATION
     if details.endswith(("idle_timeout", "duration_timeout", "duration_reached")) and logged.status in (

@@ -30,7 +30,8 @@ _VERSION = re.compile(r"\w[\w.:/+-]{0,62}", re.ASCII)
 # At an inbound, these depend on who calls, and all others on the instance.
 _OF_CALLERS = frozenset({
     Reason.DENIED, Reason.RATE_LIMITED, Reason.FAULT_INJECTED, Reason.CALLER_NOT_TRUSTED, Reason.CALLER_WITHOUT_MTLS,
-    Reason.SERVER_NOT_TRUSTED,
+    Reason.SERVER_NOT_TRUSTED, Reason.TOKEN_REJECTED, Reason.TOKEN_DENIED, Reason.KEYS_UNAVAILABLE,
+    Reason.RATE_LIMITER_FAILED,
 })  # fmt: skip
 
 

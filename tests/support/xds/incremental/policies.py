@@ -1,4 +1,4 @@
-"""Policies of all sixteen kinds, each in several variants: what random histories put, replace and delete.
+"""Policies of all kinds, each in several variants: what random histories put, replace and delete.
 
 Together they use every list that a kind has (`to`, `from`, `rules`, `default`), every top-level target, sections,
 subsets, references by label, the shadow, and each sort of backend.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from tests.support.policies.tokens import FIXED_JWKS
 from tests.support.xds.envoy.worlds import policy
 
 Json = dict[str, Any]
@@ -65,6 +66,15 @@ def rate(number: int) -> Json:
             "tcp": {"connectionRate": {"num": number, "interval": "1s"}},
         }
     }
+
+
+def shared_rate(number: int, url: str = "") -> Json:
+    backend = {"backend": {"rateLimitService": {"url": url}}} if url else {}
+    return {"http": {"requestRate": {"num": number, "interval": "1m"}}, **backend}
+
+
+def tokens(**jwks: str) -> Json:
+    return {"providers": [{"issuer": "login", "audiences": ["shop"], "jwks": jwks}]}
 
 
 def fault(status: int) -> Json:
@@ -188,6 +198,18 @@ SPECS: dict[str, tuple[Json, ...]] = {
         from_(fault(501), SIDECARS, V2),
         rules(fault(504), WEB_PORT, matches=[{"spiffeID": SPIFFE}]),
         to(MESH, fault(505), EDGE),
+    ),
+    "MeshGlobalRateLimit": (
+        from_(shared_rate(60)),
+        rules(shared_rate(7), SERVERS),
+        rules(shared_rate(8, "http://limits.test:8081"), WEB),
+        to(MESH, shared_rate(9), EDGE),
+    ),
+    "MeshJWT": (
+        rules(tokens(inline=FIXED_JWKS)),
+        rules({"allow": [{"methods": ["GET"]}]}, WEB_PORT),
+        rules(tokens(url="https://login.test/keys"), SERVERS),
+        to(MESH, tokens(url="https://login.test/keys"), EDGE),
     ),
     "MeshRateLimit": (
         from_(rate(5), SIDECARS),

@@ -1,7 +1,7 @@
 """IncrementalEqualsFull, of everything: whatever happens to a mesh, in whatever order, every proxy has what a build
 from scratch gives it, byte for byte, and was told exactly what changed.
 
-A history puts and deletes variants of all resources of the pool (resources.py, policies.py): all sixteen policies,
+A history puts and deletes variants of all resources of the pool (resources.py, policies.py): all kinds of policies,
 destinations of every kind, gateways, zone proxies. After each event a source that has followed every event is held
 against one that starts from nothing, on a view that starts from nothing, too.
 """

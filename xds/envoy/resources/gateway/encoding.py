@@ -10,7 +10,17 @@ import msgspec
 
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import ADS, Draft, Fields, duration_ns, named_extension, seconds, serialized, wrap_value
+from xds.envoy.draft import (
+    ADS,
+    Draft,
+    Fields,
+    Typed,
+    duration_ns,
+    named_extension,
+    seconds,
+    serialized,
+    wrap_value,
+)
 from xds.envoy.messages import hcm, routes, traffic_stats
 from xds.envoy.messages.sockets import ALPN_MESH, downstream_socket, server_socket
 from xds.envoy.policies import hooks
@@ -18,7 +28,7 @@ from xds.envoy.policies.faultinjection import TAGS_HEADER, tags_header
 from xds.envoy.resources.backends import GATEWAY_BUFFER_BYTES
 from xds.envoy.resources.gateway.hostnames import ANY_HOST
 from xds.envoy.resources.outbound import HTTP2_WINDOWS
-from xds.model.gateway import GatewayListener
+from xds.model.gateway import GatewayHost, GatewayListener
 from xds.model.inputs.facts import Pairs
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.outbound import Outbound
@@ -28,6 +38,7 @@ from xds.types import LISTENER, ROUTE, RUNTIME, Encoded
 COMPRESSOR = "envoy.extensions.filters.http.compressor.v3.Compressor"
 GZIP = "envoy.extensions.compression.gzip.compressor.v3.Gzip"
 LOCAL_LIMIT = "envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit"
+FILTER_CONFIG = "envoy.config.route.v3.FilterConfig"
 RUNTIME_LAYER = "gateway.listeners"
 STREAM_IDLE_S = 5
 IDLE_S = 300
@@ -39,24 +50,27 @@ MISDIRECTED_STATUS = 421
 
 class Host(NamedTuple):
     """A virtual host. routes: groups of routes; each takes precedence over those after it. configs: policies for its
-    destinations. misdirected: its requests belong to another listener."""
+    destinations. misdirected: its requests belong to another listener. listener: the host name of its listener."""
 
     name: str
     routes: tuple[tuple[Route, ...], ...]
     configs: KindConfigs = ()
     misdirected: bool = False
+    listener: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Routes:
     """What a route configuration of a gateway depends on. tags: of the gateway. secure: served with TLS only.
-    sends_tags: some server may inject faults by the tags of its clients."""
+    sends_tags: some server may inject faults by the tags of its clients. filters: the names of the HTTP filters of
+    each listener's host name, if these share a filter chain."""
 
     name: str
     hosts: tuple[Host, ...]
     tags: Pairs
     secure: bool = False
     sends_tags: bool = False
+    filters: tuple[tuple[str, tuple[str, ...]], ...] = ()
 
 
 @derivation
@@ -92,6 +106,9 @@ def _virtual_host(value: Routes, host: Host) -> Draft:
     if host.misdirected:
         response = {"match": {"prefix": "/"}, "direct_response": {"status": MISDIRECTED_STATUS}}
         return draft | {"routes": [response]}
+    # Each filter runs unless it is turned off here, so routes that are older than the listener let nothing pass.
+    others = (name for listener, names in value.filters if listener != host.listener for name in names)
+    draft["typed_per_filter_config"] = {name: Typed(FILTER_CONFIG, {"disabled": True}) for name in others}
     pairs = [pair for group in host.routes for pair in sorted(routes.route_drafts(group), key=_position)]
     return draft | {"routes": [_route(route, each, value, host) for route, each in pairs]}
 
@@ -156,7 +173,9 @@ def _chains(value: GatewayListener) -> Iterator[Draft]:
                 carried["transport_socket"] = server_socket(certificates[hostname], alpn=())
             yield carried
     for hostname, route_config in value.route_configs:
-        chain: Draft = {"filters": [_manager(value.name, route_config)]}
+        hosts = (host for host in value.hosts if value.has_one_chain or host.hostname == hostname)
+        filters = [added for host in hosts for added in _host_filters(host)]
+        chain: Draft = {"filters": [_manager(value.name, route_config, filters)]}
         if value.security is not None:
             chain["filter_chain_match"] = {
                 "transport_protocol": "tls",
@@ -169,6 +188,18 @@ def _chains(value: GatewayListener) -> Iterator[Draft]:
         yield chain
 
 
+def _host_filters(host: GatewayHost) -> list[Draft]:
+    filters: list[Draft] = []
+    hooks.GATEWAY_HOST.apply(filters, host)
+    return [added | {"name": f"{added['name']}:{host.hostname}"} for added in filters]
+
+
+@derivation
+def filter_names(ctx: Context, host: GatewayHost) -> tuple[str, ...]:
+    """Return the names of the HTTP filters that policies add for one host name."""
+    return tuple(added["name"] for added in _host_filters(host))
+
+
 def _matching(value: GatewayListener, hostname: str) -> Draft:
     if value.protocol == "TCP":
         return {}
@@ -178,7 +209,7 @@ def _matching(value: GatewayListener, hostname: str) -> Draft:
     return {"filter_chain_match": match}
 
 
-def _manager(name: str, route_config: str) -> Draft:
+def _manager(name: str, route_config: str, filters: list[Draft]) -> Draft:
     manager = hcm.http_manager(name, {})
     config = manager["typed_config"]
     del config["route_config"]
@@ -207,5 +238,7 @@ def _manager(name: str, route_config: str) -> Draft:
     }
     limit = {"stat_prefix": "rate_limit"}
     hcm.insert_http_filter(config, named_extension("envoy.filters.http.local_ratelimit", LOCAL_LIMIT, limit))
+    for added in filters:
+        hcm.insert_http_filter(config, added)
     hcm.insert_http_filter(config, named_extension("gzip-compress", COMPRESSOR, compression))
     return manager

@@ -22,6 +22,7 @@ from xds.envoy.resources.gateway.encoding import (
     RUNTIME_LAYER,
     Host,
     Routes,
+    filter_names,
     gateway_listener,
     gateway_routes,
     runtime_layer,
@@ -34,12 +35,14 @@ from xds.envoy.resources.gateway.virtual_hosts import (
     foreign_hosts,
     virtual_hosts,
 )
+from xds.envoy.resources.servers import server_items, servers_of
 from xds.model import routes
-from xds.model.gateway import GatewayListener
+from xds.model.gateway import GatewayHost, GatewayListener
 from xds.model.inputs import policy_config
 from xds.model.inputs.client import Client
 from xds.model.inputs.dataplanes import DataplaneFacts
 from xds.model.inputs.policy_config import KindConfigs, Matched
+from xds.model.shares import gateway_share
 from xds.model.telemetry import TelemetrySource
 from xds.types import LISTENER, ROUTE, RUNTIME
 
@@ -142,6 +145,7 @@ class _Planner:
             proxy=proxy,
             source=source,
             certificates=tuple((entry.hostname, self._certificates(entry)) for entry in entries),
+            hosts=tuple(filter(None, map(self._filtered, entries))),
         )
         items = [
             item for entry in entries for item in secret_items(self.ctx, self.facts.mesh, entry.certificates)
@@ -153,6 +157,10 @@ class _Planner:
             items.append(all_authorities)
         if listener.protocol in ("TCP", "TLS"):
             return replace(listener, splits=tuple(self._splits(entries))), items
+        for host in listener.hosts:
+            items += server_items(servers_of(host.configs), self.client)
+        shared = listener.hosts if listener.has_one_chain else ()
+        filters = tuple((normalize_hostname(host.hostname), filter_names(self.ctx, host)) for host in shared)
         route_configs = []
         for hostname, hosts in self._hosts(listener, entries):
             value = Routes(
@@ -161,10 +169,20 @@ class _Planner:
                 self.facts.tags,
                 listener.secure,
                 bool(self.profile.client_tags),
+                filters,
             )
             route_configs.append((hostname, value.name))
             items.append(Item(ROUTE, value.name, gateway_routes.query(value)))
         return replace(listener, route_configs=tuple(route_configs)), items
+
+    def _filtered(self, entry: Entry) -> GatewayHost | None:
+        """The host name of an entry, if policies add filters for it."""
+        names = self.matched.of_inbound(self.facts.address, entry.port, entry.hostname)
+        relevant = [pair for pair in names if pair[0] in hooks.GATEWAY_HOST.kinds]
+        if not (configs := policy_config.listener_configs(self.ctx, self.facts.mesh, relevant)):
+            return None
+        share = gateway_share(self.ctx, self.facts, entry.port, entry.hostname, configs)
+        return GatewayHost(entry.hostname, configs, share)
 
     def _certificates(self, entry: Entry) -> tuple[str, ...]:
         return tuple(certificate_name(self.ctx, self.facts.mesh, found) for found in entry.certificates)
@@ -178,7 +196,7 @@ class _Planner:
         HTTPS, one for each."""
         served = {normalize_hostname(entry.hostname): self._served(entry) for entry in entries}
         hosts = virtual_hosts([ListenerRoutes(name, each.hostnames()) for name, each in served.items()])
-        if listener.protocol == "HTTP" or listener.security is not None:
+        if listener.has_one_chain:
             yield ANY_HOST, tuple(self._host(each, served[each.listener]) for each in hosts)
             return
         for name, each in served.items():
@@ -194,7 +212,7 @@ class _Planner:
                 served.routes[position] = routes.sorted_routes(rules)
         groups = tuple(served.routes[position] for position in virtual_host.routes)
         configs = policy_config.only(served.policies, hooks.outbound_kinds() | hooks.GATEWAY_ROUTE.kinds)
-        return Host(virtual_host.hostname, groups, configs)
+        return Host(virtual_host.hostname, groups, configs, listener=virtual_host.listener)
 
     def _rules(self, served: _Served, config: Mapping[str, Any]) -> Iterator[routes.Rule]:
         for rule in config["rules"]:

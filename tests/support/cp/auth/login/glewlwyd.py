@@ -79,6 +79,23 @@ class Glewlwyd:
             confirmed = session.get(f"{url}&g_continue", allow_redirects=False)
             assert "deviceComplete" in confirmed.headers["Location"], confirmed.headers
 
+    def provider(self) -> dict[str, Any]:
+        """The provider of a MeshJWT that accepts the ID tokens of CLIENT."""
+        keys = {"url": f"{self._api}/oidc/jwks", "caCert": Path(self._ca).read_text()}
+        return {"issuer": f"{self._api}/oidc", "audiences": [CLIENT], "jwks": keys}
+
+    def id_token(self, user: str, client: str = CLIENT) -> str:
+        """Log a user in at a client with the device flow, and return the ID token."""
+        with requests.Session() as session:
+            session.trust_env, session.verify = False, self._ca
+            session.auth = (client, CLIENT_SECRET) if client == CLIENT else None
+            form = {"client_id": client, "scope": " ".join(SCOPES)}
+            device = session.post(f"{self._api}/oidc/device_authorization", data=form).json()
+            self.confirm(user, device["verification_uri_complete"], client)
+            grant = "urn:ietf:params:oauth:grant-type:device_code"
+            form = {"client_id": client, "grant_type": grant, "device_code": device["device_code"]}
+            return str(session.post(f"{self._api}/oidc/token", data=form).json()["id_token"])
+
     def set_up(self) -> None:
         with self._session("admin") as session:
             users = session.get(f"{self._api}/mod/user/database").json()

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from tests.support.identity.documents import root
+from tests.support.policies.tokens import FIXED_JWKS
 from tests.support.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, mesh_service
 
 SPIFFE = {"type": "Exact", "value": "spiffe://default/a"}
@@ -37,6 +39,40 @@ LOGS = {
         },
         {"type": "OpenTelemetry", "openTelemetry": REF},
     ]
+}
+TOKENS = {
+    "providers": [
+        {"issuer": "a", "audiences": ["b"], "jwks": {"inline": FIXED_JWKS}, "forwardToken": False},
+        {
+            "issuer": "c",
+            "audiences": ["d"],
+            "jwks": {
+                "url": "https://keys.test/",
+                "caCert": root().certificate.decode(),
+                "cacheDuration": "7s",
+            },
+            "claimsToHeaders": [{"claim": "sub", "header": "x-user"}],
+        },
+    ],
+    "allow": [
+        {"anonymous": True, "methods": ["GET", "HEAD"], "paths": [{"type": "Exact", "value": "/a"}]},
+        {"claims": [{"name": "roles", "within": ["realm"], "values": ["true"]}]},
+    ],
+    "disabled": False,
+}
+BY_PLAN = {
+    "kind": "OnHeader",
+    "name": "x-plan",
+    "limits": [{"value": "a", "requestRate": {"num": 2, "interval": "1m"}}],
+}
+SHARED_LIMIT = {
+    "requestRate": {"num": 5, "interval": "1s"},
+    "ratelimitOnRequest": [BY_PLAN],
+    "onRateLimit": {"status": 423, "headers": HEADERS},
+    "disabled": False,
+}
+LIMIT_SERVICE = {
+    "rateLimitService": {"url": "https://limits.test:8081", "timeout": "7s", "limitOnServiceFail": True}
 }
 TIMEOUTS = {
     "connectionTimeout": "7s",
@@ -345,6 +381,12 @@ SAMPLES: dict[str, list[Any]] = {
         _rules(FAULTS),
         {"rules": [{"matches": MATCHES, "default": FAULTS}]},
         {"targetRef": {"kind": "MeshGateway", "name": "edge"}, **_to(FAULTS)},
+    ],
+    "MeshJWT": [_rules(TOKENS), _to({"allow": []})],
+    "MeshGlobalRateLimit": [
+        _rules({"http": SHARED_LIMIT}),
+        _rules({"http": SHARED_LIMIT, "backend": LIMIT_SERVICE}),
+        _to({"http": {"requestRate": SHARED_LIMIT["requestRate"]}, "mode": "Shadow"}),
     ],
     "MeshRateLimit": [
         PROXIES | _rules(LIMITS),

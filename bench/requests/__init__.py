@@ -1,0 +1,1 @@
+"""What policies cost for each request."""

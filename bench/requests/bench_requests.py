@@ -1,0 +1,91 @@
+"""The CPU time that a policy adds to each request at the destination: in Envoy, and in other children of its runner.
+
+A caller's and a destination's proxy run with mTLS under a real control plane, with one pair for each case, and take
+turns. All requests carry a token, also those without a policy. The application is an Envoy with a direct response.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import statistics
+import tempfile
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from bench.harness import Report
+from bench.xds.traffic_envoy import Pair, call, microseconds, start_application, start_pair
+from raftmesh.demo.client import Api
+from raftmesh.demo.scenario import until
+from tests.support.policies.tokens import Issuer
+
+ROUNDS = 15
+RSA, EC = Issuer(algorithm="RS256"), Issuer(algorithm="ES256")
+BASELINE = "no policy"
+
+
+class Case(NamedTuple):
+    """kind, spec: of a policy for the destination. issuer: of the token in each request. refuses: whether it refuses
+    a request without a token, which shows that it is in force."""
+
+    kind: str = ""
+    spec: dict[str, Any] | None = None
+    issuer: Issuer = RSA
+    refuses: bool = True
+
+
+def _tokens(issuer: Issuer) -> Case:
+    allow = [
+        {"paths": [{"value": "/orders"}], "methods": ["GET"], "claims": [{"name": "sub", "values": ["jane"]}]}
+    ]
+    return Case(
+        "MeshJWT", {"rules": [{"default": {"providers": [issuer.provider()], "allow": allow}}]}, issuer
+    )
+
+
+_SHARE = {"rules": [{"default": {"http": {"requestRate": {"num": 1_000_000, "interval": "1s"}}}}]}
+CASES = {
+    BASELINE: Case(refuses=False),
+    "MeshJWT with RS256": _tokens(RSA),
+    "MeshJWT with ES256": _tokens(EC),
+    "MeshGlobalRateLimit without a service": Case("MeshGlobalRateLimit", _SHARE, refuses=False),
+}
+
+
+def run(report: Report) -> None:
+    with tempfile.TemporaryDirectory(prefix="bench-") as directory:
+        asyncio.run(_measure(report, Path(directory)))
+
+
+async def _measure(report: Report, directory: Path) -> None:
+    headers = {name: f"Authorization: Bearer {case.issuer.token()}\r\n" for name, case in CASES.items()}
+    async with contextlib.AsyncExitStack() as stack, Api() as api:
+        application = await start_application(stack)
+        pairs = {}
+        for number, (name, case) in enumerate(CASES.items()):
+            pairs[name] = await start_pair(stack, api, directory / str(number), application, counts=True)
+            await _apply(api, pairs[name], case)
+        rounds = []
+        for _ in range(3 if report.quick else ROUNDS):
+            rounds.append(
+                {name: (await microseconds(pair, headers[name]))[1] for name, pair in pairs.items()}
+            )
+    base = statistics.median(each[BASELINE] for each in rounds)
+    report.figure(f"CPU at the destination for a request, {BASELINE}", base, "us")
+    for name in list(CASES)[1:]:
+        more = statistics.median(each[name] - each[BASELINE] for each in rounds)
+        report.figure(f"more CPU for a request, {name}", more, "us", base, f"a request with {BASELINE}")
+
+
+async def _apply(api: Api, pair: Pair, case: Case) -> None:
+    """Write the policy of a case, and wait until it is in force."""
+    if case.spec is None:
+        return
+    policy = {"type": case.kind, "mesh": "default", "name": "measured", "spec": case.spec}
+    await api.transact(pair.api, [{"op": "put", "resource": policy}], "policy")
+
+    async def is_refused() -> bool:
+        return b" 200 " not in await call(pair.port, 1, until=b"\r\n")
+
+    if case.refuses:
+        await until(f"the {case.kind} refuses a request without a token", is_refused, 120)

@@ -1,0 +1,234 @@
+"""MeshJWT: verifies the tokens of end users, and allows requests by claim, method and path (ADR 128)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Annotated, Literal
+from urllib.parse import urlsplit
+
+import msgspec
+from msgspec import Meta
+
+from mesh.errors import FieldError
+from mesh.formats import jwks, pem, urls
+from mesh.kinds import policy_checks
+from mesh.kinds.base import Duration, Model, PolicyKind, default
+from mesh.kinds.policy_checks import Errors
+from mesh.kinds.policy_structs import TargetRef
+from mesh.reader import Reader
+from mesh.resource import Resource
+
+Text = Annotated[str, Meta(min_length=1, max_length=512)]
+Method = Literal["CONNECT", "DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT", "TRACE"]
+
+AMBIGUOUS_IN_PATHS = ("/..", "%2e", "%2f", "%5c", "%25", "\\")
+"""An application may resolve a path with one of these to another one, so no condition on paths matches it."""
+
+_RESERVED_HEADERS = ("x-envoy-", "x-forwarded-", "x-kuma-", "x-request-id")
+_CACHE_NS_MIN, _CACHE_NS_MAX = 10**9, 24 * 3600 * 10**9
+
+
+class Jwks(Model):
+    """The public keys of an issuer, as a JSON Web Key Set.
+
+    inline: the key set itself. url: where each proxy fetches it; `https`, or `http` on the loopback address.
+    caCert: the CA of that server in PEM, instead of the CAs of the proxy's host. cacheDuration: after how long the
+    keys are fetched again; by default 5m.
+    """
+
+    inline: Annotated[str, Meta(max_length=65_536)] | None = None
+    url: Annotated[str, Meta(max_length=2048, pattern=r"^[!-~]*$")] | None = None
+    ca_cert: Annotated[str, Meta(max_length=65_536)] | None = None
+    cache_duration: Duration | None = None
+
+
+class ClaimToHeader(Model):
+    """Passes a claim to the application.
+
+    claim: its name; dots lead into objects. header: begins with `x-`. A value that the client has sent is removed.
+    """
+
+    claim: Text
+    header: Annotated[str, Meta(max_length=256, pattern=r"^x-[a-z0-9-]+$")]
+
+
+class Provider(Model):
+    """An issuer whose tokens are accepted.
+
+    issuer: the claim `iss`. audiences: the claim `aud` must have one of them. forwardToken: false removes the header
+    `Authorization` from the request.
+    """
+
+    issuer: Text
+    audiences: Annotated[tuple[Text, ...], Meta(min_length=1, max_length=16)]
+    jwks: Jwks
+    forward_token: bool | None = None
+    claims_to_headers: Annotated[tuple[ClaimToHeader, ...], Meta(max_length=16)] | None = None
+
+
+class Claim(Model):
+    """A condition on a claim.
+
+    name: of the claim. values: it must be one of these strings or Booleans, or a list with one of them; `scope` and
+    `scp` are lists of words. within: the names of the objects that contain it, outermost first.
+    """
+
+    name: Text
+    values: Annotated[tuple[Text, ...], Meta(min_length=1, max_length=32)]
+    within: Annotated[tuple[Text, ...], Meta(max_length=4)] | None = None
+
+
+class PathMatch(Model):
+    """A condition on the path, without the query. type: a prefix matches whole segments. value: begins with a slash."""
+
+    value: Annotated[str, Meta(max_length=1024, pattern=r"^/[!-~]*$")]
+    type: Literal["Exact", "PathPrefix"] = default("PathPrefix")
+
+
+class Allow(Model):
+    """Requests that are allowed; all given conditions must hold.
+
+    methods: one of them. paths: one of them. claims: all of them. anonymous: true if the request needs no token.
+    """
+
+    methods: Annotated[tuple[Method, ...], Meta(min_length=1, max_length=9)] | None = None
+    paths: Annotated[tuple[PathMatch, ...], Meta(min_length=1, max_length=16)] | None = None
+    claims: Annotated[tuple[Claim, ...], Meta(min_length=1, max_length=8)] | None = None
+    anonymous: bool | None = None
+
+
+class PolicyConfig(Model):
+    """Whose tokens are accepted, and for which requests. The lists of a more specific policy replace those of others.
+
+    allow: a request must match one entry; without the list, each request with a valid token is allowed. disabled: no
+    tokens are checked, whatever other policies say.
+    """
+
+    providers: Annotated[tuple[Provider, ...], Meta(max_length=8)] | None = None
+    allow: Annotated[tuple[Allow, ...], Meta(max_length=64)] | None = None
+    disabled: bool | None = None
+
+
+class To(Model):
+    """Tokens at the listeners of a builtin gateway."""
+
+    target_ref: TargetRef
+    default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
+
+
+class Rule(Model):
+    """Tokens at inbounds."""
+
+    default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
+
+
+class MeshJWT(Model):
+    """The tokens that the selected proxies require. A selected port without HTTP refuses all connections."""
+
+    target_ref: TargetRef | None = None
+    to: Annotated[tuple[To, ...], Meta(max_length=1)] = ()
+    rules: Annotated[tuple[Rule, ...], Meta(max_length=1)] = ()
+
+
+def validate(resource: Resource[MeshJWT], reader: Reader) -> Errors:
+    spec = resource.spec
+    gateways = ("MeshGateway",) if policy_checks.is_system(resource) else ()
+    yield from policy_checks.top_ref(spec, ("Mesh", "Dataplane", *gateways))
+    if not spec.to and not spec.rules:
+        yield FieldError("spec", "must have 'rules' for inbounds, or 'to' for builtin gateways")
+    yield from policy_checks.sides(spec.target_ref, to=spec.to, rules=spec.rules)
+    for name, entries in (("to", spec.to), ("rules", spec.rules)):
+        for index, entry in enumerate(entries):
+            yield from _config(entry.default, f"spec.{name}[{index}].default")
+
+
+def _config(config: PolicyConfig, path: str) -> Errors:
+    if config == PolicyConfig():
+        yield FieldError(path, "must have at least one defined: providers, allow, disabled")
+    issuers = [provider.issuer for provider in config.providers or ()]
+    for index, provider in enumerate(config.providers or ()):
+        at = f"{path}.providers[{index}]"
+        if provider.issuer in issuers[:index]:
+            yield FieldError(f"{at}.issuer", "is repeated; list all its audiences in one provider")
+        yield from _jwks(provider.jwks, f"{at}.jwks")
+        for number, passed in enumerate(provider.claims_to_headers or ()):
+            if passed.header.startswith(_RESERVED_HEADERS):
+                text = "is a header that proxies use; choose another name"
+                yield FieldError(f"{at}.claimsToHeaders[{number}].header", text)
+    for index, entry in enumerate(config.allow or ()):
+        at = f"{path}.allow[{index}]"
+        if entry == Allow():
+            yield FieldError(at, "must have a condition; `anonymous: false` allows each valid token")
+        if entry.anonymous and entry.claims:
+            yield FieldError(f"{at}.claims", "must not be defined with anonymous, which needs no token")
+        for number, match in enumerate(entry.paths or ()):
+            if part := next((p for p in (*AMBIGUOUS_IN_PATHS, "?", "#") if p in match.value.lower()), ""):
+                yield FieldError(f"{at}.paths[{number}].value", f"would never match; remove '{part}'")
+
+
+def _jwks(keys: Jwks, path: str) -> Errors:
+    given = [name for name in ("inline", "url") if getattr(keys, name) is not None]
+    yield from policy_checks.one_of("jwks", path, given, ("inline", "url"))
+    if keys.inline is not None:
+        try:
+            jwks.signing_keys(keys.inline)
+        except ValueError as error:
+            yield FieldError(f"{path}.inline", str(error))
+    if keys.url is not None and not _is_safe_url(keys.url):
+        text = "must be an https URL without credentials; http is only allowed for the loopback address"
+        yield FieldError(f"{path}.url", text)
+    if keys.ca_cert is not None and not (keys.url or "").startswith("https://"):
+        yield FieldError(f"{path}.caCert", "can only be defined with an https URL")
+    elif keys.ca_cert is not None and (
+        "PRIVATE KEY" in keys.ca_cert or not pem.certificates_in(keys.ca_cert.encode())
+    ):
+        yield FieldError(f"{path}.caCert", "must be certificates in PEM, without a private key")
+    cache_ns = policy_checks.duration_ns(keys.cache_duration)
+    if cache_ns is not None and (keys.url is None or not _CACHE_NS_MIN <= cache_ns <= _CACHE_NS_MAX):
+        yield FieldError(f"{path}.cacheDuration", "must be between 1s and 24h, and needs a URL")
+
+
+def _is_safe_url(url: str) -> bool:
+    return policy_checks.is_url(url) and "@" not in urlsplit(url).netloc and urls.is_confidential(url)
+
+
+def _warn(resource: Resource[MeshJWT]) -> Iterator[str]:
+    spec = resource.spec
+    yield from policy_checks.warnings(resource)
+    is_enforced = any(not each.disabled for each in policy_checks.defaults_of(spec))
+    if is_enforced and policy_checks.top_kind(spec.target_ref) == "Mesh":
+        yield "each selected port without HTTP will refuse all connections; exempt such ports with `disabled: true`"
+
+
+KIND = PolicyKind(
+    name="MeshJWT",
+    path="meshjwts",
+    spec_type=MeshJWT,
+    config_type=PolicyConfig,
+    arg="meshjwt",
+    singular="Mesh JWT",
+    plural="Mesh JWTs",
+    short="mjwt",
+    order=1150,
+    to_of_gateways=True,
+    needs_http=True,
+    # No service_owner: it can lift what the owner of the mesh requires.
+    validate=validate,
+    warn=_warn,
+    description="Verifies the tokens of end users, and allows requests by claim, method and path.",
+    example="""
+        # Each user may read from backend, and administrators may do everything.
+        name: backend-users
+        spec:
+          targetRef: {kind: Dataplane, labels: {app: backend}}
+          rules:
+          - default:
+              providers:
+              - issuer: https://login.example.com
+                audiences: [shop]
+                jwks: {url: "https://login.example.com/keys"}
+              allow:
+              - methods: [GET]
+              - claims: [{name: groups, values: [admins]}]
+    """,
+)

@@ -1,0 +1,131 @@
+"""MeshJWT and MeshGlobalRateLimit: what is refused, and which share of a limit each instance gets."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from mesh.admission.admit import admit_document
+from mesh.admission.labels import ControlPlane
+from mesh.formats.jwks import signing_keys
+from mesh.health.protocols import misfits
+from mesh.health.set_aside import substitutes
+from tests.support.policies.tokens import FIXED_JWKS, Issuer
+from tests.support.xds.envoy.policies.sidecar import HTTP_IN, TCP_IN, Sidecar, client, rules, to
+from tests.support.xds.envoy.worlds import dataplane, mesh, policy, resource, view_of
+
+Json = dict[str, Any]
+LIMIT = "MeshGlobalRateLimit"
+KEY = json.loads(FIXED_JWKS)["keys"][0]
+EC_KEY = json.loads(Issuer().jwks)["keys"][0]
+HTTP = {"kuma.io/protocol": "http"}
+RATE = {"http": {"requestRate": {"num": 10, "interval": "1s"}}}
+WEB = {"kind": "Dataplane", "name": "web"}
+
+
+def provider(**jwks: str) -> Json:
+    return {"issuer": "a", "audiences": ["b"], "jwks": jwks or {"inline": FIXED_JWKS}}
+
+
+def tokens(**default: Any) -> Json:
+    return rules("MeshJWT", default)
+
+
+def keys(*given: Json) -> Json:
+    return tokens(providers=[provider(inline=json.dumps({"keys": given}))])
+
+
+@pytest.mark.parametrize(
+    ("document", "field", "says"),
+    [
+        (tokens(), "default", "at least one"),
+        (tokens(allow=[{}]), "allow[0]", "must have a condition"),
+        (tokens(allow=[{"methods": ["GET"], "path": "/misspelled"}]), "path", "unknown field"),
+        (
+            tokens(allow=[{"anonymous": True, "claims": [{"name": "a", "values": ["b"]}]}]),
+            "claims",
+            "anonymous",
+        ),
+        (tokens(allow=[{"paths": [{"value": "/a?b"}]}]), "value", "never match"),
+        (tokens(providers=[provider(), provider()]), "issuer", "repeated"),
+        (tokens(providers=[provider(url="http://login.test/keys")]), "url", "https"),
+        (tokens(providers=[provider(url="https://a:b@login.test/keys")]), "url", "credentials"),
+        (tokens(providers=[provider(url="https://login.test", caCert="text")]), "caCert", "PEM"),
+        (tokens(providers=[provider(url="https://login.test", inline=FIXED_JWKS)]), "jwks", "only one"),
+        (tokens(providers=[provider(inline="[]")]), "inline", "JSON Web Key Set"),
+        (keys({"kty": "oct", "k": "c2VjcmV0"}), "inline", "symmetric"),
+        (keys(KEY | {"d": "c2VjcmV0"}), "inline", "private"),
+        (keys(KEY | {"use": "enc"}), "inline", "no key for signatures"),
+        (keys(KEY | {"alg": "RS256"}), "inline", "alg must be"),
+        (keys({"kty": "RSA", "n": "_" * 172, "e": "AQAB"}), "inline", "2048"),
+        (keys(EC_KEY | {"y": EC_KEY["x"]}), "inline", "point of the curve"),
+        (to("MeshJWT", {"disabled": True}, targetRef=WEB), "to", "builtin gateways"),
+        (
+            rules("MeshJWT", {"allow": []}, targetRef={"kind": "MeshGateway", "name": "a"}),
+            "rules",
+            "use 'to'",
+        ),
+        (policy("MeshJWT", "p", targetRef=WEB), "spec", "must have"),
+        (
+            rules(LIMIT, {"http": {"requestRate": {"num": 1, "interval": "10s"}}}),
+            "interval",
+            "1s, 1m, 1h, 24h",
+        ),
+        (rules(LIMIT, {"backend": {"rateLimitService": {"url": "limits:8081"}}}), "url", "http://host:port"),
+        (rules(LIMIT, {"http": {"onRateLimit": {"status": 200}}}), "status", "400"),
+    ],
+)
+def test_what_is_refused(document: Json, field: str, says: str) -> None:
+    (fault,) = admit_document(document, ControlPlane(mode="zone")).faults
+    assert fault.field.endswith(field) and says in fault.reason
+    assert "c2VjcmV0" not in fault.reason
+
+
+def test_keys_for_encryption_are_left_out() -> None:
+    published = {"keys": [{"kty": "RSA", "use": "enc", "alg": "RSA-OAEP"}, KEY | {"x5c": ["a"]}]}
+    assert json.loads(signing_keys(json.dumps(published))) == {"keys": [KEY]}
+
+
+def test_the_order_of_the_filters() -> None:
+    local = rules("MeshRateLimit", {"local": RATE})
+    sidecar = Sidecar(tokens(providers=[provider()]), rules(LIMIT, RATE), local)
+    assert sidecar.filters(HTTP_IN) == ["rbac", "local_ratelimit", "jwt_authn", "allow", "share", "router"]
+    assert sidecar.filters(TCP_IN) == ["close", "rbac", "tcp_proxy"]
+
+
+def test_closing_a_port_is_reported() -> None:
+    whole, one_port = (
+        rules("MeshJWT", {"providers": [provider()]}, targetRef=WEB | section)
+        for section in ({}, {"sectionName": "8080"})
+    )
+    view = view_of([mesh(), client()])
+    assert [each.code for each in misfits(view, [resource(whole)])] == ["needs-http"]
+    assert not list(misfits(view, [resource(one_port)]))
+
+
+def test_a_policy_that_is_set_aside_allows_nothing() -> None:
+    substitute = next(substitutes(resource(tokens(providers=[provider()])), ())).resource
+    assert substitute is not None and substitute.spec.rules[0].default.allow == ()
+
+
+def instance(name: str, service: str = "web", **inbound: Any) -> Json:
+    document = dataplane(name, 8080, service=service, address=f"10.0.0.{len(name)}", tags=HTTP)
+    document["networking"]["inbound"][0] |= inbound
+    return document
+
+
+def test_only_ready_instances_with_the_same_limit_share_it() -> None:
+    """A third of 10 per second is 4 in 1.2 seconds."""
+    own_limit = rules(LIMIT, {"mode": "Shadow"}, name="own", targetRef={"kind": "Dataplane", "name": "ccc"})
+    others = [
+        instance("a"),
+        instance("bb"),
+        instance("ccc"),
+        instance("dddd", state="NotReady"),
+        instance("eeeee", "api"),
+    ]
+    sidecar = Sidecar(rules(LIMIT, RATE), own_limit, *others)
+    bucket = sidecar.http_filter(HTTP_IN, "share")["typedConfig"]["tokenBucket"]
+    assert bucket == {"maxTokens": 4, "tokensPerFill": 4, "fillInterval": "1.200s"}

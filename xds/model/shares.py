@@ -1,0 +1,104 @@
+"""Which instances share a MeshGlobalRateLimit, and how many of them take traffic (ADR 129).
+
+Only proxies with such a limit depend on the other instances of their service, and only if it has no rate limit service.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from mesh.kinds.proxies.pods import workload_name
+from mesh.kinds.traffic.meshglobalratelimit import KIND
+from mesh.proxies.silence import is_silent
+from xds.engine import Context, derivation
+from xds.model.inputs.dataplanes import DataplaneFacts, InboundFacts, closed_ports, dataplane_facts
+from xds.model.inputs.facts import is_http
+from xds.model.inputs.policy_config import KindConfigs, decode_config, inbound_config
+from xds.model.inputs.policy_sets import members_of_kind, proxy_sets
+
+
+class Share(NamedTuple):
+    """The part of a limit that one listener enforces.
+
+    counter: the name of what is counted, which is equal for all instances. instances: among how many the limit is
+    divided; 1 if a rate limit service counts.
+    """
+
+    mesh: str
+    counter: str
+    instances: int = 1
+
+
+def inbound_share(
+    ctx: Context, mesh: str, name: str, inbound: InboundFacts, configs: KindConfigs
+) -> Share | None:
+    """Return the share of an inbound of a Dataplane; None if it has no such limit."""
+    config = dict(configs).get(KIND.name, "")
+    facts = dataplane_facts(ctx, mesh, name) if config and is_http(inbound.protocol) else None
+    if facts is None:
+        return None
+    counter = _counter(facts, inbound)
+    if decode_config(KIND, config).service.url:
+        return Share(mesh, counter)
+    if inbound.service:
+        counts = _counts(ctx, mesh, "dataplane_by_service", inbound.service)
+    else:
+        counts = _counts(ctx, mesh, "dataplane_by_workload", workload_name(dict(facts.labels)))
+    return Share(mesh, counter, counts.get((counter, config), 1))
+
+
+def gateway_share(
+    ctx: Context, facts: DataplaneFacts, port: int, hostname: str, configs: KindConfigs
+) -> Share | None:
+    """Return the share of a host name on a port of a builtin gateway; None if it has no such limit."""
+    if not (config := dict(configs).get(KIND.name, "")):
+        return None
+    counter = f"{facts.service}:{port}:{hostname}"
+    if decode_config(KIND, config).service.url:
+        return Share(facts.mesh, counter)
+    return Share(facts.mesh, counter, max(1, _gateways(ctx, facts.mesh, facts.service, port)))
+
+
+def _counter(facts: DataplaneFacts, inbound: InboundFacts) -> str:
+    return inbound.service or f"{workload_name(dict(facts.labels)) or facts.name}:{inbound.section}"
+
+
+@derivation
+def _counts(ctx: Context, mesh: str, index: str, value: str) -> Mapping[tuple[str, str], int]:
+    """How many inbounds of a service or workload have each (counter, config)."""
+    return Counter(each for key in ctx.lookup(index, mesh, value) for each in _limited(ctx, mesh, key.name))
+
+
+@derivation
+def _limited(ctx: Context, mesh: str, name: str) -> tuple[tuple[str, str], ...]:
+    """The (counter, config) of each HTTP inbound of a Dataplane that takes traffic."""
+    facts, sets = dataplane_facts(ctx, mesh, name), proxy_sets(ctx, mesh, name, False)
+    if facts is None or sets is None:
+        return ()
+    return tuple(
+        (
+            _counter(facts, inbound),
+            inbound_config(ctx, KIND.name, mesh, members_of_kind(ctx, policies, KIND.name)),
+        )
+        for inbound, policies in zip(facts.inbounds, sets.endpoints, strict=False)
+        if inbound.ready and is_http(inbound.protocol) and _serves(ctx, mesh, name, inbound.port)
+    )
+
+
+@derivation
+def _gateways(ctx: Context, mesh: str, service: str, port: int) -> int:
+    """How many builtin gateways of a service take traffic at a port."""
+    instances = (
+        dataplane_facts(ctx, mesh, key.name) for key in ctx.lookup("dataplane_by_service", mesh, service)
+    )
+    return sum(
+        each.gateway == "BUILTIN" and _serves(ctx, mesh, each.name, port) for each in instances if each
+    )
+
+
+def _serves(ctx: Context, mesh: str, name: str, port: int) -> bool:
+    return port not in closed_ports(ctx, "Dataplane", mesh, name) and not is_silent(
+        ctx, "Dataplane", mesh, name
+    )
