@@ -108,7 +108,7 @@ test-faults:
 	$(call run_stages,test-wheel test-chaos test-outages)
 
 .PHONY: test-long
-test-long: setup ## run the part of test-all that CI leaves to the night: the tests marked `long`, and the judges
+test-long: setup opa ## run the part of test-all that CI leaves to the night: the tests marked `long`, and the judges
 	$(call pytest,3,long,$(TIERS))
 	@$(MAKE) --no-print-directory judges
 
@@ -125,15 +125,24 @@ integration: setup ## run the integration tests, with real sockets, replicas and
 test-slow: setup
 	$(call pytest,2,slow and not (process or envoy or sim or compose or long),$(TIERS))
 
+# The real OPA, for the tests of MeshOPA (docs/opa.md). If it cannot be installed, they are skipped.
+export OPA_TOOLS ?= $(abspath .venv-opa)
+WITH_OPA = PATH=$(OPA_TOOLS)/bin:$$PATH
+
+.PHONY: opa
+opa: ## install OPA for the tests from conda-forge; needs micromamba
+	@[ -x $(OPA_TOOLS)/bin/opa ] || micromamba create --quiet --yes --prefix $(OPA_TOOLS) --channel conda-forge 'opa>=1' || \
+	    echo "*** THE TESTS WITH OPA ARE SKIPPED: it cannot be installed, see the reason above ***"
+
 .PHONY: test-slow-processes
-test-slow-processes: setup
+test-slow-processes: setup opa
 	$(call pytest,3,slow and (process or envoy) and not long,$(TIERS) --ignore $(CATALOGUE))
 
 # Its fifty Envoys need the machine for themselves.
 CATALOGUE := tests/e2e/policies/test_outages.py
 
 .PHONY: test-catalogue
-test-catalogue: setup
+test-catalogue: setup opa
 	$(BIN)/python -m pytest $(CATALOGUE) $(ARGS)
 
 .PHONY: test-demo
@@ -197,8 +206,8 @@ outages: setup ## put a live control plane into trouble under traffic: [ARGS="lo
 	$(BIN)/python -m chaos.outages $(ARGS)
 
 .PHONY: crossings
-crossings: setup ## as root, test all triples of destination, identity and policy, then broken builds: [ARGS=--verbose]
-	$(BIN)/python -m tests.crossings --triples $(ARGS)
+crossings: setup opa ## as root, test all triples of destination, identity and policy, then broken builds: [ARGS=--verbose]
+	$(WITH_OPA) $(BIN)/python -m tests.crossings --triples $(ARGS)
 	$(BIN)/python -m tests.crossings --judge
 
 .PHONY: chaos
@@ -224,8 +233,8 @@ test-diagnosis: setup ## as root, stage the catalogue of outages with the defaul
 	OUTAGES_IN_REAL_TIME=yes $(BIN)/python -m pytest $(CATALOGUE) -s $(ARGS)
 
 .PHONY: test-crossings
-test-crossings: setup ## as root, test all pairs of features with real Envoys: [ARGS="--only policy=MeshRetry"]
-	@$(call where_possible,$@,$(BIN)/python -m tests.crossings $(ARGS))
+test-crossings: setup opa ## as root, test all pairs of features with real Envoys: [ARGS="--only policy=MeshRetry"]
+	@$(call where_possible,$@,$(WITH_OPA) $(BIN)/python -m tests.crossings $(ARGS))
 
 # The programs of Kubernetes (docs/kubernetes-rig.md). If they cannot be installed, the tests are skipped.
 KUBE_TOOLS ?= $(abspath .venv-kubernetes)
@@ -298,4 +307,4 @@ bench-compare: setup ## print ratios to a former build: BASE=commit [NAME=peers|
 
 .PHONY: clean
 clean: ## delete everything that make created
-	rm -rf $(VENV) $(VENV)-newest $(VENV)-docs .venv-kubernetes build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis run bench/results
+	rm -rf $(VENV) $(VENV)-newest $(VENV)-docs .venv-kubernetes .venv-opa build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis run bench/results

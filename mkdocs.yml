@@ -57,6 +57,7 @@ nav:
     - howto/split-traffic.md
     - howto/timeouts-and-retries.md
     - howto/rate-limits.md
+    - howto/opa.md
     - howto/guard-a-change.md
     - howto/switch-mtls-on.md
     - howto/allow-only.md

@@ -18,6 +18,7 @@ from urllib.parse import urlsplit
 from dp.envoy.token_file import can_read_token
 from dp.errors import BadInput, BootstrapRefused, NoControlPlane
 from dp.http.client import Address, Failed, Response, request_async
+from dp.opa import find_opa
 from dp.options import Options, is_token
 from dp.otel import environment as otel
 from dp.ports import has_ipv6, reserved_port
@@ -46,6 +47,7 @@ FEATURES = (
 # The runner renews its token, and Envoy's next stream has the new one.
 RENEWAL_FEATURE = "feature-token-renewal"
 DNS_FEATURE = "feature-embedded-dns"
+OPA_FEATURE = "feature-opa-agent"
 NAMES_ON_DEMAND_FEATURE = "feature-names-on-demand"
 # The address of the control planes is that of a load balancer, such as a Service of Kubernetes.
 BALANCED_FEATURE = "feature-load-balanced-control-plane"
@@ -148,6 +150,8 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
     if options.otel:
         request["features"].append(otel.FEATURE)
         request["otelEnv"] = otel.inventory(options.otel)
+    if find_opa(options.opa_path):
+        request["features"].append(OPA_FEATURE)
     if options.probe_port:  # the name lies: Kuma's runner sends it if the proxy is enabled
         request["appProbeProxyDisabled"] = True
     if options.spire_socket:

@@ -3,6 +3,7 @@
     GET /dns         the names of the mesh
     GET /meshmetric  which metrics are published, of which applications
     GET /otel        the collectors to which the runner passes telemetry on
+    GET /opa         the policies of OPA
 
 So it arrives on the same stream as all other configuration, and needs no connection of its own.
 """
@@ -21,6 +22,7 @@ log = logging.getLogger("raftmesh.dp")
 NAMES_PATH = "/dns"
 METRICS_PATH = "/meshmetric"
 OTEL_PATH = "/otel"
+OPA_PATH = "/opa"
 SOCKET_STEM = "kuma-mesh-metric-config"
 REFRESH_S = 1.0
 TIMEOUT_S = 5.0
@@ -32,7 +34,8 @@ Receiver = Callable[[bytes], None]
 
 class DynamicConfig:
     """Requests each document when it has changed. If there is none, or Envoy is away, the last one stays valid;
-    but `/otel` becomes empty, so that no collector gets metrics after its policy was deleted."""
+    but `/otel` and `/opa` become empty, so that no collector gets metrics and no OPA runs after the policy was deleted.
+    """
 
     def __init__(self, socket_path: str, receivers: Mapping[str, Receiver]) -> None:
         self._receivers = receivers
@@ -55,7 +58,7 @@ class DynamicConfig:
 
     def _changed(self) -> dict[str, bytes]:
         changed = {}
-        is_otel_gone = False
+        gone = set()
         try:
             for path in self._receivers:
                 headers = {"If-None-Match": self._tags[path]} if path in self._tags else {}
@@ -65,10 +68,16 @@ class DynamicConfig:
                 if response.status == 200:
                     self._tags[path] = response.headers.get("ETag", "")
                     changed[path] = body
-                is_otel_gone |= (path, response.status) == (OTEL_PATH, 404)
+                elif response.status == 404:
+                    gone.add(path)
         except (OSError, HTTPException) as error:
-            is_otel_gone = isinstance(error, ConnectionRefusedError | FileNotFoundError)
+            gone = (
+                set(self._receivers)
+                if isinstance(error, ConnectionRefusedError | FileNotFoundError)
+                else set()
+            )
             self._connection.close()  # Envoy starts, or has not got this listener yet
-        if is_otel_gone and self._tags.pop(OTEL_PATH, None) is not None:
-            changed[OTEL_PATH] = b"{}"
+        for path in gone & {OTEL_PATH, OPA_PATH}:
+            if self._tags.pop(path, None) is not None:
+                changed[path] = b"{}"
         return changed

@@ -50,6 +50,7 @@ class Options:
     token: as it was given. token_file, join_token_file: absolute paths, or "". state_dir: for the renewed token.
     access_log_dir: absolute path of the directory in which policies may write logs; "" to leave it to the settings.
     access_log_bytes: the limit of each file of access logs, 0 for none.
+    opa_path: "" for `opa` in PATH, if there is one.
     probe_port: of the application probe proxy, 0 for none.
     admin_port: of Envoy's admin listener; None for a free one, 0 for none.
     features: those to announce to the control plane (True) or to withhold (False), whatever the defaults are.
@@ -74,6 +75,7 @@ class Options:
     work_dir: Path = Path("/nonexistent")
     access_log_dir: str = ""
     envoy_path: str = ""
+    opa_path: str = ""
     envoy_log_level: str = "info"
     envoy_component_log_level: str = ""
     concurrency: int | None = None

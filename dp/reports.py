@@ -84,6 +84,7 @@ class Reports:
 
     cache_error: returns why the cache cannot be written, or "". redirection_error: the same for redirected traffic.
     unknown_name: returns a name of the mesh that the application keeps looking up in vain, or "".
+    opa_error: returns why OPA does not decide as the policies say, or "".
     """
 
     def __init__(
@@ -92,11 +93,13 @@ class Reports:
         cache_error: Callable[[], str] = str,
         redirection_error: Callable[[], str] = str,
         unknown_name: Callable[[], str] = str,
+        opa_error: Callable[[], str] = str,
     ) -> None:
         self._options = options
         self._cache_error = cache_error
         self._redirection_error = redirection_error
         self._unknown_name = unknown_name
+        self._opa_error = opa_error
         self._context = tls_context(options)
         self._addresses = list(options.cp_addresses)
 
@@ -125,7 +128,7 @@ class Reports:
         on_problem: called with the reason why the proxy is not ready, or with "", once that is known.
         """
         await self._explain_start(admin)
-        told, problem, failures, pause_s = ("", "", "", ""), "", 0, 0.0
+        told, problem, failures, pause_s = ("", "", "", "", ""), "", 0, 0.0
         while True:
             await asyncio.sleep(pause_s)
             pause_s = max(pause_s, CHECK_S)
@@ -136,6 +139,7 @@ class Reports:
                     self._cache_error(),
                     self._redirection_error(),
                     self._unknown_name(),
+                    self._opa_error(),
                 )
                 if news != told or problem:
                     async with asyncio.timeout(ASK_S):
@@ -182,6 +186,7 @@ class Reports:
         report = {**body, "goodbye": goodbye, "cacheError": re.sub("[^ -~]", "?", self._cache_error())[:200]}
         report["redirectionError"] = re.sub("[^ -~]", "?", self._redirection_error())[:300]
         report["unknownName"] = re.sub("[^!-~]", "?", self._unknown_name())[:253]
+        report["opaError"] = re.sub("[^ -~]", "?", self._opa_error())[:400]
         errors: list[NotRecorded] = []
         requests = (self._ask(address, report) for address in list(self._addresses))
         async with aclosing(hedge(requests, HEDGE_S)) as results:

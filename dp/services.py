@@ -4,6 +4,7 @@
     Envoy -------pipe------> Collectors --> access logs over TCP
     Prometheus --Envoy-----> Endpoint --> Envoy, applications
     Envoy -------OTLP------> Forwarder --> OpenTelemetry collectors, if the host has settings for them
+    Envoy -------REST------> OPA, if a MeshOPA selects the proxy
     control plane --Envoy--> DynamicConfig --> the names of the mesh, and which metrics are published
 
 They exist before Envoy starts, and until it has exited. What only some proxies need is imported when they need it: so
@@ -21,11 +22,20 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from dp.control_plane import Bootstrap
-from dp.dynamic_config import METRICS_PATH, NAMES_PATH, OTEL_PATH, SOCKET_STEM, DynamicConfig, Receiver
+from dp.dynamic_config import (
+    METRICS_PATH,
+    NAMES_PATH,
+    OPA_PATH,
+    OTEL_PATH,
+    SOCKET_STEM,
+    DynamicConfig,
+    Receiver,
+)
 from dp.http.client import Address
 from dp.http.server import serve_http, tcp_socket, unix_socket
 from dp.logs.collectors import Collectors
 from dp.logs.pipe import read_entries
+from dp.opa import find_opa
 from dp.options import Options
 from dp.ports import any_address
 from dp.redirection import Redirection
@@ -42,8 +52,8 @@ FLUSH_S: Final = 2.0
 @contextlib.asynccontextmanager
 async def services(
     options: Options, directory: Path, bootstrap: Bootstrap, admin: Address, redirection: Redirection
-) -> AsyncIterator[None]:
-    """Run them inside the block."""
+) -> AsyncIterator[Callable[[], str]]:
+    """Run them inside the block. Yields a function that returns the problem of OPA, or ""."""
     stem = f"{options.name}-{options.mesh}"
     async with contextlib.AsyncExitStack() as stack:
         collectors = Collectors()
@@ -72,9 +82,23 @@ async def services(
         stack.push_async_callback(metrics.close)  # before the forwarder closes: there is a last push
         if redirection.options.may_resolve_names and options.dns_port:
             receivers[NAMES_PATH] = redirection.receive_names
+        opa_problem = _opa(options, directory, stack, receivers)
         config = asyncio.ensure_future(DynamicConfig(socket_in(directory, SOCKET_STEM), receivers).run())
         stack.callback(config.cancel)
-        yield
+        yield opa_problem
+
+
+def _opa(
+    options: Options, directory: Path, stack: contextlib.AsyncExitStack, receivers: dict[str, Receiver]
+) -> Callable[[], str]:
+    if not (opa := find_opa(options.opa_path)):
+        return str
+    from dp.opa.agent import Agent
+
+    agent = Agent(opa, directory)
+    stack.push_async_callback(agent.close)
+    receivers[OPA_PATH] = agent.update
+    return lambda: agent.problem
 
 
 class _WhenNeeded:

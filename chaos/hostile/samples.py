@@ -105,6 +105,7 @@ _SPECS: dict[str, Json] = {
     "MeshOpenTelemetryBackend": {
         "spec": {"endpoint": {"address": "otel.example.com", "port": 4317}, "protocol": "grpc"}
     },
+    "MeshOPA": _single({"appendPolicies": [{"rego": {"inlineString": "package p\nallow := true"}}]}),
     "MeshPassthrough": _single({"passthroughMode": "All"}),
     "MeshProxyPatch": _single({"appendModifications": [{"cluster": {"operation": "Remove"}}]}),
     "MeshGlobalRateLimit": _policy({"http": {"requestRate": {"num": 5, "interval": "1s"}}}, to=False),

@@ -12,10 +12,12 @@ for the response         ADVISE         warnings that depend on the state after 
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 
 from cp.auth.roles import ROLE_KINDS, Edit
+from cp.limits import INLINE_WORK_MAX
 from cp.problems import not_valid
 from cp.runtime.settings.data_source_files import file_errors
 from cp.runtime.settings.external_services import unusable_ca_errors
@@ -26,6 +28,7 @@ from cp.write.kuma_zones import not_for_kuma
 from cp.write.operations import Result
 from cp.write.plan import Plan, RequestedUpdate, WriteContext
 from cp.write.provided_cas import ca_errors
+from dp.opa import find_opa, rego
 from mesh import write_hooks
 from mesh.admission.admit import complete
 from mesh.admission.defaults import default_policies
@@ -37,6 +40,8 @@ from mesh.health.diagnostic import CODES
 from mesh.health.log_files import log_file_warnings
 from mesh.health.outbounds import unreachable_outbounds
 from mesh.kinds.traffic import meshglobalratelimit
+from mesh.health.status.opa import opa_warnings
+from mesh.kinds.security.meshopa import KIND as MESH_OPA
 from mesh.kinds.zone import ZONE_INSIGHT
 from mesh.proxies.external_access import is_unreachable
 from mesh.reader import Reader
@@ -45,10 +50,13 @@ from mesh.records.loading import loading_of
 from mesh.registry import policies_with
 from mesh.resource import Resource
 from mesh.view import View
+from mesh.work import spend
 from mesh.write_hooks import ALL_KINDS, Hooks
 from raftstore.types import Absent, Key
 from xds.envoy.policies import proxypatch_values
 
+# For compiling the Rego of one transaction. If that takes longer, the proxies report its errors.
+REGO_CHECK_S = 3.0
 ZONE_CONNECTED = FieldError(
     "zone", "unable to delete Zone, Zone CP is still connected, please shut it down first"
 )
@@ -145,6 +153,33 @@ def _check_provided_cas(plan: Plan) -> None:
             raise plan.located(not_valid(title, errors), position)
 
 
+def _check_rego(plan: Plan) -> None:
+    """Refuse inline Rego that does not compile, if this replica has OPA (ADR 126)."""
+    if not (opa := find_opa()):
+        return
+    spend(INLINE_WORK_MAX + 1)  # which moves this write off the event loop
+    deadline = time.monotonic() + REGO_CHECK_S
+    for position, result in enumerate(plan.results):
+        if result.resource is None or not MESH_OPA.owns(result.resource):
+            continue
+        modules = [
+            rego.Module(
+                f"spec.default.appendPolicies[{index}].rego",
+                each.rego.read(lambda _: b""),
+                not each.ignore_decision,
+            )
+            for index, each in enumerate(result.resource.spec.default.append_policies or ())
+            if not each.rego.secret_name
+        ]
+        try:
+            rego.check_modules(opa, modules, deadline - time.monotonic())
+        except rego.RegoError as error:
+            errors = [FieldError(error.module, f"does not compile: {error.reason}")]
+            raise plan.located(not_valid(PROCESS, errors), position) from None
+        except OSError:
+            return
+
+
 def _check_identities(plan: Plan) -> None:
     """Refuse a transaction that leads to plain text by omission; note which proxies it leaves without identity."""
     base = plan.base
@@ -204,6 +239,7 @@ def with_warnings(results: Iterable[Result], after: View, *, is_single: bool = F
 
 AUTHORIZE: Hooks[Callable[[Edit, Config], Iterable[needed_secrets.Needed]]] = Hooks(
     ("MeshProxyPatch", needed_secrets.of_patch),
+    ("MeshOPA", needed_secrets.of_opa),
     (ALL_KINDS, needed_secrets.of_any_spec),
     ("MeshOpenTelemetryBackend", needed_secrets.of_telemetry_backend),
     ("MeshIdentity", needed_secrets.of_identity),
@@ -239,6 +275,7 @@ BEFORE_DELETE: Hooks[Callable[[Plan, Resource], None]] = Hooks(
 )
 CHECK: Hooks[Callable[[Plan], None]] = Hooks(
     ("Mesh", _check_provided_cas),
+    ("MeshOPA", _check_rego),
     (lost_identities.KINDS, _check_identities),
     (permissions.KINDS, lambda plan: plan.warn(denied_traffic.mismatch_warnings(plan.results, plan.view))),
     (protocols.KINDS, lambda plan: plan.warn(denied_traffic.misfit_warnings(plan.results, plan.view))),
@@ -247,6 +284,7 @@ ADVISE: Hooks[Callable[[Resource, View], Iterable[str]]] = Hooks(
     ("MeshIdentity", lost_identities.identity_advice),
     ("MeshTrust", lost_identities.trust_advice),
     ("MeshExternalService", _egress_advice),
+    ("MeshOPA", opa_warnings),
     ("Dataplane", _port_advice),
     (meshglobalratelimit.KIND.name, meshglobalratelimit.service_advice),
     (service_modes.KINDS, _mode_advice),

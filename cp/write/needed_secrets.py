@@ -35,6 +35,12 @@ def of_patch(edit: Edit, config: Config) -> Iterator[Needed]:
         yield Needed(_secret(patch), "a MeshProxyPatch can read the keys and files of proxies")
 
 
+def of_opa(edit: Edit, config: Config) -> Iterator[Needed]:
+    """Return what is needed to create or change a MeshOPA."""
+    if edit.after is not None:
+        yield Needed(_secret(edit.after), "Rego and agentConfig can read the keys and files of proxies")
+
+
 def of_any_spec(edit: Edit, config: Config) -> Iterator[Needed]:
     """Return the Secrets that a resource refers to, and all of its mesh if it makes proxies read from their hosts."""
     if edit.after is None:

@@ -40,7 +40,8 @@ class Symptom(NamedTuple):
 
 
 # Envoy's connections to a replica fail with each failover, and those to a runner with a cache when that restarts.
-_REPLICAS = "ads_cluster|system_ads|system_reports|system_runner"
+# The calls to OPA have statistics of their own.
+_REPLICAS = "ads_cluster|system_ads|system_reports|system_runner|system_opa_"
 # Envoy counts responses again by origin and zone.
 _AGAIN = r".*\.(?:internal|external|canary|retry|zone\.[^.]*\.[^.]*)\.upstream_rq_\w+$"
 # Listeners that only the runner, probes and scrapers call. A runner also asks for documents that a proxy does not have.
@@ -79,6 +80,12 @@ SYMPTOMS = (
     Symptom("permission", r"(?:http\.)?(.*?)\.?", ("rbac.denied",),
             "calls of {} were denied", "a caller was denied (MeshTrafficPermission)",
             "allow the caller in a MeshTrafficPermission: `raftmesh docs howto/allow-only`"),
+    Symptom("OPA", r"http\.(.+)\.", ("ext_authz.opa.denied",),
+            "requests at {} were denied by OPA", "a request was denied (MeshOPA)",
+            "if they are legitimate, allow them in the MeshOPA"),
+    Symptom("OPA", r"http\.(.+)\.", ("ext_authz.opa.error",),
+            "requests at {} got no decision from OPA", "OPA was absent, slow or failed (MeshOPA)",
+            "see the log of the runner"),
     Symptom("permission", _CLUSTER, ("upstream_rq_403",),
             "requests to {} got status 403", "the response had status 403",
             f"a MeshTrafficPermission may be missing: {_OTHER_SIDE}"),

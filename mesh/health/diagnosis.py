@@ -159,6 +159,8 @@ def _of_proxy(proxy: ProxySummary, now_s: float) -> Iterator[Diagnostic]:
         yield diagnostic(
             "redirection-broken", subject, "has broken traffic redirection", proxy.redirection_error
         )
+    if proxy.opa_error:
+        yield diagnostic("opa-broken", subject, "has an OPA that cannot apply its policies", proxy.opa_error)
     if expires := proxy.certificate_expires:
         try:
             end_s, start_s = _seconds(expires), _seconds(proxy.certificate_issued or expires)

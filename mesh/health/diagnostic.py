@@ -172,6 +172,17 @@ CODES: dict[str, tuple[Severity, str]] = {
         "error",
         "allow the caller in a MeshTrafficPermission (raftmesh docs howto/allow-only)",
     ),
+    "opa-absent": (
+        "error",
+        "install OPA (the package opa of conda-forge, or a release of openpolicyagent.org) in the PATH of raftmesh dp "
+        "run or at its --opa-path, and restart it; kuma-dp cannot run OPA",
+    ),
+    "opa-broken": ("error", "correct the MeshOPA or its Secret; the runner's log has OPA's own messages"),
+    "opa-failed": (
+        "error",
+        "see the runner's log; make the Rego faster and free of conflicts, or raise authConfig.timeout",
+    ),
+    "opa-denied": ("error", "if the calls are legitimate, allow them in the Rego (raftmesh docs howto/opa)"),
     "certificate-rejected": (
         "error",
         "check the CAs with raftmesh mesh status, and the clocks of both hosts; of an external service, its `tls`",
@@ -297,6 +308,10 @@ CODES: dict[str, tuple[Severity, str]] = {
         "warning",
         "use the settings for that protocol, or declare the correct protocol (appProtocol, protocol or "
         "kuma.io/protocol)",
+    ),
+    "opa-without-http": (
+        "warning",
+        "declare the protocol if it is HTTP or gRPC, or restrict the port with a MeshTrafficPermission",
     ),
     "no-builtin-gateway": ("warning", "select the proxies of the destination, and use `rules`"),
     "destination-at-gateway": ("warning", "use the kind Mesh or MeshHTTPRoute in the entry's targetRef"),

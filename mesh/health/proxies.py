@@ -37,6 +37,7 @@ class ProxySummary(Struct, frozen=True, rename="camel", kw_only=True):
     ports, unready_ports: of its inbounds. tags: its labels and tags, each as `name=value`.
     cache_error: why its runner cannot write its cache. redirection_error: why redirected traffic of its host fails.
     unknown_name: a name of the mesh that its application keeps looking up in vain.
+    opa_error: why its OPA does not decide as the policies say.
     """
 
     type: str
@@ -62,6 +63,7 @@ class ProxySummary(Struct, frozen=True, rename="camel", kw_only=True):
     cache_error: str = ""
     redirection_error: str = ""
     unknown_name: str = ""
+    opa_error: str = ""
 
     def serves(self, service: str) -> bool:
         """Return whether it is connected, and ready for traffic to one of its services."""
@@ -94,6 +96,7 @@ def summarise(proxy: Resource, insight: Resource | None, own_zone: str) -> Proxy
         cache_error=stream.cache_error if is_connected else "",
         redirection_error=stream.redirection_error if is_connected else "",
         unknown_name=stream.unknown_name if is_connected else "",
+        opa_error=stream.opa_error if is_connected else "",
         **of_kind,
     )
 

@@ -2,7 +2,7 @@
 
 The resource stays in the view, where the API reads, changes and deletes it. The *effective view* has a substitute:
 an earlier version if one is known, so that proxies keep what they have, else nothing. The substitute of a
-MeshTrafficPermission never allows a client that the permission itself would deny.
+MeshTrafficPermission never allows a client that the permission itself would deny, and that of a MeshOPA denies all.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import msgspec
 from mesh.documents.codec import decode_value, encode_value
 from mesh.health.failures import failures, record_key
 from mesh.kinds.policy_structs import Match, SpiffeIDMatch
-from mesh.kinds.security import meshjwt, meshtls
+from mesh.kinds.security import meshjwt, meshopa, meshtls
 from mesh.kinds.security import meshtrafficpermission as permission
 from mesh.limits import ORDINARY_PORTS, SUBSTITUTE_BYTES_MAX
 from mesh.records.values import Failure, digest_of
@@ -40,6 +40,12 @@ def substitutes(resource: Resource, earlier: Sequence[Resource]) -> Iterator[Sub
     """Yield what may take the place of a resource, best first. earlier: its earlier versions, newest first."""
     if resource.kind == permission.KIND.name:
         yield from _of_permission(resource, earlier[0] if earlier else None)
+        return
+    if meshopa.KIND.owns(resource):
+        denial = meshopa.RegoPolicy(meshopa.TextSource("package raftmesh_set_aside\nallow := false"))
+        config = meshopa.PolicyConfig((denial,), auth_config=meshopa.AuthConfig("Deny"))
+        closed = replace(resource, spec=meshopa.MeshOPA(resource.spec.target_ref, config))
+        yield Substitute(closed, "the proxies that it selects deny every request")
         return
     if resource.kind == meshtls.KIND.name:  # without it, or as it was, proxies might accept plain text
         yield Substitute(_only_mode(resource), "only its mode is used, if that is Strict")

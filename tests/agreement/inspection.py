@@ -26,7 +26,7 @@ from xds.types import CLUSTER, LISTENER, ROUTE
 
 OF_CLUSTERS = frozenset({"MeshCircuitBreaker", "MeshHealthCheck", "MeshLoadBalancingStrategy", "MeshTimeout"})
 """The kinds whose markers are in clusters. Those of other kinds are in listeners and their routes."""
-HTTP_ONLY = frozenset({"MeshHTTPRoute", "MeshFaultInjection", "MeshTrace"})
+HTTP_ONLY = frozenset({"MeshHTTPRoute", "MeshFaultInjection", "MeshOPA", "MeshTrace"})
 _HTTP = "envoy.filters.network.http_connection_manager"
 
 
@@ -311,6 +311,10 @@ def _merged(configs: list[Json]) -> set[int]:
 
 def _has_no_use_for(proxy: Proxy, kind: str, text: str) -> bool:
     """Whether a proxy has nothing that a kind for whole proxies configures."""
+    if kind == "MeshOPA":  # it is only for the requests that a proxy receives
+        networking = proxy.resource.spec.networking
+        if networking.gateway is None or networking.gateway.type != "BUILTIN":
+            return not any(each.app_protocol in ("http", "http2", "grpc") for each in networking.inbound)
     if kind == "MeshPassthrough":
         return proxy.resource.spec.networking.transparent_proxying is None
     return kind in HTTP_ONLY and (_HTTP not in text or bool(proxy.resource.spec.networking.listeners))

@@ -58,6 +58,7 @@ DEFAULTS: Mapping[str, Callable[[int], Json]] = {
     "MeshMetric": lambda marker: {
         "backends": [{"type": "Prometheus", "prometheus": {"port": marker, "path": "/m"}}]
     },
+    "MeshOPA": lambda marker: {"authConfig": {"requestBody": {"maxSize": marker}}},
     "MeshPassthrough": lambda marker: {
         "passthroughMode": "Matched",
         "appendMatch": [{"type": "IP", "value": "192.0.2.7", "port": marker, "protocol": "tcp"}],

@@ -62,6 +62,7 @@ POLICIES = tuple(
         "MeshJWT": "to rules",
         "MeshLoadBalancingStrategy": "to",
         "MeshMetric": "default",
+        "MeshOPA": "default",
         "MeshPassthrough": "default",
         "MeshProxyPatch": "default",
         "MeshRateLimit": "to from rules",

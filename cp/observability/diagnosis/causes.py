@@ -433,6 +433,14 @@ def _rate_limited(symptom: Symptom) -> Finding:
     return symptom.by_policy(
         "rate-limited", "rejects calls over the limit of {}", local or shared, "MeshRateLimit"
     )
+def _of_opa(code: str, message: str) -> Callable[[Symptom], Finding]:
+    def rule(symptom: Symptom) -> Finding:
+        proxies = [*symptom.servers, *(each for each in symptom.callers if each.spec.networking.gateway)]
+        names = " and ".join(map(named, symptom.evidence.policies("MeshOPA", proxies)[:3])) or "a MeshOPA"
+        suspects = symptom.evidence.of_policies(["MeshOPA"], proxies)
+        return Finding(symptom.problem(code, message.format(names)), suspects, is_configured=True)
+
+    return rule
 
 
 def _passthrough_blocked(symptom: Symptom) -> Finding:
@@ -496,6 +504,8 @@ _RULES: Mapping[str, Callable[[Symptom], Finding | None]] = {
     Reason.RATE_LIMITER_FAILED: _policy(
         "rate-limiter-failed", "rejects calls, because the service of {} fails", _GLOBAL_LIMIT, "backend"
     ),
+    Reason.OPA_DENIED: _of_opa("opa-denied", "has calls denied by {}"),
+    Reason.OPA_FAILED: _of_opa("opa-failed", "denies calls, because OPA makes no decision for {}"),
     Reason.FAULT_INJECTED: _policy("fault-injected", "has calls aborted by {}", "MeshFaultInjection"),
     Reason.APPLICATION_REFUSED: _UNREACHABLE,
     Reason.APPLICATION_UNREACHABLE: _UNREACHABLE,

@@ -38,6 +38,8 @@ class Reason(StrEnum):
     TOKEN_REJECTED = "token-rejected"
     TOKEN_DENIED = "token-denied"
     KEYS_UNAVAILABLE = "keys-unavailable"
+    OPA_DENIED = "opa-denied"
+    OPA_FAILED = "opa-failed"
     RATE_LIMITED = "rate-limited"
     RATE_LIMITER_FAILED = "rate-limiter-failed"
     FAULT_INJECTED = "fault-injected"
@@ -115,6 +117,8 @@ _WORDING: dict[str, str] = {
     Reason.TOKEN_REJECTED: "the token of the end user is missing, expired or not trusted",
     Reason.TOKEN_DENIED: "no entry of `allow` matches the request, or the port does not have HTTP",
     Reason.KEYS_UNAVAILABLE: "the proxy could not fetch the keys of the token's issuer",
+    Reason.OPA_DENIED: "denied by OPA",
+    Reason.OPA_FAILED: "denied, because OPA is absent, slow or failed",
     Reason.RATE_LIMITED: "rejected by a rate limit",
     Reason.RATE_LIMITER_FAILED: "the rate limit service did not respond in time",
     Reason.FAULT_INJECTED: "aborted by fault injection",

@@ -45,6 +45,7 @@ class Report(msgspec.Struct, frozen=True, rename="camel"):
 
     redirectionError: why redirected traffic of its host fails, with the remedy.
     unknownName: a name of the mesh that its application keeps looking up in vain.
+    opaError: why its OPA does not decide as the policies say.
     """
 
     proxy_type: Annotated[str, msgspec.Meta(max_length=16)]
@@ -55,6 +56,7 @@ class Report(msgspec.Struct, frozen=True, rename="camel"):
     cache_error: Annotated[str, msgspec.Meta(max_length=200, pattern=r"\A[ -~]*\Z")] = ""
     redirection_error: Annotated[str, msgspec.Meta(max_length=300, pattern=r"\A[ -~]*\Z")] = ""
     unknown_name: Annotated[str, msgspec.Meta(max_length=253, pattern=r"\A[!-~]*\Z")] = ""
+    opa_error: Annotated[str, msgspec.Meta(max_length=400, pattern=r"\A[ -~]*\Z")] = ""
 
 
 class RunnerReports:
@@ -112,6 +114,7 @@ class RunnerReports:
                 cache_error=report.cache_error,
                 redirection_error=report.redirection_error,
                 unknown_name=report.unknown_name,
+                opa_error=report.opa_error,
             )
             if wanted == last:
                 return last

@@ -90,6 +90,7 @@ class DiscoverySubscription(Model):
     configuration (mesh/proxies/serving.py). runId: identifies one Envoy process of `raftmesh dp run`. cacheError: why
     that runner cannot write its cache. redirectionError: why redirected traffic of its host fails.
     unknownName: a name of the mesh that its application keeps looking up, and that does not exist.
+    opaError: why its OPA does not decide as the policies say.
     """
 
     id: str = ""
@@ -107,6 +108,7 @@ class DiscoverySubscription(Model):
     cache_error: str = ""
     redirection_error: str = ""
     unknown_name: str = ""
+    opa_error: str = ""
 
 
 class MtlsInsight(Model):

@@ -17,6 +17,7 @@ import click
 from cp.runtime.settings.kuma_names import OTHER_COMMANDS
 from cp.version import BASED_ON_KUMA, PRODUCT, version
 from dp.errors import BadInput, Unwritable
+from dp.opa import INSTALL, find_opa
 from dp.options import (
     DATAPLANE_FILE_BYTES_MAX,
     DNS_PORT,
@@ -166,6 +167,7 @@ def options_from(flags: RunFlags) -> Options:
         work_dir=_work_dir(flags, mesh, name),
         access_log_dir=_access_log_dir(flags, _work_dir(flags, mesh, name)),
         envoy_path=flags.binary_path,
+        opa_path=_opa_path(flags.opa_path),
         envoy_log_level=flags.envoy_log_level,
         envoy_component_log_level=flags.envoy_component_log_level,
         concurrency=flags.concurrency,
@@ -220,6 +222,12 @@ def _token(flags: RunFlags) -> str:
             "--dataplane-token-file: other users can read the proxy's token; run `chmod 600 %s`", path
         )
     return content.decode(errors="replace").strip()
+
+
+def _opa_path(path: str) -> str:
+    if path and not find_opa(path):
+        raise BadInput(f"--opa-path {path}: is not an executable file; {INSTALL}")
+    return path
 
 
 def _port(port: int | None) -> int | None:

@@ -258,6 +258,12 @@ class RunFlags:
         type=FILE,
         help="the key of --metrics-cert-path",
     )
+    opa_path: str = _flag(
+        "--opa-path",
+        variables="DATAPLANE_RUNTIME_OPA_PATH",
+        type=FILE,
+        help="Open Policy Agent, which is started if a MeshOPA selects the proxy (default: opa in PATH)",
+    )
     spire_socket: str = _flag(
         "--spire-socket",
         variables="DATAPLANE_RUNTIME_SPIRE_SOCKET_PATH",

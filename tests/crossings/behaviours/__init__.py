@@ -20,6 +20,7 @@ _OF_KINDS: Mapping[str, Behaviour] = {
     "MeshJWT": security.tokens,
     "MeshLoadBalancingStrategy": routing.load_balancing,
     "MeshMetric": telemetry.metric,
+    "MeshOPA": security.opa,
     "MeshPassthrough": routing.passthrough,
     "MeshProxyPatch": routing.proxy_patch,
     "MeshRateLimit": resilience.rate_limit,

@@ -24,6 +24,7 @@ from tests.support.diagnosis.stage import (
     Instance,
     Scene,
 )
+from tests.support.policies.opa import OPA, modules
 from tests.support.policies.refusals import BROKEN
 from tests.support.policies.tokens import Issuer
 
@@ -425,6 +426,28 @@ def tokens_lack_a_claim(scene: Scene) -> Steps:
 def issuer_is_away(scene: Scene) -> Steps:
     keys = {"url": "http://127.0.0.1:1/keys"}
     return _tokens(scene, "coupons", "keys-unavailable", "of-coupons", provider={"jwks": keys})
+
+
+@outage
+async def opa_absent(scene: Scene) -> Steps:
+    await scene.service("ledger")
+    yield []
+    await scene.inbound_policy("MeshOPA", "ledger", default=modules("package p\nallow := true"))
+    yield [Expected("opa-absent", "ledger", "ledger-1", "created of-ledger")]
+    await scene.delete("MeshOPA", "of-ledger")
+
+
+async def opa_denies(scene: Scene) -> Steps:
+    scene.world.opa_paths = {**scene.world.opa_paths, "vault-1": OPA}
+    await scene.service("vault")
+    yield []
+    await scene.inbound_policy("MeshOPA", "vault", default=modules("package p\nallow := false"))
+    yield [Expected("opa-denied", "vault", "of-vault", "created of-vault")]
+    await scene.delete("MeshOPA", "of-vault")
+
+
+if OPA:  # else `make opa` has said why not
+    outage(opa_denies)
 
 
 @outage

@@ -179,6 +179,8 @@ class World:
     environ: Mapping[str, str] = {}
     generates = False
     resolves_names = False
+    # Of the proxies whose runner has OPA, by their names.
+    opa_paths: Mapping[str, str] = {}
 
     def __init__(self, directory: Path, identities: IdentityProvider | None = None) -> None:
         self.directory = directory
@@ -187,6 +189,7 @@ class World:
         self.proxies: dict[str, Proxy] = {}
         self.redirections: dict[str, Redirection] = {}
         self.apps: dict[str, App] = {}
+        self.opa_problems: dict[str, Callable[[], str]] = {}
 
     async def start(self, mesh: Mapping[str, Any]) -> None:
         """Start the control plane, with one mesh that has no policies."""
@@ -304,6 +307,7 @@ class World:
             work_dir=self.directory / name,
             access_log_dir=str(self.directory / "logs"),
             concurrency=1,
+            opa_path=self.opa_paths.get(name, os.devnull),
             envoy_log_level="warning",
             drain_time_s=self.drain_time_s,
         )
@@ -316,7 +320,8 @@ class World:
         config = write_bootstrap(directory, bootstrap.config)
         address = admin_address(bootstrap.config)
         self.redirections[name] = redirection = Redirection(options, directory, Readiness())
-        await self._stack.enter_async_context(services(options, directory, bootstrap, address, redirection))
+        beside = services(options, directory, bootstrap, address, redirection)
+        self.opa_problems[name] = await self._stack.enter_async_context(beside)
         proxy = Proxy(name, options.work_dir, Admin(address))
         await self._stack.enter_async_context(running(command_line(binary, config, options), proxy))
         self.proxies[name] = proxy

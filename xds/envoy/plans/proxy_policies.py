@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from mesh.kinds.observability import meshaccesslog
+from mesh.kinds.security import meshopa
 from mesh.kinds.security.meshtls import KIND as MESH_TLS
 from mesh.kinds.traffic import (
     meshhealthcheck,
@@ -39,7 +40,7 @@ class OfOutbounds(NamedTuple):
 class ProxyPolicies(NamedTuple):
     """proxy: configs for the proxy as a whole. passthrough: for traffic that leaves the mesh. tls: MeshTLS of each
     endpoint. proxy_tls: of the policies that are not for certain ports. log_clusters: (endpoint of a collector of log
-    records, name of its cluster)."""
+    records, name of its cluster). opa: the names of its MeshOPAs."""
 
     proxy: KindConfigs
     passthrough: KindConfigs
@@ -47,6 +48,7 @@ class ProxyPolicies(NamedTuple):
     proxy_tls: KindConfigs
     log_clusters: Pairs
     outbounds: OfOutbounds
+    opa: policy_config.Names
 
     @property
     def of_inbound_listeners(self) -> KindConfigs:
@@ -74,6 +76,7 @@ def proxy_policies(ctx: Context, sets: ProxySets, unified: bool) -> ProxyPolicie
         proxy_tls=_proxy_tls(ctx, sets),
         log_clusters=telemetry.log_clusters(_logging(ctx, sets), unified=unified),
         outbounds=_of_outbounds(ctx, sets.outbound),
+        opa=members_of_kind(ctx, sets.proxy, meshopa.KIND.name),
     )
 
 

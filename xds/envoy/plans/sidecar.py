@@ -24,8 +24,8 @@ from xds.envoy.plans.loading import Wish, loaded_of
 from xds.envoy.plans.outbounds import outbound_groups, profile_of, reach_of
 from xds.envoy.plans.patched import patch_of, patched_group, patched_items
 from xds.envoy.plans.proxy_policies import ProxyPolicies, proxy_policies
-from xds.envoy.policies import meshtls, passthrough
-from xds.envoy.resources import dynamic_config, transparent_proxy
+from xds.envoy.policies import hooks, meshtls, passthrough
+from xds.envoy.resources import dynamic_config, opa, transparent_proxy
 from xds.envoy.resources.backends import Item, Profile
 from xds.envoy.resources.dns import dns_item
 from xds.envoy.resources.gateway.plan import gateway_items
@@ -115,8 +115,9 @@ def _outline(ctx: Context, mesh: str, name: str, client: Client) -> _Outline | N
         *admin_items(ctx, ResourceKey("Dataplane", mesh, name), facts.address, facts.admin_port, client),
         *_telemetry(ctx, facts, settings, client, security, policies, names, loaded.asking),
         *identity_items(mesh, client, security, spiffe),
+        *opa.opa_items(mesh, policies.proxy, policies.opa, client),
     ]
-    items += _listeners(ctx, facts, client, security, profile, source)
+    items += _listeners(ctx, facts, client, security, profile, policies, source)
     groups = tuple(
         outbound_groups(
             ctx,
@@ -139,6 +140,7 @@ def _listeners(
     client: Client,
     security: tls.Security | None,
     profile: Profile,
+    policies: ProxyPolicies,
     source: TelemetrySource,
 ) -> Iterator[Item]:
     """The resources of a zone proxy or a builtin gateway."""
@@ -149,7 +151,8 @@ def _listeners(
     yield from zone_proxy_items(ctx, facts, client, security, matched, profile.proxy, source)
     if facts.gateway == "BUILTIN":
         own = msgspec.structs.replace(profile, gateway=facts.tags)
-        yield from gateway_items(ctx, facts, client, own, matched, profile.proxy, source)
+        proxy = policy_config.only(policies.proxy, hooks.GATEWAY_LISTENER.single_kinds)
+        yield from gateway_items(ctx, facts, client, own, matched, proxy, source)
 
 
 def source_of(facts: DataplaneFacts, client: Client, clusters: Pairs) -> TelemetrySource:
@@ -340,10 +343,13 @@ def _telemetry(
         counts_traffic=bool(client.counting),
     )
     otel = otel_pipes.otel_document(client, pipes, proxy, log_clusters)
-    if published or otel or names is not None:
+    has_agent = opa.has_agent(proxy, client)
+    if published or otel or has_agent or names is not None:
         labels = dynamic_config.name_labels(facts) if names is not None else ()
         socket = client.socket("kuma-mesh-metric-config")
-        value = dynamic_config.Dynamic(socket, published, names, labels, client.unified, otel, asking)
+        value = dynamic_config.Dynamic(
+            socket, published, names, labels, client.unified, otel, asking, has_agent
+        )
         yield Item(LISTENER, value.name, dynamic_config.dynamic_listener.query(value))
 
 

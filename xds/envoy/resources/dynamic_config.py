@@ -23,6 +23,7 @@ from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, duration_ns, named_extension, serialized, wrap_value
 from xds.envoy.messages import hcm, holding
 from xds.envoy.messages.collectors import otel_collector
+from xds.envoy.resources.opa import serve_document
 from xds.model.inputs.client import SOCKET_STEM_CHARS_MAX
 from xds.model.inputs.dataplanes import DataplaneFacts
 from xds.model.inputs.facts import Pairs
@@ -43,7 +44,8 @@ _LABELS_OF_NAMES = {"kuma_workload": WORKLOAD, "k8s_kuma_io_namespace": K8S_NAME
 @dataclass(frozen=True, slots=True)
 class Dynamic:
     """What the listener depends on. metrics, otel: the documents `/meshmetric` and `/otel`, "" for none. names: what
-    `/dns` lists, None if there is none. labels: of the metrics about names. asking: None if `/dns` lists all."""
+    `/dns` lists, None if there is none. labels: of the metrics about names. asking: None if `/dns` lists all.
+    opa: whether there is the document `/opa`."""
 
     socket: str
     metrics: str
@@ -52,6 +54,7 @@ class Dynamic:
     unified: bool
     otel: str = ""
     asking: Asking | None = None
+    opa: bool = False
 
     @property
     def name(self) -> str:
@@ -72,11 +75,13 @@ def dynamic_listener(ctx: Context, value: Dynamic) -> Encoded:
     config: Draft = {
         "virtual_hosts": [{"name": value.name, "domains": ["*"], "routes": routes}],
         "max_direct_response_body_size_bytes": wrap_value(
-            max(len(body.encode()) for body in documents.values())
+            max((len(body.encode()) for body in documents.values()), default=1)
         ),
     }
     manager = hcm.http_manager(value.name, config)
     manager["typed_config"]["internal_address_config"] = hcm.networks(hcm.LOOPBACK)
+    if value.opa:
+        serve_document(manager["typed_config"])
     if value.names is not None and value.asking is not None:
         _add_questions(manager["typed_config"])
     draft: Draft = {

@@ -166,6 +166,8 @@ def _of_proxy(logged: Logged) -> Reason | None:
         return Reason.TOKEN_DENIED if "matched_policy[meshjwt]" in details else Reason.DENIED
     if details.startswith("jwt_authn_access_denied"):
         return Reason.KEYS_UNAVAILABLE if "jwks_remote_fetch" in details else Reason.TOKEN_REJECTED
+    if details in ("ext_authz_denied", "ext_authz_error"):
+        return Reason.OPA_DENIED if details == "ext_authz_denied" else Reason.OPA_FAILED
     if details == "direct_response" and logged.status >= 400:
         return Reason.NO_ROUTE if logged.status == 404 else Reason.UNKNOWN_DESTINATION
     if details.endswith(("idle_timeout", "duration_timeout", "duration_reached")) and logged.status in (

@@ -29,6 +29,7 @@ _IDENTITY = re.compile(r"spiffe://[!-~]{1,300}")
 _VERSION = re.compile(r"\w[\w.:/+-]{0,62}", re.ASCII)
 # At an inbound, these depend on who calls, and all others on the instance.
 _OF_CALLERS = frozenset({
+    Reason.OPA_DENIED, Reason.OPA_FAILED,
     Reason.DENIED, Reason.RATE_LIMITED, Reason.FAULT_INJECTED, Reason.CALLER_NOT_TRUSTED, Reason.CALLER_WITHOUT_MTLS,
     Reason.SERVER_NOT_TRUSTED, Reason.TOKEN_REJECTED, Reason.TOKEN_DENIED, Reason.KEYS_UNAVAILABLE,
     Reason.RATE_LIMITER_FAILED,

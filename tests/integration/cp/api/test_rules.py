@@ -231,7 +231,7 @@ ADDRESS = {"address": "10.0.0.1", "port": 10001}
 
 INBOUND = {"MeshAccessLog", "MeshCircuitBreaker", "MeshRateLimit", "MeshTLS", "MeshTimeout"}
 INBOUND_BY_SOURCE = {"MeshFaultInjection", "MeshTrafficPermission"}
-SINGLE = {"MeshMetric", "MeshPassthrough", "MeshProxyPatch", "MeshTrace"}
+SINGLE = {"MeshMetric", "MeshOPA", "MeshPassthrough", "MeshProxyPatch", "MeshTrace"}
 
 
 async def test_policies_and_resources_tell_the_same(api: Api) -> None:

@@ -160,6 +160,10 @@ SPECS: dict[str, tuple[Json, ...]] = {
         to(OLD, ACROSS),
         to(MESH, hashed("x-edge"), EDGE),
     ),
+    "MeshOPA": (
+        single({"appendPolicies": [{"rego": {"inlineString": "package p\nallow := true"}}]}),
+        single({"agentConfig": {"secret": "absent"}, "authConfig": {"requestBody": {"maxSize": 9}}}, WEB),
+    ),
     "MeshPassthrough": (
         single({"passthroughMode": "All"}),
         single({"passthroughMode": "None"}, WEB),

@@ -360,6 +360,10 @@ SAMPLES: dict[str, list[Any]] = {
         _to({"localityAwareness": LOCALITY, "hashPolicies": HASHES}),
         *(_to({"loadBalancer": balancer}) for balancer in BALANCERS),
     ],
+    "MeshOPA": [
+        {"default": {"appendPolicies": [{"rego": {"inlineString": "package p\nallow := true"}}]}},
+        {"default": {"authConfig": {"statusOnError": 503, "timeout": "2s", "requestBody": {"maxSize": 9}}}},
+    ],
     "MeshPassthrough": [{"default": {"passthroughMode": "All"}}, {"default": {"appendMatch": OUTSIDE}}],
     "MeshAccessLog": [
         _to(LOGS),

@@ -1,0 +1,14 @@
+"""Open Policy Agent beside Envoy, for MeshOPA (ADR 125)."""
+
+from __future__ import annotations
+
+import os
+import shutil
+
+INSTALL = "install OPA 1.0 or newer (https://www.openpolicyagent.org/docs#running-opa, or the package opa of conda-forge)"
+
+
+def find_opa(path: str = "") -> str:
+    """Return the absolute path of OPA: of `path`, or by default of `opa` in PATH; "" if that is no program."""
+    found = shutil.which(path or "opa")
+    return os.path.abspath(found) if found else ""

@@ -1,0 +1,188 @@
+"""Keeps one OPA running with the policies of this proxy (ADR 126).
+
+Each document gets a process of its own. Its socket replaces that of the previous one when it is ready, so no request
+fails because of a change. Policies that cannot be used are replaced by one that denies everything: the earlier ones
+may allow too much, and a missing agent may mean that everything is allowed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import contextlib
+import json
+import logging
+import os
+import shutil
+import subprocess
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+from dp.envoy.process import STOP_GRACE_S, dying_with_parent
+from dp.http.client import Address, Failed, request_async
+from dp.opa import rego
+from dp.workdir import socket_in
+from mesh.tasks.backoff import Backoff
+from mesh.tasks.concurrency import race
+
+log = logging.getLogger("raftmesh.dp")
+
+START_S = 30.0
+START_POLL_S = 0.05
+# How long a new agent may download the bundles of its configuration before it decides without them.
+BUNDLES_S = 5
+CHECK_S = 2.0
+CHECK_TIMEOUT_S = 10.0
+BACKOFF_FIRST_S, BACKOFF_MAX_S = 0.2, 10.0
+# Rego can read OPA's environment, and that of the runner may have its token.
+_VARIABLES = ("OPA_", "SSL_CERT_", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "TZ", "GOMAXPROCS", "GOMEMLIMIT")
+
+
+class Agent:
+    """The OPA of one proxy.
+
+    Attributes:
+        problem: Why it does not decide as the policies say; "" if it does.
+    """
+
+    def __init__(self, opa: str, work_dir: Path) -> None:
+        self.problem = ""
+        self._opa = opa
+        self._files = work_dir / "opa"
+        self._socket = socket_in(work_dir, "opa")
+        self._new_socket = socket_in(work_dir, "opa-new")
+        self._document = b"{}"
+        self._changed = asyncio.Event()
+        self._process: asyncio.subprocess.Process | None = None
+        self._task = asyncio.ensure_future(self._run())
+
+    def update(self, body: bytes) -> None:
+        """Take the document of xds/envoy/resources/opa.py, which is in base64; `{}` stops OPA. Raises ValueError."""
+        self._document = body if body == b"{}" else base64.b64decode(body)
+        self._changed.set()
+
+    async def close(self) -> None:
+        self._task.cancel()
+        await asyncio.wait({self._task})
+        await self._retire(None)
+        shutil.rmtree(self._files, ignore_errors=True)
+
+    async def _run(self) -> None:
+        backoff = Backoff(BACKOFF_FIRST_S, BACKOFF_MAX_S)
+        while True:
+            self._changed.clear()
+            try:
+                await self._apply(self._document)
+                await race(self._changed.wait(), self._watch(backoff))
+            except OSError as error:
+                self._report(str(error))
+                await self._retire(None)
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(self._changed.wait(), backoff.failed())
+
+    async def _apply(self, text: bytes) -> None:
+        """Raises OSError if no OPA runs afterwards."""
+        document, problem = json.loads(text), ""
+        shutil.rmtree(self._files, ignore_errors=True)
+        if not document:
+            await self._retire(None)
+            return self._report("")
+        self._files.mkdir()
+        try:
+            if "error" in document:
+                raise ValueError(document["error"])
+            modules = [rego.Module(**each) for each in document["modules"]]
+            await asyncio.to_thread(rego.write_bundle, self._opa, modules, self._files / "bundle")
+            await self._start("bundle", document["config"])
+        except ValueError as error:
+            problem = f"all requests are denied: {error}"
+            rego.write_denial(self._files / "denial")
+            await self._start("denial", "")
+        if not problem:
+            log.info("opa: deciding with %d modules", len(document["modules"]))
+        return self._report(problem)
+
+    async def _start(self, bundle: str, config: str) -> None:
+        """Let a new process take over. Raises ValueError if it refuses its configuration, else OSError."""
+        (self._files / "config.yaml").write_text(config or "{}", encoding="utf-8")
+        async with self._process_for(bundle) as process:
+            deadline = asyncio.get_running_loop().time() + START_S
+            while not await _responds(self._new_socket):
+                if process.returncode is not None and process.returncode > 0 and config:
+                    raise ValueError("OPA does not start with the agentConfig; see the runner's log")
+                if process.returncode is not None or asyncio.get_running_loop().time() > deadline:
+                    raise OSError("OPA does not start; see the runner's log")
+                await asyncio.sleep(START_POLL_S)
+            os.replace(self._new_socket, self._socket)
+        await self._retire(process)
+
+    @contextlib.asynccontextmanager
+    async def _process_for(self, bundle: str) -> AsyncIterator[asyncio.subprocess.Process]:
+        """A new process, which is stopped if the block fails."""
+        process = await asyncio.create_subprocess_exec(
+            *(self._opa, "run", "--server", f"--addr=unix://{self._new_socket}", "--skip-version-check"),
+            *(
+                "--log-level=error",
+                f"--ready-timeout={BUNDLES_S}",
+                "--config-file=config.yaml",
+                "--bundle",
+                bundle,
+            ),
+            cwd=self._files,
+            env={name: value for name, value in os.environ.items() if name.upper().startswith(_VARIABLES)},
+            stdin=subprocess.DEVNULL,
+            preexec_fn=dying_with_parent(),
+            start_new_session=True,
+        )
+        try:
+            yield process
+        except BaseException:
+            await _stop(process)
+            raise
+
+    async def _retire(self, successor: asyncio.subprocess.Process | None) -> None:
+        previous, self._process = self._process, successor
+        if previous is not None:
+            await _stop(previous)
+
+    async def _watch(self, backoff: Backoff) -> None:
+        """Raise OSError when OPA has exited or hangs."""
+        if (process := self._process) is None:
+            await self._changed.wait()
+            return
+
+        async def hangs() -> None:
+            while True:
+                await asyncio.sleep(CHECK_S)
+                if not await _responds(self._socket):
+                    return
+                backoff.succeeded()
+
+        await race(process.wait(), hangs())
+        status = process.returncode
+        raise OSError("OPA does not respond" if status is None else f"OPA exited with status {status}")
+
+    def _report(self, problem: str) -> None:
+        if problem and problem != self.problem:
+            log.error("opa: %s", problem)
+        self.problem = problem
+
+
+async def _responds(socket: str) -> bool:
+    try:
+        await request_async(Address(path=socket), "GET", "/health", timeout_s=CHECK_TIMEOUT_S)
+    except Failed:
+        return False
+    return True
+
+
+async def _stop(process: asyncio.subprocess.Process) -> None:
+    """Let it finish its decisions, but not for long."""
+    try:
+        with contextlib.suppress(ProcessLookupError, TimeoutError):
+            process.terminate()
+            await asyncio.wait_for(process.wait(), STOP_GRACE_S)
+    finally:
+        if process.returncode is None:
+            process.kill()
+    await process.wait()

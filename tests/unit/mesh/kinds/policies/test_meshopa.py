@@ -1,0 +1,69 @@
+"""What a MeshOPA may say, and what takes its place if it is set aside."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from dp.control_plane import OPA_FEATURE
+from mesh.health.set_aside import substitutes
+from mesh.kinds.security.meshopa import AGENT_FEATURE, MeshOPA, validate
+from mesh.resource import Resource
+from mesh.view import View
+
+REGO = "package p\nallow := true"
+
+
+def policy(default: Any, **spec: Any) -> Resource[MeshOPA]:
+    return Resource(
+        kind="MeshOPA", mesh="default", name="p", spec=msgspec.convert({"default": default, **spec}, MeshOPA)
+    )
+
+
+def rego(**source: Any) -> Any:
+    return {"appendPolicies": [{"rego": source}]}
+
+
+@pytest.mark.parametrize(
+    ("default", "field", "reason"),
+    [
+        (rego(), "appendPolicies[0].rego", "exactly one"),
+        (rego(inlineString=REGO, secret="s"), "appendPolicies[0].rego", "exactly one"),
+        (rego(type="Secret", insecureInline={"value": REGO}), "appendPolicies[0].rego", "type must be"),
+        (rego(inline="not base64!"), "appendPolicies[0].rego", "base64"),
+        (rego(inlineString="allow := true"), "appendPolicies[0].rego", "package"),
+        (rego(secret=""), "appendPolicies[0].rego", "package"),
+        ({"agentConfig": {"inlineString": "[secret"}}, "agentConfig", "YAML mapping"),
+        (
+            {"agentConfig": {"inlineString": "plugins: {envoy_ext_authz_grpc: {}}"}},
+            "agentConfig",
+            "Envoy plugin",
+        ),
+        ({"authConfig": {"timeout": "0s"}}, "authConfig.timeout", "between"),
+        ({"authConfig": {"statusOnError": 499}}, "authConfig.statusOnError", "standard"),
+    ],
+)
+def test_errors_name_their_field(default: Any, field: str, reason: str) -> None:
+    (error,) = validate(policy(default), View.of([]))
+    assert error.field == f"spec.default.{field}"
+    assert reason in error.reason
+
+
+def test_one_listener_of_a_gateway_cannot_be_selected() -> None:
+    target = {"kind": "MeshGateway", "name": "edge", "tags": {"port": "http"}}
+    (error,) = validate(policy({}, targetRef=target), View.of([]))
+    assert error.field == "spec.targetRef.tags"
+
+
+def test_a_policy_that_is_set_aside_denies() -> None:
+    allowing = policy(rego(inlineString=REGO), targetRef={"kind": "Dataplane", "name": "a"})
+    substitute = next(substitutes(allowing, [allowing])).resource
+    assert substitute is not None
+    assert substitute.spec.target_ref == allowing.spec.target_ref
+    assert "allow := false" in substitute.spec.default.append_policies[0].rego.inline_string
+
+
+def test_the_runner_announces_what_the_control_plane_looks_for() -> None:
+    assert OPA_FEATURE == AGENT_FEATURE

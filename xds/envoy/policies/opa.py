@@ -1,0 +1,54 @@
+"""MeshOPA: Envoy's external authorization, which asks the adapter of xds/envoy/resources/opa.py (ADR 125).
+
+The filter has nothing of the Rego, so a change of that drains no connection.
+"""
+
+from __future__ import annotations
+
+from mesh.kinds.security.meshopa import KIND, AuthConfig, RequestBody
+from xds.envoy.draft import Draft, duration, named_extension
+from xds.envoy.messages import hcm
+from xds.envoy.policies import hooks
+from xds.model.gateway import GatewayListener
+from xds.model.inbound import Inbound
+from xds.model.inputs.policy_config import config_of
+
+EXT_AUTHZ = "envoy.extensions.filters.http.ext_authz.v3.ExtAuthz"
+FILTER = "envoy.filters.http.ext_authz"
+ADAPTER = "system_opa_adapter"
+TIMEOUT = "1s"
+# What the adapter cannot see in its copy of the request. It replaces a header of that name from the client. No value is
+# empty, and only the last one can have a space.
+_FACTS_HEADER = "x-raftmesh-opa"
+_FACTS = (
+    "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS% %DOWNSTREAM_LOCAL_ADDRESS% %PROTOCOL% %START_TIME(%s.%9f)% "
+    "<%CEL(connection.uri_san_peer_certificate)%> <%CEL(connection.uri_san_local_certificate)%> "
+    "<%REQ(:scheme)%> <%REQ(content-length)%> <%REQ(x-forwarded-for)%>"
+)
+
+
+@hooks.GATEWAY_LISTENER.register(KIND)
+@hooks.INBOUND_LISTENER.register(KIND)
+def edit_listener(draft: Draft, listener: Inbound | GatewayListener) -> None:
+    """Ask about each request, in all filter chains: also in those without mTLS."""
+    if (config := config_of(KIND, listener.proxy)) is not None:
+        for manager in hcm.managers(draft):
+            fields = _authorization(config.auth_config or AuthConfig())
+            hcm.insert_http_filter(manager, named_extension(FILTER, EXT_AUTHZ, fields))
+
+
+def _authorization(auth: AuthConfig) -> Draft:
+    server = {"uri": "http://opa", "cluster": ADAPTER, "timeout": duration(auth.timeout or TIMEOUT)}
+    fields: Draft = {
+        "stat_prefix": "opa",
+        "http_service": {
+            "server_uri": server,
+            "authorization_request": {"headers_to_add": [{"key": _FACTS_HEADER, "value": _FACTS}]},
+        },
+        "allowed_headers": {"patterns": [{"safe_regex": {"regex": ".*"}}]},
+        "failure_mode_allow": auth.on_agent_failure == "Allow",
+        "status_on_error": {"code": auth.status_on_error or 403},
+    }
+    if size := (auth.request_body or RequestBody()).max_size:
+        fields["with_request_body"] = {"max_request_bytes": size, "allow_partial_message": True}
+    return fields

@@ -1,0 +1,171 @@
+"""What a proxy with a MeshOPA needs beside the filter in its listeners (ADR 125, 126).
+
+    listener --ext_authz--> adapter (a listener of the same Envoy, opa.lua) --REST--> OPA, a child of the runner
+    control plane --SDS--> Envoy --GET /opa--> runner
+
+The Rego and OPA's configuration may come from Secrets, so they travel as a secret, which no dump of Envoy shows.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import json
+from collections.abc import Iterator
+from functools import partial
+from importlib import resources
+from typing import Any
+
+import msgspec
+
+from mesh.formats.durations import parse_ns
+from mesh.kinds.security import meshopa
+from mesh.kinds.security.meshopa import AGENT_FEATURE, KIND, AuthConfig, RequestBody
+from xds.encode import encode
+from xds.engine import Context, derivation
+from xds.envoy.draft import ADS, Draft, named_extension, serialized, wrap_value
+from xds.envoy.messages import cluster, hcm
+from xds.envoy.policies.opa import ADAPTER, TIMEOUT
+from xds.envoy.resources.backends import Item
+from xds.model.inputs.client import Client
+from xds.model.inputs.policy_config import KindConfigs, Names, config_of
+from xds.model.inputs.secret_material import secret_value
+from xds.types import CLUSTER, LISTENER, SECRET, Encoded
+
+AGENT = "system_opa_agent"
+DOCUMENT = "system_opa_document"
+# Of all modules and the configuration of one proxy. Envoy copies them for each request of the runner, once a second.
+DOCUMENT_BYTES_MAX = 512 << 10
+MODULES_MAX = 4 * meshopa.MODULES_MAX
+# The limit of requests in flight is that of the listeners: an overflow here would count as a failure of the agent.
+_UNLIMITED = wrap_value(2**31 - 1)
+_LUA = "envoy.extensions.filters.http.lua.v3.Lua"
+_INJECTOR = "envoy.extensions.filters.http.credential_injector.v3.CredentialInjector"
+_GENERIC = "envoy.extensions.http.injected_credentials.generic.v3.Generic"
+_SCRIPT = resources.files(__package__).joinpath("opa.lua").read_text()
+# The secret is an entity tag of 64 characters, and the document in base64.
+_SERVE = """
+function envoy_on_request(handle)
+  local headers = handle:headers()
+  local secret = headers:get("x-opa-document")
+  headers:remove("x-opa-document")
+  if headers:get(":path") ~= "/opa" then return end
+  if not secret then return handle:respond({[":status"] = "503"}, "") end
+  local tag = secret:sub(1, 64)
+  if headers:get("if-none-match") == tag then return handle:respond({[":status"] = "304"}, "") end
+  handle:respond({[":status"] = "200", etag = tag}, secret:sub(65))
+end
+"""
+
+
+def has_agent(proxy: KindConfigs, client: Client) -> bool:
+    """Return whether a proxy has a MeshOPA, and a runner that can start OPA."""
+    return AGENT_FEATURE in client.features and KIND.name in dict(proxy)
+
+
+def opa_items(mesh: str, proxy: KindConfigs, names: Names, client: Client) -> Iterator[Item]:
+    """Yield the resources for the MeshOPAs of a proxy. Without an agent, the adapter has no endpoint."""
+    config = config_of(KIND, proxy)
+    if config is None:
+        return
+    socket = client.socket("opa-adapter") if has_agent(proxy, client) else ""
+    yield Item(CLUSTER, ADAPTER, local_cluster.query(ADAPTER, socket))
+    if socket:
+        yield Item(CLUSTER, AGENT, local_cluster.query(AGENT, client.socket("opa")))
+        yield Item(LISTENER, ADAPTER, adapter_listener.query(socket, config.auth_config or AuthConfig()))
+        yield Item(SECRET, DOCUMENT, document_secret.query(mesh, names))
+
+
+@derivation
+def local_cluster(ctx: Context, name: str, socket: str) -> Encoded:
+    """Return the cluster of the adapter or the agent. socket: "" for none."""
+    draft = cluster.static(name, socket, 0)
+    if not socket:
+        draft["load_assignment"]["endpoints"] = []
+    limits = ("max_connections", "max_pending_requests", "max_requests", "max_retries")
+    draft["circuit_breakers"] = {"thresholds": [dict.fromkeys(limits, _UNLIMITED)]}
+    cluster.set_http_version(draft, http2=name == ADAPTER)
+    return encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
+
+
+@derivation
+def adapter_listener(ctx: Context, socket: str, auth: AuthConfig) -> Encoded:
+    """Return the listener that responds to check requests. It accepts more than any listener that asks it."""
+    body = auth.request_body or RequestBody()
+    settings = (
+        f'local SETTINGS = {{cluster = "{AGENT}", timeout_ms = {parse_ns(auth.timeout or TIMEOUT) // 10**6}, '
+        f"has_body = {json.dumps(bool(body.max_size))}, raw_body = {json.dumps(bool(body.send_raw_body))}}}\n"
+    )
+    failed = {"match": {"prefix": ""}, "direct_response": {"status": 500}}
+    manager = hcm.http_manager(ADAPTER, hcm.route_config(ADAPTER, ADAPTER, [failed]))
+    manager["typed_config"] |= {
+        "generate_request_id": wrap_value(False),
+        "forward_client_cert_details": "ALWAYS_FORWARD_ONLY",
+        "max_request_headers_kb": wrap_value(256),
+        "common_http_protocol_options": {"max_headers_count": wrap_value(1000)},
+    }
+    hcm.insert_http_filter(manager["typed_config"], _lua(settings + _SCRIPT))
+    draft = {
+        "name": ADAPTER,
+        "stat_prefix": ADAPTER,
+        "address": {"pipe": {"path": socket}},
+        "per_connection_buffer_limit_bytes": wrap_value(2 * meshopa.BODY_BYTES_MAX),
+        "filter_chains": [{"filters": [manager]}],
+    }
+    return encode(LISTENER, ADAPTER, serialized(hcm.LISTENER, draft))
+
+
+def serve_document(manager: Draft) -> None:
+    """Let the listener for the runner respond to `/opa` with the secret."""
+    generic = {"credential": {"name": DOCUMENT, "sds_config": ADS}, "header": "x-opa-document"}
+    injector = {
+        "overwrite": True,
+        "allow_request_without_credential": True,
+        "credential": named_extension("envoy.http.injected_credentials.generic", _GENERIC, generic),
+    }
+    name = "envoy.filters.http.credential_injector"
+    hcm.insert_http_filter(manager, named_extension(name, _INJECTOR, injector))
+    hcm.insert_http_filter(manager, _lua(_SERVE))
+
+
+def _lua(code: str) -> Draft:
+    return named_extension("envoy.filters.http.lua", _LUA, {"default_source_code": {"inline_string": code}})
+
+
+@derivation
+def document_secret(ctx: Context, mesh: str, names: Names) -> Encoded:
+    """Return the secret with the document of dp/opa/agent.py, for policies in ascending order of priority."""
+    try:
+        document = msgspec.json.encode(_document(ctx, mesh, names))
+        if len(document) > DOCUMENT_BYTES_MAX:
+            raise ValueError(
+                f"its MeshOPAs have more than {DOCUMENT_BYTES_MAX >> 10} KiB; use a bundle server"
+            )
+    except ValueError as error:
+        document = msgspec.json.encode({"error": str(error)})
+    value = hashlib.sha256(document).hexdigest() + base64.b64encode(document).decode()
+    draft = {"name": DOCUMENT, "generic_secret": {"secret": {"inline_string": value}}}
+    return encode(SECRET, DOCUMENT, serialized(SECRET.rpartition("/")[2], draft))
+
+
+def _document(ctx: Context, mesh: str, names: Names) -> dict[str, Any]:
+    """Raises ValueError if a source cannot be read: a decision without one of its modules could allow too much."""
+    policies = [policy for name in names if (policy := KIND.get(ctx, mesh, name)) is not None]
+    modules, config, secret = [], "", partial(secret_value, ctx, mesh)
+    if sum(len(each.spec.default.append_policies or ()) for each in policies) > MODULES_MAX:
+        raise ValueError(f"its MeshOPAs have more than {MODULES_MAX} modules; join some")
+    configuring = [each for each in policies if each.spec.default.agent_config is not None][-1:]
+    for policy in policies:
+        default, where = policy.spec.default, f"MeshOPA {policy.display_name}"
+        try:
+            for index, module in enumerate(default.append_policies or ()):
+                name = where = f"MeshOPA {policy.display_name}, appendPolicies[{index}]"
+                modules.append(
+                    {"name": name, "rego": module.rego.read(secret), "decides": not module.ignore_decision}
+                )
+            if default.agent_config is not None and policy is configuring[0]:
+                where = f"MeshOPA {policy.display_name}, agentConfig"
+                meshopa.check_agent_config(config := default.agent_config.read(secret))
+        except ValueError as error:
+            raise ValueError(f"{where}: {error}") from None
+    return {"modules": modules, "config": config}
