@@ -80,6 +80,7 @@ nav:
     - kubernetes-pods.md
     - on-demand.md
     - global-rate-limits.md
+    - opa.md
     - observability.md
     - traffic.md
     - troubleshooting.md

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 
-INSTALL = "install OPA 1.0 or newer (https://www.openpolicyagent.org/docs#running-opa, or the package opa of conda-forge)"
+INSTALL = "install OPA 1.0 or newer (a release of openpolicyagent.org, or the package opa of conda-forge)"
 
 
 def find_opa(path: str = "") -> str:

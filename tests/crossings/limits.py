@@ -8,14 +8,14 @@ from tests.crossings.dimensions import By, Line, Loading, OtherZone, Policy, Pro
 from tests.crossings.dimensions import Destination as To
 from tests.crossings.dimensions import Identity as Id
 from tests.crossings.dimensions import Path as Via
-from tests.crossings.rules import Rule, but, fields, impossible, unsupported
+from tests.crossings.rules import Rule, but, fields, impossible, kinds, unsupported
 from tests.crossings.services import DOOR, NAME, SERVICE, ZONE, ZONE_PROXIES, Json, resource
 from tests.support.zones.documents import IDENTITY
 
 _KUMA = {each for each in OtherZone if each.is_kuma}
 _ON_KUBERNETES = {each for each in OtherZone if each.is_on_kubernetes}
 _TAKES_PART = but(OtherZone.RAFTMESH)  # that value also stands for a case without another zone
-_INBOUND = fields("from", "rules")
+_INBOUND = fields("from", "rules") | kinds("MeshOPA")
 _NOT_BUILTIN = but(Via.BUILTIN_GATEWAY)
 _MESH = {"type": "Mesh", "name": "example"}
 _IDENTITY = resource("MeshIdentity", "example", "main", IDENTITY)

@@ -43,7 +43,7 @@ class Scene:
     """One case. within_s: how long `until` waits. says: the refusal or warning, if the case is unsupported.
 
     caller: the proxy on which `to` and `default` act; on the paths of gateways, the gateway.
-    server: the proxy in front of the application, on which `from` and `rules` act; absent if there is none.
+    server: the proxy in front of the application, on which `from`, `rules` and MeshOPA act; absent if there is none.
     target: the destination.
     second: another service of the same sort, behind the same proxy; beside another mesh, one by tag.
     spread: for kinds that choose among instances, a service with two; None behind a zone proxy or gateway.
@@ -87,6 +87,8 @@ class Scene:
         """The spec of a policy in the form of the case. entry: further or other keys of the element of its list."""
         case, target = self.case, target or self.target
         field, given = case.policy.field, ({} if default is None else {"default": default}) | entry
+        if case.policy.kind == "MeshOPA":
+            return {"targetRef": _dataplane(self.server, case.by)} | given
         if field in ("from", "rules"):
             top = _dataplane(self.server, case.by) | (
                 {"sectionName": target.name} if case.by is By.SECTION else {}
@@ -129,7 +131,7 @@ class Scene:
         """Where policies are written; "" is Global. "In the zone" is that of the proxy on which they act."""
         if self.case.written is Written.GLOBAL:
             return ""
-        is_at_server = self.case.policy.field in ("from", "rules")
+        is_at_server = self.case.policy.field in ("from", "rules") or self.case.policy.kind == "MeshOPA"
         return self.target.sort.zone if is_at_server or self.case.written is Written.PRODUCER else EAST
 
     async def write(self, spec: Mapping[str, Any], kind: str = "", zone: str | None = None) -> None:

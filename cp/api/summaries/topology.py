@@ -142,7 +142,7 @@ def diagnose_state(
             *(held_removals(view, topology, zone) if holds else ()),
             *missing_identities(view, topology, on_global=config.mode == "global"),
             *unenforced_policies(view),
-            *undecided_requests(view),
+            *undecided_requests(view, topology),
             *untrusted_zones(view, zone),
             *(unwritten_logs(view, topology, zone, config.defaults.access_log_dirs) if zone else ()),
             *diagnose_expirations(expiring, now_s),

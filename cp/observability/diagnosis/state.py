@@ -78,6 +78,8 @@ _EFFECTS: Mapping[str, Sequence[str]] = {
     "no-egress": ("external-unreachable", "name-not-resolved", "calls-failing"),
     "instances-ejected": _ERRORS,
     "health-checks-failing": _ERRORS,
+    "opa-absent": ("opa-failed",),
+    "opa-broken": ("opa-failed", "opa-denied"),
     "fault-injected": ("slow-application",),
     "timeout-too-short": ("slow-application",),
     "wrong-protocol": ("application-resets",),
@@ -103,6 +105,8 @@ def findings(evidence: Evidence, problems: Iterable[Diagnostic]) -> Iterator[Fin
                 problem, service=service, instances=(name_in_zone(evidence.resource(proxy)),), since=since
             )
             suspects = _of_proxy(evidence, problem.code, proxy)
+            if problem.code in ("opa-absent", "opa-broken"):
+                suspects = evidence.of_policies(["MeshOPA"], [evidence.resource(proxy)])
         elif problem.type in ("Service", "MeshExternalService"):
             resource = evidence.view.get(*key) if problem.type != "Service" else None
             problem = replace(problem, service=resource.display_name if resource else problem.name)

@@ -5676,6 +5676,231 @@ spec:
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
+  name: meshopas.kuma.io
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Delete=false,Prune=false,ServerSideApply=true
+    kustomize.toolkit.fluxcd.io/prune: disabled
+spec:
+  group: kuma.io
+  names:
+    kind: MeshOPA
+    listKind: MeshOPAList
+    plural: meshopas
+    singular: meshopa
+    categories:
+    - kuma
+    shortNames:
+    - mopa
+  scope: Namespaced
+  versions:
+  - name: v1alpha1
+    served: true
+    storage: true
+    subresources:
+      status: {}
+    additionalPrinterColumns:
+    - name: Mesh
+      type: string
+      jsonPath: .metadata.labels.kuma\.io/mesh
+    - name: Role
+      type: string
+      jsonPath: .metadata.labels.kuma\.io/policy-role
+    - name: TargetRef Kind
+      type: string
+      jsonPath: .spec.targetRef.kind
+    - name: TargetRef Name
+      type: string
+      jsonPath: .spec.targetRef.name
+      priority: 1
+    - name: Accepted
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Accepted")].status
+    - name: Reason
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Accepted")].reason
+    - name: Message
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Accepted")].message
+      priority: 1
+    - name: Age
+      type: date
+      jsonPath: .metadata.creationTimestamp
+    schema:
+      openAPIV3Schema:
+        description: Lets Open Policy Agent decide about the HTTP requests that proxies receive.
+        type: object
+        x-kubernetes-preserve-unknown-fields: true
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            type: object
+          spec:
+            description: The authorization of the HTTP requests to the selected proxies.
+            type: object
+            x-kubernetes-preserve-unknown-fields: true
+            properties:
+              targetRef:
+                description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+                properties:
+                  kind:
+                    description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
+                      MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                    type: string
+                  name:
+                    description: of one resource or service.
+                    type: string
+                  tags:
+                    description: that inbounds or listeners must have.
+                    type: object
+                    additionalProperties:
+                      type: string
+                  mesh:
+                    description: of the target.
+                    type: string
+                  proxyTypes:
+                    description: only `Sidecar`, or only `Gateway`.
+                    type: array
+                    items:
+                      type: string
+                  namespace:
+                    description: on Kubernetes.
+                    type: string
+                  labels:
+                    description: selects all that have them, instead of `name`.
+                    type: object
+                    additionalProperties:
+                      type: string
+                  sectionName:
+                    description: only the port or inbound with this name.
+                    type: string
+              default:
+                description: The decision about requests.
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+                properties:
+                  appendPolicies:
+                    description: joined with those of all other MeshOPAs of the proxy. In each package, `allow` must be true
+                      and `deny` must not hold.
+                    type: array
+                    items:
+                      description: One module of Rego, in the syntax of OPA 0.x or 1.x.
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        rego:
+                          description: its source.
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            inlineString:
+                              description: the text.
+                              type: string
+                            inline:
+                              description: the text in base64.
+                              type: string
+                            secret:
+                              description: the name of a Secret of the mesh.
+                              type: string
+                            type:
+                              description: 'the form of 3.0, which names the field that applies. One of: InsecureInline, Secret.'
+                              type: string
+                            insecureInline:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                value:
+                                  description: the text.
+                                  type: string
+                            secretRef:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                kind:
+                                  description: 'of the Secret. One of: Secret.'
+                                  type: string
+                                name:
+                                  description: of the Secret.
+                                  type: string
+                        ignoreDecision:
+                          description: it is a library, whose `allow` and `deny` are no part of the decision.
+                          type: boolean
+                  agentConfig:
+                    description: OPA's own configuration in YAML, such as for decision logs and bundles; that of the most
+                      specific policy applies.
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                    properties:
+                      inlineString:
+                        description: the text.
+                        type: string
+                      inline:
+                        description: the text in base64.
+                        type: string
+                      secret:
+                        description: the name of a Secret of the mesh.
+                        type: string
+                      type:
+                        description: 'the form of 3.0, which names the field that applies. One of: InsecureInline, Secret.'
+                        type: string
+                      insecureInline:
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          value:
+                            description: the text.
+                            type: string
+                      secretRef:
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          kind:
+                            description: 'of the Secret. One of: Secret.'
+                            type: string
+                          name:
+                            description: of the Secret.
+                            type: string
+                  authConfig:
+                    description: How the proxy asks OPA.
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                    properties:
+                      onAgentFailure:
+                        description: 'what happens to a request if OPA is absent, slow or fails; by default Deny. One of:
+                          Allow, Deny.'
+                        type: string
+                      statusOnError:
+                        description: the status of the response in that case; by default 403.
+                        type: integer
+                      timeout:
+                        description: of one decision; by default 1s.
+                        type: string
+                      requestBody:
+                        description: What OPA gets of the body of a request.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          maxSize:
+                            description: bytes; a longer body is cut, and 0 (the default) sends none.
+                            type: integer
+                          sendRawBody:
+                            description: in base64 as `rawBody`, instead of as text in `body`.
+                            type: boolean
+          status:
+            description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
+            type: object
+            x-kubernetes-preserve-unknown-fields: true
+            default:
+              observedGeneration: -1
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
   name: meshopentelemetrybackends.kuma.io
   annotations:
     helm.sh/resource-policy: keep

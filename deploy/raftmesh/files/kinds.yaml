@@ -27,6 +27,7 @@ namespaced:
 - meshloadbalancingstrategies
 - meshmetrics
 - meshmultizoneservices
+- meshopas
 - meshopentelemetrybackends
 - meshpassthroughs
 - meshproxypatches
@@ -57,6 +58,7 @@ namespacedStatus:
 - meshloadbalancingstrategies/status
 - meshmetrics/status
 - meshmultizoneservices/status
+- meshopas/status
 - meshopentelemetrybackends/status
 - meshpassthroughs/status
 - meshproxypatches/status

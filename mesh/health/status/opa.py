@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from mesh.health.diagnostic import CODES, Diagnostic, diagnostic
+from mesh.health.topology import Topology
 from mesh.kinds.policy_checks import top_kind
 from mesh.kinds.policy_structs import REQUESTS
 from mesh.kinds.security.meshopa import AGENT_FEATURE, KIND, MeshOPA, sources_of
@@ -12,9 +13,10 @@ from mesh.policy.matching.proxy import Proxy, item_of, proxy_in
 from mesh.policy.matching.targetref import consider, match_proxy
 from mesh.policy.merging.single import single_rule
 from mesh.reader import Reader
-from mesh.resource import Resource
+from mesh.resource import Resource, ResourceKey
 
 NAMED_MAX = 3
+_UNCHECKED = "does not check traffic that is not HTTP to an inbound or a builtin gateway"
 
 
 def opa_warnings(policy: Resource[MeshOPA], after: Reader) -> Iterator[str]:
@@ -22,21 +24,33 @@ def opa_warnings(policy: Resource[MeshOPA], after: Reader) -> Iterator[str]:
     for path, source in sources_of(policy.spec.default):
         if source.secret_name and after.get("Secret", policy.mesh, source.secret_name) is None:
             yield f'{path}: the Secret "{source.secret_name}" does not exist; all requests are denied until it does'
-    for code, message in _gaps(after, policy):
-        yield f'MeshOPA "{policy.display_name}" {message}; {CODES[code][1]}'
+    without_agent, unchecked = _gaps(after, policy)
+    subject = f'MeshOPA "{policy.display_name}"'
+    for outcome in sorted(set(without_agent.values())):
+        names = _some([key.name for key, each in without_agent.items() if each == outcome])
+        yield f"{subject} selects proxies without OPA, which {outcome} all requests: {names}; {CODES['opa-absent'][1]}"
+    if unchecked:
+        yield f"{subject} {_UNCHECKED}: {_some(unchecked)}; {CODES['opa-without-http'][1]}"
 
 
-def undecided_requests(reader: Reader) -> Iterator[Diagnostic]:
-    """Yield the MeshOPAs that cannot decide everywhere. One for the whole mesh is meant for the ports that it fits."""
+def undecided_requests(reader: Reader, topology: Topology) -> Iterator[Diagnostic]:
+    """Yield where MeshOPAs cannot decide. One for the whole mesh is meant for the ports that it fits."""
+    absent = {}
     for policy in KIND.list(reader):
-        for code, message in _gaps(reader, policy):
-            if code != "opa-without-http" or top_kind(policy.spec.target_ref) != "Mesh":
-                yield diagnostic(code, (*policy.key, policy.zone), message)
+        without_agent, unchecked = _gaps(reader, policy)
+        for key, outcome in without_agent.items():
+            absent[key] = f"has no OPA for MeshOPA {policy.display_name}, and will {outcome} all requests"
+        if unchecked and top_kind(policy.spec.target_ref) != "Mesh":
+            yield diagnostic("opa-without-http", (*policy.key, policy.zone), f"{_UNCHECKED}: {_some(unchecked)}")
+    for key, message in absent.items():
+        if (proxy := topology.proxies.get(key)) is not None:
+            yield diagnostic("opa-absent", (*key, proxy.zone), message)
 
 
-def _gaps(reader: Reader, policy: Resource[MeshOPA]) -> Iterator[tuple[str, str]]:
+def _gaps(reader: Reader, policy: Resource[MeshOPA]) -> tuple[dict[ResourceKey, str], list[str]]:
+    """The proxies without an agent, with what they do to requests; and the ports that are not checked."""
     item = item_of(policy)
-    without_agent: dict[str, list[str]] = {}
+    without_agent: dict[ResourceKey, str] = {}
     unchecked: list[str] = []
     for dataplane in reader.list("Dataplane", policy.mesh):
         proxy = proxy_in(reader, dataplane)
@@ -46,14 +60,8 @@ def _gaps(reader: Reader, policy: Resource[MeshOPA]) -> Iterator[tuple[str, str]
         unchecked += [f"{dataplane.name}:{port}" for port, is_http in ports.items() if not is_http]
         unchecked += [] if ports else [dataplane.name]
         if any(ports.values()) and _lacks_agent(reader, dataplane):
-            without_agent.setdefault(_outcome(reader, proxy), []).append(dataplane.name)
-    for outcome, names in without_agent.items():
-        yield "opa-absent", f"selects proxies without OPA, which {outcome} all requests: {_some(names)}"
-    if unchecked:
-        yield (
-            "opa-without-http",
-            f"does not check traffic that is not HTTP to an inbound or a builtin gateway: {_some(unchecked)}",
-        )
+            without_agent[dataplane.key] = _outcome(reader, proxy)
+    return without_agent, unchecked
 
 
 def _ports(reader: Reader, dataplane: Resource, proxy: Proxy) -> Iterator[tuple[int, bool]]:

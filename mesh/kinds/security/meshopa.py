@@ -41,7 +41,7 @@ class InlineText(Model):
 
 
 class TextSource(Model):
-    """A text, in exactly one of the forms of Kong Mesh 2.14 and 3.0. Everybody who may read the policy sees inline text.
+    """A text, in exactly one of the forms of Kong Mesh 2.14 and 3.0. Every reader of the policy sees inline text.
 
     inlineString: the text. inline: the text in base64. secret: the name of a Secret of the mesh.
     type: the form of 3.0, which names the field that applies.
@@ -90,8 +90,8 @@ class RegoPolicy(Model):
 class RequestBody(Model):
     """What OPA gets of the body of a request.
 
-    maxSize: bytes; a longer body is cut, and 0 (the default) sends none. sendRawBody: in base64 as `rawBody`, instead of
-    as text in `body`.
+    maxSize: bytes; a longer body is cut, and 0 (the default) sends none. sendRawBody: in base64 as `rawBody`, instead
+    of as text in `body`.
     """
 
     max_size: Annotated[int, Meta(ge=0, le=BODY_BYTES_MAX)] | None = None

@@ -38,6 +38,12 @@ RULES: tuple[Rule, ...] = (
         protocol=_BYTES,
         by=but(By.SECTION),
     ),
+    unsupported("OPA only decides about requests.", says="is not HTTP", policy=kinds("MeshOPA"), protocol=_BYTES),
+    impossible(
+        "Kuma does not have MeshOPA.",
+        policy=kinds("MeshOPA"),
+        other_zone={OtherZone.KUMA, OtherZone.KUBERNETES},
+    ),
     impossible("Only requests are traced.", policy=kinds("MeshTrace"), protocol=_BYTES),
     unsupported(
         "Faults and rate limits in `to` are only for builtin gateways.",

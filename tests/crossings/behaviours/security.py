@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import shutil
 from functools import partial
 
 from tests.crossings import parties
-from tests.crossings.applications import Call
+from tests.crossings.applications import CALL_HEADER, Call
 from tests.crossings.behaviours.judge import (
     SERVED,
     SOMEBODY_ELSE,
@@ -16,7 +17,7 @@ from tests.crossings.behaviours.judge import (
     switches,
 )
 from tests.crossings.clients import CLOSED, ask, send
-from tests.crossings.dimensions import Identity, Protocol
+from tests.crossings.dimensions import Identity, OtherZone, Protocol
 from tests.crossings.scene import Scene, Target
 from tests.support.policies.tokens import Issuer
 
@@ -51,6 +52,22 @@ async def tokens(scene: Scene) -> None:
     enforced = f"forged refused, valid {SERVED if has_requests(scene) else 'refused'}"
     spec = scene.spec({"providers": [trusted.provider()]})
     await switches(scene, spec, observe, enforced, f"forged {SERVED}, valid {SERVED}")
+async def opa(scene: Scene) -> None:
+    """Calls that the Rego does not allow do not reach the application. Without OPA in PATH, no call does."""
+    mark = Call().mark
+    rego = f'package calls\nallow if contains(input.attributes.request.http.headers["{CALL_HEADER}"], "{mark}")'
+
+    async def observe(target: Target) -> str:
+        seen = []
+        for call in (Call(), Call(mark=mark + Call().mark)):
+            response = await ask(scene, target, call)
+            seen.append("denied" if response.status == 403 and not attempts(target, call) else outcome(response))
+        return ", ".join(seen)
+
+    default = {"appendPolicies": [{"rego": {"inlineString": rego}}]}
+    has_agent = shutil.which("opa") and scene.case.other_zone is not OtherZone.PODS
+    on = f"denied, {SERVED if has_agent else 'denied'}"
+    await switches(scene, scene.spec(default), observe, on, f"{SERVED}, {SERVED}")
 
 
 async def tls(scene: Scene) -> None:

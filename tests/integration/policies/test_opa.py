@@ -112,7 +112,8 @@ async def test_both_syntaxes_and_all_sources_are_joined(mesh: Services) -> None:
     old = 'package old\nimport data.lib\nallow { lib.is_admin; re_match("^/(a|b)", input.attributes.request.http.path) }'
     new = 'package new\nallow := true\ndeny contains "not b" if input.parsed_path == ["b"]'
     library = f"""package lib
-is_admin if io.jwt.decode_verify(input.attributes.request.http.headers.token, {{"secret": "{KEY}"}})[2].role == "admin"
+key := {{"secret": "{KEY}"}}
+is_admin if io.jwt.decode_verify(input.attributes.request.http.headers.token, key)[2].role == "admin"
 """
     await put_secret(mesh, "library", library)
     shared = [
