@@ -59,6 +59,7 @@ class Options:
     readiness_port: None for the usual one, or a free one if that is taken; 0 for none.
     in_pod: whether this is a container of a Kubernetes pod (dp/pod.py). ca_file: there, a file that takes the place of
     `ca_cert` while it has certificates. probes: the only paths that the probe proxy serves; None for all.
+    proxyless_dir: for the files of a proxyless workload (dp/proxyless); None to run an Envoy.
     """
 
     cp_addresses: tuple[str, ...]
@@ -109,6 +110,7 @@ class Options:
     in_pod: bool = False
     ca_file: str = ""
     probes: Sequence[str] | None = None
+    proxyless_dir: Path | None = None
 
     @property
     def current_token_path(self) -> Path:

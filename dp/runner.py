@@ -92,7 +92,7 @@ async def _serve(options: Options, signals: Signals) -> None:
     readiness, stopping = Readiness(), signals.stopping
     async with contextlib.AsyncExitStack() as stack:
         directory = stack.enter_context(work_dir(options.work_dir))
-        probed = _probed_socket(options)
+        probed = probed_socket(options)
         port = 0 if probed is None else probed.getsockname()[1]
         options = stack.enter_context(with_admin_port(replace(options, readiness_port=port)))
         log_path = directory / log_file.NAME
@@ -182,7 +182,7 @@ async def _drain_when_told(admin: Admin, signals: Signals, goodbye: Goodbye) -> 
         signals.departure.recorded_s = time.monotonic()
 
 
-def _probed_socket(options: Options) -> socket.socket | None:
+def probed_socket(options: Options) -> socket.socket | None:
     """For /ready. Several proxies of one host can only have the usual port once."""
     wanted = options.readiness_port
     if wanted == 0:

@@ -50,6 +50,8 @@ class Feature(Enum):
     ON_DEMAND = 2, "loading destinations on demand"
     # It does not know these kinds, and would configure proxies that admit every request.
     REQUEST_POLICIES = 2, "a policy that Kuma does not have"
+    # It would send such a workload the configuration of a sidecar, and sidecars other listeners.
+    PROXYLESS = 2, "proxyless gRPC"
 
     def __init__(self, version: int, title: str) -> None:
         self.version = version

@@ -32,6 +32,8 @@ CANARY = "raftmesh.io/canary"  # on what a canary creates
 LEAVING = "kuma.io/deletion-grace-period-started-at"
 """Since when (Unix seconds) a generated resource has had no proxies. For users: replicas' clocks may differ by days,
 so each new leader waits for the whole grace period, by a monotonic clock."""
+PROXYLESS = "raftmesh.io/proxyless"
+"""Is "true" on a Dataplane whose gRPC application has no Envoy, and on a Mesh that admits such workloads (ADR 131)."""
 SERVING = (
     "raftmesh.io/serving"  # "false" on a ZoneIngress or MeshZoneAddress behind which no proxy takes traffic
 )
@@ -121,3 +123,8 @@ class Resource(Generic[Spec_co, Status_co]):
 
     def __hash__(self) -> int:
         return hash((self.kind, self.mesh, self.name, self.version))
+
+
+def is_proxyless(labels: Mapping[str, str]) -> bool:
+    """Return whether these are the labels of a proxyless workload, or of a mesh that admits them."""
+    return labels.get(PROXYLESS) == "true"

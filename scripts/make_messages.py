@@ -1,4 +1,4 @@
-"""Create messages.bin, the descriptors of KDS and of the runner's cache, from the files in protos/ beside each.
+"""Create messages.bin, the descriptors of KDS and of the runner, from the files in protos/ beside each.
 
 protoc is needed only for this, so it is not a dependency of raftmesh. After a change of those files:
 
@@ -28,3 +28,4 @@ def compile_messages(package: Path) -> None:
 if __name__ == "__main__":
     compile_messages(ROOT / "kds" / "kuma")
     compile_messages(ROOT / "dp" / "cache")
+    compile_messages(ROOT / "dp" / "proxyless")

@@ -43,12 +43,13 @@ from mesh.kinds.traffic import meshglobalratelimit
 from mesh.health.status.opa import opa_warnings
 from mesh.kinds.security.meshopa import KIND as MESH_OPA
 from mesh.kinds.zone import ZONE_INSIGHT
+from mesh.policy.proxyless import mesh_refusal
 from mesh.proxies.external_access import is_unreachable
 from mesh.reader import Reader
 from mesh.records import IDENTITY_ARRIVALS, ZONE_REMOVAL
 from mesh.records.loading import loading_of
 from mesh.registry import policies_with
-from mesh.resource import Resource
+from mesh.resource import PROXYLESS, Resource, is_proxyless
 from mesh.view import View
 from mesh.work import spend
 from mesh.write_hooks import ALL_KINDS, Hooks
@@ -96,6 +97,19 @@ def _new_policy_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[
     """Find a policy whose kind an older replica does not know."""
     if refusal := Feature.REQUEST_POLICIES.refusal(plan.view):
         yield FieldError("type", refusal)
+def _proxyless_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
+    """Find a label that an older replica would ignore, and a new proxyless workload in a mesh that admits none."""
+    resource, field = update.resource, f'labels["{PROXYLESS}"]'
+    if resource.labels.get(PROXYLESS, "false") == "false":
+        return
+    mesh = plan.view.get("Mesh", "", resource.mesh)
+    is_new = update.previous is None or not is_proxyless(update.previous.labels)
+    if not is_proxyless(resource.labels):
+        yield FieldError(field, 'must be "true" or "false"')
+    elif (refusal := Feature.PROXYLESS.refusal(plan.view)) or (
+        resource.kind == "Dataplane" and is_new and (refusal := mesh_refusal(mesh))
+    ):
+        yield FieldError(field, refusal)
 
 
 def _role_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
@@ -250,6 +264,7 @@ VALIDATE: Hooks[Callable[[WriteContext, RequestedUpdate], Iterable[FieldError]]]
     ("Mesh", _mesh_errors),
     ("Mesh", _mode_errors),
     (("Mesh", "Dataplane"), _loading_errors),
+    (("Mesh", "Dataplane"), _proxyless_errors),
     ("MeshProxyPatch", _patch_errors),
     ("AccessRole", _role_errors),
     (policies_with(lambda kind: not kind.in_kumactl), _new_policy_errors),

@@ -17,12 +17,14 @@ from cp.runtime.settings.injector import Injector, ProbeTiming, Resources
 from cp.runtime.settings.schema import Config
 from cp.version import version
 from dp.options import POD_WORK_DIR
+from dp.proxyless.files import BOOTSTRAP, GRPC_VARIABLES
 from dp.transparent_proxy.record import DIRECTORY as RECORD_DIR
 from kube.api.objects import Json
 from kube.injection import keys
 from kube.injection.selection import INIT
 from kube.pods.objects import SIDECAR
 from mesh.formats.durations import format_s
+from mesh.resource import PROXYLESS
 
 TOKEN_LIFE_S: Final = 3600
 CA_CONFIG_MAP: Final = "raftmesh-ca"
@@ -30,11 +32,14 @@ CA_KEY: Final = "ca.crt"
 IN_POD: Final = "RAFTMESH_DATAPLANE_RUNTIME_POD"
 DECLARED_PROBES: Final = "RAFTMESH_APPLICATION_PROBES"
 READINESS_PORT: Final = "KUMA_READINESS_PORT"
+PROXYLESS_DIR: Final = "RAFTMESH_DATAPLANE_RUNTIME_PROXYLESS_DIR"
 WORKERS_MIN: Final = 2
 _SECRETS_DIR: Final = "/var/run/secrets/raftmesh.io"
 _SETTINGS_DIR: Final = "/etc/raftmesh/transparent-proxy"
 _INIT_VOLUME, _TMP_VOLUME, _WORK_VOLUME = "kuma-init-tmp", "kuma-sidecar-tmp", "raftmesh-work"
 _SECRETS_VOLUME, _SETTINGS_VOLUME = "raftmesh-token", "transparent-proxy-custom"
+_GRPC_VOLUME, _GRPC_MOUNT = "raftmesh-grpc", "/var/run/raftmesh"
+_GRPC_DIR: Final = f"{_GRPC_MOUNT}/grpc"
 _SPIRE_VOLUME: Final = "kuma-spire-agent-socket"
 
 
@@ -71,7 +76,11 @@ class Plan:
 
     @property
     def has_spire(self) -> bool:
-        return bool(self.values.get(keys.SPIRE, self.settings.spire.enabled))
+        return not self.is_proxyless and bool(self.values.get(keys.SPIRE, self.settings.spire.enabled))
+
+    @property
+    def is_proxyless(self) -> bool:
+        return bool(self.values.get(PROXYLESS))
 
     @property
     def image(self) -> str:
@@ -100,6 +109,8 @@ def volumes(plan: Plan) -> list[Json]:
     ]
     if name := plan.values.get(keys.CONFIG_MAP):
         result.append({"name": _SETTINGS_VOLUME, "configMap": {"name": name}})
+    if plan.is_proxyless:
+        result.append({"name": _GRPC_VOLUME, "emptyDir": {"medium": "Memory", "sizeLimit": "10M"}})
     if plan.has_spire:
         result.append({"name": _SPIRE_VOLUME, "csi": {"driver": "csi.spiffe.io", "readOnly": True}})
     return result
@@ -114,6 +125,8 @@ def sidecar(plan: Plan) -> Json:
         _mount(_INIT_VOLUME, RECORD_DIR, read_only=True),
         _mount(_SECRETS_VOLUME, _SECRETS_DIR, read_only=True),
     ]
+    if plan.is_proxyless:
+        mounts.append(_mount(_GRPC_VOLUME, _GRPC_MOUNT))
     if plan.has_spire:
         mounts.append(_mount(_SPIRE_VOLUME, plan.settings.spire.mount_path, read_only=True))
     return {
@@ -132,6 +145,19 @@ def sidecar(plan: Plan) -> Json:
         "terminationMessagePolicy": "FallbackToLogsOnError",
         "securityContext": _security(settings.uid, settings.gid, []),
     }
+
+
+def configure_grpc(container: Json) -> None:
+    """Give a container of the application the files of a proxyless sidecar, once. Its own variables stay."""
+    mounts, variables = container.get("volumeMounts") or [], container.get("env") or []
+    if all(each.get("name") != _GRPC_VOLUME for each in mounts):
+        container["volumeMounts"] = [*mounts, _mount(_GRPC_VOLUME, _GRPC_MOUNT, read_only=True)]
+    wanted = {"GRPC_XDS_BOOTSTRAP": f"{_GRPC_DIR}/{BOOTSTRAP}", **GRPC_VARIABLES}
+    own = {each.get("name") for each in variables}
+    container["env"] = [
+        *variables,
+        *({"name": name, "value": text} for name, text in wanted.items() if name not in own),
+    ]
 
 
 def init_container(plan: Plan, uid: int) -> Json:
@@ -211,6 +237,8 @@ def _environment(plan: Plan) -> list[Json]:
         "KUMA_APPLICATION_PROBE_PROXY_PORT": str(ports.probes),
         READINESS_PORT: str(ports.readiness),
         "RAFTMESH_ACCESS_LOG_DIR": "/tmp",
+        "RAFTMESH_DATAPLANE_RUNTIME_PROXYLESS": plan.is_proxyless and "true",
+        PROXYLESS_DIR: plan.is_proxyless and _GRPC_DIR,
     }
     fields = {
         "POD_NAME": "metadata.name",

@@ -22,6 +22,7 @@ from kube.injection.selection import INIT, Candidate, why_skipped
 from kube.pods.annotations import annotation_errors, mesh_of
 from kube.pods.objects import SIDECAR
 from mesh.formats.durations import parse_s
+from mesh.resource import PROXYLESS
 
 GRACE_S: Final = 30  # Kubernetes' default
 WARNINGS_MAX: Final = 16
@@ -119,13 +120,11 @@ def _add_sidecar(pod: Json, candidate: Candidate, around: Surroundings) -> list[
     uid = _user(sidecar, spec)
     if not isinstance(uid, int) or uid <= 0:
         raise Refused(f"container {SIDECAR}: a ContainerPatch must leave it a runAsUser other than 0")
-    init, volumes = (
-        patched(containers.init_container(plan, uid), patches, "initPatch"),
-        containers.volumes(plan),
-    )
-    _check_names("container", _all_containers(spec), [init])
+    init = [] if plan.is_proxyless else [patched(containers.init_container(plan, uid), patches, "initPatch")]
+    volumes = containers.volumes(plan)
+    _check_names("container", _all_containers(spec), init)
     _check_names("volume", spec.get("volumes") or [], volumes)
-    spec["initContainers"] = [init, sidecar, *(spec.get("initContainers") or ())]
+    spec["initContainers"] = [*init, sidecar, *(spec.get("initContainers") or ())]
     spec["volumes"] = [*(spec.get("volumes") or ()), *volumes]
     metadata["labels"] = {**candidate.labels, keys.MESH: plan.mesh}
     own = spec.get("containers") or []
@@ -187,6 +186,9 @@ def _choose_ports(spec: Json, values: Mapping[str, Any], config: Config) -> Port
         taken.add(port)
         return int(port)
 
+    if values.get(PROXYLESS):
+        _check_proxyless(values)
+        return Ports(0, 0, 0, admin=0, readiness=choose("", READINESS_PORT), probes=0, virtual_probes=0)
     is_gateway, probe_port = values.get(keys.GATEWAY), values.get(keys.PROBE_PORT)
     if is_gateway and (probe_port or values.get(keys.VIRTUAL_PROBES)):
         key = keys.PROBE_PORT if probe_port else keys.VIRTUAL_PROBES
@@ -205,9 +207,23 @@ def _choose_ports(spec: Json, values: Mapping[str, Any], config: Config) -> Port
     )
 
 
+def _check_proxyless(values: Mapping[str, Any]) -> None:
+    """Raises Refused if an annotation asks for something that only an Envoy does."""
+    of_envoy = (keys.GATEWAY, keys.SPIRE, keys.VIRTUAL_PROBES, keys.REDIRECTED, keys.DNS, *keys.PORTS)
+    for name, value in values.items():
+        if value and (
+            name in of_envoy or name.startswith(("traffic.kuma.io/", "prometheus.metrics.kuma.io/"))
+        ):
+            raise Refused(
+                f"metadata.annotations[{name}]: needs an Envoy; remove it, or the annotation {PROXYLESS}"
+            )
+
+
 def _recorded(plan: Plan, uid: int) -> dict[str, str]:
     """The annotations from which the Dataplane is made, by this control plane or by Kuma's."""
     ports = plan.ports
+    if plan.is_proxyless:
+        return {keys.INJECTED: "true", keys.SIDECAR_UID: str(uid)}
     values = {
         keys.INJECTED: "true",
         keys.SIDECAR_UID: uid,
@@ -232,6 +248,10 @@ def _adapt_application(pod: Json, sidecar: Json) -> list[str]:
     """Modify the probes and hooks of the containers that start after the sidecar, once. Returns the warnings."""
     spec, values = pod["spec"], keys.read_annotations(pod["metadata"].get("annotations") or {})
     after = spec["initContainers"][spec["initContainers"].index(sidecar) + 1 :]
+    if _variable(sidecar, containers.PROXYLESS_DIR):
+        for container in (*after, *(spec.get("containers") or ())):
+            containers.configure_grpc(container)
+        return []
     lasting = [
         *(each for each in after if each.get("restartPolicy") == "Always"),
         *(spec.get("containers") or ()),

@@ -18,6 +18,7 @@ from kube.pods.annotations import GATEWAY as GATEWAY
 from kube.pods.annotations import INJECTION as INJECTION
 from kube.pods.annotations import SWITCHES
 from mesh.formats.durations import parse_s
+from mesh.resource import PROXYLESS
 
 VALUE_CHARS_MAX: Final = 64 << 10
 KEY_CHARS_MAX: Final = 317  # the API server refuses longer ones, after the webhook
@@ -203,6 +204,11 @@ _key("kuma.io/reachable-backends", "YAML with `refs`: what the pod calls; everyt
 _key(
     "raftmesh.io/outbound-loading",
     "`All` or `OnDemand`: when the sidecar loads destinations; as the Mesh says",
+)
+_key(
+    PROXYLESS,
+    "`enabled`: the pod gets no Envoy and no redirection, because it uses [proxyless gRPC](../proxyless.md)",
+    switch,
 )
 _key("kuma.io/transparent-proxying-reachable-services", "the same by `kuma.io/service`, with commas")
 _key(

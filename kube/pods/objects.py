@@ -11,6 +11,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from mesh.resource import PROXYLESS
+
 Json = Mapping[str, Any]
 
 SIDECAR = "kuma-sidecar"
@@ -121,6 +123,7 @@ def pod_of(document: Json) -> Pod | None:
     gates = (_condition(status, each["conditionType"]) for each in spec.get("readinessGates") or ())
     is_gated = any(each != "True" for each in gates)
     annotations = _annotations(metadata, "kuma.io/") | _annotations(metadata, "raftmesh.io/outbound-loading")
+    annotations |= _annotations(metadata, PROXYLESS)
     return Pod(
         namespace=metadata["namespace"],
         name=metadata["name"],

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from kube.api.objects import Event
-from kube.pods.annotations import Annotations, role_of
+from kube.pods.annotations import Annotations, is_on, role_of
 from kube.pods.context import Context, Derived, as_tags, chosen
 from kube.pods.objects import SIDECAR, ContainerPort, Pod, Service, ServicePort
 from kube.pods.services import (
@@ -39,6 +39,7 @@ from mesh.kinds.proxies.dataplane_networking import (
 from mesh.kinds.proxies.pods import (
     INSTANCE_TAG,
     POD_UID,
+    RESERVED_PORT,
     SERVICE_ACCOUNT,
     SERVICE_NAME,
     SERVICE_PORT,
@@ -50,6 +51,7 @@ from mesh.resource import (
     K8S_NAMESPACE,
     MESH,
     PROTOCOL_TAG,
+    PROXYLESS,
     SERVICE_TAG,
     WORKLOAD,
     ZONE_TAG,
@@ -57,8 +59,6 @@ from mesh.resource import (
     section_of,
 )
 
-RESERVED_PORT = 49151
-"""Of the inbound that only names a pod without a Service. Nothing listens there."""
 NO_PROXY = "NoProxy"
 _HTTP = ("grpc", "http2", "http")
 
@@ -130,6 +130,7 @@ class _Derivation:
             kind, mesh_name, spec = "Dataplane", context.mesh_name(pod), self._dataplane(mesh)
             workloads = (pod.labels.get(name) for name in context.config.runtime.kubernetes.workload_labels)
             own[WORKLOAD] = next(filter(None, workloads), pod.service_account)
+            own |= {PROXYLESS: "true"} if is_on(pod.annotations.get(PROXYLESS)) else {}
             own |= {} if context.has_tags(mesh) else self._of_node
         labels = chosen(pod.labels) | own | context.labels(pod, pod.name, in_mesh=bool(mesh_name))
         name = f"{pod.name}.{pod.namespace}"

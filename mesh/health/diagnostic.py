@@ -138,6 +138,14 @@ CODES: dict[str, tuple[Severity, str]] = {
         "apply MeshTrafficPermissions for the calls that you need; raftmesh suggest permissions writes them",
     ),
     "permission-by-tags": ("error", "replace `from` with `rules` that name the SPIFFE IDs of the clients"),
+    "proxyless-closed": (
+        "error",
+        "give these workloads a sidecar, or let the policy select only workloads that have one",
+    ),
+    "proxyless-unsupported": (
+        "error",
+        "correct that, or give the workload a sidecar (raftmesh docs proxyless)",
+    ),
     "no-egress": (
         "error",
         f'start an egress, or allow direct connections with the label {DIRECT_FROM}SERVICE: "true" for each client, '
@@ -312,6 +320,10 @@ CODES: dict[str, tuple[Severity, str]] = {
     "opa-without-http": (
         "warning",
         "declare the protocol if it is HTTP or gRPC, or restrict the port with a MeshTrafficPermission",
+    ),
+    "proxyless-ignored": (
+        "warning",
+        "use settings that gRPC follows (raftmesh docs proxyless), or give these workloads a sidecar",
     ),
     "no-builtin-gateway": ("warning", "select the proxies of the destination, and use `rules`"),
     "destination-at-gateway": ("warning", "use the kind Mesh or MeshHTTPRoute in the entry's targetRef"),

@@ -261,6 +261,8 @@ class PolicyKind(Kind[SpecT], Generic[SpecT, ConfigT]):
         (mesh/policy/producers.py). Without any, a policy that a zone writes stays in that zone.
     service_owner: for what the ready role service-owner may write it: the service's own "proxies", also for the
         "callers" of the service, or not at all.
+    grpc_settings: the settings that proxyless gRPC follows, or that do not concern it (mesh/policy/proxyless.py).
+    protects: it is a security policy, so a proxyless workload that cannot follow it refuses calls (ADR 133).
     """
 
     config_type: type[ConfigT]
@@ -281,6 +283,8 @@ class PolicyKind(Kind[SpecT], Generic[SpecT, ConfigT]):
     log_files: Callable[[ConfigT], Iterable[str]] | None = None
     producer_fields: tuple[str, ...] = ()
     service_owner: Literal["proxies", "callers"] | None = None
+    grpc_settings: tuple[str, ...] = ()
+    protects: bool = True
 
     is_policy: ClassVar[bool] = True
 

@@ -26,3 +26,11 @@ def type_in(metadata: Mapping[str, Any]) -> str:
 
 # In the metadata of a node whose runner has a cached configuration: the restore epochs of that, separated by spaces.
 CACHED_EPOCHS = "cachedEpochs"
+
+# Announced by a runner without an Envoy, and repeated in the response of a control plane that serves such runners.
+PROXYLESS_FEATURE = "feature-proxyless"
+# Ends the name under which such a runner asks for routes on behalf of gRPC's C core (xds/grpc/client.py).
+FOR_CORE = "#c-core"
+# In the bootstrap of gRPC: the certificate provider, and the name of the listener of a server at an address.
+CERTIFICATE_PROVIDER = "mesh"
+SERVER_LISTENER = "grpc/server?xds.resource.listening_address=%s"

@@ -40,6 +40,7 @@ from mesh.health.diagnosis import (
 from mesh.health.diagnostic import Diagnostic, by_urgency, diagnostic
 from mesh.health.log_files import unwritten_logs
 from mesh.health.status.opa import undecided_requests
+from mesh.health.status.proxyless import unsupported_workloads
 from mesh.health.status.statuses import ineffective_policies
 from mesh.health.topology import Topology, topology_of
 from mesh.kinds.mesh import Mesh
@@ -143,6 +144,7 @@ def diagnose_state(
             *missing_identities(view, topology, on_global=config.mode == "global"),
             *unenforced_policies(view),
             *undecided_requests(view, topology),
+            *unsupported_workloads(view),
             *untrusted_zones(view, zone),
             *(unwritten_logs(view, topology, zone, config.defaults.access_log_dirs) if zone else ()),
             *diagnose_expirations(expiring, now_s),

@@ -46,10 +46,11 @@ from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.dataplane_networking import Networking
+from mesh.policy.proxyless import mesh_refusal
 from mesh.proxies.scraping import prometheus_of
-from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
+from mesh.proxies.types import KIND_OF_TYPE, PROXYLESS_FEATURE, SIDECAR
 from mesh.records.loading import DELTA_FEATURE, loading_of
-from mesh.resource import Resource
+from mesh.resource import PROXYLESS, Resource, is_proxyless
 from xds.config_source import Authenticator, NodeInfo, StreamRefused
 from xds.model.inputs.client import LEAN_FEATURE, SCOPED_STATS_FEATURE, STATS_FEATURE
 from xds.server.addresses import plain_address
@@ -157,6 +158,7 @@ class Bootstrap:
             )
         self._require_token(request, proxy_type)
         resource = await self._resource(request, proxy_type, source)
+        self._check_proxyless(request, resource)
         admin_port = self._admin_port(resource)
         addresses = self._addresses(request)
         interval_s = self._settings.stats_interval_s() if self._settings.traffic else 0.0
@@ -193,9 +195,23 @@ class Bootstrap:
         }
         if proxy_type == SIDECAR and request.cp_addresses is not None:  # our own runner
             sidecar["dataplaneNetworking"] = _redirected_networking(resource.spec.networking)
+            if is_proxyless(resource.labels):
+                sidecar["dataplaneNetworking"][PROXYLESS_FEATURE] = True
         return BootstrapResponse(self._rereading(build(parameters), request), sidecar)
 
     # --- identity of the proxy -----------------------------------------------------------------
+
+    def _check_proxyless(self, request: BootstrapRequest, resource: Resource) -> None:
+        """The label decides which configuration a Dataplane gets, so its runner has to agree with it."""
+        is_wanted = PROXYLESS_FEATURE in (request.features or ())
+        if is_wanted != is_proxyless(resource.labels):
+            raise BootstrapError(
+                422,
+                f'labels["{PROXYLESS}"]: must be "true" for `raftmesh dp run --proxyless`, and only for that; change '
+                "the Dataplane or the command",
+            )
+        if is_wanted and (refusal := mesh_refusal(self._find("Mesh", "", resource.mesh))):
+            raise BootstrapError(422, f"--proxyless: {refusal}")
 
     def _is_on_demand(self, dataplane: Resource) -> bool:
         mesh = self._find("Mesh", "", dataplane.mesh)

@@ -16,6 +16,7 @@ from msgspec import Struct
 from mesh.admission.defaults import is_default_policy
 from mesh.health import permissions, protocols, service_modes
 from mesh.health.diagnostic import CODES, Diagnostic
+from mesh.health.status import proxyless
 from mesh.health.status.overrides import Effect, Element, Rivalry
 from mesh.health.status.population import Group, Population, shape_of
 from mesh.health.status.references import Missing, References
@@ -129,6 +130,7 @@ class Statuses:
             selected, affected, findings = self._of_gateway(resource)
         else:
             selected, affected, findings = self._of_policy(resource, counts)
+            findings += self._of_proxyless(resource)
         if not selected:
             findings.append(self._nobody(resource))
         is_explained = resource.kind != "MeshGateway" and any(
@@ -196,6 +198,11 @@ class Statuses:
                 names = _names(policy.kind, winners)
                 message = f"has no effect in {where}: it is overridden by {_listed(policy.kind, names)}"
                 yield Finding("warning", "setting-overridden", message, _remedy(own, winners), "", names)
+
+    def _of_proxyless(self, policy: Resource) -> Iterator[Finding]:
+        is_default = is_default_policy(policy.kind, policy.mesh, policy.display_name)
+        for code, message in proxyless.unfollowed_at(self._reader, policy):
+            yield Finding("info" if is_default else "warning", code, message, CODES[code][1])
 
     def _of_gateway(self, gateway: Resource) -> tuple[int, int, list[Finding]]:
         selectors = [each.match or {} for each in gateway.spec.selectors]
@@ -307,7 +314,13 @@ def _diagnostics(reader: Reader, mesh: str, zone: str) -> Iterator[Diagnostic]:
     for resource in (each for kind in KINDS for each in reader.list(kind, mesh)):
         for each in statuses.warnings(resource) or ():
             yield Diagnostic(
-                "warning", each.code, *resource.key, resource.zone, each.message, each.missing, each.remedy
+                CODES[each.code][0],
+                each.code,
+                *resource.key,
+                resource.zone,
+                each.message,
+                each.missing,
+                each.remedy,
             )
 
 

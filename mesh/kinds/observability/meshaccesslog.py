@@ -226,6 +226,7 @@ KIND = PolicyKind(
     validate=validate,
     warn=policy_checks.warnings,
     description="Where proxies log connections and requests.",
+    protects=False,
     example="""
         # The proxies of backend log each incoming request to standard output.
         name: backend-log

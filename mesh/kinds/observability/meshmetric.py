@@ -194,6 +194,7 @@ KIND = PolicyKind(
     validate=validate,
     warn=policy_checks.warnings,
     description="Which metrics proxies publish, of themselves and of the applications behind them.",
+    protects=False,
     example="""
         # Every proxy exposes its metrics to Prometheus on port 5670.
         name: prometheus

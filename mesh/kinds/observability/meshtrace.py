@@ -184,6 +184,7 @@ KIND = PolicyKind(
     validate=validate,
     warn=policy_checks.warnings,
     description="Where proxies report the spans of requests.",
+    protects=False,
     example="""
         # Send traces of 10% of the requests to a Zipkin collector.
         name: zipkin

@@ -13,7 +13,7 @@ from mesh.kinds.checks import Errors
 from mesh.kinds.mesh import Mesh, TagRule
 from mesh.kinds.proxies.dataplane_networking import Networking, validate_networking
 from mesh.reader import Reader
-from mesh.resource import SERVICE_TAG, Resource
+from mesh.resource import PROXYLESS, SERVICE_TAG, Resource, is_proxyless
 
 _ANY = "*"
 
@@ -89,9 +89,34 @@ def validate(resource: Resource[Dataplane], reader: Reader) -> Errors:
         yield from _metrics(dataplane)
     if dataplane.probes is not None and not dataplane.is_builtin_gateway:
         yield from _probes(dataplane.probes)
+    if is_proxyless(resource.labels):
+        yield from _needing_envoy(dataplane, networking)
     mesh = reader.get("Mesh", "", resource.mesh)
     if mesh is not None:
         yield from _membership(resource.mesh, mesh.spec, dataplane.tag_sets)
+
+
+def _needing_envoy(dataplane: Dataplane, networking: Networking) -> Errors:
+    """Report the fields that a proxyless workload cannot have."""
+    proxying = networking.transparent_proxying
+    present = {
+        "networking.gateway": networking.gateway,
+        "networking.listeners": networking.listeners,
+        "networking.transparentProxying": proxying
+        and (proxying.redirect_port_outbound or proxying.redirect_port_inbound),
+        "probes": dataplane.probes,
+        "metrics": dataplane.metrics,
+    }
+    for position, inbound in enumerate(networking.inbound):
+        path = f"networking.inbound[{position}]"
+        present[f"{path}.servicePort"] = inbound.service_port not in (0, inbound.port)
+        present[f"{path}.serviceAddress"] = inbound.service_address
+        present[f"{path}.serviceProbe"] = inbound.service_probe
+    for path in (path for path, value in present.items() if value):
+        yield FieldError(
+            path,
+            f"needs an Envoy, which a proxyless workload does not have; remove it, or the label {PROXYLESS}",
+        )
 
 
 def _metrics(dataplane: Dataplane) -> Errors:

@@ -260,6 +260,7 @@ KIND = PolicyKind(
     validate=validate,
     warn=policy_checks.warnings,
     description="Changes of the generated Envoy configuration, applied after all policies.",
+    protects=False,
     example="""
         # Limit the connection buffers of all clusters of web to 32 KiB.
         name: small-buffers

@@ -28,6 +28,9 @@ HEADLESS = "k8s.kuma.io/is-headless-service"
 INSTANCE_TAG = "kuma.io/instance"
 KUBERNETES = "kubernetes"  # the value of the label ENV
 MANAGER = "k8s-controller"  # the value of the label MANAGED_BY
+RESERVED_PORT = 49151
+"""Of the inbound that only names a pod without a Service. Nothing listens there."""
+
 _SERVICE_TAG = re.compile(r"(?P<name>.+)_(?P<namespace>.+)_svc(?:_(?P<port>[0-9]{1,5}))?")
 
 

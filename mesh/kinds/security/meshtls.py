@@ -128,6 +128,16 @@ KIND = PolicyKind(
     validate=validate,
     warn=policy_checks.warnings,
     description="Whether a proxy accepts plaintext traffic, and its TLS versions and ciphers.",
+    # gRPC uses TLS 1.2 or 1.3, whatever it is told, and its servers are always strict.
+    grpc_settings=tuple(
+        f"{field}.default.{setting}"
+        for field in ("from", "rules")
+        for setting in (
+            "mode",
+            *(f"tlsVersion.min={each}" for each in ("TLSAuto", "TLS10", "TLS11", "TLS12")),
+            *(f"tlsVersion.max={each}" for each in ("TLSAuto", "TLS13")),
+        )
+    ),
     example="""
         # backend also accepts plain text from clients that have no proxy.
         name: backend-permissive

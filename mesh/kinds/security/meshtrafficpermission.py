@@ -117,6 +117,7 @@ KIND = PolicyKind(
     validate=validate,
     warn=_warn,
     description="Which clients may send traffic to which proxies.",
+    grpc_settings=("from", "rules"),
     example="""
         # Allow web to call backend. The mesh needs mTLS.
         name: web-to-backend

@@ -219,6 +219,16 @@ KIND = PolicyKind(
     validate=validate,
     warn=policy_checks.warnings,
     description="Limits the traffic to a destination, and ejects failing endpoints.",
+    grpc_settings=(
+        "to.default.connectionLimits.maxRequests",
+        "to.default.outlierDetection.disabled",
+        "to.default.outlierDetection.interval",
+        "to.default.outlierDetection.baseEjectionTime",
+        "to.default.outlierDetection.maxEjectionPercent",
+        "to.default.outlierDetection.detectors.successRate",
+        "to.default.outlierDetection.detectors.failurePercentage",
+    ),
+    protects=False,
     example="""
         # Eject an instance of backend for 30 seconds after five consecutive failures.
         name: backend-outliers

@@ -151,6 +151,7 @@ KIND = PolicyKind(
         old_from="'from' field is deprecated, use 'rules' with SPIFFE-based 'matches' instead",
     ),
     description="Injects faults into requests, for testing clients.",
+    protects=False,
     example="""
         # Fail 5% of the requests to backend with status 503.
         name: backend-errors

@@ -178,6 +178,7 @@ KIND = PolicyKind(
     validate=validate,
     warn=_warn,
     description="How the endpoints of a destination are probed.",
+    protects=False,
     example="""
         # Callers probe each instance of backend, and avoid it after three failed checks.
         name: backend-health

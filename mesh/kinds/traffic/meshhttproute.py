@@ -336,6 +336,21 @@ KIND = PolicyKind(
     validate=validate,
     warn=policy_checks.warnings,
     description="Routes HTTP requests to destinations, and modifies them.",
+    grpc_settings=(
+        "to.hostnames",
+        "to.rules.matches",
+        "to.rules.default.backendRefs.kind=MeshService",
+        "to.rules.default.backendRefs.kind=MeshServiceSubset",
+        "to.rules.default.backendRefs.kind=MeshMultiZoneService",
+        "to.rules.default.backendRefs.name",
+        "to.rules.default.backendRefs.namespace",
+        "to.rules.default.backendRefs.labels",
+        "to.rules.default.backendRefs.tags",
+        "to.rules.default.backendRefs.port",
+        "to.rules.default.backendRefs.sectionName",
+        "to.rules.default.backendRefs.weight",
+    ),
+    protects=False,
     example="""
         # Send a tenth of the requests for backend to backend-v2.
         name: backend-split

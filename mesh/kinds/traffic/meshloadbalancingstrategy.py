@@ -356,6 +356,25 @@ KIND = PolicyKind(
     validate=validate,
     warn=_warn,
     description="Selects the endpoint of a request, and its zone.",
+    grpc_settings=(
+        "to.default.localityAwareness.disabled",
+        "to.default.localityAwareness.localZone",
+        "to.default.localityAwareness.crossZone.failover",
+        "to.default.loadBalancer.type=RoundRobin",
+        "to.default.loadBalancer.type=LeastRequest",
+        "to.default.loadBalancer.type=RingHash",
+        "to.default.loadBalancer.leastRequest.choiceCount",
+        "to.default.loadBalancer.ringHash.hashFunction=XXHash",
+        "to.default.loadBalancer.ringHash.minRingSize",
+        "to.default.loadBalancer.ringHash.maxRingSize",
+        "to.default.loadBalancer.ringHash.hashPolicies.type=Header",
+        "to.default.loadBalancer.ringHash.hashPolicies.header",
+        "to.default.loadBalancer.ringHash.hashPolicies.terminal",
+        "to.default.hashPolicies.type=Header",
+        "to.default.hashPolicies.header",
+        "to.default.hashPolicies.terminal",
+    ),
+    protects=False,
     example="""
         # Prefer the instances of backend with the fewest active requests.
         name: backend-least-request

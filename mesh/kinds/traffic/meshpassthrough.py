@@ -136,6 +136,7 @@ KIND = PolicyKind(
     validate=validate,
     warn=partial(policy_checks.warnings, old_targets=False),
     description="Which traffic to destinations outside the mesh a proxy allows.",
+    protects=False,
     example="""
         # Redirected traffic may leave the mesh only for api.example.com.
         name: only-api

@@ -189,6 +189,7 @@ KIND = PolicyKind(
     validate=validate,
     warn=_warn,
     description="Limits the rate of inbound requests and connections.",
+    protects=False,
     example="""
         # Each instance of backend accepts 100 requests per second.
         name: backend-limit

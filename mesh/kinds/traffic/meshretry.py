@@ -244,6 +244,14 @@ KIND = PolicyKind(
     validate=validate,
     warn=policy_checks.warnings,
     description="Which failed requests and connections are retried, and how often.",
+    grpc_settings=(
+        "to.default.tcp",
+        "to.default.http",
+        "to.default.grpc.numRetries",
+        "to.default.grpc.backOff",
+        "to.default.grpc.retryOn",
+    ),
+    protects=False,
     example="""
         # Retry a request to backend up to three times if it fails with status 503.
         name: backend-retry

@@ -79,6 +79,19 @@ KIND = PolicyKind(
     validate=validate,
     warn=policy_checks.warnings,
     description="Routes TCP connections to destinations.",
+    grpc_settings=(
+        "to.rules.default.backendRefs.kind=MeshService",
+        "to.rules.default.backendRefs.kind=MeshServiceSubset",
+        "to.rules.default.backendRefs.kind=MeshMultiZoneService",
+        "to.rules.default.backendRefs.name",
+        "to.rules.default.backendRefs.namespace",
+        "to.rules.default.backendRefs.labels",
+        "to.rules.default.backendRefs.tags",
+        "to.rules.default.backendRefs.port",
+        "to.rules.default.backendRefs.sectionName",
+        "to.rules.default.backendRefs.weight",
+    ),
+    protects=False,
     example="""
         # Send new connections for redis to redis-v2.
         name: redis-v2

@@ -171,6 +171,8 @@ KIND = PolicyKind(
     validate=validate,
     warn=policy_checks.warnings,
     description="Timeouts of connections, requests and streams.",
+    grpc_settings=("to.default.http.requestTimeout", "to.default.http.maxStreamDuration"),
+    protects=False,
     example="""
         # Requests from web to backend time out after 5 seconds.
         name: backend-timeout

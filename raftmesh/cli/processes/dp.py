@@ -189,6 +189,23 @@ def options_from(flags: RunFlags) -> Options:
     return _with_redirection(_for_pod(options, flags), flags)
 
 
+def _for_proxyless(options: Options, flags: RunFlags) -> Options:
+    if not flags.proxyless:
+        raise BadInput("--proxyless-dir: needs --proxyless")
+    of_envoy = {
+        "--proxy-type": flags.proxy_type != SIDECAR,
+        "--transparent-proxy": options.redirection,
+        "--bind-outbounds": flags.bind_outbounds,
+        "--cache-dir": flags.cache_dir,
+        "--keep-envoy": flags.keep_envoy,
+        "--binary-path": flags.binary_path,
+        "--application-probe-proxy-port": flags.application_probe_proxy_port,
+    }
+    for name in (name for name, value in of_envoy.items() if value):
+        raise BadInput(f"{name}: needs an Envoy; omit it, or --proxyless")
+    return replace(options, proxyless_dir=Path(flags.proxyless_dir or options.work_dir / "grpc").absolute())
+
+
 def _pod_name(flags: RunFlags) -> str:
     if not flags.pod:
         return ""
@@ -245,7 +262,13 @@ def run_proxy(flags: RunFlags, log_flags: LogFlags) -> None:
         start_logging(log_flags)
         for variable in variables_without_effect(os.environ):
             log.warning("%s: has no effect: `raftmesh dp run` does not have this setting", variable)
-        asyncio.run(run(with_variables(options_from(flags))))
+        options = with_variables(options_from(flags))
+        if flags.proxyless or flags.proxyless_dir:
+            from dp.proxyless import runner
+
+            asyncio.run(runner.run(_for_proxyless(options, flags)))
+        else:
+            asyncio.run(run(options))
     except OSError as error:  # of the work directory: others have a message of their own
         raise Unwritable(f"{error}; the disk may be full, or --work-dir unusable") from None
 

@@ -116,6 +116,19 @@ class RunFlags:
         help="run in a Kubernetes pod, with the name $POD_NAME.$POD_NAMESPACE; the injector sets this",
         **_BOOLEAN,
     )
+    proxyless: bool = _flag(
+        "--proxyless",
+        variables="DATAPLANE_RUNTIME_PROXYLESS",
+        default="false",
+        help="run no Envoy, and configure the gRPC library of the application instead (raftmesh docs proxyless)",
+        **_BOOLEAN,
+    )
+    proxyless_dir: str = _flag(
+        "--proxyless-dir",
+        variables="DATAPLANE_RUNTIME_PROXYLESS_DIR",
+        type=FILE,
+        help="a directory for gRPC's bootstrap.json and certificate (default: `grpc` in the work directory)",
+    )
 
     # Envoy
     binary_path: str = _flag(

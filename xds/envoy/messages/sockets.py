@@ -11,7 +11,7 @@ from xds.model.identity.tls import SPIRE_BUNDLE, Security, UpstreamTls
 
 TLS = "envoy.extensions.transport_sockets.tls.v3."
 SOCKET = "envoy.transport_sockets.tls"
-ALPN_MESH = "kuma"
+ALPN_MESH, ALPN_H2 = "kuma", "h2"
 SPIRE_CLUSTER = "system_identity_sds-spire-agent"
 
 
@@ -22,6 +22,11 @@ def upstream_socket(tls: UpstreamTls) -> Draft:
     return named_extension(
         SOCKET, TLS + "UpstreamTlsContext", {"common_tls_context": context, "sni": tls.sni}
     )
+
+
+def offer_h2(socket: Draft) -> None:
+    """Add the protocol without which gRPC ends a handshake, as a client and as a server (ADR 131)."""
+    common_context(socket).setdefault("alpn_protocols", []).append(ALPN_H2)
 
 
 def _matcher(san: str) -> Draft:

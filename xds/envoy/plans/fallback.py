@@ -16,6 +16,7 @@ from xds.engine import Context, Query, derivation
 from xds.envoy.plans.patched import patched_resource
 from xds.envoy.plans.sidecar import ProxyPlan
 from xds.envoy.resources.inbound import inbound_listener
+from xds.grpc.server import server_listener
 from xds.model.identity.permissions import KIND, permission_rules
 from xds.model.inbound import Inbound
 from xds.model.inputs.client import Client
@@ -54,6 +55,8 @@ def _updated(query: Query, by_port: Mapping[int, str]) -> Query | None:
         return inbound_listener.query(
             replace(value, rules=(*others, (KIND, permissions)) if permissions else others)
         )
+    if isinstance(value, Inbound) and query.derivation is server_listener:
+        return None  # it may also have to refuse calls for another policy
     if isinstance(value, ZoneListener):
         secured = (chain for chain in value.chains if chain.security is not None)
         return query if all(chain.permissions == by_port.get(value.port) for chain in secured) else None

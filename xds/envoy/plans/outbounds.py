@@ -101,7 +101,7 @@ def outbound_groups(
     if declared := tuple(
         inbound for inbound in facts.outbounds if (inbound.address, inbound.port) not in taken
     ):
-        yield declared_outbounds.query(profile, _origin(facts), declared)
+        yield declared_outbounds.query(profile, origin_of(facts), declared)
     proxying = facts.redirection if binds else facts.transparent
     if proxying is None:
         return
@@ -164,7 +164,7 @@ def declared_outbounds(
     return tuple(items)
 
 
-def _origin(facts: DataplaneFacts) -> Pairs:
+def origin_of(facts: DataplaneFacts) -> Pairs:
     return tuple(pair for pair in facts.labels if pair[0] in (ORIGIN, ZONE, K8S_NAMESPACE))
 
 
@@ -216,5 +216,5 @@ def _reachable(
     ctx: Context, facts: DataplaneFacts, proxying: TransparentProxy
 ) -> Iterator[tuple[str, str, int]]:
     for kind, name, labels, port, namespace in proxying.reachable or ():
-        for target_kind, target in _targets(ctx, facts.mesh, _origin(facts), kind, name, labels, namespace):
+        for target_kind, target in _targets(ctx, facts.mesh, origin_of(facts), kind, name, labels, namespace):
             yield target_kind, target, port

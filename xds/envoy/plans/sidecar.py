@@ -14,7 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from mesh import naming
-from mesh.resource import WORKLOAD, ResourceKey, namespace_in
+from mesh.resource import WORKLOAD, ResourceKey, is_proxyless, namespace_in
 from xds.engine import Context, Query, derivation
 from xds.envoy.observability import admin, metrics, otel_pipes, probes, telemetry
 from xds.envoy.observability.mesh_metrics import mesh_metric_items
@@ -30,6 +30,7 @@ from xds.envoy.resources.backends import Item, Profile
 from xds.envoy.resources.dns import dns_item
 from xds.envoy.resources.gateway.plan import gateway_items
 from xds.envoy.resources.zone_proxy import zone_proxy_items
+from xds.grpc.plan import proxyless_plan
 from xds.model.identity import tls
 from xds.model.identity.admin_tls import admin_tls
 from xds.model.identity.provider import Identity
@@ -93,6 +94,8 @@ def _outline(ctx: Context, mesh: str, name: str, client: Client) -> _Outline | N
     sets = proxy_sets(ctx, mesh, name, client.shadow)
     if dataplane is None or settings is None or sets is None:
         return None
+    if is_proxyless(dict(dataplane.labels)):
+        return _Outline(ProxyPlan(*proxyless_plan(ctx, dataplane, settings, sets, client)), (), (), "")
     facts = (
         dataplane.with_bound_outbounds() if client.binds_outbounds else dataplane.redirected(client.redirect)
     )

@@ -44,6 +44,7 @@ from xds.model.inputs import policy_config, policy_sets
 from xds.model.inputs.client import Counting
 from xds.model.inputs.dataplanes import dataplane_facts
 from xds.model.inputs.facts import (
+    HTTP2_PROTOCOLS,
     Destination,
     DestinationPort,
     Pairs,
@@ -61,7 +62,6 @@ from xds.types import CLUSTER, ENDPOINT, SECRET
 
 # Gateways accept untrusted clients, so the data buffered per connection is limited.
 GATEWAY_BUFFER_BYTES = 32_768
-HTTP2_PROTOCOLS = ("http2", "grpc")
 
 
 class Item(NamedTuple):

@@ -10,11 +10,11 @@ from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, copy_draft, seconds, serialized, wrap_value
 from xds.envoy.messages import cluster, hcm, traffic_stats
-from xds.envoy.messages.sockets import downstream_socket
+from xds.envoy.messages.sockets import ALPN_H2, ALPN_MESH, downstream_socket, offer_h2
 from xds.envoy.policies import callers, hooks, meshtls
 from xds.model.inbound import Inbound
 from xds.model.inputs.dataplanes import InboundFacts
-from xds.model.inputs.facts import Pairs, is_http
+from xds.model.inputs.facts import HTTP2_PROTOCOLS, Pairs, is_http
 from xds.proto import msg
 from xds.types import CLUSTER, LISTENER, Encoded
 
@@ -98,6 +98,10 @@ def _secured(draft: Draft, chain: Draft, inbound: Inbound) -> list[Draft]:
     if security is None:
         return [chain]
     secured = chain | {"transport_socket": downstream_socket(security)}
+    protocols = [ALPN_MESH]
+    if security.offers_h2 and inbound.facts.protocol in HTTP2_PROTOCOLS:
+        offer_h2(secured["transport_socket"])
+        protocols.append(ALPN_H2)  # no foreign TLS is lost: the filter for HTTP could not read it
     if not meshtls.permissive(inbound):
         return [secured]
     hcm.add_tls_inspector(draft)
@@ -105,7 +109,7 @@ def _secured(draft: Draft, chain: Draft, inbound: Inbound) -> list[Draft]:
         hcm.serve_silent_clients(draft)
     plain = copy_draft(chain) | {"filter_chain_match": {"transport_protocol": "raw_buffer"}}
     foreign = copy_draft(chain) | {"filter_chain_match": {"transport_protocol": "tls"}}
-    secured["filter_chain_match"] = {"transport_protocol": "tls", "application_protocols": ["kuma"]}
+    secured["filter_chain_match"] = {"transport_protocol": "tls", "application_protocols": protocols}
     return [plain, foreign, secured]
 
 

@@ -13,7 +13,9 @@ from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, seconds, serialized, wrap_value
 from xds.envoy.messages import cluster, hcm, lean_stats, traffic_stats
 from xds.envoy.messages.routes import route_drafts
+from xds.envoy.messages.sockets import offer_h2
 from xds.envoy.policies import hooks
+from xds.model.inputs.facts import HTTP2_PROTOCOLS
 from xds.model.outbound import Backend, Outbound
 from xds.types import CLUSTER, LISTENER, ROUTE, Encoded
 
@@ -29,6 +31,8 @@ HTTP2_WINDOWS = {
 def backend_cluster(ctx: Context, backend: Backend) -> Encoded:
     """Return the cluster of a destination."""
     draft = cluster.eds(backend.name, backend.tls, http2=backend.http2)
+    if backend.tls is not None and backend.tls.offers_h2 and backend.protocol in HTTP2_PROTOCOLS:
+        offer_h2(draft["transport_socket"])
     if backend.buffer_limit_bytes:
         draft["per_connection_buffer_limit_bytes"] = wrap_value(backend.buffer_limit_bytes)
         if backend.http2:

@@ -100,6 +100,7 @@ def security_of(ctx: Context, mesh: str, spiffe: Spiffe | None, unified: bool) -
         trust_prefixes=() if by_agent else prefixes,
         spiffe=True,
         has_mesh_ca=bool(settings.ca),
+        offers_h2=settings.proxyless,
         permissive=settings.permissive if settings.ca else allows_plain_text(ctx, mesh),
     )
 

@@ -19,7 +19,8 @@ class Security:
     trust_prefixes: accepted identities begin with one of them. spiffe: identities come from a MeshIdentity, so
     servers are verified by the ids that their destinations declare. permissive: whether an inbound accepts unencrypted
     requests unless a MeshTLS says otherwise; accepts_plain: whatever it says. has_mesh_ca: peers may have certificates
-    of `Mesh.mtls`. names_servers: whether servers must have an identity of their destination.
+    of `Mesh.mtls`. names_servers: whether servers must have an identity of their destination. offers_h2: peers may be
+    proxyless, and gRPC needs the protocol h2 in the handshake (ALPN).
     """
 
     identity_secret: str
@@ -30,6 +31,7 @@ class Security:
     accepts_plain: bool = False
     has_mesh_ca: bool = True
     names_servers: bool = True
+    offers_h2: bool = False
 
     @property
     def trusts_spiffe_ids(self) -> bool:
@@ -51,6 +53,7 @@ def mesh_security(mesh: MeshFacts, *, unified: bool) -> Security | None:
         trust_prefixes=(naming.domain_prefix(mesh.name),),
         permissive=mesh.permissive,
         accepts_plain=mesh.accepts_plain,
+        offers_h2=mesh.proxyless,
     )
 
 
@@ -58,7 +61,7 @@ def mesh_security(mesh: MeshFacts, *, unified: bool) -> Security | None:
 class UpstreamTls:
     """The TLS settings of a cluster: our secrets, the accepted identities of the server, and the server name (SNI).
 
-    sni_by_zone: (zone, server name) where endpoints of that zone need another one.
+    sni_by_zone: (zone, server name) where endpoints of that zone need another one. offers_h2: see Security.
     """
 
     identity_secret: str
@@ -66,6 +69,7 @@ class UpstreamTls:
     sans: tuple[str, ...]
     sni: str
     sni_by_zone: Pairs = ()
+    offers_h2: bool = False
 
 
 def upstream_tls(
@@ -84,7 +88,9 @@ def upstream_tls(
         return None
     external = destination.kind == "MeshExternalService"
     sans = egress_ids if external else tuple(_sans(security, destination)) or security.trust_prefixes
-    return UpstreamTls(security.identity_secret, security.ca_secret, sans, sni, sni_by_zone)
+    return UpstreamTls(
+        security.identity_secret, security.ca_secret, sans, sni, sni_by_zone, security.offers_h2
+    )
 
 
 def _sans(security: Security, destination: Destination) -> Iterable[str]:
@@ -118,5 +124,10 @@ def hashed_sni(destination: Destination, port: DestinationPort) -> str:
 def service_tls(security: Security, mesh: str, service: str, sni: str, ids: tuple[str, ...]) -> UpstreamTls:
     """Return the TLS settings for a service known by its tag. ids: the SPIFFE IDs of its proxies."""
     return UpstreamTls(
-        security.identity_secret, security.ca_secret, (*ids, naming.service_id(mesh, service)), sni
+        security.identity_secret,
+        security.ca_secret,
+        (*ids, naming.service_id(mesh, service)),
+        sni,
+        (),
+        security.offers_h2,
     )

@@ -16,7 +16,7 @@ from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.naming import Kri, identifier_of, short_name
 from mesh.proxies import mtls_rollout
 from mesh.proxies.silence import silence_labels
-from mesh.resource import Resource
+from mesh.resource import Resource, is_proxyless
 from xds.engine import Context, derivation
 from xds.model.inputs.client import Client
 
@@ -24,6 +24,7 @@ Pairs = tuple[tuple[str, str], ...]
 """A mapping of strings as a hashable value, sorted by key."""
 
 HTTP_PROTOCOLS = frozenset({"http", "http2", "grpc"})
+HTTP2_PROTOCOLS = ("http2", "grpc")
 KNOWN_PROTOCOLS = HTTP_PROTOCOLS | {"tcp", "kafka"}
 
 
@@ -53,7 +54,7 @@ class MeshFacts:
     ca: name of the enabled CA, "" without mTLS. accepts_plain, sends_plain: while mTLS is switched on or off, servers
     accept unencrypted requests whatever policies say, and at first (or at last) clients send them. exclusive: only
     resources are services, not tags of inbounds. on_request: only proxies that declare the destinations they use
-    receive them. is_3_0: the rules of Kuma 3.0 apply.
+    receive them. is_3_0: the rules of Kuma 3.0 apply. proxyless: it admits proxyless workloads.
     """
 
     name: str
@@ -67,6 +68,7 @@ class MeshFacts:
     locality_aware: bool = False
     zone_egress: bool = False
     is_3_0: bool = False
+    proxyless: bool = False
 
     def restricts(self, client: Client) -> bool:
         """Return whether a transparent proxy that declares no destinations reaches none."""
@@ -95,6 +97,7 @@ def mesh_facts(ctx: Context, name: str) -> MeshFacts | None:
         locality_aware=bool(mesh.routing and mesh.routing.locality_aware_load_balancing),
         zone_egress=mesh.zone_egress,
         is_3_0=mesh.is_3_0,
+        proxyless=is_proxyless(resource.labels),
     )
 
 

@@ -1,0 +1,143 @@
+"""One delta stream to a control plane for any number of gRPC's state-of-the-world streams. Without clock and I/O.
+
+gRPC opens a stream for each target. The control plane sees one proxy, which subscribes to what any of them has asked
+for. What they no longer ask for stays subscribed, so that an application can restart while no control plane answers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from dp.proxyless.messages import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, DeltaRequest, Response
+from mesh.proxies.types import FOR_CORE
+
+# In the order of sending. Secrets are not among them: applications get those as files.
+TYPES: Final = (CLUSTER, ENDPOINT, LISTENER, ROUTE)
+# A response of these types is complete: gRPC removes what it leaves out.
+_COMPLETE: Final = (CLUSTER, LISTENER)
+NAMES_MAX: Final = 4096
+NAME_CHARS_MAX: Final = 1024
+
+
+@dataclass(slots=True)
+class _Watch:
+    """One type on one stream. sent: the versions in the last response. error: why the client rejected that one."""
+
+    names: frozenset[str] = frozenset()
+    sent: dict[str, str] = field(default_factory=dict)
+    nonce: int = 0
+    is_answered: bool = True
+    is_owed: bool = False
+    error: str = ""
+
+
+@dataclass(slots=True, eq=False)
+class Client:
+    """One stream of an application. agent: the name of its implementation of gRPC."""
+
+    agent: str = ""
+    watches: dict[str, _Watch] = field(default_factory=dict)
+
+
+class Cache:
+    """resources: type URL -> name -> Resource; None if the control plane has said that it does not exist."""
+
+    def __init__(self) -> None:
+        self.clients: set[Client] = set()
+        self.resources: dict[str, dict[str, Any]] = {each: {} for each in (*TYPES, SECRET)}
+        self._wanted: dict[str, set[str]] = {each: set() for each in TYPES}
+        self._subscribed: dict[str, set[str]] = {}
+
+    # --- applications ---
+
+    def request(self, client: Client, request: Any) -> None:
+        """Record a request of an application. Raises ValueError if it asks for too much, or for another type."""
+        type_url, client.agent = request.type_url, client.agent or request.node.user_agent_name
+        if type_url not in TYPES:
+            raise ValueError(f"type_url: {type_url[:100]!r} is not served to applications")
+        suffix = FOR_CORE if type_url == ROUTE and "C-core" in client.agent else ""
+        names = frozenset(name + suffix for name in request.resource_names if name != "*")
+        others = (each.watches.get(type_url) for each in self.clients if each is not client)
+        in_use = set(names).union(*(each.names for each in others if each is not None))
+        if len(in_use) > NAMES_MAX or any(len(name) > NAME_CHARS_MAX for name in names):
+            raise ValueError(
+                f"resource_names: at most {NAMES_MAX} names of {NAME_CHARS_MAX} characters are served"
+            )
+        watch = client.watches.setdefault(type_url, _Watch())
+        if request.response_nonce == str(watch.nonce) and not watch.is_answered:
+            watch.is_answered, watch.error = True, request.error_detail.message
+        watch.is_owed |= bool(names - watch.names)
+        watch.names, watch.sent = names, {name: watch.sent[name] for name in names & watch.sent.keys()}
+        wanted = self._wanted[type_url] | names
+        self._wanted[type_url] = wanted if len(wanted) <= NAMES_MAX else in_use
+        for name in self.resources[type_url].keys() - self._wanted[type_url]:
+            del self.resources[type_url][name]
+
+    def responses(self, client: Client) -> Iterator[bytes]:
+        """Yield the responses that are due on a stream, and record them as sent."""
+        for type_url in (each for each in TYPES if each in client.watches):
+            watch, known = client.watches[type_url], self.resources[type_url]
+            # After a restart of the runner, the client has resources that are not known here yet.
+            if not watch.is_answered or (type_url in _COMPLETE and not watch.names <= known.keys()):
+                continue
+            present = {name: known[name] for name in sorted(watch.names) if known.get(name) is not None}
+            versions = {name: each.version for name, each in present.items()}
+            if versions == watch.sent and not (watch.is_owed and type_url in _COMPLETE and watch.names):
+                continue
+            watch.sent, watch.nonce, watch.is_answered, watch.is_owed = (
+                versions,
+                watch.nonce + 1,
+                False,
+                False,
+            )
+            resources = [each.resource for each in present.values()]
+            nonce = str(watch.nonce)
+            yield Response(
+                version_info=nonce, resources=resources, type_url=type_url, nonce=nonce
+            ).SerializeToString()
+
+    def is_settled(self, type_url: str) -> bool:
+        """Return whether all applications have answered what they were sent of a type."""
+        return all(each.watches[type_url].is_answered for each in self.clients if type_url in each.watches)
+
+    # --- the control plane ---
+
+    def reconnect(self) -> None:
+        """Begin a new stream to a control plane."""
+        self._subscribed = {}
+
+    def subscriptions(self) -> Iterator[Any]:
+        """Yield the requests by which the control plane learns what is wanted now. The first is for all secrets."""
+        for type_url, wanted in {SECRET: {"*"}, **self._wanted}.items():
+            before = self._subscribed.get(type_url)
+            if wanted == (before or set()):
+                continue
+            self._subscribed[type_url] = set(wanted)
+            known = self.resources[type_url].items() if before is None else ()
+            yield DeltaRequest(
+                type_url=type_url,
+                resource_names_subscribe=sorted(wanted - (before or set())),
+                resource_names_unsubscribe=sorted((before or set()) - wanted),
+                initial_resource_versions={name: each.version for name, each in known if each is not None},
+            )
+
+    def update(self, response: Any) -> None:
+        """Record a response of the control plane."""
+        changes = dict.fromkeys(response.removed_resources) | {each.name: each for each in response.resources}
+        if response.type_url == SECRET:
+            self.resources[SECRET] |= changes
+        elif (wanted := self._wanted.get(response.type_url)) is not None:
+            self.resources[response.type_url] |= {name: changes[name] for name in changes.keys() & wanted}
+
+    def answer(self, response: Any) -> Any:
+        """Return the ACK of a response; a NACK if an application rejects one of its resources."""
+        answer, names = (
+            DeltaRequest(type_url=response.type_url, response_nonce=response.nonce),
+            {each.name for each in response.resources},
+        )
+        for client in self.clients:
+            if (watch := client.watches.get(response.type_url)) and watch.error and names & watch.names:
+                answer.error_detail.message = f"{client.agent}: {watch.error}"
+        return answer

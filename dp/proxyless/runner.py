@@ -1,0 +1,152 @@
+"""`raftmesh dp run --proxyless`: registers a workload, and serves its gRPC library in place of an Envoy."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import time
+from collections.abc import AsyncIterator, Mapping
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from dp.cache.bootstrap import control_planes_in
+from dp.cache.relay import Upstream
+from dp.control_plane import RENEWAL_FEATURE, Bootstrap, fetch_bootstrap
+from dp.credentials.credential import Credential
+from dp.credentials.state import state_file
+from dp.envoy.admin import parse_bootstrap
+from dp.envoy.draining import GOODBYE_S
+from dp.errors import BadInput, BootstrapRefused
+from dp.http.messages import Request, ServerResponse
+from dp.http.server import serve_http
+from dp.options import Options
+from dp.proxyless import files
+from dp.proxyless.messages import Node
+from dp.proxyless.relay import Relay
+from dp.reports import Reports, with_new_run_id
+from dp.rpc import Stream, serve_grpc
+from dp.runner import Signals, probed_socket
+from dp.versions import installed_version
+from dp.workdir import locked_dir, work_dir
+from mesh.proxies.types import PROXYLESS_FEATURE
+from mesh.resource import PROXYLESS
+from mesh.tasks.concurrency import race
+
+SOCKET_BYTES_MAX = 107
+
+
+async def run(options: Options) -> None:
+    """Serve until SIGTERM or SIGINT. SIGUSR2 takes the workload out of the endpoints. Raises RunnerError."""
+    signals = Signals(options)
+
+    async def goodbye_when_told() -> None:
+        await signals.draining.wait()
+        await Reports(options).say_goodbye(GOODBYE_S)
+        await asyncio.Event().wait()
+
+    async def serve() -> None:
+        async with serving(options):
+            await race(goodbye_when_told(), signals.stopping)
+            await Reports(options).say_goodbye(GOODBYE_S)
+
+    async def stopped() -> None:
+        """Also ends a start that still waits for a control plane."""
+        await asyncio.shield(signals.stopping)
+        await race(signals.ending.wait(), timeout_s=GOODBYE_S + 1)
+
+    await race(serve(), stopped())
+
+
+@contextlib.asynccontextmanager
+async def serving(options: Options) -> AsyncIterator[Relay]:
+    """Serve the applications of a workload inside the block. Raises RunnerError."""
+    options, relays = _announced(options), list[Relay]()
+    async with contextlib.AsyncExitStack() as stack:
+        private = stack.enter_context(work_dir(options.work_dir))
+        shared = _shared_dir(options, stack)
+        if (probed := probed_socket(options)) is not None:
+            stack.enter_context(serve_http(probed, partial(_respond, relays)))
+        credential = Credential(options, state_file(options, None))
+        await credential.start()
+        stack.callback(asyncio.ensure_future(credential.run()).cancel)
+        config = with_new_run_id(_confirmed(await fetch_bootstrap(options, "", time.monotonic)), private)
+        relay = Relay(_node(config["node"]), _Connections(config, options).stream, shared)
+        relays.append(relay)
+        await stack.enter_async_context(serve_grpc(str(shared / files.SOCKET), relay.methods))
+        (shared / files.SOCKET).chmod(0o666)
+        files.write_bootstrap(shared, config["node"]["id"])
+        stack.callback(asyncio.ensure_future(relay.run()).cancel)
+        yield relay
+
+
+def _announced(options: Options) -> Options:
+    """The options with the label and the feature by which the control plane knows a proxyless workload."""
+    resource = options.resource
+    if resource is not None and isinstance(labels := resource.get("labels") or {}, Mapping):
+        resource = {**resource, "labels": {**labels, PROXYLESS: "true"}}
+    features = {**options.features, PROXYLESS_FEATURE: True, RENEWAL_FEATURE: True}
+    return replace(options, resource=resource, features=features, dns_port=0)
+
+
+def _shared_dir(options: Options, stack: contextlib.AsyncExitStack) -> Path:
+    directory = options.proxyless_dir
+    assert directory is not None
+    if len(os.fsencode(directory / files.SOCKET)) > SOCKET_BYTES_MAX:
+        raise BadInput(
+            f"--proxyless-dir {directory}: is too long for the path of a socket; use a shorter one"
+        )
+    if directory.resolve() == options.work_dir.resolve():
+        raise BadInput("--proxyless-dir: must not be --work-dir, which has the token")
+    stack.enter_context(locked_dir(directory, "--proxyless-dir"))
+    if options.in_pod:  # only the containers of the pod mount its volume, and they have other users
+        directory.chmod(0o755)
+    else:
+        files.check_closed(directory)
+    return directory
+
+
+def _confirmed(bootstrap: Bootstrap) -> Mapping[str, Any]:
+    if not (bootstrap.networking or {}).get(PROXYLESS_FEATURE):
+        raise BootstrapRefused(
+            "--proxyless: Kuma and older releases of raftmesh do not serve proxyless workloads"
+        )
+    return parse_bootstrap(bootstrap.config)
+
+
+def _node(of_envoy: Mapping[str, Any]) -> Any:
+    """With a version, the workload gets no calls until its application has accepted a listener."""
+    node = Node(
+        id=of_envoy["id"], cluster=of_envoy["cluster"], user_agent_version=installed_version("raftmesh")
+    )
+    metadata = of_envoy["metadata"]
+    node.metadata.update({key: metadata[key] for key in metadata if not key.startswith("dataplane.admin.")})
+    return node
+
+
+class _Connections:
+    """Opens streams to the control planes, which it verifies with the CA that a pod has now."""
+
+    def __init__(self, config: Mapping[str, Any], options: Options) -> None:
+        self._options, self._planes = options, control_planes_in(config, options.cp_addresses)
+        self._upstream = Upstream(self._planes, options)
+
+    def stream(self, method: str) -> contextlib.AbstractAsyncContextManager[Stream]:
+        if (ca := self._options.current_ca()) and ca.decode() != self._planes.ca:
+            self._planes = self._planes._replace(ca=ca.decode())
+            self._upstream = Upstream(self._planes, self._options)
+        return self._upstream.stream(method)
+
+
+def _respond(relays: list[Relay], asked: Request) -> ServerResponse:
+    """Ready does not depend on the application, which may be waiting for it."""
+    path = asked.path.partition("?")[0]
+    if path not in ("/ready", "/live"):
+        return ServerResponse(404, "only /ready and /live exist\n")
+    if path == "/ready" and relays and relays[0].refusal:
+        return ServerResponse(503, f"NOT_READY: the control plane refuses this workload: {relays[0].refusal}")
+    if path == "/ready" and not (relays and relays[0].has_started):
+        return ServerResponse(503, "NOT_READY: no control plane has responded yet")
+    return ServerResponse(200, "LIVE\n")

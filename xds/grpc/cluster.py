@@ -1,0 +1,114 @@
+"""The cluster of a destination for gRPC, and its endpoints."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from mesh.work import spend
+from xds import proto
+from xds.encode import LocalityEndpoints, empty_assignment, encode, encode_assignment, socket_endpoint_frame
+from xds.engine import Context, Query, derivation
+from xds.envoy.draft import ADS, Draft, named_extension, serialized
+from xds.envoy.messages import cluster
+from xds.envoy.policies import circuitbreaker, loadbalancing
+from xds.grpc import tls
+from xds.model.outbound import Backend
+from xds.types import CHECKED, CLUSTER, ENDPOINT, Encoded
+
+_POLICIES = "envoy.extensions.load_balancing_policies."
+_OF_OUTLIERS = (
+    "interval",
+    "base_ejection_time",
+    "max_ejection_percent",
+    "enforcing_success_rate",
+    "success_rate_minimum_hosts",
+    "success_rate_request_volume",
+    "success_rate_stdev_factor",
+    "enforcing_failure_percentage",
+    "failure_percentage_minimum_hosts",
+    "failure_percentage_request_volume",
+    "failure_percentage_threshold",
+)
+
+
+@derivation
+def client_cluster(ctx: Context, backend: Backend) -> Encoded:
+    """Return the cluster of a destination. The client reports its calls, which puts them on the map."""
+    of_sidecar = cluster.base(backend.name, "EDS")
+    for edit in (circuitbreaker.edit_backend, loadbalancing.edit_backend):
+        edit(of_sidecar, backend)
+    draft: Draft = {
+        "name": backend.name,
+        "type": "EDS",
+        "eds_cluster_config": {"eds_config": ADS},
+        "lrs_server": {"self": {}},
+        **_algorithm(of_sidecar),
+    }
+    if backend.tls is not None:
+        draft["transport_socket"] = tls.client_socket(backend.tls)
+    if limit := cluster.thresholds(of_sidecar).get("max_requests"):
+        draft["circuit_breakers"] = {"thresholds": [{"max_requests": limit}]}
+    if (outliers := of_sidecar.get("outlier_detection")) is not None:
+        draft["outlier_detection"] = {name: outliers[name] for name in _OF_OUTLIERS if name in outliers}
+    return encode(CLUSTER, backend.name, serialized(cluster.CLUSTER, draft))
+
+
+def _algorithm(of_sidecar: Draft) -> Draft:
+    """The load-balancing algorithm; round robin in place of one that gRPC lacks."""
+    if of_sidecar.get("lb_policy") == "RING_HASH":
+        sizes = {
+            key: value for key, value in of_sidecar.get("ring_hash_lb_config", {}).items() if "size" in key
+        }
+        return {"lb_policy": "RING_HASH", "ring_hash_lb_config": sizes}
+    if of_sidecar.get("lb_policy") != "LEAST_REQUEST":
+        return {}
+    count = {
+        key: value for key, value in of_sidecar.get("least_request_lb_config", {}).items() if "count" in key
+    }
+    choices = _first_known(("least_request.v3.LeastRequest", count), ("round_robin.v3.RoundRobin", {}))
+    by_locality = ("wrr_locality.v3.WrrLocality", {"endpoint_picking_policy": choices})
+    return {"load_balancing_policy": _first_known(by_locality)}
+
+
+def _first_known(*policies: tuple[str, Draft]) -> Draft:
+    """A list of algorithms, of which a client uses the first that it has."""
+    extensions = (named_extension(name, _POLICIES + name, fields) for name, fields in policies)
+    return {"policies": [{"typed_extension_config": each} for each in extensions]}
+
+
+@derivation
+def no_endpoints(ctx: Context, name: str) -> Encoded:
+    """Return an assignment with which all calls fail at once."""
+    return empty_assignment(name)
+
+
+@derivation
+def client_assignment(ctx: Context, of_sidecar: Query) -> Encoded:
+    """Return the endpoints of a sidecar's assignment, in localities that all have a weight, at priorities without gaps.
+
+    gRPC only uses endpoints to which it is connected, which is what a sidecar checks silent endpoints for.
+    """
+    encoded: Encoded = ctx.derive(of_sidecar)
+    spend(len(encoded.body) // 64)
+    localities = [
+        each for each in proto.parse(proto.msg_of_url(ENDPOINT), encoded.body).endpoints if each.lb_endpoints
+    ]
+    ranks = {priority: rank for rank, priority in enumerate(sorted({each.priority for each in localities}))}
+    parts = [part for locality in localities for part in _weighted(locality, ranks[locality.priority])]
+    return encode_assignment(encoded.name.removesuffix(CHECKED), parts)
+
+
+def _weighted(locality: Any, priority: int) -> Iterator[LocalityEndpoints]:
+    """Round robin ignores the weights of endpoints, so those of each weight are a locality with the sum of them."""
+    own = locality.load_balancing_weight.value
+    by_weight: dict[int, list[bytes]] = {}
+    for each in locality.lb_endpoints:
+        address, weight = each.endpoint.address.socket_address, each.load_balancing_weight.value or 1
+        frame = socket_endpoint_frame(address.address, address.port_value)
+        by_weight.setdefault(1 if own else weight, []).append(frame)
+    for weight, frames in sorted(by_weight.items()):
+        sub_zone = f"{locality.locality.sub_zone}/{weight}"
+        yield LocalityEndpoints(
+            tuple(frames), locality.locality.zone, priority, own or weight * len(frames), sub_zone
+        )

@@ -1,0 +1,99 @@
+"""The listener of a gRPC server: mTLS, and MeshTrafficPermission as RBAC filters with `rules`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
+
+import msgspec
+
+from mesh.proxies.types import SERVER_LISTENER
+from xds.encode import encode
+from xds.engine import Context, derivation
+from xds.envoy.draft import Draft, named_extension, serialized, socket_address
+from xds.envoy.messages import hcm
+from xds.envoy.policies import permission
+from xds.grpc import tls
+from xds.grpc.client import MANAGER, ROUTER
+from xds.model.identity import permissions
+from xds.model.identity.tls import Security
+from xds.model.inbound import Inbound
+from xds.types import LISTENER, Encoded
+
+ANY_ADDRESSES = ("0.0.0.0", "::")
+_NOBODY: Draft = {"action": "ALLOW"}
+
+
+def listener_name(address: str, port: int) -> str:
+    """Return the name under which a server that binds an address asks for its listener."""
+    return SERVER_LISTENER % (f"[{address}]:{port}" if ":" in address else f"{address}:{port}")
+
+
+@derivation
+def server_listener(ctx: Context, inbound: Inbound, address: str) -> Encoded:
+    """Return the listener for a server that binds `address`. Without mTLS, any permissions deny all calls."""
+    name, security = listener_name(address, inbound.facts.port), inbound.security
+    text = dict(inbound.rules).get(permissions.KIND, "")
+    guards = _guards(text, inbound.mesh, security) if security is not None else [_NOBODY] if text else []
+    filters = [
+        named_extension(f"{permission.HTTP_FILTER}.{number}", permission.HTTP_RBAC, {"rules": rules})
+        for number, rules in enumerate(guards)
+    ]
+    host = {
+        "name": "all",
+        "domains": ["*"],
+        "routes": [{"match": {"prefix": "/"}, "non_forwarding_action": {}}],
+    }
+    manager = {"route_config": {"name": name, "virtual_hosts": [host]}, "http_filters": [*filters, ROUTER]}
+    chain: Draft = {"name": "all", "filters": [named_extension(hcm.HCM_FILTER, MANAGER, manager)]}
+    if security is not None:
+        chain["transport_socket"] = tls.server_socket(security)
+    draft = {
+        "name": name,
+        "address": socket_address(address, inbound.facts.port),
+        "traffic_direction": "INBOUND",
+        "filter_chains": [chain],
+    }
+    return encode(LISTENER, name, serialized(hcm.LISTENER, draft))
+
+
+def _guards(text: str, mesh: str, security: Security) -> Iterator[Draft]:
+    """The rules of the RBAC filters, all of which must admit a client.
+
+    The first stands for a sidecar's check of the trust domain. It also refuses all calls to an application that has
+    not asked gRPC for xDS credentials, and so serves without TLS.
+    """
+    yield _rules("ALLOW", [_named("prefix", each) for each in security.trust_prefixes or ("spiffe://",)])
+    decided = msgspec.json.decode(text or "{}", type=permissions.Permissions)
+    if decided.rules is not None:
+        configs = [rule["conf"] for rule in decided.rules]
+        # A server does not see the server name (SNI). So a denial holds for any name, and a permission for none.
+        if denied := [_principal(match) for match in _matches(configs, "deny")]:
+            yield _rules("DENY", denied)
+        allowed = _matches(configs, "allow", "allowWithShadowDeny")
+        yield _rules("ALLOW", [_principal(match) for match in allowed if not match.get("sni")])
+    if decided.by_tags is not None:
+        needs_tags = decided.by_tags.denies and security.trusts_spiffe_ids
+        yield permission.by_tags(decided.by_tags, mesh, needs_tags=needs_tags)["rules"]
+    elif decided.rules is None:
+        yield _NOBODY
+
+
+def _matches(configs: Iterable[Mapping[str, Any]], *fields: str) -> list[Mapping[str, Any]]:
+    return [match for config in configs for field in fields for match in config.get(field) or ()]
+
+
+def _principal(match: Mapping[str, Any]) -> Draft:
+    spiffe = match.get("spiffeID")
+    if not spiffe:
+        return {"any": True}
+    return _named("prefix" if spiffe["type"] == "Prefix" else "exact", spiffe["value"])
+
+
+def _named(how: str, value: str) -> Draft:
+    return {"authenticated": {"principal_name": {how: value}}}
+
+
+def _rules(action: str, principals: list[Draft]) -> Draft:
+    policy = {"permissions": [{"any": True}], "principals": principals}
+    return {"action": action, "policies": {permissions.KIND: policy} if principals else {}}
