@@ -81,6 +81,7 @@ nav:
     - on-demand.md
     - global-rate-limits.md
     - opa.md
+    - proxyless.md
     - observability.md
     - traffic.md
     - troubleshooting.md

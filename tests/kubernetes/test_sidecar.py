@@ -15,12 +15,20 @@ import pytest
 from chaos.commands import CommandFailed
 from chaos.trials import merged, until
 from cp.pki.certificates.x509 import self_signed
+from mesh.resource import PROXYLESS
 from tests.support.kubernetes import chart
 from tests.support.kubernetes.cluster import BUSYBOX, POLL_S, Kubernetes
 from tests.support.kubernetes.images import APP_PORT
 from tests.support.kubernetes.load import until_reached, without_failures
 from tests.support.kubernetes.pods import NO_RESPONSE, Json, get, session_in
-from tests.support.kubernetes.workloads import INJECTED, KUMA_API, application, mesh_without_retries
+from tests.support.kubernetes.workloads import (
+    INJECTED,
+    KUMA_API,
+    application,
+    mesh_without_retries,
+    permission,
+)
+from tests.support.paths import ROOT
 from tests.support.waiting import eventually
 
 MESH = "sidecars"
@@ -229,3 +237,49 @@ async def test_a_running_sidecar_follows_a_ca_that_is_replaced_at_once(zone: Kub
     )  # the kubelet updates its volumes now
     await until_reached(web, f"http://backend:{APP_PORT}/")
     assert (await zone.pod(namespace, "app=web")).pids == web.pids
+
+
+@pytest.mark.long
+async def test_proxyless_pods_call_each_other_with_mtls_until_a_permission_denies_it(
+    zone: Kubernetes,
+) -> None:
+    mesh, allowing = mesh_without_retries("proxyless")
+    mesh["metadata"]["labels"] = {PROXYLESS: "true"}
+    await zone.apply_when_ready(mesh, allowing)
+    namespace = await zone.namespace("proxyless", INJECTED | {"kuma.io/mesh": "proxyless"})
+    await admitted(zone, namespace, pod("trial"))
+    program = (ROOT / "tests/support/proxyless/workload.py").read_text()
+    for name in ("web", "backend"):
+        account, service, deployment = application(name, namespace)
+        service["spec"]["ports"][0]["appProtocol"] = "grpc"
+        template = deployment["spec"]["template"]
+        template["metadata"]["annotations"] = {PROXYLESS: "enabled"}
+        container = template["spec"]["containers"][0]
+        container |= {"command": ["/opt/raftmesh/bin/python", "-c", program], "stdin": True}
+        container |= {"args": [name, f"0.0.0.0:{APP_PORT}"], "securityContext": {"runAsUser": 1000}}
+        await zone.apply(account, service, deployment)
+    for name in ("web", "backend"):
+        await zone.pods(namespace, f"app={name}", 1)
+
+    async def gets(result: str) -> bool:
+        order = json.dumps(
+            {"target": f"xds:///backend:{APP_PORT}", "method": "/test.Shop/Get", "count": 1, "headers": {}}
+        )
+        script = f"import io, sys; sys.stdin = io.StringIO({order!r}); exec({program!r})"
+        command = (
+            "exec",
+            "-n",
+            namespace,
+            "deploy/web",
+            "-c",
+            "app",
+            "--",
+            "/opt/raftmesh/bin/python",
+            "-c",
+            script,
+        )
+        return f'["{result}"]' in await zone.kubectl(*command)
+
+    await eventually(lambda: gets("backend"), "the call arrives", 90)
+    await zone.apply(permission("all-of-proxyless", chart.SYSTEM_NAMESPACE, "proxyless", "Deny"))
+    await eventually(lambda: gets("PERMISSION_DENIED"), "the call is denied", 90)

@@ -34,7 +34,10 @@ def server_listener(ctx: Context, inbound: Inbound, address: str) -> Encoded:
     """Return the listener for a server that binds `address`. Without mTLS, any permissions deny all calls."""
     name, security = listener_name(address, inbound.facts.port), inbound.security
     text = dict(inbound.rules).get(permissions.KIND, "")
-    guards = _guards(text, inbound.mesh, security) if security is not None else [_NOBODY] if text else []
+    # A client that does not know the filter must reject the first listener, or it would keep that one for ever.
+    guards: Iterable[Draft] = [_NOBODY if text else _rules("ALLOW", [{"any": True}])]
+    if security is not None:
+        guards = _guards(text, inbound.mesh, security)
     filters = [
         named_extension(f"{permission.HTTP_FILTER}.{number}", permission.HTTP_RBAC, {"rules": rules})
         for number, rules in enumerate(guards)

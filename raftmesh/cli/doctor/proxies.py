@@ -8,6 +8,7 @@ from datetime import datetime
 from typing import Any
 
 from mesh.registry import KINDS
+from mesh.resource import PROXYLESS
 from raftmesh.cli.doctor.problems import fetch_problems, rows_of
 from raftmesh.cli.doctor.results import CheckResult
 from raftmesh.client.client import Client, path_of
@@ -38,11 +39,14 @@ def of_proxy(client: Client, kind: str, mesh: str, name: str) -> list[CheckResul
         )
         remedy = "start `raftmesh dp run`; its log shows whether the address, CA or token is wrong"
         return [*results, CheckResult(where, "connection", "error", f"{state}; {remedy}")]
+    is_proxyless = f"{PROXYLESS}=true" in proxy["tags"]
     if _is_starting(client, path) and not any(each.status == "error" for each in results):
+        who = "its gRPC application" if is_proxyless else "Envoy"
         results.append(
-            CheckResult(where, "start", "error", "Envoy has not accepted its listeners yet; use --wait")
+            CheckResult(where, "start", "error", f"{who} has not accepted its listeners yet; use --wait")
         )
-    versions = f"runner {proxy['version']}, Envoy {proxy['envoyVersion']}"
+    envoy = "proxyless" if is_proxyless else f"Envoy {proxy['envoyVersion']}"
+    versions = f"runner {proxy['version']}, {envoy}"
     results.append(CheckResult(where, "connection", "ok", f"connected since {proxy['since']}; {versions}"))
     if proxy["certificateExpires"] and not any(each.name.startswith("certificate") for each in results):
         results.append(CheckResult(where, "certificate", "ok", f"valid until {proxy['certificateExpires']}"))

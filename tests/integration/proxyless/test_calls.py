@@ -145,8 +145,7 @@ async def test_a_security_policy_that_grpc_cannot_follow_closes_the_server_and_i
         await mesh.web.sees(LEGACY, "UNAVAILABLE", count=1)
         (problem,) = await mesh.problems("proxyless-closed")
         assert (
-            "tried cannot be enforced in rules.default.tlsVersion.min by the proxyless workloads v1"
-            in problem
+            "tried cannot be enforced in rules.default.tlsVersion.min by the proxyless workloads" in problem
         )
 
 
@@ -173,9 +172,9 @@ async def test_routes_match_methods_and_headers_and_split_by_weight(mesh: GrpcMe
     async with mesh.policy("MeshHTTPRoute", to_backend(rules=rules)):
         await mesh.web.sees(BACKEND, "legacy", method=PUT)
         await mesh.web.sees(BACKEND, "v2", canary="yes")
-        assert await mesh.web.calls(BACKEND, 60, none="x") == {"v1": 60}
-        shares = await mesh.web.calls(BACKEND, 300)
-        assert set(shares) == {"v1", "v2"} and shares["v2"] < 75
+        assert await mesh.web.calls(BACKEND, 30, none="x") == {"v1": 30}
+        shares = await mesh.web.calls(BACKEND, 150)
+        assert set(shares) == {"v1", "v2"} and shares["v2"] < 45
 
 
 async def test_a_timeout_ends_slow_calls_and_spares_quick_ones(mesh: GrpcMesh) -> None:

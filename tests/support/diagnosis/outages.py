@@ -576,6 +576,18 @@ async def egress_is_dead(scene: Scene) -> Steps:
 
 
 @outage
+async def proxyless_server_cannot_follow_a_security_policy(scene: Scene) -> Steps:
+    scene = scene.at(mesh="grpc")
+    await scene.proxyless("ledger")
+    yield []
+    await scene.write(
+        "MeshTLS", "tls-13", {"rules": [{"default": {"tlsVersion": {"min": "TLS13", "max": "TLS13"}}}]}
+    )
+    yield [Expected("proxyless-closed", "", "ledger-1", may_name="created tls-13")]
+    await scene.delete("MeshTLS", "tls-13")
+
+
+@outage
 async def external_service_is_away(scene: Scene) -> Steps:
     instance = await scene.outside("bank", is_direct=True)
     yield []

@@ -24,14 +24,18 @@ from google.protobuf.wrappers_pb2 import StringValue
 from grpclib.const import Cardinality, Handler, Status
 from grpclib.exceptions import GRPCError
 
+from dp.options import Options
 from dp.ports import free_port
+from dp.proxyless import runner
 from mesh.registry import KINDS
+from mesh.resource import PROXYLESS
 from raftmesh.demo.scenario import until
 from tests.crossings import clients
 from tests.crossings.applications import GRPC_METHOD
 from tests.crossings.dimensions import Protocol
 from tests.support.identity.harness import command
 from tests.support.policies.harness import HOST, App, Seen, serving
+from tests.support.proxyless.harness import application
 from tests.support.zones.documents import IDENTITY, MTLS
 from tests.support.zones.harness import OWN, GlobalControlPlane, Zone
 
@@ -48,6 +52,7 @@ MESHES: Mapping[str, Json] = {
     "tags": {"mtls": MTLS, "meshServices": {"mode": "Disabled"}},
     "locked": {"mtls": MTLS, **_EXCLUSIVE},
     "identity": _EXCLUSIVE,
+    "grpc": {"mtls": MTLS, "labels": {PROXYLESS: "true"}, **_EXCLUSIVE},
 }
 
 
@@ -307,6 +312,26 @@ class Scene:
         inbound = {"port": INBOUND_PORT, "servicePort": APPLICATION_PORT, "tags": tags, **(inbound or {})}
         await self.proxy(name, {"address": instance.address, "inbound": [inbound], **networking})
         return instance
+
+    async def proxyless(self, service: str) -> None:
+        """Start a gRPC server without a proxy, which `web` calls."""
+        name, address = f"{service}-1", next(self.stage.addresses)
+        inbound = {"port": INBOUND_PORT, "tags": {SERVICE: service, "kuma.io/protocol": "grpc"}}
+        resource = {"type": "Dataplane", "mesh": self.mesh, "name": name, "labels": OWN | {WORKLOAD: service}}
+        resource["networking"] = {"address": address, "inbound": [inbound]}
+        directory = self.world.directory / name
+        known = {
+            "work_dir": directory,
+            "proxyless_dir": directory / "grpc",
+            "skip_verify": True,
+            "readiness_port": 0,
+        }
+        await self.stage.exits.enter_async_context(
+            runner.serving(Options((self.world.cp,), name, self.mesh, resource=resource, **known))
+        )
+        server = application("python", directory / "grpc", name, f"{address}:{INBOUND_PORT}")
+        await self.stage.exits.enter_async_context(server)
+        self.call(self.outbound(service), Protocol.GRPC)
 
     async def proxy(self, name: str, networking: Json) -> None:
         labels = OWN | {WORKLOAD: name.rpartition("-")[0]}

@@ -36,7 +36,7 @@ GET, PUT = "/test.Shop/Get", "/test.Shop/Put"
 MTLS = {"mtls": {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}}
 TOOLS = {"python": sys.executable, "go": "go", "node": "npm"}
 EVERYBODY = {
-    "rules": [{"default": {"allow": [{"spiffeID": {"type": "Prefix", "value": "spiffe://default/"}}]}}]
+    "rules": [{"default": {"allow": [{"spiffeID": {"type": "Prefix", "value": "spiffe://default"}}]}}]
 }
 
 
@@ -119,6 +119,7 @@ class GrpcMesh(World):
     """Has no workloads after `start`; `populate` adds the usual ones."""
 
     language = "python"
+    labels: Mapping[str, str] = {}  # of the resources that it writes
     environ: Mapping[str, str] = {"RAFTMESH_TRAFFIC_REPORT_INTERVAL": "1s"}
 
     async def start(self, mesh: Mapping[str, Any]) -> None:
@@ -139,7 +140,7 @@ class GrpcMesh(World):
     async def service(self, name: str, tags: Mapping[str, str], **fields: Any) -> None:
         ports = [{"port": PORT, "targetPort": "grpc", "appProtocol": "grpc"}]
         spec = {"selector": {"dataplaneTags": dict(tags)}, "ports": ports, **fields}
-        await self.put("meshservices", "MeshService", name, spec=spec)
+        await self.put("meshservices", "MeshService", name, spec=spec, labels=dict(self.labels))
 
     async def populate(self) -> None:
         for name in ("backend", "legacy"):
@@ -162,6 +163,7 @@ class GrpcMesh(World):
             "name": name,
             "networking": {"address": HOST, **networking},
         }
+        resource["labels"] = {**self.labels, "kuma.io/workload": name}
         directories = {"work_dir": self.directory / name, "proxyless_dir": self.directory / name / "grpc"}
         known = {"cp_addresses": (self.cp,), "skip_verify": True, "readiness_port": 0, **directories}
         return Options(name=name, mesh=MESH, resource=resource, **(known | options))
@@ -182,7 +184,9 @@ class GrpcMesh(World):
     async def workload(self, name: str, service: str, mode: str = "xds", **tags: str) -> Application:
         return await self._stack.enter_async_context(self.running(name, service, mode, **tags))
 
-    async def behind_sidecar(self, name: str, destinations: Sequence[str]) -> Application:
+    async def behind_sidecar(
+        self, name: str, destinations: Sequence[str], kind: str = "MeshService"
+    ) -> Application:
         """Start an application without xDS, and its Envoy. `ports` has its outbounds as NAME>DESTINATION."""
         port, own, *others = free_ports(2 + len(destinations))
         self.ports |= {
@@ -190,14 +194,16 @@ class GrpcMesh(World):
             **{f"{name}>{each}": at for each, at in zip(destinations, others, strict=True)},
         }
         outbounds = [
-            {"port": at, "backendRef": {"kind": "MeshService", "name": each, "port": PORT}}
+            {"port": at, "backendRef": {"kind": kind, "name": each, "port": PORT}}
             for each, at in zip(destinations, others, strict=True)
         ]
         started = await self._stack.enter_async_context(
             application(self.language, None, name, f"{HOST}:{own}", "plain")
         )
         await self.proxy(
-            name, {"inbound": [inbound(name, port) | {"servicePort": own}], "outbound": outbounds}
+            name,
+            {"inbound": [inbound(name, port) | {"servicePort": own}], "outbound": outbounds},
+            labels={**self.labels, "kuma.io/workload": name},
         )
         return started
 

@@ -2,10 +2,12 @@
 
     workload.py NAME [ADDRESS [xds|insecure|plain]]
 
-It serves every method at ADDRESS and responds with its name; `insecure` is an xDS server without xDS credentials, and
-`plain` one without xDS. A call with the header `sleep` takes so many milliseconds. One with `fail: NAME` fails at that
-server, and of the calls with one value of `flaky`, every other one does. Each line of its input is a JSON object with
-`target`, `method`, `count` and `headers`; the response is a line with the name, or the status, for each call.
+It serves test.Shop at ADDRESS with its name, and echoes other streams; `insecure` is an xDS server without xDS
+credentials, and `plain` one without xDS. A call with the header `sleep` takes so many milliseconds. One with
+`fail: NAME` fails at that server, and of the calls with one value of `flaky`, every other one does.
+
+Each line of its input is a JSON object with `target`, `method`, `count` and `headers`; the response is a line with the
+name, or the status, for each call.
 """
 
 from __future__ import annotations
@@ -29,6 +31,8 @@ class Service(grpc.GenericRpcHandler):  # type: ignore[type-arg]
         self._attempts = collections.Counter[str]()
 
     def service(self, handler_call_details: Any) -> Any:
+        if not handler_call_details.method.startswith("/test.Shop/"):
+            return grpc.stream_stream_rpc_method_handler(_echo)
         return grpc.unary_unary_rpc_method_handler(self._respond)
 
     def _respond(self, request: bytes, context: Any) -> bytes:
@@ -39,6 +43,11 @@ class Service(grpc.GenericRpcHandler):  # type: ignore[type-arg]
         if headers.get("fail") == self._name or (flaky and self._attempts[flaky] % 2):
             context.abort(grpc.StatusCode.UNAVAILABLE, "as requested")
         return self._name.encode()
+
+
+def _echo(requests: Any, context: Any) -> Any:
+    context.send_initial_metadata(())
+    yield from requests
 
 
 def serve(name: str, address: str, mode: str = "xds") -> Any:

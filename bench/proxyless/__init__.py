@@ -1,0 +1,1 @@
+"""Proxyless gRPC compared with sidecars."""

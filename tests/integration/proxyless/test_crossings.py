@@ -1,0 +1,189 @@
+"""Proxyless gRPC crossed with each source of certificates, with zones, and with restarts."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import shutil
+import tempfile
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from dp.errors import BootstrapRefused
+from dp.ports import free_ports
+from dp.proxyless.runner import serving
+from mesh.resource import PROXYLESS
+from tests.support.identity.harness import command
+from tests.support.policies.harness import HOST
+from tests.support.proxyless.harness import EVERYBODY, MTLS, PORT, TOOLS, GrpcMesh, application, inbound, xds
+from tests.support.waiting import eventually
+from tests.support.zones.documents import IDENTITY
+from tests.support.zones.harness import OWN, GlobalControlPlane, Zone
+
+pytestmark = pytest.mark.envoy
+BACKEND = xds("backend")
+
+
+def long(test: Any) -> Any:
+    return pytest.mark.slow(pytest.mark.long(test))
+
+
+@pytest.fixture
+def directory() -> Iterator[Path]:
+    with tempfile.TemporaryDirectory(prefix="grpc-") as name:
+        yield Path(name)
+
+
+@pytest.fixture
+async def mesh(directory: Path) -> AsyncIterator[GrpcMesh]:
+    world = GrpcMesh(directory)
+    world.generates = True
+    yield world
+    await world.close()
+
+
+async def all_call_each_other(mesh: GrpcMesh) -> None:
+    await mesh.web.sees(BACKEND, "v1", "v2")
+    await mesh.web.sees(xds("legacy"), "legacy")
+    await mesh.old.sees(mesh.through_sidecar, "v1", "v2")
+
+
+async def test_a_runner_is_refused_with_the_remedy(mesh: GrpcMesh) -> None:
+    await mesh.start({"labels": {}})
+    networking = {"inbound": [inbound("web", 80)]}
+    with pytest.raises(BootstrapRefused, match=f"give the Mesh the label {PROXYLESS}"):
+        async with serving(mesh.runner("web", networking)):
+            pass
+    await mesh.set_mesh({})
+    with pytest.raises(BootstrapRefused, match=r"servicePort: needs an Envoy"):
+        async with serving(mesh.runner("web", {"inbound": [inbound("web", 80) | {"servicePort": 81}]})):
+            pass
+    with pytest.raises(BootstrapRefused, match="and only for that"):
+        await mesh.proxy("web", networking, labels={PROXYLESS: "true"})
+
+
+@long
+async def test_without_mtls_and_after_it_is_switched_on(mesh: GrpcMesh) -> None:
+    await mesh.start({})
+    await mesh.populate()
+    await all_call_each_other(mesh)
+    await mesh.old.sees(directly := f"{HOST}:{mesh.ports['v1']}", "v1")
+    await mesh.set_mesh(MTLS)
+    await mesh.old.sees(directly, "UNAVAILABLE", count=1)
+    await all_call_each_other(mesh)
+
+
+@long
+async def test_a_permissive_mesh_of_services_by_tags_with_its_default_policies(mesh: GrpcMesh) -> None:
+    mtls = {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin", "mode": "PERMISSIVE"}]}
+    await mesh.start({"mtls": mtls, "meshServices": {"mode": "Disabled"}, "skipCreatingInitialPolicies": []})
+    web, *_ = await asyncio.gather(
+        mesh.workload("web", "web"), mesh.workload("v1", "backend"), mesh.behind_sidecar("legacy", [])
+    )
+    await web.sees("xds:///backend", "v1")
+    await web.sees("xds:///legacy.mesh:80", "legacy")
+    await mesh.accepted()
+    assert not await mesh.problems("proxyless-ignored")
+
+
+@long
+async def test_a_mesh_identity_and_a_denial_of_its_id(mesh: GrpcMesh) -> None:
+    await mesh.start({})
+    await mesh.put("meshidentities", "MeshIdentity", "identity", spec=IDENTITY)
+    await mesh.populate()
+    await all_call_each_other(mesh)
+    spiffe_id = "spiffe://default.default.mesh.local/workload/web"
+    denial = {"rules": [{"default": {"deny": [{"spiffeID": {"type": "Exact", "value": spiffe_id}}]}}]}
+    async with mesh.policy("MeshTrafficPermission", denial):
+        await mesh.web.sees(BACKEND, "PERMISSION_DENIED")
+        await mesh.old.sees(mesh.through_sidecar, "v1", "v2")
+    await mesh.accepted()
+
+
+@pytest.mark.parametrize("language", TOOLS)
+@long
+async def test_running_applications_use_the_certificates_of_a_new_ca(mesh: GrpcMesh, language: str) -> None:
+    if not shutil.which(TOOLS[language]):
+        pytest.skip(f"needs {TOOLS[language]}")
+    mesh.language = language
+    await mesh.start(MTLS)
+    await mesh.populate()
+    await all_call_each_other(mesh)
+    shutil.copytree(
+        shared := mesh.directory / "web" / "grpc", mesh.directory / "old", ignore=lambda *_: ["xds.sock"]
+    )
+    assert await command(mesh.api, "rotate-ca", "--yes") == 0
+    await all_call_each_other(mesh)
+    await (await mesh.workload("new", "new")).sees(BACKEND, "v1", "v2")  # it has never had the former CA
+    await mesh.service("fresh", {"kuma.io/service": "new"})
+    await mesh.web.sees(xds("fresh"), "new")
+
+    bootstrap = (shared / "bootstrap.json").read_text()
+    stale = bootstrap.replace(f"{shared}/identity.pem", f"{mesh.directory}/old/identity.pem")
+    (mesh.directory / "old" / "bootstrap.json").write_text(stale)
+    async with application("python", mesh.directory / "old") as impostor:
+        assert await impostor.calls(BACKEND) == {"UNAVAILABLE": 1}
+
+
+@long
+async def test_calls_go_on_while_the_runner_restarts_and_then_follow_changes(mesh: GrpcMesh) -> None:
+    await mesh.start(MTLS)
+    await mesh.service("backend", {"kuma.io/service": "backend"})
+    await mesh.workload("v1", "backend")
+    options = mesh.runner("web", {"inbound": [inbound("web", free_ports(1)[0])]})
+    async with contextlib.AsyncExitStack() as stack:
+        async with serving(options):
+            web = await stack.enter_async_context(application("python", options.proxyless_dir))
+            await web.sees(BACKEND, "v1")
+        assert await web.calls(BACKEND, 20) == {"v1": 20}
+        await stack.enter_async_context(serving(options))
+        await mesh.workload("v2", "backend")
+
+        async def has_both() -> bool:
+            results = await web.calls(BACKEND, 10)
+            assert set(results) <= {"v1", "v2"}
+            return len(results) == 2
+
+        await eventually(has_both)
+
+
+class GrpcZone(Zone, GrpcMesh):
+    labels = OWN
+
+
+@pytest.mark.parametrize("language", ["python", "go"])
+@long
+async def test_other_zones_are_reached_through_their_ingress_and_take_over(
+    directory: Path, language: str
+) -> None:
+    if not shutil.which(TOOLS[language]):
+        pytest.skip(f"needs {TOOLS[language]}")
+    async with contextlib.AsyncExitStack() as stack:
+        top = GlobalControlPlane(directory / "global")
+        stack.push_async_callback(top.close)
+        await top.start({**MTLS, "labels": {PROXYLESS: "true"}, "meshServices": {"mode": "Exclusive"}})
+        await top.put("meshtrafficpermissions", "MeshTrafficPermission", "all", spec=EVERYBODY)
+        selector = {"meshService": {"matchLabels": {"kuma.io/display-name": "backend"}}}
+        spec = {"selector": selector, "ports": [{"port": PORT, "appProtocol": "grpc"}]}
+        await top.put("meshmultizoneservices", "MeshMultiZoneService", "everywhere", spec=spec)
+        west, east = zones = [GrpcZone(directory / name, name, top.address) for name in ("west", "east")]
+        for zone in zones:
+            stack.push_async_callback(zone.close)
+            zone.ports, zone.language = {}, language
+            await zone.connect()
+            await zone.service("backend", {"kuma.io/service": "backend"})
+        web, *_ = await asyncio.gather(
+            west.workload("web", "web"), east.workload("far", "backend"), east._ingress()
+        )
+        everywhere = xds("everywhere.mzsvc.mesh.local")
+        await web.sees(xds("backend.svc.east.mesh.local"), "far")
+        async with west.running("near", "backend"):
+            await web.sees(everywhere, "near")
+        await web.sees(everywhere, "far")
+
+        (stored,) = west.worker.live.view.list("MeshMultiZoneService", "default")
+        old = await west.behind_sidecar("old", [stored.name], "MeshMultiZoneService")
+        await old.sees(f"{HOST}:{west.ports[f'old>{stored.name}']}", "far")

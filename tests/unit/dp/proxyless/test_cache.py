@@ -1,0 +1,89 @@
+"""What the runner asks of a control plane for gRPC's streams, and what it sends them."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from dp.proxyless.cache import NAMES_MAX, Cache, Client
+from dp.proxyless.messages import LISTENER, ROUTE, SECRET, DeltaResponse, Request, Response
+
+
+def connected(cache: Cache, *names: str, type_url: str = LISTENER, agent: str = "gRPC Go") -> Client:
+    cache.clients.add(client := Client())
+    cache.request(client, Request(node={"user_agent_name": agent}, type_url=type_url, resource_names=names))
+    return client
+
+
+def update(cache: Cache, removed: tuple[str, ...] = (), **versions: str) -> Any:
+    resources = [
+        {"name": name, "version": version, "resource": {"value": f"{name}{version}".encode()}}
+        for name, version in versions.items()
+    ]
+    cache.update(response := DeltaResponse(type_url=LISTENER, resources=resources, removed_resources=removed))
+    return response
+
+
+def received(cache: Cache, client: Client, error: str = "") -> list[list[bytes]]:
+    """The resources of each due response, which is then answered."""
+    responses = [Response.FromString(each) for each in cache.responses(client)]
+    for each in responses:
+        names = client.watches[LISTENER].names
+        answer = Request(type_url=LISTENER, resource_names=names, response_nonce=each.nonce)
+        answer.error_detail.message = error
+        cache.request(client, answer)
+    return [[resource.value for resource in each.resources] for each in responses]
+
+
+def subscribed(cache: Cache) -> dict[str, list[str]]:
+    return {each.type_url: list(each.resource_names_subscribe) for each in cache.subscriptions()}
+
+
+def test_streams_share_one_subscription_and_each_gets_its_own_names() -> None:
+    cache = Cache()
+    first, second = connected(cache, "a"), connected(cache, "a", "b")
+    assert subscribed(cache) == {SECRET: ["*"], LISTENER: ["a", "b"]} and not subscribed(cache)
+    update(cache, a="1", b="1")
+    assert (received(cache, first), received(cache, second)) == ([[b"a1"]], [[b"a1", b"b1"]])
+    update(cache, ("b",))
+    assert (received(cache, first), received(cache, second)) == ([], [[b"a1"]])
+
+
+def test_a_new_runner_does_not_remove_what_it_has_not_heard_of_yet() -> None:
+    client = connected(cache := Cache(), "a", "b")
+    update(cache, a="1")
+    assert received(cache, client) == []
+    update(cache, b="1")
+    assert received(cache, client) == [[b"a1", b"b1"]]
+
+
+def test_an_application_restarts_without_a_control_plane_and_the_next_one_learns_the_versions() -> None:
+    cache = Cache()
+    cache.clients.remove(connected(cache, "a"))
+    update(cache, a="1")
+    assert received(cache, connected(cache, "a")) == [[b"a1"]]
+    cache.reconnect()
+    assert [dict(each.initial_resource_versions) for each in cache.subscriptions()] == [{}, {"a": "1"}]
+
+
+def test_a_rejection_reaches_the_control_plane_until_a_later_version_is_accepted() -> None:
+    client = connected(cache := Cache(), "a")
+    response = update(cache, a="1")
+    received(cache, client, "invalid")
+    assert cache.answer(response).error_detail.message == "gRPC Go: invalid"
+    response = update(cache, a="2")
+    received(cache, client)
+    assert not cache.answer(response).HasField("error_detail")
+
+
+def test_the_c_core_gets_routes_of_its_own() -> None:
+    connected(cache := Cache(), "a", type_url=ROUTE, agent="gRPC C-core linux")
+    assert subscribed(cache)[ROUTE] == ["a#c-core"]
+
+
+def test_applications_get_neither_secrets_nor_any_number_of_names() -> None:
+    with pytest.raises(ValueError, match="is not served"):
+        connected(Cache(), "a", type_url=SECRET)
+    with pytest.raises(ValueError, match="at most"):
+        connected(Cache(), *map(str, range(NAMES_MAX + 1)))
