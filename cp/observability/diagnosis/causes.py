@@ -29,8 +29,9 @@ from cp.write.denied_traffic import denies_everything
 from mesh.formats.durations import parse_s
 from mesh.health.diagnostic import diagnostic
 from mesh.policy.matching.proxy import item_of
-from mesh.registry import ROUTE_KINDS
-from mesh.resource import SERVICE_TAG, Resource, ResourceKey
+from mesh.policy.proxyless import unfollowed
+from mesh.registry import ROUTE_KINDS, policies_with
+from mesh.resource import SERVICE_TAG, Resource, ResourceKey, is_proxyless
 
 PERMISSION = "MeshTrafficPermission"
 _GLOBAL_LIMIT = "MeshGlobalRateLimit"
@@ -52,8 +53,23 @@ OF_DESTINATION = frozenset({
 
 def cause_of(symptom: Symptom) -> Finding:
     """Return the cause of a symptom, without its calls and times."""
-    finding = _RULES.get(symptom.failure.reason, _unreachable_outside)(symptom)
+    finding = _closed(symptom) or _RULES.get(symptom.failure.reason, _unreachable_outside)(symptom)
     return finding or _unavailable_elsewhere(symptom) or _unexplained(symptom)
+
+
+def _closed(symptom: Symptom) -> Finding | None:
+    """A proxyless server denies all calls under a security policy that it cannot follow, and reports nothing."""
+    if symptom.failure.reason not in (Reason.DENIED, Reason.GRPC_ERROR):
+        return None
+    servers = [each for each in symptom.servers[:1] if is_proxyless(each.labels)]
+    for kind in policies_with(lambda kind: kind.protects) if servers else ():
+        for policy in symptom.evidence.policies(kind, servers):
+            if unfollowed(item_of(policy)):
+                problem = diagnostic(
+                    "proxyless-closed", (*policy.key, policy.zone), "closes proxyless workloads"
+                )
+                return Finding(problem, of_resources(policy.key), is_configured=True)
+    return None
 
 
 def _unavailable_elsewhere(symptom: Symptom) -> Finding | None:

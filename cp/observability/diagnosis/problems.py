@@ -265,7 +265,11 @@ def _merged(findings: Iterable[Finding]) -> list[Finding]:
     by_cause: dict[object, list[Finding]] = defaultdict(list)
     for finding in findings:
         problem = finding.problem
-        is_of_calls = finding.calls or problem.code in ("no-healthy-endpoint", "traffic-denied")
+        is_of_calls = finding.calls or problem.code in (
+            "no-healthy-endpoint",
+            "traffic-denied",
+            "proxyless-closed",
+        )
         key = (
             (problem.code, problem.type, problem.mesh, problem.name, problem.zone) if is_of_calls else problem
         )

@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from cp.proxies.lifecycle.connections import Connection, Connections
+from cp.proxies.lifecycle.node_identity import is_proxyless_node
 from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
 from mesh.kinds.mesh import MESH
 from mesh.kinds.security.transition import RECORD, Transition, transition_of
@@ -139,6 +140,10 @@ def has_applied(stream: Stream) -> bool:
     snapshot, session = stream.snapshot(), stream.session
     if snapshot is None:
         return False
+    if stream.node is not None and is_proxyless_node(stream.node):  # it only has what it has asked for
+        secrets = {name: each.version for name, each in snapshot.get(SECRET, {}).items()}
+        is_outdated = any(session.differences(type_url) for type_url in SECURED)
+        return session.quiet() and not is_outdated and secrets.items() <= session.versions(SECRET).items()
     secured = []
     for type_url in SECURED:
         accepted = session.versions(type_url)

@@ -14,7 +14,7 @@ from cp.proxies.lifecycle.reported_admin import reported_admin
 from dp.reports import RUN_ID
 from mesh.kinds.observability.insights import Version
 from mesh.proxies.credential import Credential
-from mesh.proxies.types import KIND_OF_TYPE, SIDECAR, type_in
+from mesh.proxies.types import KIND_OF_TYPE, PROXYLESS_FEATURE, SIDECAR, type_in
 from mesh.resource import CREDENTIAL, ResourceKey
 from xds.config_source import NodeInfo, StreamRefused
 
@@ -82,6 +82,12 @@ def proxy_of(node: NodeInfo) -> NodeIdentity:
     version = _version(node.metadata.get("version"))
     recorded, may_listen = _recorded(node, document), node.resumed or not node.version
     return NodeIdentity(kind, mesh, name, document, version, recorded, None, run_id_in(node), may_listen)
+
+
+def is_proxyless_node(node: NodeInfo) -> bool:
+    """Return whether a node is the runner of a proxyless workload."""
+    features = node.metadata.get("features")
+    return isinstance(features, list) and PROXYLESS_FEATURE in features
 
 
 def run_id_in(node: NodeInfo) -> str:

@@ -99,7 +99,7 @@ def validate(resource: Resource[Dataplane], reader: Reader) -> Errors:
 def _needing_envoy(dataplane: Dataplane, networking: Networking) -> Errors:
     """Report the fields that a proxyless workload cannot have."""
     proxying = networking.transparent_proxying
-    present = {
+    present: dict[str, object] = {
         "networking.gateway": networking.gateway,
         "networking.listeners": networking.listeners,
         "networking.transparentProxying": proxying

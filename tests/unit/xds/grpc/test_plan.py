@@ -81,7 +81,7 @@ def test_the_cas_of_other_trust_domains_are_left_out() -> None:
         spec = {"trustDomain": domain, "caBundles": [{"type": "Pem", "pem": {"value": pem}}]}
         return {"type": "MeshTrust", "mesh": "default", "name": domain, "spec": spec}
 
-    own, other = (root(name).cert_pem.decode().strip() for name in ("own", "other"))
+    own, other = (root(name).certificate.decode().strip() for name in ("own", "other"))
     (secret,) = sent(world(trust("default", own), trust("other", other)))[SECRET].values()
     assert own.encode() in secret.body and other.encode() not in secret.body
 
