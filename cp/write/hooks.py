@@ -39,9 +39,9 @@ from mesh.health import permissions, protocols, service_modes, service_ports
 from mesh.health.diagnostic import CODES
 from mesh.health.log_files import log_file_warnings
 from mesh.health.outbounds import unreachable_outbounds
-from mesh.kinds.traffic import meshglobalratelimit
 from mesh.health.status.opa import opa_warnings
 from mesh.kinds.security.meshopa import KIND as MESH_OPA
+from mesh.kinds.traffic import meshglobalratelimit
 from mesh.kinds.zone import ZONE_INSIGHT
 from mesh.policy.proxyless import mesh_refusal
 from mesh.proxies.external_access import is_unreachable
@@ -97,6 +97,8 @@ def _new_policy_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[
     """Find a policy whose kind an older replica does not know."""
     if refusal := Feature.REQUEST_POLICIES.refusal(plan.view):
         yield FieldError("type", refusal)
+
+
 def _proxyless_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
     """Find a label that an older replica would ignore, and a new proxyless workload in a mesh that admits none."""
     resource, field = update.resource, f'labels["{PROXYLESS}"]'

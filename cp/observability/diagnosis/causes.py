@@ -449,6 +449,8 @@ def _rate_limited(symptom: Symptom) -> Finding:
     return symptom.by_policy(
         "rate-limited", "rejects calls over the limit of {}", local or shared, "MeshRateLimit"
     )
+
+
 def _of_opa(code: str, message: str) -> Callable[[Symptom], Finding]:
     def rule(symptom: Symptom) -> Finding:
         proxies = [*symptom.servers, *(each for each in symptom.callers if each.spec.networking.gateway)]

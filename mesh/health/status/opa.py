@@ -41,7 +41,9 @@ def undecided_requests(reader: Reader, topology: Topology) -> Iterator[Diagnosti
         for key, outcome in without_agent.items():
             absent[key] = f"has no OPA for MeshOPA {policy.display_name}, and will {outcome} all requests"
         if unchecked and top_kind(policy.spec.target_ref) != "Mesh":
-            yield diagnostic("opa-without-http", (*policy.key, policy.zone), f"{_UNCHECKED}: {_some(unchecked)}")
+            yield diagnostic(
+                "opa-without-http", (*policy.key, policy.zone), f"{_UNCHECKED}: {_some(unchecked)}"
+            )
     for key, message in absent.items():
         if (proxy := topology.proxies.get(key)) is not None:
             yield diagnostic("opa-absent", (*key, proxy.zone), message)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Annotated, Literal
 from urllib.parse import urlsplit
 
@@ -137,7 +137,8 @@ def validate(resource: Resource[MeshJWT], reader: Reader) -> Errors:
     if not spec.to and not spec.rules:
         yield FieldError("spec", "must have 'rules' for inbounds, or 'to' for builtin gateways")
     yield from policy_checks.sides(spec.target_ref, to=spec.to, rules=spec.rules)
-    for name, entries in (("to", spec.to), ("rules", spec.rules)):
+    lists: dict[str, Sequence[To | Rule]] = {"to": spec.to, "rules": spec.rules}
+    for name, entries in lists.items():
         for index, entry in enumerate(entries):
             yield from _config(entry.default, f"spec.{name}[{index}].default")
 

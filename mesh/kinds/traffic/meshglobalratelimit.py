@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Annotated, Literal
 from urllib.parse import urlsplit
 
@@ -137,7 +137,8 @@ def validate(resource: Resource[MeshGlobalRateLimit], reader: Reader) -> Errors:
     yield from policy_checks.top_ref(spec, policy_checks.top_kinds(resource))
     yield from policy_checks.lists(spec, replaced=("from",))
     yield from policy_checks.sides(spec.target_ref, to=spec.to, rules=spec.rules, from_=spec.from_)
-    for name, entries in (("from", spec.from_), ("to", spec.to), ("rules", spec.rules)):
+    lists: dict[str, Sequence[From | To | Rule]] = {"from": spec.from_, "to": spec.to, "rules": spec.rules}
+    for name, entries in lists.items():
         for index, entry in enumerate(entries):
             yield from _config(entry.default, f"spec.{name}[{index}].default")
 
@@ -204,6 +205,7 @@ KIND = PolicyKind(
     short="mgrl",
     from_is_rules=True,
     order=1180,
+    protects=False,
     to_of_gateways=True,
     protocols={"default.http": REQUESTS},
     # No service_owner: its URL makes proxies connect to any address.

@@ -38,7 +38,9 @@ RULES: tuple[Rule, ...] = (
         protocol=_BYTES,
         by=but(By.SECTION),
     ),
-    unsupported("OPA only decides about requests.", says="is not HTTP", policy=kinds("MeshOPA"), protocol=_BYTES),
+    unsupported(
+        "OPA only decides about requests.", says="is not HTTP", policy=kinds("MeshOPA"), protocol=_BYTES
+    ),
     impossible(
         "Kuma does not have MeshOPA.",
         policy=kinds("MeshOPA"),

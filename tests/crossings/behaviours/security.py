@@ -52,16 +52,22 @@ async def tokens(scene: Scene) -> None:
     enforced = f"forged refused, valid {SERVED if has_requests(scene) else 'refused'}"
     spec = scene.spec({"providers": [trusted.provider()]})
     await switches(scene, spec, observe, enforced, f"forged {SERVED}, valid {SERVED}")
+
+
 async def opa(scene: Scene) -> None:
     """Calls that the Rego does not allow do not reach the application. Without OPA in PATH, no call does."""
     mark = Call().mark
-    rego = f'package calls\nallow if contains(input.attributes.request.http.headers["{CALL_HEADER}"], "{mark}")'
+    rego = (
+        f'package calls\nallow if contains(input.attributes.request.http.headers["{CALL_HEADER}"], "{mark}")'
+    )
 
     async def observe(target: Target) -> str:
         seen = []
         for call in (Call(), Call(mark=mark + Call().mark)):
             response = await ask(scene, target, call)
-            seen.append("denied" if response.status == 403 and not attempts(target, call) else outcome(response))
+            seen.append(
+                "denied" if response.status == 403 and not attempts(target, call) else outcome(response)
+            )
         return ", ".join(seen)
 
     default = {"appendPolicies": [{"rego": {"inlineString": rego}}]}

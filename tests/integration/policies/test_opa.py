@@ -109,7 +109,8 @@ def agents(mesh: Services) -> list[int]:
 
 
 async def test_both_syntaxes_and_all_sources_are_joined(mesh: Services) -> None:
-    old = 'package old\nimport data.lib\nallow { lib.is_admin; re_match("^/(a|b)", input.attributes.request.http.path) }'
+    path = "input.attributes.request.http.path"
+    old = f'package old\nimport data.lib\nallow {{ lib.is_admin; re_match("^/(a|b)", {path}) }}'
     new = 'package new\nallow := true\ndeny contains "not b" if input.parsed_path == ["b"]'
     library = f"""package lib
 key := {{"secret": "{KEY}"}}

@@ -27,14 +27,16 @@ _FACTS = (
 )
 
 
-@hooks.GATEWAY_LISTENER.register(KIND)
-@hooks.INBOUND_LISTENER.register(KIND)
 def edit_listener(draft: Draft, listener: Inbound | GatewayListener) -> None:
     """Ask about each request, in all filter chains: also in those without mTLS."""
     if (config := config_of(KIND, listener.proxy)) is not None:
         for manager in hcm.managers(draft):
             fields = _authorization(config.auth_config or AuthConfig())
             hcm.insert_http_filter(manager, named_extension(FILTER, EXT_AUTHZ, fields))
+
+
+hooks.INBOUND_LISTENER.register(KIND)(edit_listener)
+hooks.GATEWAY_LISTENER.register(KIND)(edit_listener)
 
 
 def _authorization(auth: AuthConfig) -> Draft:

@@ -92,9 +92,10 @@ def path_of(kind: Kind, document: Json) -> str:
 
 
 def written(document: Json) -> Json:
-    """What a client wrote of a resource. The status, and for a MeshService its state and identities, are the control
-    plane's, which writes them at any time."""
-    found = {name: value for name, value in document.items() if name not in ("status", "modificationTime")}
+    """What a client wrote of a resource. The status, the services of an ingress, and the state and identities of a
+    MeshService are the control plane's, which writes them at any time."""
+    computed = ("status", "modificationTime", "availableServices")
+    found = {name: value for name, value in document.items() if name not in computed}
     if document["type"] == "MeshService":
         found["spec"] = {k: v for k, v in found["spec"].items() if k not in ("state", "identities")}
     return found
