@@ -19,11 +19,12 @@ def untrusted_domains(reader: Reader, mesh: str, own_zone: str) -> Iterator[tupl
     """
     trusts = reader.list("MeshTrust", mesh)
     if trusts and transition_of(reader, mesh) is None:
-        yield from sorted(set(_in_zone(reader, mesh, own_zone, trusts) if own_zone else _on_global(trusts)))
+        found = _in_zone(reader, mesh, own_zone, trusts) if own_zone else _on_global(reader, mesh, trusts)
+        yield from sorted(set(found))
 
 
-def _on_global(trusts: Sequence[Resource[MeshTrust]]) -> Iterator[tuple[str, str]]:
-    """A zone trusts the CAs of its own MeshTrusts, and those of Global's."""
+def _on_global(reader: Reader, mesh: str, trusts: Sequence[Resource[MeshTrust]]) -> Iterator[tuple[str, str]]:
+    """A zone trusts the CAs of its own MeshTrusts, and those of Global's. It has a CA also without any proxy."""
     trusted: dict[str, set[tuple[str, bytes]]] = {}
     for trust in trusts:
         pems = (bundle.pem.value.encode() for bundle in trust.spec.ca_bundles if bundle.pem is not None)
@@ -31,7 +32,9 @@ def _on_global(trusts: Sequence[Resource[MeshTrust]]) -> Iterator[tuple[str, str
         trusted.setdefault(trust.zone if trust.origin == "zone" else "", set()).update(cas)
     shared = trusted.pop("", set())
     by_all = shared | set.intersection(*trusted.values()) if trusted else shared
-    yield from ((zone, domain) for zone, own in trusted.items() for domain, _ in own - by_all)
+    for zone, own in trusted.items():
+        if own - by_all and any(each.zone == zone for each in reader.list("Dataplane", mesh)):
+            yield from ((zone, domain) for domain, _ in own - by_all)
 
 
 def _in_zone(

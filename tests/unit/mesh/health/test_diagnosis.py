@@ -92,9 +92,13 @@ def test_zones_that_do_not_trust_each_other(tmp_path: Path) -> None:
         return [each.zone for each in untrusted_zones(view, zone)]
 
     east, west = trust("east", "zone"), trust("west", "zone")
-    assert distrusted("", east) == []
-    assert distrusted("", east, west) == ["east", "west"]
-    assert distrusted("", east, west, trust("east", "global")) == ["west"]
+    proxies = [
+        proxy(zone, a="Ready") | {"labels": {"kuma.io/origin": "zone", "kuma.io/zone": zone}} for zone in pems
+    ]
+    assert distrusted("", east, *proxies) == []
+    assert distrusted("", east, west, *proxies) == ["east", "west"]
+    assert distrusted("", east, west, trust("east", "global"), *proxies) == ["west"]
+    assert distrusted("", east, west, proxies[0]) == ["east"], "nobody has a certificate of the other CA"
     far = mesh_service("far", identities=[{"type": "SpiffeID", "value": "spiffe://west.test/far"}])
     far["labels"] = {"kuma.io/origin": "global", "kuma.io/zone": "west"}
     assert distrusted("east", east, far) == ["west"]
