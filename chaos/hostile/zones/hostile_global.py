@@ -142,6 +142,11 @@ def with_key(pem: bytes) -> list[Json]:
             patch,
             {"operation": "Patch", "jsonPatches": [{"op": "add", "path": "/altStatName", "value": encoded}]},
         ),
+        (
+            "MeshOPA",
+            ("spec", "default", "appendPolicies", 0, "rego"),
+            {"inlineString": f"package p\nkey := `{key}`"},
+        ),
         ("MeshTrust", ("spec", "caBundles", 0, "pem", "value"), PEM + key),
         ("HostnameGenerator", ("spec", "extension"), extension),
     )

@@ -10,11 +10,12 @@ import msgspec
 from msgspec import Meta
 
 from mesh.errors import FieldError
-from mesh.formats import jwks, pem, urls
+from mesh.formats import pem, urls
 from mesh.kinds import policy_checks
 from mesh.kinds.base import Duration, Model, PolicyKind, default
 from mesh.kinds.policy_checks import Errors
 from mesh.kinds.policy_structs import TargetRef
+from mesh.kinds.security import jwks
 from mesh.reader import Reader
 from mesh.resource import Resource
 

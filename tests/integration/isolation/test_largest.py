@@ -75,6 +75,10 @@ SAME_AS_ANOTHER = (
     "spec.from",
     "spec.rules.default.backends.",
     "rules.when",
+    "spec.to.default.allow.",
+    "spec.to.default.providers.",
+    "spec.to.default.http.onRateLimit.",
+    "spec.to.default.http.ratelimitOnRequest",
 )
 
 

@@ -18,7 +18,7 @@ WITHOUT_JSON = {
     "a script or rules": ("completion", "install transparent-proxy", "uninstall transparent-proxy"),
     "PEM, as kumactl does": ("generate signing-key", "generate public-key", "generate tls-certificate"),
     "JSON lines": ("log dump", "tap", "watch"),
-    "documents": ("export", "install control-plane"),
+    "documents": ("export", "install control-plane", "install rate-limits"),
     "an editor": ("edit",),
 }
 

@@ -59,6 +59,7 @@ def test_which_kinds_may_hold_keys() -> None:
         "MeshExternalService",
         "MeshGateway",
         "MeshIdentity",
+        "MeshOPA",
         "MeshProxyPatch",
         "MeshTrust",
         "Secret",

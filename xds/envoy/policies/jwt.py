@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from mesh.formats.jwks import signing_keys
 from mesh.kinds.base import required
+from mesh.kinds.security.jwks import signing_keys
 from mesh.kinds.security.meshjwt import AMBIGUOUS_IN_PATHS, KIND, Allow, Claim, Jwks, PolicyConfig, Provider
 from xds.envoy.draft import Draft, duration, named_extension, seconds
 from xds.envoy.messages import hcm

@@ -64,8 +64,12 @@ async def test_every_kind_is_listed_everywhere(api: Api) -> None:
     for kind in KINDS.values():
         if kind.path and kind.name != "ServiceInsight":
             assert (await api.get(f"/{kind.path}")).json["total"] >= (kind in WRITTEN), kind.name
-    names = {each["name"] for each in (await api.get("/_resources")).json["resources"]}
-    assert names == {kind.name for kind in KINDS.values() if kind.path} - {"AccessRole", "AccessRoleBinding"}
+    listed = (await api.get("/_resources")).json
+    own = {"AccessRole", "AccessRoleBinding", "MeshGlobalRateLimit", "MeshJWT", "MeshOPA"}
+    assert {each["name"] for each in listed["raftmesh"]["resources"]} == own
+    assert {each["name"] for each in listed["resources"]} == {
+        name for name in KINDS if KINDS[name].path
+    } - own
 
 
 @pytest.mark.parametrize("path", ["/versions", "/status/zones", "/favicon.ico", "/meshes/default/others"])

@@ -229,15 +229,23 @@ ADDRESS = {"address": "10.0.0.1", "port": 10001}
 
 # --- what there is ------------------------------------------------------------------------
 
-INBOUND = {"MeshAccessLog", "MeshCircuitBreaker", "MeshRateLimit", "MeshTLS", "MeshTimeout"}
-INBOUND_BY_SOURCE = {"MeshFaultInjection", "MeshTrafficPermission"}
+INBOUND = {
+    "MeshAccessLog",
+    "MeshGlobalRateLimit",
+    "MeshCircuitBreaker",
+    "MeshRateLimit",
+    "MeshTLS",
+    "MeshTimeout",
+}
+INBOUND_BY_SOURCE = {"MeshFaultInjection", "MeshJWT", "MeshTrafficPermission"}
 SINGLE = {"MeshMetric", "MeshOPA", "MeshPassthrough", "MeshProxyPatch", "MeshTrace"}
 
 
 async def test_policies_and_resources_tell_the_same(api: Api) -> None:
     policies = {each["name"]: each for each in (await api.get("/policies")).json["policies"]}
-    resources = {each["name"]: each for each in (await api.get("/_resources")).json["resources"]}
-    assert len(policies) == 16
+    listed = (await api.get("/_resources")).json
+    resources = {each["name"]: each for each in (*listed["resources"], *listed["raftmesh"]["resources"])}
+    assert len(policies) == 19
     assert policies.keys() == {name for name, each in resources.items() if "policy" in each}
     for name, policy in policies.items():
         resource = resources[name]
@@ -246,7 +254,8 @@ async def test_policies_and_resources_tell_the_same(api: Api) -> None:
         told = resource["policy"]
         assert told["isTargetRef"] is True
         assert told["isFromAsRules"] == (name in INBOUND), name
-        assert told["hasFromTargetRef"] == told["hasRulesTargetRef"] == policy["isInbound"], name
+        assert told["hasRulesTargetRef"] == policy["isInbound"], name
+        assert told["hasFromTargetRef"] == (policy["isInbound"] and name != "MeshJWT"), name
         assert policy["isInbound"] == (name in INBOUND | INBOUND_BY_SOURCE), name
         assert told["hasToTargetRef"] == policy["isOutbound"], name
         if name in SINGLE:

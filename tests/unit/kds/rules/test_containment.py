@@ -292,6 +292,7 @@ _TRUST = {"trustDomain": "a", "caBundles": [{"type": "Pem", "pem": {"value": KEY
 _EXTENSION = {"template": "a", "extension": {"type": "a", "config": {"key": KEY}}}
 WITH_KEYS: dict[str, dict[str, Any]] = {
     "MeshProxyPatch": {"default": {"appendModifications": [_PATCH]}},
+    "MeshOPA": {"default": {"appendPolicies": [{"rego": {"inlineString": f"package p\nkey := `{KEY}`"}}]}},
     "MeshTrust": _TRUST,
     "HostnameGenerator": _EXTENSION,
 }

@@ -16,6 +16,7 @@ from kube.resources.conversion import Admitted, admit, author_of, is_left_by_kum
 from kube.resources.crds import CUSTOM_KINDS
 from mesh.documents.codec import decode, to_document
 from mesh.documents.kubernetes import to_kubernetes
+from mesh.features import version_record
 from mesh.policy.matching.destination import resolve
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.merging.outbound import outbound_rules
@@ -40,7 +41,7 @@ from tests.support.kubernetes.custom_resources import (
 from tests.support.xds.envoy.worlds import mesh, mesh_service, view_of
 from tests.support.xds.envoy.worlds import policy as policy_document
 
-MESHES = view_of([mesh(), mesh("new", compatibility="3.0")])
+MESHES = view_of([mesh(), mesh("new", compatibility="3.0"), to_document(version_record())])
 NEW = {"kuma.io/mesh": "new"}
 RULES = [{"default": {"idleTimeout": "1m"}}]
 NAME, NAMESPACE, ROLE = "kuma.io/display-name", "k8s.kuma.io/namespace", "kuma.io/policy-role"

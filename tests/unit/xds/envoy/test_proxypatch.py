@@ -273,7 +273,10 @@ WITHOUT_ORIGIN = {
     "dynamic_config.dynamic_listener",
     "zone_proxy.zone_listener",
     "zone_proxy.passed_cluster",
+    "opa.adapter_listener",
+    "opa.local_cluster",
     "probes.probe_listener",
+    "servers.server_cluster",
     "telemetry.collector_cluster",
 }
 
