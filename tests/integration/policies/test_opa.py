@@ -221,6 +221,29 @@ async def test_the_input_is_that_of_the_envoy_plugin(mesh: Services) -> None:
         assert (await mesh.request(mesh.ports.v1, "/public/..%2Fadmin")).status == 400
 
 
+async def test_grpc_calls_are_decided_and_fail_closed(mesh: Services) -> None:
+    rego = """package calls
+allow if [input.parsed_path[0], input.attributes.request.http.headers["content-type"]] == ["a", "application/grpc"]"""
+    await write(mesh, modules(rego), {"kind": "Dataplane", "labels": {"app": "backend"}})
+
+    async def arrives(version: str, path: str) -> bool:
+        mesh.apps[version].forget()
+        await mesh.request(getattr(mesh.ports, version), path, "POST", content_type="application/grpc")
+        return bool(mesh.apps[version].seen)
+
+    for port in (mesh.ports.v1, mesh.ports.v2):
+        await responds(mesh, port, {"/a": 403})
+    await until("the allowed call arrives", lambda: arrives("v1", "/a"))
+    assert not await arrives("v1", "/b")
+    assert not await arrives("v2", "/a")
+
+
+async def test_a_client_cannot_set_the_options_of_the_check(mesh: Services) -> None:
+    async with inputs_of(mesh) as inputs:
+        await mesh.request(mesh.ports.v1, x_forwarded_for="10.0.0.1", x_envoy_option="1")
+        assert "x-envoy-option" not in inputs[-1]["attributes"]["request"]["http"]["headers"]
+
+
 async def test_a_raw_body(mesh: Services) -> None:
     async with inputs_of(mesh, maxSize=32, sendRawBody=True) as inputs:
         assert await post(mesh, "application/octet-stream", b"\xff\0") == 200

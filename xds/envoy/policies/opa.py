@@ -25,6 +25,13 @@ _FACTS = (
     "<%CEL(connection.uri_san_peer_certificate)%> <%CEL(connection.uri_san_local_certificate)%> "
     "<%REQ(:scheme)%> <%REQ(content-length)%> <%REQ(x-forwarded-for)%>"
 )
+# The check must never be a gRPC request: Envoy gives each refusal or failure of such a request the status 200, which
+# means that it is allowed. So the content type travels in a header of its own.
+_CHECK_HEADERS = {
+    _FACTS_HEADER: _FACTS,
+    "x-raftmesh-opa-type": "<%REQ(content-type)%>",
+    "content-type": "application/octet-stream",
+}
 
 
 def edit_listener(draft: Draft, listener: Inbound | GatewayListener) -> None:
@@ -41,13 +48,13 @@ hooks.GATEWAY_LISTENER.register(KIND)(edit_listener)
 
 def _authorization(auth: AuthConfig) -> Draft:
     server = {"uri": "http://opa", "cluster": ADAPTER, "timeout": duration(auth.timeout or TIMEOUT)}
+    headers = [{"key": key, "value": value} for key, value in _CHECK_HEADERS.items()]
     fields: Draft = {
         "stat_prefix": "opa",
-        "http_service": {
-            "server_uri": server,
-            "authorization_request": {"headers_to_add": [{"key": _FACTS_HEADER, "value": _FACTS}]},
-        },
+        "http_service": {"server_uri": server, "authorization_request": {"headers_to_add": headers}},
         "allowed_headers": {"patterns": [{"safe_regex": {"regex": ".*"}}]},
+        # They would set the timeouts and retries of the check.
+        "disallowed_headers": {"patterns": [{"prefix": "x-envoy-"}]},
         "failure_mode_allow": auth.on_agent_failure == "Allow",
         "status_on_error": {"code": auth.status_on_error or 403},
     }
