@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from mesh.kinds.observability import meshaccesslog
-from mesh.kinds.security import meshopa
+from mesh.kinds.security import meshjwt, meshopa
 from mesh.kinds.security.meshtls import KIND as MESH_TLS
 from mesh.kinds.traffic import (
     meshhealthcheck,
@@ -18,7 +18,7 @@ from mesh.kinds.traffic import (
 from mesh.policy.values import PolicyConfig, elements, target_of
 from xds.engine import Context, derivation
 from xds.envoy.observability import telemetry
-from xds.envoy.policies import accesslog, hooks
+from xds.envoy.policies import accesslog, hooks, jwt
 from xds.model.inputs import policy_config
 from xds.model.inputs.facts import Pairs
 from xds.model.inputs.policy_config import KindConfigs, only
@@ -40,7 +40,7 @@ class OfOutbounds(NamedTuple):
 class ProxyPolicies(NamedTuple):
     """proxy: configs for the proxy as a whole. passthrough: for traffic that leaves the mesh. tls: MeshTLS of each
     endpoint. proxy_tls: of the policies that are not for certain ports. log_clusters: (endpoint of a collector of log
-    records, name of its cluster). opa: the names of its MeshOPAs."""
+    records, name of its cluster). opa: the names of its MeshOPAs. tokens: whether each endpoint requires tokens."""
 
     proxy: KindConfigs
     passthrough: KindConfigs
@@ -49,6 +49,7 @@ class ProxyPolicies(NamedTuple):
     log_clusters: Pairs
     outbounds: OfOutbounds
     opa: policy_config.Names
+    tokens: tuple[bool, ...]
 
     @property
     def of_inbound_listeners(self) -> KindConfigs:
@@ -77,7 +78,13 @@ def proxy_policies(ctx: Context, sets: ProxySets, unified: bool) -> ProxyPolicie
         log_clusters=telemetry.log_clusters(_logging(ctx, sets), unified=unified),
         outbounds=_of_outbounds(ctx, sets.outbound),
         opa=members_of_kind(ctx, sets.proxy, meshopa.KIND.name),
+        tokens=tuple(_requires_tokens(ctx, each) for each in sets.endpoints),
     )
+
+
+def _requires_tokens(ctx: Context, policies: PolicySet) -> bool:
+    configs = policy_config.inbound_configs(ctx, policies.mesh, _of(ctx, policies, meshjwt.KIND.name))
+    return jwt.enforced(configs) is not None
 
 
 def _of(ctx: Context, policies: PolicySet, *kinds: str) -> list[tuple[str, policy_config.Names]]:

@@ -39,7 +39,7 @@ from xds.model.inbound import Inbound
 from xds.model.inputs import policy_config
 from xds.model.inputs.client import Client
 from xds.model.inputs.dataplanes import DataplaneFacts, dataplane_facts
-from xds.model.inputs.facts import MeshFacts, Pairs, mesh_facts
+from xds.model.inputs.facts import MeshFacts, Pairs, is_http, mesh_facts
 from xds.model.inputs.kubernetes import Reach
 from xds.model.inputs.names import NOTHING, Asking, Names
 from xds.model.inputs.policy_config import KindConfigs
@@ -261,17 +261,23 @@ def _plain_ports(
 ) -> _PlainPorts:
     """Where inbound traffic may go that no inbound's listener has accepted, and so nobody has authenticated.
 
-    Never to the port of a strict inbound or of its application. To undeclared ports only if the proxy as a whole is
-    permissive, or its runner was configured to leave them open.
+    Never to the port of an inbound that is strict or checks requests, or of its application. To undeclared ports only
+    if the proxy as a whole is permissive, or its runner was configured to leave them open.
     """
+    closed = {
+        port
+        for inbound, has_tokens in zip(facts.inbounds, policies.tokens, strict=False)
+        if has_tokens or (policies.opa and is_http(inbound.protocol))
+        for port in (inbound.port, inbound.service_port)
+    }
     if security is None or security.accepts_plain:
-        return _PlainPorts(None)
+        return _PlainPorts(None, tuple(sorted(closed)))
     modes = zip(facts.inbounds, policies.tls, strict=False)
     strict = [
         inbound for inbound, configs in modes if not meshtls.is_permissive(configs, security.permissive)
     ]
     declared = {inbound.port for inbound in facts.inbounds}
-    closed = {port for inbound in strict for port in (inbound.port, inbound.service_port)}
+    closed |= {port for inbound in strict for port in (inbound.port, inbound.service_port)}
     is_permissive = len(strict) < len(facts.inbounds) and meshtls.is_permissive(
         policies.proxy_tls, security.permissive
     )

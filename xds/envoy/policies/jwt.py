@@ -32,7 +32,7 @@ FETCH_TIMEOUT_S = 5
 @hooks.INBOUND_LISTENER.register(KIND)
 def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
     """Require tokens in all filter chains, also in those without mTLS."""
-    if (config := _enforced(inbound.configs)) is None:
+    if (config := enforced(inbound.configs)) is None:
         return
     for manager in hcm.managers(draft):
         for added in _filters(config):
@@ -43,25 +43,26 @@ def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
 @hooks.GATEWAY_HOST.register(KIND)
 def add_gateway_filters(filters: list[Draft], host: GatewayHost) -> None:
     """Require tokens for one host name of a gateway."""
-    if (config := _enforced(host.configs)) is not None:
+    if (config := enforced(host.configs)) is not None:
         filters += _filters(config)
 
 
 @hooks.GATEWAY_LISTENER.register(KIND)
 def edit_gateway_listener(draft: Draft, listener: GatewayListener) -> None:
     """Close a TCP or TLS port if one of its host names requires tokens."""
-    if any(_enforced(host.configs) is not None for host in listener.hosts):
+    if any(enforced(host.configs) is not None for host in listener.hosts):
         _close_tcp(draft)
 
 
 @hooks.SERVERS.register(KIND)
 def add_servers(servers: list[Server], configs: KindConfigs) -> None:
     """Add the servers from which keys are fetched."""
-    providers = (_enforced(configs) or PolicyConfig()).providers or ()
+    providers = (enforced(configs) or PolicyConfig()).providers or ()
     servers += [_server(provider.jwks) for provider in providers if provider.jwks.url]
 
 
-def _enforced(configs: KindConfigs) -> PolicyConfig | None:
+def enforced(configs: KindConfigs) -> PolicyConfig | None:
+    """Return the MeshJWT among some configs, unless it is disabled."""
     config = config_of(KIND, configs)
     return None if config is None or config.disabled else config
 

@@ -14,7 +14,7 @@ from mesh.health.set_aside import substitutes
 from mesh.kinds.security.jwks import signing_keys
 from tests.support.policies.tokens import FIXED_JWKS, Issuer
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, TCP_IN, Sidecar, client, rules, to
-from tests.support.xds.envoy.worlds import dataplane, mesh, policy, resource, view_of
+from tests.support.xds.envoy.worlds import MTLS, dataplane, mesh, policy, resource, view_of
 
 Json = dict[str, Any]
 LIMIT = "MeshGlobalRateLimit"
@@ -22,6 +22,7 @@ KEY = json.loads(FIXED_JWKS)["keys"][0]
 EC_KEY = json.loads(Issuer().jwks)["keys"][0]
 HTTP = {"kuma.io/protocol": "http"}
 RATE = {"http": {"requestRate": {"num": 10, "interval": "1s"}}}
+PERMISSIVE = MTLS | {"backends": [MTLS["backends"][0] | {"mode": "PERMISSIVE"}]}
 WEB = {"kind": "Dataplane", "name": "web"}
 
 
@@ -93,6 +94,23 @@ def test_the_order_of_the_filters() -> None:
     sidecar = Sidecar(tokens(providers=[provider()]), rules(LIMIT, RATE), local)
     assert sidecar.filters(HTTP_IN) == ["rbac", "local_ratelimit", "jwt_authn", "allow", "share", "router"]
     assert sidecar.filters(TCP_IN) == ["close", "rbac", "tcp_proxy"]
+
+
+OPA = policy("MeshOPA", "opa", default={"appendPolicies": [{"rego": {"inlineString": "package a"}}]})
+
+
+@pytest.mark.parametrize("settings", [{"mtls": {}}, {"mtls": PERMISSIVE}], ids=["plain", "permissive"])
+@pytest.mark.parametrize(
+    ("document", "closed"),
+    [(tokens(providers=[provider()]), [5432, 8080]), (tokens(disabled=True), []), (OPA, [8080])],
+)
+def test_redirected_traffic_cannot_go_around_a_checked_inbound(
+    settings: Json, document: Json, closed: list[int]
+) -> None:
+    """It would arrive at another address of the host, or at the application's own port."""
+    chains = Sidecar(document, settings=settings).listener("inbound:passthrough:ipv6")["filterChains"]
+    refusing = [each for each in chains if "no_destination" in each["filters"][-1]["typedConfig"]["cluster"]]
+    assert [each["filterChainMatch"]["destinationPort"] for each in refusing] == closed
 
 
 def test_closing_a_port_is_reported() -> None:
