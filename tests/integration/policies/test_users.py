@@ -148,6 +148,14 @@ async def test_requests_are_allowed_by_claim_method_and_path(mesh: Shop) -> None
         assert not any(header(seen, "authorization") for seen in app.seen)
 
 
+async def test_a_token_that_was_not_verified_is_not_passed_on(mesh: Shop) -> None:
+    spec = inbound(AT_V1, providers=[ISSUER.provider()], allow=[{"anonymous": True, "methods": ["GET"]}])
+    async with mesh.policy("MeshJWT", spec):
+        await mesh.responds(401, mesh.ports.v1, method="POST")
+        values = (f"Bearer {ISSUER.token()}", "Basic YTpi", "BEARER words")
+        assert [await mesh.status(mesh.ports.v1, Authorization=each) for each in values] == [200, 200, 403]
+
+
 async def test_tokens_are_needed_without_mtls_and_a_tcp_port_is_closed(mesh: Shop) -> None:
     whole = {"kind": "Dataplane", "name": "backend-v1"}
     allow = [{"anonymous": True, "paths": [{"value": "/public"}]}, {"anonymous": False}]
@@ -326,6 +334,14 @@ async def test_limits_by_header_at_a_gateway_and_shadow_mode(mesh: Shop) -> None
         before = await mesh.proxies["backend-v1"].stat(over)
         assert await admitted(mesh, mesh.ports.v1, 10) == 10
         assert await mesh.proxies["backend-v1"].stat(over) == before + 6
+
+
+async def test_what_opa_denies_at_a_gateway_does_not_count(mesh: Shop) -> None:
+    limit = at_gateway(AT_SHOP, http={"requestRate": {"num": 1, "interval": "1h"}})
+    opa = {"targetRef": {"kind": "MeshGateway", "name": "edge"}, "default": {}}
+    async with mesh.policy(LIMIT, limit), mesh.policy("MeshOPA", opa):
+        await mesh.responds(403, mesh.edge, host=BLOG)
+        assert [await mesh.status(mesh.edge, host=SHOP) for _ in range(3)] == [403] * 3
 
 
 async def test_a_rate_limit_service_that_is_away(mesh: Shop) -> None:

@@ -14,7 +14,7 @@ from xds.envoy.messages import hcm
 from xds.envoy.messages.collectors import Server, server_at
 from xds.envoy.policies import hooks
 from xds.envoy.policies.ratelimit import HTTP_LIMIT, response_headers, response_status
-from xds.model.gateway import GatewayHost
+from xds.model.gateway import GatewayHost, GatewayListener
 from xds.model.inbound import Inbound
 from xds.model.inputs.policy_config import KindConfigs, config_of
 from xds.model.shares import Share
@@ -39,6 +39,15 @@ def add_gateway_filters(filters: list[Draft], host: GatewayHost) -> None:
     """Limit the requests for one host name of a gateway."""
     if (config := _limiting(host.configs)) is not None:
         filters.append(_filter(config, required(host.share)))
+
+
+@hooks.GATEWAY_LISTENER.register(KIND)
+def edit_gateway_listener(draft: Draft, listener: GatewayListener) -> None:
+    """Move the limits behind the filters for the whole port, so that what those refuse does not count."""
+    for manager in hcm.managers(draft):
+        *filters, router = manager["http_filters"]
+        filters.sort(key=lambda each: each["name"].partition(":")[0] in (SERVICE_FILTER, SHARE_FILTER))
+        manager["http_filters"] = [*filters, router]
 
 
 @hooks.SERVERS.register(KIND)

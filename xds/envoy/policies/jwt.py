@@ -79,9 +79,9 @@ def _filters(config: PolicyConfig) -> Iterator[Draft]:
     entries = (Allow(),) if config.allow is None else config.allow
     if config.providers:
         yield named_extension(AUTHN_FILTER, AUTHN, _authentication(config.providers, entries))
-    yield named_extension(
-        ALLOW_FILTER, HTTP_RBAC, {"rules": _deny_others(entries), "rules_stat_prefix": "jwt"}
-    )
+    rules = _deny_others(entries)
+    rules["policies"][KIND.name]["principals"].append(_unverified_token())
+    yield named_extension(ALLOW_FILTER, HTTP_RBAC, {"rules": rules, "rules_stat_prefix": "jwt"})
 
 
 # --- verifying -----------------------------------------------------------------------------------
@@ -166,6 +166,18 @@ def _deny_others(entries: Sequence[Allow]) -> Draft:
     return {
         "action": "DENY",
         "policies": {KIND.name: {"permissions": [{"any": True}], "principals": [others]}},
+    }
+
+
+def _unverified_token() -> Draft:
+    """The header has more than the one token that was verified, and an application might trust the rest."""
+
+    def header(matcher: Draft) -> Draft:
+        return {"header": {"name": "authorization", "string_match": matcher}}
+
+    is_one_token = header({"safe_regex": {"regex": r"Bearer [\w.=-]+"}})
+    return {
+        "and_ids": {"ids": [header({"contains": "bearer", "ignore_case": True}), {"not_id": is_one_token}]}
     }
 
 
