@@ -25,6 +25,8 @@ OTEL_PATH = "/otel"
 OPA_PATH = "/opa"
 SOCKET_STEM = "kuma-mesh-metric-config"
 REFRESH_S = 1.0
+# A proxy that has just started gets requests at once, and they fail until its OPA runs.
+START_S, START_REFRESH_S = 10.0, 0.1
 TIMEOUT_S = 5.0
 DOCUMENT_BYTES_MAX = 32 << 20
 
@@ -44,6 +46,8 @@ class DynamicConfig:
 
     async def run(self) -> None:
         """Request the documents every second, until cancelled."""
+        clock = asyncio.get_running_loop().time
+        hurry_until = clock() + START_S if OPA_PATH in self._receivers else 0.0
         try:
             while True:
                 for path, body in (await asyncio.to_thread(self._changed)).items():
@@ -52,7 +56,8 @@ class DynamicConfig:
                     except ValueError as error:
                         log.error("configuration %s: %s", path, error)
                         del self._tags[path]
-                await asyncio.sleep(REFRESH_S)
+                hurries = clock() < hurry_until and OPA_PATH not in self._tags
+                await asyncio.sleep(START_REFRESH_S if hurries else REFRESH_S)
         finally:
             self._connection.close()
 

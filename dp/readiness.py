@@ -18,7 +18,7 @@ class Readiness:
     """envoy: its admin interface, None before it is started. awaits: what is missing, "" if nothing is.
 
     refusal: why the control planes refuse the proxy, "" if they do not. problem: why Envoy gets no traffic although
-    it is live, "" if it does; None until that is known.
+    it is live, "" if it does; None until that is known. awaits_opa: whether a MeshOPA applies, and OPA is starting.
     """
 
     awaits: Callable[[], str] = lambda: ""
@@ -26,6 +26,7 @@ class Readiness:
     is_stopping: bool = False
     refusal: str = ""
     problem: str | None = None
+    awaits_opa: Callable[[], bool] = bool
 
     def is_live(self) -> bool:
         """Return whether Envoy has opened its listeners, and goes on serving."""
@@ -52,6 +53,8 @@ class Readiness:
             return ServerResponse(503, "NOT_READY: the bootstrap has not been received yet", headers=HEADERS)
         try:
             response = request(self.envoy, "GET", "/ready", timeout_s=TIMEOUT_S)
+            if response.status == 200 and self.awaits_opa():
+                return ServerResponse(503, "NOT_READY: OPA has not started yet", headers=HEADERS)
             is_unknown = response.status == 200 and self.problem != ""
             if is_unknown and request(self.envoy, "GET", REJECTED, timeout_s=TIMEOUT_S).text.strip():
                 return ServerResponse(

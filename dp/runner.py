@@ -126,7 +126,7 @@ async def _serve(options: Options, signals: Signals) -> None:
             trusted = TrustedCa(options)
             config = trusted.attach(config)
             stack.callback(asyncio.ensure_future(trusted.follow()).cancel)
-        async with services(options, directory, bootstrap, address, redirection) as opa_problem:
+        async with services(options, directory, bootstrap, address, redirection, readiness) as opa_problem:
             readiness.envoy = address
             stopping.add_done_callback(lambda _: setattr(readiness, "is_stopping", True))
             admin, report = Admin(address), partial(setattr, readiness, "refusal")

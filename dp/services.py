@@ -38,6 +38,7 @@ from dp.logs.pipe import read_entries
 from dp.opa import find_opa
 from dp.options import Options
 from dp.ports import any_address
+from dp.readiness import Readiness
 from dp.redirection import Redirection
 from dp.workdir import socket_in
 
@@ -51,7 +52,12 @@ FLUSH_S: Final = 2.0
 
 @contextlib.asynccontextmanager
 async def services(
-    options: Options, directory: Path, bootstrap: Bootstrap, admin: Address, redirection: Redirection
+    options: Options,
+    directory: Path,
+    bootstrap: Bootstrap,
+    admin: Address,
+    redirection: Redirection,
+    readiness: Readiness,
 ) -> AsyncIterator[Callable[[], str]]:
     """Run them inside the block. Yields a function that returns the problem of OPA, or ""."""
     stem = f"{options.name}-{options.mesh}"
@@ -82,14 +88,18 @@ async def services(
         stack.push_async_callback(metrics.close)  # before the forwarder closes: there is a last push
         if redirection.options.may_resolve_names and options.dns_port:
             receivers[NAMES_PATH] = redirection.receive_names
-        opa_problem = _opa(options, directory, stack, receivers)
+        opa_problem = _opa(options, directory, stack, receivers, readiness)
         config = asyncio.ensure_future(DynamicConfig(socket_in(directory, SOCKET_STEM), receivers).run())
         stack.callback(config.cancel)
         yield opa_problem
 
 
 def _opa(
-    options: Options, directory: Path, stack: contextlib.AsyncExitStack, receivers: dict[str, Receiver]
+    options: Options,
+    directory: Path,
+    stack: contextlib.AsyncExitStack,
+    receivers: dict[str, Receiver],
+    readiness: Readiness,
 ) -> Callable[[], str]:
     if not (opa := find_opa(options.opa_path)):
         return str
@@ -98,6 +108,7 @@ def _opa(
     agent = Agent(opa, directory)
     stack.push_async_callback(agent.close)
     receivers[OPA_PATH] = agent.update
+    readiness.awaits_opa = agent.is_starting
     return lambda: agent.problem
 
 

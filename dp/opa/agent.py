@@ -14,6 +14,7 @@ import json
 import logging
 import os
 import shutil
+import socket
 import subprocess
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -51,6 +52,7 @@ class Agent:
         self._files = work_dir / "opa"
         self._socket = socket_in(work_dir, "opa")
         self._new_socket = socket_in(work_dir, "opa-new")
+        self._adapter = socket_in(work_dir, "opa-adapter")
         self._document = b"{}"
         self._changed = asyncio.Event()
         self._process: asyncio.subprocess.Process | None = None
@@ -60,6 +62,14 @@ class Agent:
         """Take the document of xds/envoy/resources/opa.py, which is in base64; `{}` stops OPA. Raises ValueError."""
         self._document = body if body == b"{}" else base64.b64decode(body)
         self._changed.set()
+
+    def is_starting(self) -> bool:
+        """Return whether Envoy would ask OPA, which has neither started nor failed to. For any thread."""
+        if self._process is not None or self.problem:
+            return False
+        with socket.socket(socket.AF_UNIX) as probe:
+            probe.setblocking(False)
+            return probe.connect_ex(self._adapter) == 0
 
     async def close(self) -> None:
         self._task.cancel()
@@ -168,9 +178,9 @@ class Agent:
         self.problem = problem
 
 
-async def _responds(socket: str) -> bool:
+async def _responds(path: str) -> bool:
     try:
-        await request_async(Address(path=socket), "GET", "/health", timeout_s=CHECK_TIMEOUT_S)
+        await request_async(Address(path=path), "GET", "/health", timeout_s=CHECK_TIMEOUT_S)
     except Failed:
         return False
     return True

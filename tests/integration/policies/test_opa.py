@@ -19,6 +19,8 @@ import pytest
 import pytest_asyncio
 from aiohttp import web
 
+from dp.http.messages import Request
+from dp.opa.agent import Agent
 from dp.ports import free_ports
 from raftmesh.demo.scenario import until
 from tests.support.policies.fixtures import show_logs
@@ -250,6 +252,31 @@ async def test_a_raw_body(mesh: Services) -> None:
         assert inputs[-1]["attributes"]["request"]["http"]["rawBody"] == "/wA="
         assert await post(mesh, "application/json", "[1]") == 200
         assert inputs[-1]["parsed_body"] == [1]
+
+
+async def test_a_proxy_is_not_ready_before_its_opa(mesh: Services, monkeypatch: pytest.MonkeyPatch) -> None:
+    may_start, start = asyncio.Event(), Agent._start
+
+    async def start_later(agent: Agent, bundle: str, config: str) -> None:
+        await may_start.wait()
+        await start(agent, bundle, config)
+
+    async def has_status(status: int) -> bool:
+        asked = Request("/ready", {})
+        return (await asyncio.to_thread(mesh.readiness["backend-v1"].respond, asked)).status == status
+
+    async def is_unchecked() -> bool:
+        return not agents(mesh) and await has_status(200)
+
+    await until("no policy applies", is_unchecked)
+    monkeypatch.setattr(Agent, "_start", start_later)
+    try:
+        await write(mesh, modules(only("a")))
+        await until("the proxy is not ready", lambda: has_status(503))
+    finally:
+        may_start.set()
+    await until("the proxy is ready", lambda: has_status(200))
+    assert agents(mesh)
 
 
 async def test_a_change_of_the_rego_fails_no_request(mesh: Services) -> None:

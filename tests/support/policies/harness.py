@@ -188,6 +188,7 @@ class World:
         self._stack = contextlib.AsyncExitStack()
         self.proxies: dict[str, Proxy] = {}
         self.redirections: dict[str, Redirection] = {}
+        self.readiness: dict[str, Readiness] = {}
         self.apps: dict[str, App] = {}
         self.opa_problems: dict[str, Callable[[], str]] = {}
 
@@ -320,7 +321,8 @@ class World:
         config = write_bootstrap(directory, bootstrap.config)
         address = admin_address(bootstrap.config)
         self.redirections[name] = redirection = Redirection(options, directory, Readiness())
-        beside = services(options, directory, bootstrap, address, redirection)
+        self.readiness[name] = readiness = Readiness(envoy=address)
+        beside = services(options, directory, bootstrap, address, redirection, readiness)
         self.opa_problems[name] = await self._stack.enter_async_context(beside)
         proxy = Proxy(name, options.work_dir, Admin(address))
         await self._stack.enter_async_context(running(command_line(binary, config, options), proxy))
