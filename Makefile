@@ -294,7 +294,7 @@ docs: $(VENV)-docs/.ready ## build the documentation site in build/site, failing
 	NO_MKDOCS_2_WARNING=1 $(VENV)-docs/bin/mkdocs $(if $(filter serve,$(ARGS)),serve,build --strict)
 
 .PHONY: bench
-bench: setup ## run benchmarks: [NAME=peers] [PROXIES=300,1000] [SERVICES=100,1000] [MINUTES=n]; results are also saved in bench/results/
+bench: setup opa ## run benchmarks: [NAME=peers] [PROXIES=300,1000] [SERVICES=100,1000] [MINUTES=n]; results are also saved in bench/results/
 	$(if $(filter kubernetes,$(NAME)),@$(ON_KUBERNETES)) $(BENCH) $(NAME)
 
 # The former build runs with the dependencies of this one.

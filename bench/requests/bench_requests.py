@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import statistics
 import tempfile
 from pathlib import Path
@@ -17,7 +18,8 @@ from bench.harness import Report
 from bench.xds.traffic_envoy import Pair, call, microseconds, start_application, start_pair
 from raftmesh.demo.client import Api
 from raftmesh.demo.scenario import until
-from tests.support.policies.tokens import Issuer
+from tests.support.policies.opa import OPA, modules
+from tests.support.policies.tokens import AUDIENCE, Issuer
 
 ROUNDS = 15
 RSA, EC = Issuer(algorithm="RS256"), Issuer(algorithm="ES256")
@@ -43,6 +45,17 @@ def _tokens(issuer: Issuer) -> Case:
     )
 
 
+def _rego(condition: str) -> Case:
+    rego = f"""package bench
+http := input.attributes.request.http
+allow if {{
+    http.method == "GET"
+    input.parsed_path[0] == "orders"
+    {condition}
+}}"""
+    return Case("MeshOPA", {"default": modules(rego, authConfig={"timeout": "30s"})})
+
+
 _SHARE = {"rules": [{"default": {"http": {"requestRate": {"num": 1_000_000, "interval": "1s"}}}}]}
 CASES = {
     BASELINE: Case(refuses=False),
@@ -50,9 +63,17 @@ CASES = {
     "MeshJWT with ES256": _tokens(EC),
     "MeshGlobalRateLimit without a service": Case("MeshGlobalRateLimit", _SHARE, refuses=False),
 }
+if OPA:
+    CASES["MeshOPA with three comparisons"] = _rego('startswith(http.headers.authorization, "Bearer ")')
+    CASES["MeshOPA with RS256"] = _rego(
+        f"constraints := {json.dumps({'cert': RSA.jwks, 'aud': AUDIENCE})}\n"
+        'io.jwt.decode_verify(trim_prefix(http.headers.authorization, "Bearer "), constraints)[2].sub == "jane"'
+    )
 
 
 def run(report: Report) -> None:
+    if not OPA:
+        report.note("MeshOPA is left out: install OPA with `make opa`")
     with tempfile.TemporaryDirectory(prefix="bench-") as directory:
         asyncio.run(_measure(report, Path(directory)))
 
@@ -61,10 +82,10 @@ async def _measure(report: Report, directory: Path) -> None:
     headers = {name: f"Authorization: Bearer {case.issuer.token()}\r\n" for name, case in CASES.items()}
     async with contextlib.AsyncExitStack() as stack, Api() as api:
         application = await start_application(stack)
-        pairs = {}
+        pairs, options = {}, ["--opa-path", OPA] if OPA else []
         for number, (name, case) in enumerate(CASES.items()):
-            pairs[name] = await start_pair(stack, api, directory / str(number), application, counts=True)
-            await _apply(api, pairs[name], case)
+            pairs[name] = await start_pair(stack, api, directory / str(number), application, True, *options)
+            await _apply(api, pairs[name], case, headers[name])
         rounds = []
         for _ in range(3 if report.quick else ROUNDS):
             rounds.append(
@@ -77,7 +98,7 @@ async def _measure(report: Report, directory: Path) -> None:
         report.figure(f"more CPU for a request, {name}", more, "us", base, f"a request with {BASELINE}")
 
 
-async def _apply(api: Api, pair: Pair, case: Case) -> None:
+async def _apply(api: Api, pair: Pair, case: Case, headers: str) -> None:
     """Write the policy of a case, and wait until it is in force."""
     if case.spec is None:
         return
@@ -87,5 +108,9 @@ async def _apply(api: Api, pair: Pair, case: Case) -> None:
     async def is_refused() -> bool:
         return b" 200 " not in await call(pair.port, 1, until=b"\r\n")
 
+    async def is_allowed() -> bool:
+        return b" 200 " in await call(pair.port, 1, headers, until=b"\r\n")
+
     if case.refuses:
         await until(f"the {case.kind} refuses a request without a token", is_refused, 120)
+        await until(f"the {case.kind} allows a request with a token", is_allowed, 120)

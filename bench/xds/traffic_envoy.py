@@ -83,9 +83,9 @@ async def start_application(stack: contextlib.AsyncExitStack) -> int:
 
 
 async def start_pair(
-    stack: contextlib.AsyncExitStack, api: Api, directory: Path, application: int, counts: bool
+    stack: contextlib.AsyncExitStack, api: Api, directory: Path, application: int, counts: bool, *options: str
 ) -> Pair:
-    """Start a control plane and two proxies. counts: whether they count traffic."""
+    """Start a control plane and two proxies. counts: whether they count traffic. options: of their runners."""
     directory.mkdir()
     free = iter(free_ports(8))
     cluster = Cluster(directory, ["n1"], free, {"traffic": {"enabled": counts}})
@@ -111,6 +111,7 @@ async def start_pair(
             cluster,
             {"type": "Dataplane", "mesh": "default", "name": name, "networking": networking},
             0,
+            *options,
         )
         stack.push_async_callback(proxy.process.kill)
         await proxy.start(await proxy.bound_token(api, replica.api))
@@ -145,7 +146,7 @@ async def microseconds(pair: Pair, headers: str = "") -> list[float]:
 
 
 def _envoy_ns(runner: int) -> int:
-    """The CPU time of all threads of a runner's Envoy."""
+    """The CPU time of all threads of a runner's children: Envoy, and OPA if it runs."""
     children = (
         pid for each in Path(f"/proc/{runner}/task").glob("*/children") for pid in each.read_text().split()
     )
