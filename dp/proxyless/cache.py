@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from dp.proxyless.messages import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, DeltaRequest, Response
-from mesh.proxies.types import FOR_CORE
+from mesh.proxies.types import FOR_CORE, SERVER_LISTENER
 
 # In the order of sending. Secrets are not among them: applications get those as files.
 TYPES: Final = (CLUSTER, ENDPOINT, LISTENER, ROUTE)
@@ -19,6 +19,10 @@ TYPES: Final = (CLUSTER, ENDPOINT, LISTENER, ROUTE)
 _COMPLETE: Final = (CLUSTER, LISTENER)
 NAMES_MAX: Final = 4096
 NAME_CHARS_MAX: Final = 1024
+_NO_SERVERS_ON_NODE: Final = (
+    "a server on Node gets no listener and will not serve, because grpc-js can go on accepting a client whose "
+    "permission was removed; run this workload with a sidecar"
+)
 
 
 @dataclass(slots=True)
@@ -35,10 +39,16 @@ class _Watch:
 
 @dataclass(slots=True, eq=False)
 class Client:
-    """One stream of an application. agent: the name of its implementation of gRPC."""
+    """One stream of an application. agent: the name of its implementation of gRPC. refusal: why it does not get
+    something that it has asked for."""
 
     agent: str = ""
     watches: dict[str, _Watch] = field(default_factory=dict)
+    refusal: str = ""
+
+    @property
+    def is_node(self) -> bool:
+        return "Node" in self.agent
 
 
 class Cache:
@@ -59,6 +69,8 @@ class Cache:
             raise ValueError(f"type_url: {type_url[:100]!r} is not served to applications")
         suffix = FOR_CORE if type_url == ROUTE and "C-core" in client.agent else ""
         names = frozenset(name + suffix for name in request.resource_names if name != "*")
+        if client.is_node and (servers := {each for each in names if each.startswith(SERVER_LISTENER % "")}):
+            names, client.refusal = names - servers, _NO_SERVERS_ON_NODE
         others = (each.watches.get(type_url) for each in self.clients if each is not client)
         in_use = set(names).union(*(each.names for each in others if each is not None))
         if len(in_use) > NAMES_MAX or any(len(name) > NAME_CHARS_MAX for name in names):

@@ -21,8 +21,8 @@ SOCKET: Final = "xds.sock"
 IDENTITY: Final = "identity.pem"
 ROOTS: Final = "ca.pem"
 REFRESH_S: Final = 1
-# Without the first, a server on Node rejects its permissions. Without the second, Go cannot call other zones.
-GRPC_VARIABLES: Final = {"GRPC_XDS_EXPERIMENTAL_RBAC": "true", "GRPC_EXPERIMENTAL_XDS_SNI": "true"}
+# Without it, Go cannot call other zones.
+GRPC_VARIABLES: Final = {"GRPC_EXPERIMENTAL_XDS_SNI": "true"}
 
 
 def check_closed(directory: Path) -> None:

@@ -84,10 +84,13 @@ class Relay:
 
         async def receive() -> None:
             while (message := await stream.recv_message()) is not None:
+                logged = client.refusal
                 try:
                     self._cache.request(client, request := Request.FromString(message))
                 except (ValueError, DecodeError) as error:
                     raise RpcError("INVALID_ARGUMENT", str(error)) from None
+                if client.refusal != logged:
+                    log.error("gRPC: %s", client.refusal)
                 if request.HasField("error_detail"):
                     log.error("gRPC: rejects its configuration: %.500s", request.error_detail.message)
                 self._notify()

@@ -65,6 +65,21 @@ async def test_a_runner_is_refused_with_the_remedy(mesh: GrpcMesh) -> None:
         await mesh.proxy("web", networking, labels={PROXYLESS: "true"})
 
 
+@pytest.mark.skipif(not shutil.which(TOOLS["node"]), reason="needs npm")
+@long
+async def test_a_server_on_node_does_not_serve_and_its_runner_says_why(
+    mesh: GrpcMesh, caplog: pytest.LogCaptureFixture
+) -> None:
+    mesh.language = "node"
+    await mesh.start(MTLS)
+    await mesh.service("backend", {"kuma.io/service": "backend"})
+    web, _ = await asyncio.gather(mesh.workload("web", "web"), mesh.workload("v1", "backend"))
+    await web.sees(BACKEND, "v1")
+    assert caplog.text.count("a server on Node gets no listener") == 1
+    with pytest.raises(ConnectionRefusedError):
+        await asyncio.open_connection(HOST, mesh.ports["web"])
+
+
 @long
 async def test_without_mtls_and_after_it_is_switched_on(mesh: GrpcMesh) -> None:
     await mesh.start({})

@@ -88,7 +88,8 @@ class Application:
 @contextlib.asynccontextmanager
 async def application(language: str, shared: Path | None, *arguments: str) -> AsyncIterator[Application]:
     """Run an application inside the block. shared: the directory of its runner."""
-    environ = {**os.environ, **GRPC_VARIABLES}
+    # With that variable, a server on Node would accept its listener.
+    environ = {**os.environ, **GRPC_VARIABLES, "GRPC_XDS_EXPERIMENTAL_RBAC": "true"}
     if shared is not None:
         environ["GRPC_XDS_BOOTSTRAP"] = str(shared / "bootstrap.json")
     command, pipe = await asyncio.to_thread(program, language), asyncio.subprocess.PIPE
@@ -172,12 +173,13 @@ class GrpcMesh(World):
     async def running(
         self, name: str, service: str, mode: str = "xds", **tags: str
     ) -> AsyncIterator[Application]:
-        """Run a proxyless workload that serves and calls, inside the block."""
+        """Run a proxyless workload that serves and calls, inside the block. Node only calls, so only `web` is on it."""
+        language = "python" if self.language == "node" and service != "web" else self.language
         port = self.ports[name] = free_ports(1)[0]
         options = self.runner(name, {"inbound": [inbound(service, port, **tags)]})
         async with (
             serving(options),
-            application(self.language, options.proxyless_dir, name, f"{HOST}:{port}", mode) as started,
+            application(language, options.proxyless_dir, name, f"{HOST}:{port}", mode) as started,
         ):
             yield started
 

@@ -8,6 +8,9 @@ import pytest
 
 from dp.proxyless.cache import NAMES_MAX, Cache, Client
 from dp.proxyless.messages import LISTENER, ROUTE, SECRET, DeltaResponse, Request, Response
+from mesh.proxies.types import SERVER_LISTENER
+
+NODE = "gRPC Node Pure JS"
 
 
 def connected(cache: Cache, *names: str, type_url: str = LISTENER, agent: str = "gRPC Go") -> Client:
@@ -80,6 +83,16 @@ def test_a_rejection_reaches_the_control_plane_until_a_later_version_is_accepted
 def test_the_c_core_gets_routes_of_its_own() -> None:
     connected(cache := Cache(), "a", type_url=ROUTE, agent="gRPC C-core linux")
     assert subscribed(cache)[ROUTE] == ["a#c-core"]
+
+
+def test_node_gets_no_listener_of_a_server() -> None:
+    cache, server = Cache(), SERVER_LISTENER % "0.0.0.0:80"
+    client = connected(cache, "a", server, agent=NODE)
+    assert subscribed(cache)[LISTENER] == ["a"] and "Node" in client.refusal
+    other = connected(cache, server)
+    update(cache, (), **{"a": "1", server: "1"})
+    ((only,),) = received(cache, client)
+    assert only.startswith(b"a1") and received(cache, other) and not other.refusal
 
 
 def test_applications_get_neither_secrets_nor_any_number_of_names() -> None:
