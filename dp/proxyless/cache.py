@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from dp.proxyless.messages import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, DeltaRequest, Response
+from dp.proxyless.messages import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, DeltaRequest, Listener, Response
 from mesh.proxies.types import FOR_CORE, SERVER_LISTENER
 
 # In the order of sending. Secrets are not among them: applications get those as files.
@@ -27,7 +27,8 @@ _NO_SERVERS_ON_NODE: Final = (
 
 @dataclass(slots=True)
 class _Watch:
-    """One type on one stream. sent: the versions in the last response. error: why the client rejected that one."""
+    """One type on one stream. sent: the versions in the last response. error: why the client rejected that one.
+    removals: how many responses have left out a resource of the one before."""
 
     names: frozenset[str] = frozenset()
     sent: dict[str, str] = field(default_factory=dict)
@@ -35,13 +36,15 @@ class _Watch:
     is_answered: bool = True
     is_owed: bool = False
     error: str = ""
+    removals: int = 0
 
 
 @dataclass(slots=True, eq=False)
 class Client:
     """One stream of an application. agent: the name of its implementation of gRPC. refusal: why it does not get
-    something that it has asked for."""
+    something that it has asked for. id: differs between streams, also those of former runners."""
 
+    id: str = ""
     agent: str = ""
     watches: dict[str, _Watch] = field(default_factory=dict)
     refusal: str = ""
@@ -98,6 +101,7 @@ class Cache:
             versions = {name: each.version for name, each in present.items()}
             if versions == watch.sent and not (watch.is_owed and type_url in _COMPLETE and watch.names):
                 continue
+            watch.removals += bool(watch.sent.keys() - versions.keys())
             watch.sent, watch.nonce, watch.is_answered, watch.is_owed = (
                 versions,
                 watch.nonce + 1,
@@ -105,6 +109,8 @@ class Cache:
                 False,
             )
             resources = [each.resource for each in present.values()]
+            if client.is_node and type_url == LISTENER:
+                resources = [_marked(each, f"{client.id}-{watch.removals}") for each in resources]
             nonce = str(watch.nonce)
             yield Response(
                 version_info=nonce, resources=resources, type_url=type_url, nonce=nonce
@@ -153,3 +159,11 @@ class Cache:
             if (watch := client.watches.get(response.type_url)) and watch.error and names & watch.names:
                 answer.error_detail.message = f"{client.agent}: {watch.error}"
         return answer
+
+
+def _marked(listener: Any, mark: str) -> Any:
+    """A listener with a mark in a field that gRPC does not use. Node ignores one that returns as it was when removed."""
+    return {
+        "type_url": listener.type_url,
+        "value": listener.value + Listener(stat_prefix=mark).SerializeToString(),
+    }

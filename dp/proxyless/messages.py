@@ -9,9 +9,18 @@ from google.protobuf import descriptor_pb2, message_factory
 
 _FILES = descriptor_pb2.FileDescriptorSet.FromString(Path(__file__).with_name("messages.bin").read_bytes())
 _MESSAGES: dict[str, Any] = message_factory.GetMessages(_FILES.file)
-Node, Request, Response, DeltaRequest, DeltaResponse, LoadReport, Secret = (
+Node, Request, Response, DeltaRequest, DeltaResponse, LoadReport, Listener, Secret = (
     _MESSAGES[f"raftmesh.proxyless.{name}"]
-    for name in ("Node", "Request", "Response", "DeltaRequest", "DeltaResponse", "LoadReport", "Secret")
+    for name in (
+        "Node",
+        "Request",
+        "Response",
+        "DeltaRequest",
+        "DeltaResponse",
+        "LoadReport",
+        "Listener",
+        "Secret",
+    )
 )
 
 _PREFIX: Final = "type.googleapis.com/envoy."

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import logging
 import random
+import uuid
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, Final
@@ -80,7 +81,7 @@ class Relay:
     async def _serve_resources(self, stream: Stream) -> None:
         if len(self._cache.clients) >= STREAMS_MAX:
             raise RpcError("RESOURCE_EXHAUSTED", f"this runner has {STREAMS_MAX} streams, the maximum")
-        client = Client()
+        client = Client(uuid.uuid4().hex)
 
         async def receive() -> None:
             while (message := await stream.recv_message()) is not None:

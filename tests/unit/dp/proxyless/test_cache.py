@@ -95,6 +95,18 @@ def test_node_gets_no_listener_of_a_server() -> None:
     assert only.startswith(b"a1") and received(cache, other) and not other.refusal
 
 
+def test_a_listener_that_returns_to_node_differs_from_the_removed_one() -> None:
+    client = connected(cache := Cache(), "a", "b", agent=NODE)
+    update(cache, a="1", b="1")
+    ((first, _),) = received(cache, client)
+    update(cache, b="2")
+    assert received(cache, client)[0][0] == first
+    update(cache, ("a",))
+    received(cache, client)
+    update(cache, a="1")
+    assert received(cache, client)[0][0] != first
+
+
 def test_applications_get_neither_secrets_nor_any_number_of_names() -> None:
     with pytest.raises(ValueError, match="is not served"):
         connected(Cache(), "a", type_url=SECRET)
