@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from mesh.policy.values import Item
+from mesh.policy.values import Item, elements
 from mesh.registry import POLICY_KINDS
 from mesh.resource import PROXYLESS, Resource, is_proxyless
 from mesh.work import spend
@@ -17,8 +17,10 @@ from mesh.work import spend
 
 def unfollowed(policy: Item) -> tuple[str, ...]:
     """Return the sorted paths of the settings of a policy that gRPC does not follow; ("spec",) if it follows none."""
-    allowed = POLICY_KINDS[policy.meta.kind].grpc_settings
-    if not allowed:
+    kind = POLICY_KINDS[policy.meta.kind]
+    if kind.to_of_gateways and not (elements(policy, "from") or elements(policy, "rules")):
+        return ()  # a sidecar would not apply it either
+    if not (allowed := kind.grpc_settings):
         return ("spec",)
     return tuple(
         sorted({path for name, value in policy.spec.items() for path in _outside(name, value, allowed)})

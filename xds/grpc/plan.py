@@ -89,7 +89,7 @@ def unenforceable(ctx: Context, policies: PolicySet) -> tuple[str, ...]:
 
 def _must_not_call(ctx: Context, sets: ProxySets) -> bool:
     """The MeshTLS of a proxy's first inbound also applies to its own calls."""
-    return bool(unenforceable(ctx, sets.outbound)) or any(
+    return any(POLICY_KINDS[kind].has_to_for("") for kind in unenforceable(ctx, sets.outbound)) or any(
         "MeshTLS" in unenforceable(ctx, each) for each in sets.endpoints[:1]
     )
 

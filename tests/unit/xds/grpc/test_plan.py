@@ -56,6 +56,14 @@ def test_a_client_can_dial_the_grpc_ports_that_its_dataplane_leaves_it() -> None
     assert dialable(world(transparentProxying={"reachableBackends": {"refs": [cart]}})) == {"cart:9000"}
 
 
+def test_a_policy_for_the_listeners_of_gateways_does_not_concern_a_proxyless_workload() -> None:
+    default = yaml.safe_load(POLICY_KINDS["MeshJWT"].example)["spec"]["rules"][0]["default"]
+    view = world(policy("MeshJWT", "tried", to=[{"targetRef": {"kind": "Mesh"}, "default": default}]))
+    assert sent(view) == sent(world())
+    findings = Statuses(view, "").status(view.get("MeshJWT", "default", "tried")).findings
+    assert not [each for each in findings if "proxyless" in each.code]
+
+
 @pytest.mark.parametrize("kind", POLICY_KINDS)
 def test_each_kind_is_followed_or_named_and_a_security_policy_closes_the_server(kind: str) -> None:
     spec = yaml.safe_load(POLICY_KINDS[kind].example)["spec"] | {
