@@ -13,7 +13,7 @@ from mesh.policy.matching.proxy import Proxy, item_of, proxy_in
 from mesh.policy.matching.targetref import consider, match_proxy
 from mesh.policy.merging.single import single_rule
 from mesh.reader import Reader
-from mesh.resource import Resource, ResourceKey
+from mesh.resource import Resource, ResourceKey, is_proxyless
 
 NAMED_MAX = 3
 _UNCHECKED = "does not check traffic that is not HTTP to an inbound or a builtin gateway"
@@ -56,7 +56,8 @@ def _gaps(reader: Reader, policy: Resource[MeshOPA]) -> tuple[dict[ResourceKey, 
     unchecked: list[str] = []
     for dataplane in reader.list("Dataplane", policy.mesh):
         proxy = proxy_in(reader, dataplane)
-        if not consider(reader, item, proxy).selected:
+        # A proxyless workload denies all calls, which proxyless.py reports.
+        if is_proxyless(dataplane.labels) or not consider(reader, item, proxy).selected:
             continue
         ports = dict(_ports(reader, dataplane, proxy))
         unchecked += [f"{dataplane.name}:{port}" for port, is_http in ports.items() if not is_http]

@@ -10,7 +10,9 @@ from typing import Any
 
 import pytest
 import pytest_asyncio
+import yaml
 
+from mesh.registry import POLICY_KINDS
 from tests.support.policies.harness import HOST
 from tests.support.proxyless.harness import MTLS, PORT, PUT, TOOLS, GrpcMesh, xds
 from tests.support.waiting import eventually
@@ -147,6 +149,17 @@ async def test_a_security_policy_that_grpc_cannot_follow_closes_the_server_and_i
         assert (
             "tried cannot be enforced in rules.default.tlsVersion.min by the proxyless workloads" in problem
         )
+
+
+@pytest.mark.parametrize("kind", ["MeshOPA", "MeshJWT"])
+async def test_a_policy_for_requests_closes_the_servers_that_it_selects(mesh: GrpcMesh, kind: str) -> None:
+    spec = yaml.safe_load(POLICY_KINDS[kind].example)["spec"] | at("v1")
+    if kind == "MeshOPA":
+        spec["default"]["authConfig"] = {"onAgentFailure": "Allow"}
+    async with mesh.policy(kind, spec):
+        await mesh.web.sees(BACKEND, DENIED, "v2")
+        await mesh.old.sees(mesh.through_sidecar, DENIED, "v2")
+        assert await mesh.problems("proxyless-closed") and not await mesh.problems("opa-absent")
 
 
 # --- traffic -----------------------------------------------------------------------------------------
