@@ -117,7 +117,7 @@ def _confirmed(bootstrap: Bootstrap) -> Mapping[str, Any]:
 
 
 def _node(of_envoy: Mapping[str, Any]) -> Any:
-    """With a version, the workload gets no calls until its application has accepted a listener."""
+    """With a version, the workload gets no calls until its application has accepted the listener of a server."""
     node = Node(
         id=of_envoy["id"], cluster=of_envoy["cluster"], user_agent_version=installed_version("raftmesh")
     )

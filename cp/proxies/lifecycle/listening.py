@@ -17,7 +17,8 @@ from cp.proxies.lifecycle.node_identity import key_of
 from mesh import naming
 from mesh.kinds.observability.insights import DiscoverySubscription
 from mesh.kinds.proxies.dataplane import DATAPLANE
-from mesh.resource import Resource
+from mesh.proxies.types import SERVER_LISTENER
+from mesh.resource import Resource, is_proxyless
 from mesh.view import View
 from xds.protocol.effects import Acked, Effect, Nacked
 from xds.protocol.session import Session
@@ -53,6 +54,11 @@ def listening_of(session: Session, proxy: Resource, *, had_answered: bool) -> Li
         doubtful.update(_ports(type_url, unknown, proxy))
     has_responded = had_answered or session.has_responded(LISTENER, ROUTE, SECRET)
     has_started = has_responded or session.had_some(LISTENER)
+    if is_proxyless(proxy.labels) and any(
+        each.app_protocol == "grpc" for each in proxy.spec.networking.inbound
+    ):
+        # Its other listeners are the names that it dials.
+        has_started = any(name.startswith(SERVER_LISTENER % "") for name in session.versions(LISTENER))
     return Listening(has_started, has_responded, frozenset(refused), frozenset(doubtful))
 
 

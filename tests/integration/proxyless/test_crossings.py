@@ -65,6 +65,21 @@ async def test_a_runner_is_refused_with_the_remedy(mesh: GrpcMesh) -> None:
         await mesh.proxy("web", networking, labels={PROXYLESS: "true"})
 
 
+@pytest.mark.slow
+async def test_a_workload_that_calls_gets_no_calls_before_it_serves(mesh: GrpcMesh) -> None:
+    await mesh.start(MTLS)
+    await mesh.service("backend", {"kuma.io/service": "backend"})
+    options = mesh.runner("late", {"inbound": [inbound("backend", port := free_ports(1)[0])]})
+    _, old = await asyncio.gather(mesh.workload("v1", "backend"), mesh.behind_sidecar("old", ["backend"]))
+    await old.sees(through_sidecar := f"{HOST}:{mesh.ports['old>backend']}", "v1")
+    async with serving(options), application("python", options.proxyless_dir) as client:
+        await client.sees(BACKEND, "v1")
+        await mesh.workload("v2", "backend")  # once the sidecar knows this one, it would know the other
+        await old.sees(through_sidecar, "v1", "v2", count=30)
+        async with application("python", options.proxyless_dir, "late", f"{HOST}:{port}"):
+            await old.sees(through_sidecar, "v1", "v2", "late")
+
+
 @pytest.mark.skipif(not shutil.which(TOOLS["node"]), reason="needs npm")
 @long
 async def test_a_server_on_node_does_not_serve_and_its_runner_says_why(
