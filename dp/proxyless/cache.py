@@ -162,7 +162,7 @@ class Cache:
 
 
 def _marked(listener: Any, mark: str) -> Any:
-    """A listener with a mark in a field that gRPC does not use. Node ignores one that returns as it was when removed."""
+    """A listener with a mark in an unused field. Node ignores one that returns as it was when removed."""
     return {
         "type_url": listener.type_url,
         "value": listener.value + Listener(stat_prefix=mark).SerializeToString(),
