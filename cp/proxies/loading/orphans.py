@@ -1,10 +1,11 @@
-"""Deletes the memories of workloads that have had no Dataplane for long."""
+"""Deletes the memories of workloads that have had no Dataplane for long, or whose Mesh was deleted."""
 
 from __future__ import annotations
 
 from cp.runtime.reconciliation.controller import Context, Controller, single_key
 from cp.runtime.reconciliation.reconciler import Result, Writes
 from kds.submission import guard_unchanged
+from mesh.kinds.mesh import MESH
 from mesh.records import CALLED
 from mesh.records.loading import Caller, has_proxies
 from mesh.resource import Resource
@@ -18,11 +19,20 @@ LOOK_S = 600.0
 
 
 def outdated(view: View, oldest_ms: float) -> list[Resource]:
-    """Return the records without a Dataplane that were last written before a time, or exceed the limit."""
+    """Return the records without a Dataplane that were last written before a time, exceed the limit, or have no Mesh."""
     orphans = sorted(
         (each for each in CALLED.all(view) if _is_orphan(view, each)), key=lambda each: -each.modified_ms
     )
-    return [each for rank, each in enumerate(orphans) if rank >= ORPHANS_MAX or each.modified_ms < oldest_ms]
+    return [
+        each
+        for rank, each in enumerate(orphans)
+        if rank >= ORPHANS_MAX or each.modified_ms < oldest_ms or _lacks_mesh(view, each)
+    ]
+
+
+def _lacks_mesh(view: View, record: Resource) -> bool:
+    called = CALLED.value_of(record)
+    return called is not None and MESH.get(view, "", called.caller[0]) is None
 
 
 def _is_orphan(view: View, record: Resource) -> bool:
@@ -42,5 +52,10 @@ def reconcile(context: Context, key: None, view: View, now: float) -> Result:
 
 
 CONTROLLER = Controller(
-    name="forgotten-workloads", mode="zone", resync=single_key, resync_s=LOOK_S, reconcile=reconcile
+    name="forgotten-workloads",
+    mode="zone",
+    watches={"Mesh": lambda context, key, view: (None,) if view.get(*key) is None else ()},
+    resync=single_key,
+    resync_s=LOOK_S,
+    reconcile=reconcile,
 )

@@ -7,9 +7,11 @@ from dataclasses import replace
 import pytest
 
 from cp.proxies.loading.memory import DESTINATIONS_MAX
+from cp.proxies.loading.orphans import CONTROLLER as ORPHANS
 from cp.proxies.loading.orphans import outdated
 from mesh.features import version_record
 from mesh.records import CLUSTER_IP
+from mesh.resource import ResourceKey
 from tests.support.xds.envoy.worlds import dataplane, policy, resource
 from tests.support.xds.on_demand import (
     DAY_S,
@@ -350,6 +352,16 @@ def test_the_memory_of_a_workload_is_deleted_only_long_after_its_last_dataplane(
     assert not outdated(plane.view, written_ms + 1)
     plane.write(deletes=[caller()])
     assert (len(outdated(plane.view, written_ms)), len(outdated(plane.view, written_ms + 1))) == (0, 1)
+
+
+def test_the_memories_of_a_deleted_mesh_are_deleted_at_once() -> None:
+    plane = Plane()
+    Envoy(plane).ask(A)
+    key, watch = ResourceKey("Mesh", "", "default"), ORPHANS.watches["Mesh"]
+    assert not watch(None, key, plane.view)
+    plane.write(deletes=[caller(), settings()])
+    assert watch(None, key, plane.view)
+    assert len(outdated(plane.view, 0)) == 1
 
 
 @pytest.mark.slow
