@@ -125,6 +125,8 @@ class DnsServer:
                 code = 0
             elif code and question.type in (A, AAAA):
                 self.misses.add(question.name, time.monotonic())
+            if code and self.table.may_lack(question.name):  # it may exist, and clients would cache a denial
+                answer, code = b"", SERVER_FAILURE
             self.counts.count_query(question.type, "upstream", code, time.perf_counter() - started_s)
             reply(answer or response(query, question, code=code))
 

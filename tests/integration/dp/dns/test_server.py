@@ -19,7 +19,7 @@ from dp.dns.message import (
     question_of,
 )
 from dp.dns.server import listening_sockets
-from dp.dns.table import read
+from dp.dns.table import Document, OnDemand, Table, read
 from dp.errors import Busy
 from dp.metrics.families import write
 from dp.metrics.names import name_metrics
@@ -68,6 +68,15 @@ async def test_a_name_of_the_mesh_exists_for_all_types(tmp_path: Path, code: int
     async with name_server(failing(code)) as upstream, serving(tmp_path, upstream) as (_, port):
         assert code_of(await ask(port, query("web.mesh", HTTPS))) == 0
         assert code_of(await ask(port, query("nothing.mesh"))) == code
+
+
+async def test_only_the_control_plane_may_deny_a_name_that_is_loaded_on_demand(tmp_path: Path) -> None:
+    """Clients would cache the denial beyond the outage of the control plane."""
+    async with name_server(failing(NO_SUCH_NAME)) as upstream, serving(tmp_path, upstream) as (server, port):
+        server.table = Table(Document(on_demand=OnDemand(["mesh"], ["denied.mesh"])))
+        assert code_of(await ask(port, query("unanswered.mesh"))) == SERVER_FAILURE
+        for name in ("denied.mesh", "example.org"):
+            assert code_of(await ask(port, query(name))) == NO_SUCH_NAME
 
 
 async def test_without_a_name_server_the_client_is_told(tmp_path: Path) -> None:
