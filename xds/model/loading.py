@@ -1,6 +1,6 @@
 """Destinations on demand: which destination has an address, and what a workload is known to call.
 
-Only `_directory` reads the whole mesh, once for all proxies. The look-ups in it are derivations of their own, so a new
+Only `directory` reads the whole mesh, once for all proxies. The look-ups in it are derivations of their own, so a new
 service reaches only the proxies that have asked for its address.
 """
 
@@ -27,18 +27,18 @@ class _Directory(NamedTuple):
 
 
 @derivation
-def _directory(ctx: Context, mesh: str, zone: str) -> _Directory:
+def directory(ctx: Context, mesh: str, zone: str) -> _Directory:
     """The destinations by their addresses; and where each service that is known by tags is called, first by its VIP."""
-    directory = _Directory({}, {})
+    found = _Directory({}, {})
     for address, place in _addresses_of_resources(ctx, mesh):
-        directory.places[address] = (*directory.places.get(address, ()), place)
+        found.places[address] = (*found.places.get(address, ()), place)
     known = [Tagged(service, address, vips.PORT) for service, address in vips.service_vips(ctx, mesh, zone)]
     if known and kubernetes.has_pods(ctx, mesh):
         known += kubernetes.tagged_cluster_ips(ctx, mesh, zone)
     for each in known:
-        directory.places[each.address] = (*directory.places.get(each.address, ()), Place("", each.service))
-        directory.tagged[each.service] = (*directory.tagged.get(each.service, ()), each)
-    return directory
+        found.places[each.address] = (*found.places.get(each.address, ()), Place("", each.service))
+        found.tagged[each.service] = (*found.tagged.get(each.service, ()), each)
+    return found
 
 
 def _addresses_of_resources(ctx: Context, mesh: str) -> Iterator[tuple[str, Place]]:
@@ -55,13 +55,13 @@ def _vips(ctx: Context, kind: str, mesh: str, name: str) -> tuple[str, ...]:
 @derivation
 def places_at(ctx: Context, mesh: str, zone: str, address: str) -> tuple[Place, ...]:
     """Return the destinations that have an address."""
-    return _directory(ctx, mesh, zone).places.get(address, ())
+    return directory(ctx, mesh, zone).places.get(address, ())
 
 
 @derivation
 def tagged_addresses(ctx: Context, mesh: str, zone: str, service: str) -> tuple[Tagged, ...]:
     """Return the virtual address of a service that is known by tags, then its cluster IPs."""
-    return _directory(ctx, mesh, zone).tagged.get(service, ())
+    return directory(ctx, mesh, zone).tagged.get(service, ())
 
 
 def addresses_of(ctx: Context, mesh: str, zone: str, place: Place) -> tuple[str, ...]:
@@ -93,7 +93,7 @@ def listed_addresses(ctx: Context, mesh: str, zone: str, reach: Reach, with_rang
             else not services or place.name in services
         )
 
-    known = _directory(ctx, mesh, zone).places
+    known = directory(ctx, mesh, zone).places
     listed = (address for address in known if with_range or not _is_in_range(address))
     return tuple(sorted(address for address in listed if any(map(is_reached, known[address]))))
 

@@ -10,7 +10,7 @@ listener of its destination and the chain that holds it, and no destination that
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import NamedTuple
 
 from xds.envoy import limits
@@ -47,15 +47,26 @@ class Asker:
         self._is_waiting = False  # for reports of traffic, or for questions to expire
         self._paid_until = 0.0  # when the work for its plans will have been earned
 
-    def ask(self, questions: Sequence[Question], now: float, *, earlier: bool = False) -> None:
-        """Record questions. earlier: they are all that were asked on other streams, so only they tell their time."""
+    def ask(
+        self, questions: Sequence[Question], now: float, known: Container[str] = (), *, earlier: bool = False
+    ) -> None:
+        """Record questions.
+
+        Args:
+            known: The addresses of destinations. Their questions are answered even during a scan.
+            earlier: They are all that were asked on other streams, so only they tell their time.
+        """
         self._count = len(questions) + (0 if earlier else self._count)
         for question in questions:
             if question.kind == NAME:
                 if len(self._names) <= limits.NAMES_ASKED_MAX:
                     self._names.add(question.subject)
-            elif question.kind != RANGE or self._admits(question):
+            elif question.kind != RANGE or self._admits(question) or question.subject in known:
                 self._keep(question, min(question.asked_s, now) if earlier else now, now)
+
+    def may_be_scanning(self, more: int) -> bool:
+        """Return whether so many more questions could exceed the limit for virtual addresses."""
+        return self.stage != Stage.ALL and len(self._in_range) + more > limits.RANGE_ASKED_MAX
 
     def _admits(self, question: Question) -> bool:
         """Whether a question for a virtual address is within the limit. Beyond it, the proxy gets a list of all

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from mesh.records.loading import Caller, Place
@@ -45,10 +45,17 @@ class Demands:
         self.ask(proxy, node.questions, earlier=True)
         return proxy.asker.demand()
 
-    def ask(self, proxy: ConnectedProxy, questions: Sequence[Question], *, earlier: bool = False) -> None:
-        """Record the questions of a proxy."""
+    def ask(
+        self,
+        proxy: ConnectedProxy,
+        questions: Sequence[Question],
+        known: Container[str] = (),
+        *,
+        earlier: bool = False,
+    ) -> None:
+        """Record the questions of a proxy. known: the addresses of destinations."""
         if proxy.asker is not None:
-            proxy.asker.ask(questions, self.now(), earlier=earlier)
+            proxy.asker.ask(questions, self.now(), known, earlier=earlier)
 
     def follow(self, proxy: ConnectedProxy, wish: Wish | None, again: Callable[[], None]) -> Demand:
         """Return what a proxy's plan must be derived for now. again: is called when time may have changed that."""
@@ -83,7 +90,14 @@ class Assumed:
     def begin(self, proxy: ConnectedProxy, node: NodeInfo, *, is_wished: bool) -> Demand:
         return self.demand or Demand(Stage.HOLDING if is_wished else Stage.ALL)
 
-    def ask(self, proxy: ConnectedProxy, questions: Sequence[Question], *, earlier: bool = False) -> None:
+    def ask(
+        self,
+        proxy: ConnectedProxy,
+        questions: Sequence[Question],
+        known: Container[str] = (),
+        *,
+        earlier: bool = False,
+    ) -> None:
         return
 
     def follow(self, proxy: ConnectedProxy, wish: Wish | None, again: Callable[[], None]) -> Demand:

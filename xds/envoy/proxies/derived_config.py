@@ -18,6 +18,7 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -45,6 +46,7 @@ from xds.envoy.proxies.resource_layers import Change
 from xds.envoy.proxies.scheduler import Later, Scheduler, Work
 from xds.model.identity.provider import IdentityProvider, NoIdentities
 from xds.model.inputs.client import Client, Demand
+from xds.model.loading import directory
 from xds.questions import Question
 from xds.types import SECRET, Delta, Snapshot
 
@@ -247,7 +249,11 @@ class DerivedConfigSource:
 
     def ask(self, proxy: ConnectedProxy, questions: Sequence[Question], *, earlier: bool = False) -> None:
         """Answer the questions of a proxy. Those that arrive while its plan is derived share the next one."""
-        self._demands.ask(proxy, questions, earlier=earlier)
+        known: Collection[str] = ()
+        if proxy.asker is not None and proxy.asker.may_be_scanning(len(questions)):
+            with suppress(DerivationFailed):
+                known = self.engine.get(directory, key_of(proxy.identity)[1], self._zone).places
+        self._demands.ask(proxy, questions, known, earlier=earlier)
         self._wake(proxy)
 
     def _wake(self, proxy: ConnectedProxy) -> None:

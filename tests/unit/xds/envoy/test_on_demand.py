@@ -283,7 +283,7 @@ def test_inspection_shows_all_that_a_proxy_could_ask_for() -> None:
 def test_a_scan_ends_in_a_list_of_addresses_which_every_replica_keeps_to() -> None:
     plane = Plane()
     envoy = Envoy(plane)
-    envoy.ask(*(f"250.0.{number >> 8}.{number & 255}" for number in range(5_000)), A)
+    envoy.ask(*(f"250.0.{number >> 8}.{number & 255}" for number in range(5_000)))
     envoy.subscribe(
         f"{PREFIX}range:yesterday:{A}", f"{PREFIX}{'x' * 9000}", f"{PREFIX}listed:999999999999:.:"
     )
@@ -295,6 +295,13 @@ def test_a_scan_ends_in_a_list_of_addresses_which_every_replica_keeps_to() -> No
     assert envoy.mentions(PASSTHROUGH, A)
     assert not envoy.mentions(PASSTHROUGH, "240.0.0.0")
     envoy.ask(A, kind=LISTED)
+    assert envoy.loaded == envoy.answered == {A}
+
+
+@pytest.mark.slow
+def test_a_first_call_during_a_scan_is_answered() -> None:
+    envoy = Envoy(Plane())
+    envoy.ask(*(f"250.0.{number >> 8}.{number & 255}" for number in range(limits.RANGE_ASKED_MAX + 10)), A)
     assert envoy.loaded == envoy.answered == {A}
 
 
