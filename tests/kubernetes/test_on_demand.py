@@ -19,7 +19,9 @@ CALLED, OTHER = "http://backend:8080/", "http://other:8080/"
 
 
 async def _listens_for(cluster: Kubernetes, pod: Pod, namespace: str, service: str) -> bool:
-    address = await cluster.kubectl("get", "service", service, "-n", namespace, "-ojsonpath={.spec.clusterIP}")
+    address = await cluster.kubectl(
+        "get", "service", service, "-n", namespace, "-ojsonpath={.spec.clusterIP}"
+    )
     dump = await chart.raftmesh(
         cluster, "inspect", "dataplane", f"{pod.name}.{namespace}", "--mesh", MESH, "--type", "config-dump"
     )

@@ -19,7 +19,7 @@ LOOK_S = 600.0
 
 
 def outdated(view: View, oldest_ms: float) -> list[Resource]:
-    """Return the records without a Dataplane that were last written before a time, exceed the limit, or have no Mesh."""
+    """Return the records without a Dataplane that are older than a time, exceed the limit, or have no Mesh."""
     orphans = sorted(
         (each for each in CALLED.all(view) if _is_orphan(view, each)), key=lambda each: -each.modified_ms
     )
