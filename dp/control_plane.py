@@ -105,6 +105,9 @@ def _integers(value: object) -> Iterator[int]:
             yield from _integers(item)
 
 
+_NO_BUILD = {"gitTag": "", "gitCommit": "", "buildDate": ""}
+
+
 def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[str, Any]:
     """Return the body of `POST /bootstrap`, as Kuma 2.14 defines it."""
     request: dict[str, Any] = {
@@ -116,12 +119,7 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
         "host": host,
         "cpAddresses": list(options.cp_addresses),
         "version": {
-            "kumaDp": {
-                "version": installed_version("raftmesh"),
-                "gitTag": "",
-                "gitCommit": "",
-                "buildDate": "",
-            },
+            "kumaDp": {"version": installed_version("raftmesh"), **_NO_BUILD},
             "envoy": {"version": envoy_version, "build": ""},
         },
         "dynamicMetadata": dict(options.dynamic_metadata),

@@ -57,7 +57,7 @@ def _scalar(info: mi.Type) -> st.SearchStrategy[Any]:
     if isinstance(info, mi.StrType):
         if info.pattern:
             return st.from_regex(
-                info.pattern, fullmatch=True, alphabet=string.ascii_letters + string.digits + "-."
+                info.pattern, fullmatch=True, alphabet=string.ascii_letters + string.digits + "-./"
             )
         return st.text(string.printable, min_size=info.min_length or 0, max_size=12)
     if isinstance(info, mi.IntType):

@@ -109,7 +109,7 @@ _SPECS: dict[str, Json] = {
     "MeshPassthrough": _single({"passthroughMode": "All"}),
     "MeshProxyPatch": _single({"appendModifications": [{"cluster": {"operation": "Remove"}}]}),
     "MeshGlobalRateLimit": _policy({"http": {"requestRate": {"num": 5, "interval": "1s"}}}, to=False),
-    "MeshJWT": _policy({"providers": [_PROVIDER]}),
+    "MeshJWT": {"spec": {"targetRef": MESH, "rules": [{"default": {"providers": [_PROVIDER]}}]}},
     "MeshRateLimit": _policy(_RATE, to=False),
     "MeshRetry": _policy({"tcp": {"maxConnectAttempt": 5}}),
     "MeshService": {"spec": {"selector": {"dataplaneTags": {"kuma.io/service": "web"}}, "ports": _PORTS}},

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
-import shutil
 
 INSTALL = "install OPA 1.0 or newer (a release of openpolicyagent.org, or the package opa of conda-forge)"
 
 
 def find_opa(path: str = "") -> str:
     """Return the absolute path of OPA: of `path`, or by default of `opa` in PATH; "" if that is no program."""
+    import shutil  # other commands of the runner do not need it
+
     found = shutil.which(path or "opa")
     return os.path.abspath(found) if found else ""

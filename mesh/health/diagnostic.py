@@ -183,7 +183,7 @@ CODES: dict[str, tuple[Severity, str]] = {
     "opa-absent": (
         "error",
         "install OPA (the package opa of conda-forge, or a release of openpolicyagent.org) in the PATH of raftmesh dp "
-        "run or at its --opa-path, and restart it; kuma-dp cannot run OPA",
+        "run or at its --opa-path, and restart it; it is the only runner that starts OPA",
     ),
     "opa-broken": ("error", "correct the MeshOPA or its Secret; the runner's log has OPA's own messages"),
     "opa-failed": (

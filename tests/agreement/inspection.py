@@ -59,7 +59,7 @@ def places_of(proxy: Proxy) -> Iterator[Place]:
         port = next(find(listener["address"], "portValue"), 0)
         if listener.get("trafficDirection") == "INBOUND" and port in inbounds:
             yield Place(LISTENER, name, text, inbound=port)
-            (cluster,) = set(find(listener, "cluster"))
+            (cluster,) = {each for each in find(listener, "cluster") if not each.startswith("system_")}
             yield Place(CLUSTER, cluster, proxy.text(CLUSTER, cluster), inbound=port)
         elif listener.get("trafficDirection") == "OUTBOUND" and tags:
             yield Place(

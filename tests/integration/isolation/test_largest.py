@@ -22,6 +22,8 @@ from cp.runtime.costly_requests import within_budget
 from cp.write.operations import PutOp
 from cp.write.planner import plan
 from cp.write.writer import allow_everything
+from mesh.documents.codec import to_document
+from mesh.features import version_record
 from mesh.limits import WORK_MAX
 from mesh.view import View
 from mesh.work import spend
@@ -49,7 +51,8 @@ MESH: Json = {"kind": "Mesh"}
 
 @cache
 def world() -> View:
-    return view_of([*WORLD, mesh_service("db", 5432, "tcp"), mesh_service("rpc", 9000, "grpc")], ZONE)
+    services = mesh_service("db", 5432, "tcp"), mesh_service("rpc", 9000, "grpc")
+    return view_of([*WORLD, *services, to_document(version_record())], ZONE)
 
 
 def chosen(kind: str) -> list[Shape]:
@@ -76,7 +79,7 @@ SAME_AS_ANOTHER = (
     "spec.rules.default.backends.",
     "rules.when",
     "spec.to.default.allow.",
-    "spec.to.default.providers.",
+    "spec.to.default.providers",
     "spec.to.default.http.onRateLimit.",
     "spec.to.default.http.ratelimitOnRequest",
 )

@@ -13,7 +13,7 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.cli.kuma.arguments import translate
 from tests.support.cli.arguments import parse
 
-_ENDS = re.compile(r"\s(?:\||>>?|<|&&|\|\|)\s.*|;.*|\s(?:#|<<).*")
+_ENDS = re.compile(r"\s(?:\||>>?|<|&&|\|\|)\s.*|;.*|\s2>.*|\s(?:#|<<).*")
 
 
 def arguments(command: str) -> list[str]:

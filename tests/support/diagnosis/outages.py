@@ -430,20 +430,20 @@ def issuer_is_away(scene: Scene) -> Steps:
 
 @outage
 async def opa_absent(scene: Scene) -> Steps:
-    await scene.service("ledger")
+    await scene.service("claims")
     yield []
-    await scene.inbound_policy("MeshOPA", "ledger", default=modules("package p\nallow := true"))
-    yield [Expected("opa-absent", "ledger", "ledger-1", "created of-ledger")]
-    await scene.delete("MeshOPA", "of-ledger")
+    await scene.inbound_policy("MeshOPA", "claims", default=modules("package p\nallow := true"))
+    yield [Expected("opa-absent", "claims", "claims-1", "created of-claims")]
+    await scene.delete("MeshOPA", "of-claims")
 
 
 async def opa_denies(scene: Scene) -> Steps:
-    scene.world.opa_paths = {**scene.world.opa_paths, "vault-1": OPA}
-    await scene.service("vault")
+    scene.world.opa_paths = {**scene.world.opa_paths, "deeds-1": OPA}
+    await scene.service("deeds")
     yield []
-    await scene.inbound_policy("MeshOPA", "vault", default=modules("package p\nallow := false"))
-    yield [Expected("opa-denied", "vault", "of-vault", "created of-vault")]
-    await scene.delete("MeshOPA", "of-vault")
+    await scene.inbound_policy("MeshOPA", "deeds", default=modules("package p\nallow := false"))
+    yield [Expected("opa-denied", "deeds", "of-deeds", "created of-deeds")]
+    await scene.delete("MeshOPA", "of-deeds")
 
 
 if OPA:  # else `make opa` has said why not
@@ -578,12 +578,12 @@ async def egress_is_dead(scene: Scene) -> Steps:
 @outage
 async def proxyless_server_cannot_follow_a_security_policy(scene: Scene) -> Steps:
     scene = scene.at(mesh="grpc")
-    await scene.proxyless("ledger")
+    await scene.proxyless("greeter")
     yield []
     await scene.write(
         "MeshTLS", "tls-13", {"rules": [{"default": {"tlsVersion": {"min": "TLS13", "max": "TLS13"}}}]}
     )
-    yield [Expected("proxyless-closed", "", "ledger-1", may_name="created tls-13")]
+    yield [Expected("proxyless-closed", "", "greeter-1", may_name="created tls-13")]
     await scene.delete("MeshTLS", "tls-13")
 
 

@@ -51,4 +51,5 @@ def _others(value: Any) -> Iterator[Any]:
     elif isinstance(value, str):
         yield from (f"1{value}", f"{value}x", "x", "Seconds", "None", "{name: x}", "http", "grpc", "Deny")
         yield value.replace(".test", ".example")
+        yield f"{value}eHh4"  # it is still base64
         yield from ("10.9.9.9", "Disabled", "NotReady", "default", "TCP", "PASSTHROUGH", "SkipAll", "1h")

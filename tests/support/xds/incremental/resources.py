@@ -21,6 +21,7 @@ Variants = tuple[Json, ...]
 ZONE = "near"
 FAR = {"kuma.io/origin": "zone", "kuma.io/zone": "far"}
 HTTP = {"kuma.io/protocol": "http"}
+WITHOUT_PROXY = {"labels": {"raftmesh.io/proxyless": "true"}}
 READY = {"conditions": [{"type": "Ready", "status": "True", "reason": "Ready", "message": ""}]}
 
 
@@ -31,8 +32,8 @@ def of_mesh(kind: str, name: str, spec: Json, **more: Any) -> Json:
 # --- meshes ----------------------------------------------------------------------------------------
 
 MESHES: Variants = (
-    mesh(meshServices={"mode": "Exclusive"}, mtls=MTLS),
-    mesh(meshServices={"mode": "Everywhere"}),
+    mesh(meshServices={"mode": "Exclusive"}, mtls=MTLS) | WITHOUT_PROXY,
+    mesh(meshServices={"mode": "Everywhere"}) | WITHOUT_PROXY,
     mesh(mtls=MTLS, routing={"zoneEgress": True, "localityAwareLoadBalancing": True}),
     mesh(
         mtls={"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin", "mode": "PERMISSIVE"}]},
@@ -308,6 +309,11 @@ def pool() -> list[Variants]:
         *(instances("api", n) for n in (1, 2)),
         *(instances("old", n) for n in (3, 4)),
         instances("db", 5),
+        tuple(
+            dataplane("rpc-6", port, address="10.0.1.6", service="rpc", tags={"kuma.io/protocol": "grpc"})
+            | WITHOUT_PROXY
+            for port in (8080, 9000)
+        ),
         *(with_listener("entrance", "ZoneIngress", 11001), with_listener("exit", "ZoneEgress", 11002)),
         (gateway("edge", "BUILTIN"), gateway("edge", "BUILTIN", version="v2")),
         (delegated(OUTBOUNDS), delegated(OUTBOUNDS[2:])),
@@ -356,8 +362,9 @@ PROXIES = (
     node("web", **ADMIN),
     node("web", *UNIFIED, **ADMIN),
     node("web", "feature-dynamic-routes", "feature-embedded-dns", "feature-otel-via-kuma-dp", **ADMIN),
-    node("api-1", *UNIFIED),
+    node("api-1", *UNIFIED, "feature-opa-agent", workDir="/tmp"),
     node("old-3"),
+    node("rpc-6"),
     node("edge", **ADMIN),
     node("kong"),
     NodeInfo("other.visitor", metadata={"features": []}),

@@ -363,6 +363,21 @@ SAMPLES: dict[str, list[Any]] = {
     "MeshOPA": [
         {"default": {"appendPolicies": [{"rego": {"inlineString": "package p\nallow := true"}}]}},
         {"default": {"authConfig": {"statusOnError": 503, "timeout": "2s", "requestBody": {"maxSize": 9}}}},
+        {
+            "default": {
+                "authConfig": {"onAgentFailure": "Allow", "requestBody": {"maxSize": 9, "sendRawBody": True}}
+            }
+        },
+        {
+            "default": {
+                "appendPolicies": [
+                    {"rego": {"inline": "cGFja2FnZSBw"}, "ignoreDecision": True},
+                    {"rego": {"type": "InsecureInline", "insecureInline": {"value": "package q"}}},
+                ],
+                "agentConfig": {"secret": "of-opa"},
+            }
+        },
+        {"default": {"agentConfig": {"type": "Secret", "secretRef": {"kind": "Secret", "name": "of-opa"}}}},
     ],
     "MeshPassthrough": [{"default": {"passthroughMode": "All"}}, {"default": {"appendMatch": OUTSIDE}}],
     "MeshAccessLog": [
@@ -386,7 +401,7 @@ SAMPLES: dict[str, list[Any]] = {
         {"rules": [{"matches": MATCHES, "default": FAULTS}]},
         {"targetRef": {"kind": "MeshGateway", "name": "edge"}, **_to(FAULTS)},
     ],
-    "MeshJWT": [_rules(TOKENS), _to({"allow": []})],
+    "MeshJWT": [_rules(TOKENS), _to({"allow": [{"anonymous": True}]})],
     "MeshGlobalRateLimit": [
         _rules({"http": SHARED_LIMIT}),
         _rules({"http": SHARED_LIMIT, "backend": LIMIT_SERVICE}),
@@ -456,6 +471,7 @@ CLIENT["networking"]["inbound"].append({"port": 5432, "tags": {"kuma.io/service"
 WORLD = [
     mesh(mtls=MTLS),
     CLIENT,
+    {"type": "Secret", "mesh": "default", "name": "of-opa", "data": "bGFiZWxzOiB7YTogYn0="},
     mesh_service("api", 80, "http", vip="241.0.0.1") | {"labels": {"app": "api"}},
     mesh_service("db", 5432, "tcp", vip="241.0.0.2"),
     mesh_service("rpc", 9000, "grpc", vip="241.0.0.3"),

@@ -129,7 +129,7 @@ class Tried:
         self.view = view_of(WORLD)
         self.source = DerivedConfigSource(self.view)
         certificate = {"metricsCertPath": "/cert.pem", "metricsKeyPath": "/key.pem"}
-        features = ["feature-embedded-dns", "feature-tcp-accesslog-via-named-pipe"]
+        features = ["feature-embedded-dns", "feature-tcp-accesslog-via-named-pipe", "feature-opa-agent"]
         nodes = (node("web", features=features, **certificate), node("edge-1"))
         self.streams = [self.source.connect(each, lambda deltas: None) for each in nodes]
         self.key: Any = None
