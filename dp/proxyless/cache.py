@@ -147,7 +147,11 @@ class Cache:
         if response.type_url == SECRET:
             self.resources[SECRET] |= changes
         elif (wanted := self._wanted.get(response.type_url)) is not None:
-            self.resources[response.type_url] |= {name: changes[name] for name in changes.keys() & wanted}
+            known = self.resources[response.type_url]
+            for name in changes.keys() & wanted:
+                # No route leads to a removed cluster. It stays, because Node would ignore that it returns.
+                if changes[name] is not None or response.type_url != CLUSTER or name not in known:
+                    known[name] = changes[name]
 
     def answer(self, response: Any) -> Any:
         """Return the ACK of a response; a NACK if an application rejects one of its resources."""

@@ -42,6 +42,7 @@ _OF_POLICIES = {401: "MeshJWT", 403: PERMISSION, 429: "MeshRateLimit"}
 _ASK_ITS_ZONE = "run raftmesh doctor on Global or in that zone"
 # A timeout that was set at most this long before calls began to exceed it is at fault, unless they were faster since.
 RECENT_POLICY_S = 300.0
+_PERMISSION_DENIED = 7  # of gRPC
 HEALTH_CHECK_S = 60.0  # until a new health check has failed often enough
 
 # The causes that follow from the destination and the failure alone, and so are the same for all callers.
@@ -59,7 +60,8 @@ def cause_of(symptom: Symptom) -> Finding:
 
 def _closed(symptom: Symptom) -> Finding | None:
     """A proxyless server denies all calls under a security policy that it cannot follow, and reports nothing."""
-    if symptom.failure.reason not in (Reason.DENIED, Reason.GRPC_ERROR):
+    failure = symptom.failure
+    if failure.reason not in (Reason.DENIED, Reason.GRPC_ERROR) and failure.grpc_status != _PERMISSION_DENIED:
         return None
     servers = [each for each in symptom.servers[:1] if is_proxyless(each.labels)]
     for kind in policies_with(lambda kind: kind.protects) if servers else ():
@@ -416,6 +418,8 @@ def _waited(symptom: Symptom, code: str, message: str) -> Finding:
 
 def client_errors(symptom: Symptom, share: float) -> Finding:
     """Return the finding for 4xx of an application. A route that alters the requests is suspected."""
+    if closed := _closed(symptom):
+        return closed
     failure, evidence = symptom.failure, symptom.evidence
     status = f"gRPC status {grpc_name(failure.grpc_status)}" if failure.grpc_status else failure.status
     problem = symptom.problem("client-errors", f"now responds to {share:.0%} of the calls with {status}", "")

@@ -31,7 +31,7 @@ from mesh.health.services import service_name
 from mesh.kinds.proxies.pods import name_in_zone
 from mesh.proxies.serving import said_goodbye
 from mesh.registry import POLICY_KINDS
-from mesh.resource import CANARY, DISPLAY_NAME, LEAVING, ResourceKey
+from mesh.resource import CANARY, DISPLAY_NAME, LEAVING, ResourceKey, is_proxyless
 
 # A new proxy has no users yet, and gets this long for its first report; in a large zone, until that is overdue.
 FIRST_REPORT_S = 30.0
@@ -445,7 +445,8 @@ def silence(evidence: Evidence) -> Iterator[Diagnostic]:
         is_watched = proxy.role in ("sidecar", "gateway") or _has_ceased(evidence, proxy)
         if proxy.status == "offline" or not is_watched:
             continue
-        if proxy.zone in traffic.unknown_zones:
+        # gRPC only reports the calls that it makes, and no remedy changes that.
+        if proxy.zone in traffic.unknown_zones or is_proxyless(resource.labels):
             continue
         if traffic.is_silent(key):
             why = "" if _is_new(evidence, key) else "that do not report their traffic"
