@@ -9,7 +9,7 @@ from mesh.work import spend
 from xds import proto
 from xds.encode import LocalityEndpoints, empty_assignment, encode, encode_assignment, socket_endpoint_frame
 from xds.engine import Context, Query, derivation
-from xds.envoy.draft import ADS, Draft, named_extension, serialized
+from xds.envoy.draft import ADS, Draft, named_extension, serialized, wrap_value
 from xds.envoy.messages import cluster
 from xds.envoy.policies import circuitbreaker, loadbalancing
 from xds.grpc import tls
@@ -49,8 +49,9 @@ def client_cluster(ctx: Context, backend: Backend) -> Encoded:
         draft["transport_socket"] = tls.client_socket(backend.tls)
     if limit := cluster.thresholds(of_sidecar).get("max_requests"):
         draft["circuit_breakers"] = {"thresholds": [{"max_requests": limit}]}
-    if (outliers := of_sidecar.get("outlier_detection")) is not None:
-        draft["outlier_detection"] = {name: outliers[name] for name in _OF_OUTLIERS if name in outliers}
+    # Without a policy, it is switched off and not left out: Node ignores an update that adds it.
+    outliers = of_sidecar.get("outlier_detection", {"enforcing_success_rate": wrap_value(0)})
+    draft["outlier_detection"] = {name: outliers[name] for name in _OF_OUTLIERS if name in outliers}
     return encode(CLUSTER, backend.name, serialized(cluster.CLUSTER, draft))
 
 
