@@ -17,19 +17,18 @@ from xds.model.outbound import Backend
 from xds.types import CHECKED, CLUSTER, ENDPOINT, Encoded
 
 _POLICIES = "envoy.extensions.load_balancing_policies."
-_OF_OUTLIERS = (
-    "interval",
-    "base_ejection_time",
-    "max_ejection_percent",
-    "enforcing_success_rate",
-    "success_rate_minimum_hosts",
-    "success_rate_request_volume",
-    "success_rate_stdev_factor",
-    "enforcing_failure_percentage",
-    "failure_percentage_minimum_hosts",
-    "failure_percentage_request_volume",
-    "failure_percentage_threshold",
-)
+# The defaults of Envoy, with both detectors off. Node has no defaults, and ignores an update that adds a setting.
+_DETECTORS = {
+    "enforcing_success_rate": 0,
+    "success_rate_minimum_hosts": 5,
+    "success_rate_request_volume": 100,
+    "success_rate_stdev_factor": 1900,
+    "enforcing_failure_percentage": 0,
+    "failure_percentage_minimum_hosts": 5,
+    "failure_percentage_request_volume": 50,
+    "failure_percentage_threshold": 85,
+}
+_OF_OUTLIERS = ("interval", "base_ejection_time", "max_ejection_percent", *_DETECTORS)
 
 
 @derivation
@@ -49,8 +48,8 @@ def client_cluster(ctx: Context, backend: Backend) -> Encoded:
         draft["transport_socket"] = tls.client_socket(backend.tls)
     if limit := cluster.thresholds(of_sidecar).get("max_requests"):
         draft["circuit_breakers"] = {"thresholds": [{"max_requests": limit}]}
-    # Without a policy, it is switched off and not left out: Node ignores an update that adds it.
-    outliers = of_sidecar.get("outlier_detection", {"enforcing_success_rate": wrap_value(0)})
+    defaults = {name: wrap_value(value) for name, value in _DETECTORS.items()}
+    outliers = defaults | of_sidecar.get("outlier_detection", {})
     draft["outlier_detection"] = {name: outliers[name] for name in _OF_OUTLIERS if name in outliers}
     return encode(CLUSTER, backend.name, serialized(cluster.CLUSTER, draft))
 

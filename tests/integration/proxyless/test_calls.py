@@ -203,7 +203,7 @@ async def test_retries_hide_failed_attempts(mesh: GrpcMesh) -> None:
 
 
 async def test_outlier_detection_ejects_a_failing_server(mesh: GrpcMesh) -> None:
-    detector = {"failurePercentage": {"minimumHosts": 2, "requestVolume": 3, "threshold": 50}}
+    detector = {"failurePercentage": {"minimumHosts": 2, "requestVolume": 3}}
     detection = {
         "interval": "500ms",
         "baseEjectionTime": "2s",
