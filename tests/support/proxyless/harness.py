@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import fcntl
 import functools
 import json
 import os
@@ -46,11 +47,14 @@ def program(language: str) -> tuple[str, ...]:
     built = ROOT / "build" / "proxyless" / language
     if language == "python":
         return sys.executable, "-P", str(HERE / "workload.py")
-    shutil.copytree(HERE / language, built, dirs_exist_ok=True)
-    if language == "go":
-        subprocess.run(["go", "build", "-buildvcs=false", "-o", "workload", "."], cwd=built, check=True)
-        return (str(built / "workload"),)
-    subprocess.run(["npm", "install", "--silent", "--ignore-scripts"], cwd=built, check=True)
+    built.mkdir(parents=True, exist_ok=True)
+    with (built / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # several applications start at once
+        shutil.copytree(HERE / language, built, dirs_exist_ok=True)
+        if language == "go":
+            subprocess.run(["go", "build", "-buildvcs=false", "-o", "workload", "."], cwd=built, check=True)
+            return (str(built / "workload"),)
+        subprocess.run(["npm", "install", "--silent", "--ignore-scripts"], cwd=built, check=True)
     return "node", str(built / "workload.cjs")
 
 
