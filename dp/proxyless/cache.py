@@ -20,7 +20,7 @@ _COMPLETE: Final = (CLUSTER, LISTENER)
 NAMES_MAX: Final = 4096
 NAME_CHARS_MAX: Final = 1024
 _NO_SERVERS_ON_NODE: Final = (
-    "a server on Node gets no listener and will not serve, because grpc-js can go on accepting a client whose "
+    "a server on Node gets no listener and will not serve, because grpc-js can continue to accept a client whose "
     "permission was removed; run this workload with a sidecar"
 )
 
