@@ -93,7 +93,8 @@ async def make_api() -> AsyncIterator[ApiFactory]:
 
     At the end of the test their views are compared with their stores.
     """
-    async with AsyncExitStack() as stack:
+    # Workers may share a store, so it is closed after all of them have been checked.
+    async with AsyncExitStack() as stores, AsyncExitStack() as stack:
         session = await stack.enter_async_context(aiohttp.ClientSession())
 
         async def make(store: MemoryStore | None = None, **environ: str) -> Api:
@@ -102,7 +103,7 @@ async def make_api() -> AsyncIterator[ApiFactory]:
                 for each in (version_record(), resource(RESTORE_EPOCH.document(Epoch("first"), "0"))):
                     store.begin_with(Record(Key(*each.key), value_of(each), 0, 0, 0))
             worker = Worker(load(None, ENVIRON | environ).config, store, generate=False)
-            stack.push_async_callback(store.close)
+            stores.push_async_callback(store.close)
             stack.push_async_callback(worker.stop)
             await worker.start()
             stack.push_async_callback(view_is_right, worker)
