@@ -129,7 +129,7 @@ class Replica:
                 if time.monotonic() > deadline:
                     raise
                 await asyncio.sleep(POLL_S)
-        await self.volume.mount()
+        await self.volume.mount_copy()
 
 
 class Replicas:

@@ -1,9 +1,9 @@
 """A disk per replica: ext4 on a loop device, which can be full, stall, or lose power.
 
-fill a file takes all free space, so that writes fail with ENOSPC freeze `fsfreeze`: every write and fsync
-waits until `thaw` cut EXT4_IOC_SHUTDOWN without flushing the journal: from now on nothing reaches the
-device, as in a power cut, and unsynced data is lost after `mount` (Linux's own file system tests simulate
-power cuts in this way)
+fill    a file takes all free space, so that writes fail with ENOSPC
+freeze  `fsfreeze`: every write and fsync waits until `thaw`
+cut     EXT4_IOC_SHUTDOWN without flushing the journal: from now on nothing reaches the device, as in a power
+        cut, and unsynced data is lost after `mount_copy` (Linux's own file system tests simulate power cuts so)
 """
 
 from __future__ import annotations
@@ -36,8 +36,18 @@ class Volume:
         await self.mount()
 
     async def mount(self) -> None:
-        """Mount the file system; this also recovers the journal after `cut`."""
         await run("mount", "-o", "loop", str(self.image), str(self.path))
+
+    async def mount_copy(self) -> None:
+        """Mount what was on the device at `cut`, which recovers the journal.
+
+        The image is replaced by a copy: each mount namespace that was created meanwhile, by any program, keeps the
+        old file system alive, and mounting the same image would return that one, still shut down.
+        """
+        copy = self.image.with_suffix(".copy")
+        await run("cp", "--sparse=always", str(self.image), str(copy))
+        copy.replace(self.image)
+        await self.mount()
 
     async def unmount(self) -> None:
         await self.thaw()
