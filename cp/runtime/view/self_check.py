@@ -37,6 +37,7 @@ log = logging.getLogger(__name__)
 # If the view has not moved for this long, although the store has, the view is not busy: its feed is lost. The index is
 # read several times, since a process that was suspended finds that time has passed while events are still queued.
 STANDSTILL_S, STANDSTILL_LOOKS = 10.0, 5
+REPAIR_S = 60.0
 NAMES_LOGGED_MAX = 20
 
 
@@ -129,7 +130,11 @@ class ViewCheck:
     async def _repair(self, count: int, keys: tuple[ResourceKey, ...]) -> None:
         self.repaired += count
         self._differences.inc(count)
-        await self._live.repair(keys)
+        try:
+            async with asyncio.timeout(REPAIR_S):
+                await self._live.repair(keys)
+        except TimeoutError:  # the repair goes on as soon as the feed is back
+            raise Unavailable(f"the view is wrong, and no snapshot arrived within {REPAIR_S:g} s") from None
 
     async def _view_at(self, index: int) -> View:
         """This worker's view at `index`, which the store has reached. Raises _Standstill, Compacted, Unavailable."""

@@ -16,6 +16,7 @@ from cp.runtime.view.live import LiveView
 from cp.runtime.view.self_check import STANDSTILL_S, ViewCheck
 from mesh.resource import Resource
 from mesh.view import Changes, View
+from raftstore.errors import Unavailable
 from raftstore.port import Checksum
 from raftstore.types import Delete, FeedItem, Key, Put, Txn
 from tests.support.virtualtime import MEETINGS, VirtualLoop, run
@@ -169,7 +170,7 @@ class Slow(MemoryStore):
     """Takes a second for a checksum. Its feed can be made to say nothing, until it is read anew."""
 
     checksums = 0
-    silent = False
+    silent = stays_silent = False
     released: asyncio.Event
 
     async def checksum(self) -> Checksum:
@@ -179,7 +180,7 @@ class Slow(MemoryStore):
         return found
 
     async def feed(self, after: int | None = None) -> AsyncIterator[FeedItem]:
-        self.silent, self.released = False, asyncio.Event()
+        self.silent, self.released = self.stays_silent, asyncio.Event()
         async for item in super().feed(after):
             if self.silent:
                 await self.released.wait()
@@ -226,6 +227,21 @@ def test_a_feed_that_stands_still_is_read_anew(caplog: pytest.LogCaptureFixture)
 
     in_virtual_time(scenario)
     assert "view stopped at index" in caplog.text
+
+
+def test_a_check_ends_if_the_store_answers_but_sends_no_snapshot() -> None:
+    async def scenario(checked: Checked, store: Slow) -> None:
+        store.silent = store.stays_silent = True
+        await checked.put_values({"a": value_of(mesh("a"))})
+        async with asyncio.timeout(3600.0):
+            with pytest.raises(Unavailable, match="no snapshot arrived"):
+                await checked.check.check()
+        store.silent = False
+        store.released.set()
+        assert (await checked.check.check()).consistent
+        assert checked.names == ["a"]
+
+    in_virtual_time(scenario)
 
 
 def test_a_process_that_was_stopped_does_not_take_its_feed_for_lost() -> None:
