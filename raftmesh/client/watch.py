@@ -13,12 +13,13 @@ from typing import Any
 
 import msgspec
 
+from cp.limits import WATCH_BOOKMARK_S
 from cp.net.api_response import EventReader
 from mesh.tasks.backoff import Backoff
 from raftmesh.client.errors import ApiError, Compacted, Error, Unreachable
 from raftmesh.client.session import TRY_ANOTHER, Session, log
 
-SILENCE_S = 60.0  # idle streams carry bookmarks more often than that
+SILENCE_S = 2.5 * WATCH_BOOKMARK_S  # then the replica is taken to be frozen
 RETRY_S_MIN, RETRY_S_MAX = 0.1, 5.0
 Message = tuple[str, dict[str, Any]]
 """The name of an event ("snapshot" or "commit"), and its JSON."""

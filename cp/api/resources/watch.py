@@ -124,11 +124,12 @@ async def _messages(context: Context, asked: _Watch, since: int | None) -> Async
         for chunk in _snapshot(context.documents, view, asked.wanted, asked.kind, asked.mesh):
             yield chunk
     sent = live.index if since is None else since
-    commits = live.commits(sent)
+    commits, now = live.commits(sent), asyncio.get_running_loop().time
+    bookmark_at = now() + WATCH_BOOKMARK_S  # commits that the filter leaves out do not postpone it
     try:
         while True:
             try:
-                async with asyncio.timeout(WATCH_BOOKMARK_S):
+                async with asyncio.timeout_at(bookmark_at):
                     item = await anext(commits)
             except StopAsyncIteration:
                 return
@@ -136,11 +137,13 @@ async def _messages(context: Context, asked: _Watch, since: int | None) -> Async
                 # the timeout ended the generator; continue after the last commit
                 commits = live.commits(sent)
                 yield message("bookmark", sent, {"index": sent})
+                bookmark_at = now() + WATCH_BOOKMARK_S
                 continue
             sent = item.index
             if isinstance(item, Commit) and (positions := asked.positions(item)):
                 before = live.history.at(item.index - 1) if asked.with_changes else None
                 yield context.messages.of_commit(item, positions, before)
+                bookmark_at = now() + WATCH_BOOKMARK_S
     except Compacted as error:
         yield message("compacted", sent, {"asked": error.asked, "firstIndex": error.first_index})
 

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import orjson
 import pytest
 
+from cp.api.resources import watch
 from tests.support.cp.api.resources.crud import T1, TIMEOUT, dataplane
 from tests.support.cp.api.resources.watch import watching
 from tests.support.cp.worker import Api
@@ -45,6 +48,21 @@ async def test_one_resource_only(api: Api) -> None:
         await api.put("/meshes/default/meshtimeouts/t2", TIMEOUT | {"name": "t2"})
         await api.put(T1, TIMEOUT)
         assert (await stream.next())[2]["events"][0]["name"] == "t1"
+
+
+async def test_changes_of_other_resources_do_not_postpone_bookmarks(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Without them, a client takes the replica to be frozen, and resumes at an index that may be compacted."""
+    monkeypatch.setattr(watch, "WATCH_BOOKMARK_S", 0.5)
+    await api.mesh()
+    start = api.worker.live.index
+    async with watching(api, f"/meshretries?watch=true&since={start}") as stream, asyncio.timeout(20):
+        message = asyncio.ensure_future(stream.next())
+        while not message.done():
+            await api.put(T1, TIMEOUT)
+    event, index, _ = message.result()
+    assert (event, index > start) == ("bookmark", True)
 
 
 async def test_a_transaction_is_one_message(api: Api) -> None:
