@@ -26,6 +26,7 @@ from cp.write.planner import plan
 from cp.write.writer import allow_everything
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid
+from mesh.features import version_record
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -134,11 +135,12 @@ def _meshes_first(numbered: tuple[int, Mapping[str, Any]]) -> int:
 
 
 def _assumed_meshes(documents: Iterable[Mapping[str, Any]]) -> View:
-    """A view of the meshes that documents refer to without containing them."""
+    """A view of a cluster of this release, with the meshes that documents refer to without containing them."""
     resources = [each for each in map(_decoded, documents) if each is not None]
     named = {each.mesh for each in resources if KINDS[each.kind].scope == "mesh" and each.mesh}
     held = {each.name for each in resources if each.kind == "Mesh"}
-    return View.of(decode({"type": "Mesh", "name": mesh}) for mesh in sorted(named - held))
+    meshes = (decode({"type": "Mesh", "name": mesh}) for mesh in sorted(named - held))
+    return View.of([version_record(), *meshes])
 
 
 def _decoded(document: Mapping[str, Any]) -> Resource | None:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import textwrap
 from pathlib import Path
 
 import orjson
 
+from mesh.registry import KINDS
+from tests.support.cli.resources.apply import write
 from tests.support.cli.running import Cli
 
 
@@ -63,3 +66,14 @@ async def test_findings_for_machines(cli: Cli, tmp_path: Path) -> None:
     (found,) = orjson.loads(ran.out)
     assert (found["position"], found["type"]) == (1, "Mesh")
     assert found["invalid_parameters"][0]["field"] == "name"
+
+
+async def test_the_example_of_every_policy_is_valid(cli: Cli, tmp_path: Path) -> None:
+    """Some need the newest cluster version."""
+    examples = [
+        f"type: {kind.name}\nmesh: default\n{textwrap.dedent(kind.example)}"
+        for kind in KINDS.values()
+        if kind.is_policy
+    ]
+    ran = await cli("lint", "-f", write(tmp_path / "all.yaml", *examples))
+    assert ran.status == 0, ran.err
