@@ -42,7 +42,7 @@ SECTIONS = {
         "canary": "operations.guards:canary",
         "guard": "operations.guards:guard_group",
         "edit": "resources.edit:edit",
-        "delete": "resources.apply:delete",
+        "delete": "resources.delete:delete",
         "sync": "sync.command:sync",
         "lint": "resources.lint:lint",
         "export": "resources.export:export",

@@ -19,7 +19,7 @@ from cp.limits import PAGE_SIZE_MAX
 from mesh.errors import closest
 from raftmesh.cli.common import Connection
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.parameters import Decorator
+from raftmesh.cli.parameters import Decorator, complete_kinds
 from raftmesh.client.client import Client, kind_of, path_of
 from raftmesh.client.errors import NotFound
 from raftmesh.client.models import Stored
@@ -52,6 +52,14 @@ def complete_names(kind_name: str = "") -> Completer:
     return complete
 
 
+def complete_references(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Complete a kind, and after a slash the name of one of its resources."""
+    kind_name, slash, name = incomplete.partition("/")
+    if not slash:
+        return complete_kinds(ctx, param, incomplete)
+    return [f"{kind_name}/{each}" for each in _names_to_complete(kind_name, ctx.params, name)]
+
+
 def mesh_option(default: str = "default", help: str = "the name of the mesh") -> Decorator:
     """Add -m as the parameter `mesh`."""
     completer = complete_names("mesh")
@@ -76,12 +84,40 @@ def _names_to_complete(kind_name: str, params: Mapping[str, Any], incomplete: st
     return [name for name in names if name.startswith(incomplete) and _SAFE_IN_SHELL.fullmatch(name)]
 
 
-def kind_and_name(argument: str, name: str) -> tuple[Kind, str]:
-    """Return the kind and name of `TYPE NAME`, or of `TYPE/NAME` as `-o name` prints it. Raises CommandError."""
-    kind_name, _, joined = argument.partition("/")
-    if joined and name:
+def is_mesh_given() -> bool:
+    """Return whether the running command has --mesh on its command line."""
+    return click.get_current_context().get_parameter_source("mesh") is not click.ParameterSource.DEFAULT
+
+
+def named_resource(argument: str, name: str, mesh: str) -> tuple[Kind, str, str]:
+    """Return the kind, mesh and name of `TYPE NAME`, or of a `reference`. Raises CommandError.
+
+    mesh: the value of --mesh. The result has "" for a kind that is in no mesh.
+    """
+    kind_name, *parts = argument.split("/")
+    kind = kind_of(kind_name)
+    if len(parts) > (2 if kind.scope == "mesh" else 1) or not all(parts):
+        forms = "TYPE/NAME or TYPE/MESH/NAME" if kind.scope == "mesh" else "TYPE/NAME"
+        raise CommandError(f"{argument}: must be {forms}")
+    if parts and name:
         raise CommandError(f"NAME: {argument} already names a resource")
-    return kind_of(kind_name), name or joined
+    if len(parts) == 2:
+        if is_mesh_given() and mesh != parts[0]:
+            raise CommandError(f"--mesh {mesh}: {argument} is in another mesh")
+        mesh = parts[0]
+    return kind, mesh if kind.scope == "mesh" else "", parts[-1] if parts else name
+
+
+def reference(key: tuple[str, str, str], implied_mesh: str | None) -> str:
+    """Return a resource as `-o name` prints it: `TYPE/NAME`, or `TYPE/MESH/NAME` if its mesh is not the implied one."""
+    kind, mesh, name = key
+    return "/".join([kind.lower(), *([] if mesh in ("", implied_mesh) else [mesh]), name])
+
+
+def describe_key(key: tuple[str, str, str]) -> str:
+    """Return `MeshTimeout "slow" in mesh "default"`."""
+    kind, mesh, name = key
+    return f'{kind} "{name}"' + (f' in mesh "{mesh}"' if mesh else "")
 
 
 def similar_name(client: Client, kind: Kind, mesh: str, name: str) -> str:

@@ -122,8 +122,19 @@ TEXT = ("text", "json", "yaml")
 
 
 def output_option(formats: tuple[str, ...] = TEXT, help: str = "the output format") -> Decorator:
-    """Add -o as the parameter `output`, for `raftmesh.cli.output.show`. The first format is the default."""
-    return click.option("-o", "--output", type=click.Choice(formats), default=formats[0], help=help)
+    """Add -o as the parameter `output`, for `raftmesh.cli.output.show`. The first format is the default.
+
+    A table that has no `wide` form always shows all of its columns, so `wide` is another name for it.
+    """
+    aliases = {"wide": "table"} if "table" in formats and "wide" not in formats else {}
+    return click.option(
+        "-o",
+        "--output",
+        type=click.Choice((*formats, *aliases)),
+        default=formats[0],
+        callback=lambda ctx, param, value: aliases.get(value, value),
+        help=help,
+    )
 
 
 at_option = click.option(

@@ -180,7 +180,7 @@ def guard_group() -> None:
 
 @guard_group.command("list")
 @mesh_option("", "only the guards of this mesh")
-@output_option(TABLE)
+@output_option((*TABLE, "name"))
 @connection_options
 def list_guards(mesh: str, output: str, connection: Connection) -> None:
     """List the running guards, and the last ones that ended."""
@@ -189,7 +189,11 @@ def list_guards(mesh: str, output: str, connection: Connection) -> None:
     show(
         output,
         {"items": msgspec.to_builtins(guards)},
-        table(("ID", "STARTED", "AUTHOR", "STATE", "CHANGE"), rows),
+        *(
+            [each.id for each in guards]
+            if output == "name"
+            else [table(("ID", "STARTED", "AUTHOR", "STATE", "CHANGE"), rows)]
+        ),
     )
 
 

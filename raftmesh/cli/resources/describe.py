@@ -12,9 +12,9 @@ from mesh.redaction import redacted_document
 from mesh.registry import Kind
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.names import complete_names, get_stored, kind_and_name, mesh_option
+from raftmesh.cli.names import complete_names, complete_references, get_stored, mesh_option, named_resource
 from raftmesh.cli.output import pluralize, render, show
-from raftmesh.cli.parameters import complete_kinds, output_option
+from raftmesh.cli.parameters import output_option
 from raftmesh.cli.resources.get import statuses_of
 from raftmesh.cli.resources.history import event_lines
 from raftmesh.client.client import Client, path_of
@@ -37,7 +37,7 @@ _HEAD = {
 @click.argument(
     "kind_name",
     metavar="TYPE",
-    shell_complete=complete_kinds,
+    shell_complete=complete_references,
     help="a kind, such as meshtimeout; or TYPE/NAME",
 )
 @click.argument(
@@ -51,8 +51,7 @@ _HEAD = {
 @connection_options
 def describe(kind_name: str, name: str, mesh: str, output: str, connection: Connection) -> None:
     """Show a resource with the proxies that it selects, its problems and its last changes."""
-    (kind, name), client = kind_and_name(kind_name, name), connection.client()
-    mesh = mesh if kind.scope == "mesh" else ""
+    (kind, mesh, name), client = named_resource(kind_name, name, mesh), connection.client()
     names = [name] if name else [each["name"] for each in client.list(kind.name, mesh=mesh)]
     problems = _optional(client, "/problems", {"mesh": mesh} if mesh else {})["items"]
     described = [_description(client, kind, mesh, each, problems) for each in names]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -16,8 +16,9 @@ from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid
 from mesh.formats.yaml_loader import YamlError, load_all
 from mesh.registry import KINDS
-from mesh.resource import Resource
+from mesh.resource import Resource, ResourceKey
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.names import describe_key
 from raftmesh.cli.output import warn
 from raftmesh.cli.parameters import FILE
 from raftmesh.cli.resources.locations import Loaded, Steps, annotation, field_lines
@@ -84,6 +85,22 @@ class Input(NamedTuple):
             raise CommandError(f"refusing to prune, because not all documents were read: {self.gaps[0]}")
 
 
+def duplicates(decoded: Iterable[tuple[Resource, Loaded]]) -> Iterator[str]:
+    """Yield a sentence for each document that declares the same resource as an earlier one."""
+    seen: dict[ResourceKey, Loaded] = {}
+    for resource, document in decoded:
+        if earlier := seen.get(resource.key):
+            yield f"{describe_key(resource.key)} is declared twice: at {earlier.where()} and {document.where()}"
+        seen[resource.key] = document
+
+
+def last_of_each(decoded: Sequence[tuple[Resource, Loaded]]) -> list[tuple[Resource, Loaded]]:
+    """Return the last document of each resource, at the position of its first, and warn about the others."""
+    for sentence in duplicates(decoded):
+        warn(f"{sentence}; only the later one takes effect")
+    return list({resource.key: (resource, document) for resource, document in decoded}.values())
+
+
 def variables(pairs: Sequence[str]) -> dict[str, str]:
     """Parse `["a=1"]`, and kumactl's `a=1,b=2`. Raises CommandError."""
     values: dict[str, str] = {}
@@ -127,7 +144,7 @@ def read_input(
 ) -> Input:
     """Read the sources, by default standard input, and warn about gaps. Raises CommandError.
 
-    require_values: fail if a variable has no value, instead of keeping it or replacing it by nothing.
+    require_values: fail if a variable has no value or an empty one, instead of keeping it or replacing it by nothing.
     """
     result, folders = Input([], []), _Folders(recursive)
     for source in sources or ["-"]:
@@ -244,6 +261,8 @@ def _add_rendered(
     result: Input, name: str, text: str, values: Mapping[str, str], require_values: bool
 ) -> None:
     """Replace mustache variables, and add the documents. A variable without a value becomes empty, as in kumactl."""
+    if require_values:  # `-v key=$KEY` must not erase a Secret if the shell has no KEY
+        values = {variable: value for variable, value in values.items() if value}
     missing = list(dict.fromkeys(each for each in _VARIABLE.findall(text) if each not in values))[:_NAMED_MAX]
     problem = f"no value for {', '.join(f'{{{{ {each} }}}}' for each in missing)}"
     remedy = f"set {' '.join(f'-v {each}=VALUE' for each in missing)}"

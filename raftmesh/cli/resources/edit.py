@@ -10,8 +10,8 @@ from mesh.registry import Kind
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.names import complete_names, get_stored, kind_and_name, mesh_option
-from raftmesh.cli.parameters import complete_kinds, reason_option
+from raftmesh.cli.names import complete_names, complete_references, get_stored, mesh_option, named_resource
+from raftmesh.cli.parameters import reason_option
 from raftmesh.cli.resources.apply import print_results
 from raftmesh.cli.resources.documents import decode_document, parse
 from raftmesh.cli.resources.get import resource_yaml
@@ -35,7 +35,7 @@ class _Rejected(CommandError):
 @click.argument(
     "kind_name",
     metavar="TYPE",
-    shell_complete=complete_kinds,
+    shell_complete=complete_references,
     help="a kind, such as meshtimeout; or TYPE/NAME",
 )
 @click.argument("name", default="", shell_complete=complete_names(), help="the name of the resource")
@@ -46,7 +46,7 @@ class _Rejected(CommandError):
 def edit(kind_name: str, name: str, mesh: str, yes: bool, reason: str, connection: Connection) -> None:
     """Change a resource in the editor that VISUAL or EDITOR names."""
     reason_headers(reason)
-    (kind, name), client = kind_and_name(kind_name, name), connection.client()
+    (kind, mesh, name), client = named_resource(kind_name, name, mesh), connection.client()
     if not name:
         raise CommandError("NAME: is required")
     stored = get_stored(client, kind, mesh, name)

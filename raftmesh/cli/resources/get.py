@@ -19,15 +19,17 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import (
     NAMESPACE,
     complete_names,
+    complete_references,
     copy_name,
-    kind_and_name,
     label_of,
     mesh_option,
+    named_resource,
+    reference,
     similar_name,
     stored_name,
 )
 from raftmesh.cli.output import is_terminal, render
-from raftmesh.cli.parameters import TABLE, at_option, complete_kinds, exclusive, output_option
+from raftmesh.cli.parameters import TABLE, at_option, exclusive, output_option
 from raftmesh.cli.resources.columns import STATUS, columns_of
 from raftmesh.cli.resources.prune import has_labels, key_of, labels_of, selector_option
 from raftmesh.cli.resources.writing.preconditions import version_of
@@ -69,7 +71,9 @@ class _Selection:
 
 
 def _complete_types(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    return [name for name in GROUPS if name.startswith(incomplete)] + complete_kinds(ctx, param, incomplete)
+    return [name for name in GROUPS if name.startswith(incomplete)] + complete_references(
+        ctx, param, incomplete
+    )
 
 
 @command()
@@ -117,7 +121,7 @@ def get(
     connection: Connection,
 ) -> None:
     """Show resources."""
-    kinds, name = _kinds_and_name(kind_name, name)
+    kinds, mesh, name = _named(kind_name, name, mesh)
     exclusive({"NAME": name, "-l or -A": selector or all_meshes})
     if namespace:
         name, selector = (
@@ -148,16 +152,16 @@ def get(
         if kinds == _group("services") and output in _TABLES and not selector:
             documents += _services_by_tags(client, selection.mesh, documents)
         page = {"total": len(documents), "items": documents, "next": None}
-        sys.stdout.write(_formatted(kinds, page, output, client))
+        sys.stdout.write(_formatted(selection, page, output, client))
 
 
-def _kinds_and_name(argument: str, name: str) -> tuple[list[Kind], str]:
+def _named(argument: str, name: str, mesh: str) -> tuple[list[Kind], str, str]:
     if "/" in argument:
-        kind, name = kind_and_name(argument, name)
-        return [kind], name
+        kind, mesh, name = named_resource(argument, name, mesh)
+        return [kind], mesh, name
     words = argument.split(",")
     kinds = [kind for word in words for kind in (_group(word) if word in GROUPS else [kind_of(word)])]
-    return list(dict.fromkeys(kinds)), name
+    return list(dict.fromkeys(kinds)), mesh, name
 
 
 def _get_one(client: Client, kind: Kind, mesh: str, name: str, output: str, if_none_match: str) -> str:
@@ -181,7 +185,7 @@ def _get_one(client: Client, kind: Kind, mesh: str, name: str, output: str, if_n
     return (
         render(response.body, output)
         if output == "json"
-        else _formatted([kind], {"items": [response.body]}, output, client)
+        else _formatted(_Selection([kind], mesh, name, {}), {"items": [response.body]}, output, client)
     )
 
 
@@ -198,9 +202,9 @@ def _get_page(client: Client, selection: _Selection, output: str, paging: Mappin
     """Return one page, as kumactl does. Names have no place for a hint at the next page, so they are complete."""
     path, params = path_of(selection.kinds[0], selection.mesh), label_filters(selection.labels)
     if output == "name" and not paging:
-        return _formatted(selection.kinds, {"items": client.items(path, params, pin=True)}, output)
+        return _formatted(selection, {"items": client.items(path, params, pin=True)}, output)
     page = client.call("GET", path, params={**paging, **params}).body
-    text = _formatted(selection.kinds, page, output, client)
+    text = _formatted(selection, page, output, client)
     if page.get("next") and output in _TABLES:
         offset = str(page["next"]).partition("offset=")[2].partition("&")[0]
         text += f"\nRerun command with --offset={offset} argument to retrieve more resources\n"
@@ -231,10 +235,11 @@ def _services_by_tags(client: Client, mesh: str | None, listed: Sequence[Documen
 
 
 def _formatted(
-    kinds: Sequence[Kind], page: Mapping[str, Any], output: str, client: Client | None = None
+    selection: _Selection, page: Mapping[str, Any], output: str, client: Client | None = None
 ) -> str:
+    kinds = selection.kinds
     if output == "name":
-        return "".join(f"{each['type'].lower()}/{each['name']}\n" for each in page["items"])
+        return "".join(reference(key_of(each), selection.mesh) + "\n" for each in page["items"])
     if output not in _TABLES:
         return render(page, output)
     # Scripts get kumactl's columns unless they ask for more.
@@ -285,7 +290,7 @@ def _watch(client: Client, selection: _Selection, output: str) -> None:
         for event, document in () if output in _TABLES else changes:
             change = {"type": event, "object": document}
             if output == "name":
-                sys.stdout.write(_formatted(selection.kinds, {"items": [document]}, output))
+                sys.stdout.write(_formatted(selection, {"items": [document]}, output))
             else:
                 sys.stdout.write(
                     orjson.dumps(change).decode() + "\n"

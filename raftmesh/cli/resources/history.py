@@ -6,6 +6,7 @@ The history is the audit log. As text it is newest first; as JSON lines it is ol
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice, takewhile
@@ -20,10 +21,10 @@ from mesh.registry import Kind
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.names import complete_names, mesh_option, similar_name, stored_name
+from raftmesh.cli.names import complete_names, describe_key, mesh_option, similar_name, stored_name
 from raftmesh.cli.output import print_coloured, printable, show, warn
 from raftmesh.cli.parameters import MOMENT, TEXT, complete_kinds, output_option
-from raftmesh.cli.resources.plan import describe_key, results_lines
+from raftmesh.cli.resources.plan import results_lines
 from raftmesh.client.client import Client, history_pages, kind_of, path_of
 from raftmesh.client.models import Document, Result, decode_response
 from raftmesh.client.watch import follow
@@ -141,6 +142,12 @@ def commits_by_users(client: Client, params: Mapping[str, str]) -> Iterator[Docu
         if page["older"] is None:
             return
         query["at"] = str(page["older"])
+
+
+def undone_index(reason: str) -> int | None:
+    """Return the index of the transaction that `undo` reverted with this reason; None for another reason."""
+    match = re.match(r"undo of (\d+)(?::|$)", reason)
+    return int(match[1]) if match else None
 
 
 def commit_heading(commit: Document) -> str:

@@ -21,9 +21,17 @@ import msgspec
 from cp.write.field_diff import of_document
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.names import describe_key
 from raftmesh.cli.output import pluralize, print_coloured, show
 from raftmesh.cli.parameters import output_option
-from raftmesh.cli.resources.documents import file_option, read_input, recursive_option, var_option, variables
+from raftmesh.cli.resources.documents import (
+    file_option,
+    last_of_each,
+    read_input,
+    recursive_option,
+    var_option,
+    variables,
+)
 from raftmesh.cli.resources.locations import annotated_warning, locate_errors
 from raftmesh.cli.resources.prune import deletions, prune_option, pruned_labels, selector_option
 from raftmesh.client.models import Operation, Plan, Put, Result
@@ -59,7 +67,7 @@ def plan(
 ) -> int:
     """Show what apply would change: resources and proxies."""
     labels, given = pruned_labels(prune, selector), read_input(files, variables(pairs), recursive=recursive)
-    client, writable = connection.client(), given.writable()
+    client, writable = connection.client(), last_of_each(given.writable())
     operations: list[Operation] = [
         Put(document, as_kubectl="apiVersion" in document) for _, document in writable
     ]
@@ -77,12 +85,6 @@ def print_plan(planned: Plan, sources: Sources | None = None) -> None:
     """Print a plan, with colours on a terminal."""
     for line in (*results_lines(planned.results, sources), *effect_lines(planned)):
         print_coloured(line)
-
-
-def describe_key(key: Key) -> str:
-    """Return `MeshTimeout "slow" in mesh "default"`."""
-    kind, mesh, name = key
-    return f'{kind} "{name}"' + (f' in mesh "{mesh}"' if mesh else "")
 
 
 def results_lines(results: Iterable[Result], sources: Sources | None = None) -> Iterator[str]:

@@ -6,7 +6,6 @@ changed since the plan. The control plane decides what is written (cp/api/resour
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping, Sequence
 
 import click
@@ -26,13 +25,11 @@ from raftmesh.cli.parameters import (
     reason_option,
     yes_option,
 )
-from raftmesh.cli.resources.history import commit_heading, commits_by_users
+from raftmesh.cli.resources.history import commit_heading, commits_by_users, undone_index
 from raftmesh.cli.resources.plan import print_plan
 from raftmesh.cli.resources.prune import labels_of, selector_option
 from raftmesh.client.client import Client, kind_of, reason_headers
 from raftmesh.client.models import Document, Operation, decode_response
-
-_UNDO = re.compile(r"undo of (\d+)(?::|$)")
 
 
 @command()
@@ -119,8 +116,8 @@ def _latest_change(client: Client, filters: Mapping[str, str]) -> Document:
     for commit in commits_by_users(client, filters):
         if commit["index"] in undone:
             continue
-        if match := _UNDO.match(commit["reason"]):
-            undone.add(int(match[1]))
+        if index := undone_index(commit["reason"]):
+            undone.add(index)
         elif not commit["actor"].startswith(OTHER_CLUSTERS) and (
             commit["total"] > len(commit["results"])
             or any(each["outcome"] != "updated" or each["changes"] for each in commit["results"])

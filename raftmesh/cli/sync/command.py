@@ -5,6 +5,7 @@ Everything is read at one log index, and the transaction is refused if one of it
 
 from __future__ import annotations
 
+import os
 import re
 import secrets
 from collections import Counter
@@ -19,12 +20,13 @@ from mesh.resource import ResourceKey
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.names import describe_key
 from raftmesh.cli.output import Progress, narration, print_coloured, printable, show, warn
 from raftmesh.cli.parameters import PATH, output_option, pass_flags, reason_option
 from raftmesh.cli.resources.apply import in_batches_option
-from raftmesh.cli.resources.documents import Input, read_input, var_option, variables
-from raftmesh.cli.resources.locations import Loaded, locate_errors
-from raftmesh.cli.resources.plan import CHANGES, describe_key, print_plan
+from raftmesh.cli.resources.documents import Input, duplicates, read_input, var_option, variables
+from raftmesh.cli.resources.locations import locate_errors
+from raftmesh.cli.resources.plan import CHANGES, print_plan
 from raftmesh.cli.resources.writing.batches import batches
 from raftmesh.cli.resources.writing.confirmation import confirm_ended_calls, yes_option
 from raftmesh.cli.sync import ownership
@@ -76,6 +78,7 @@ def sync(
         raise CommandError(f"{folder}: is not a directory")
     known_name, is_writing = _name_of(folder, name), not (is_dry_run or check)
     name = known_name or _new_name(folder)
+    _check_is_whole(folder, name)
     reason_headers(reason := ownership.reason_of(name, reason))
     given = read_input(
         [str(folder)],
@@ -150,6 +153,13 @@ def _name_of(folder: Path, name: str) -> str:
     return name
 
 
+def _check_is_whole(folder: Path, name: str) -> None:
+    """Raise CommandError for a subfolder of the folder with this name: all that is outside of it would be deleted."""
+    for parent in folder.resolve().parents:
+        if os.access(parent / NAME_FILE, os.R_OK) and _name_of(parent, "") == name:
+            raise CommandError(f"{folder}: is only a part of the folder {name}; sync {parent} instead")
+
+
 def _new_name(folder: Path) -> str:
     """Return a name that no other folder has, not even one that is called the same."""
     stem = re.sub(r"[^a-z0-9]+", "-", folder.resolve().name.lower())[:40].strip("-")
@@ -170,14 +180,10 @@ def _save_name(folder: Path, name: str) -> str:
 
 
 def _declared(given: Input, name: str) -> Declared:
-    declared: dict[ResourceKey, Loaded] = {}
-    for resource, document in given.writable():
-        if first := declared.get(resource.key):
-            raise CommandError(
-                f"{describe_key(resource.key)} is declared twice: at {first.where()} and {document.where()}"
-            )
-        declared[resource.key] = ownership.with_owner(resource, document, name)
-    return declared
+    writable = given.writable()
+    if sentence := next(duplicates(writable), ""):
+        raise CommandError(sentence)
+    return {resource.key: ownership.with_owner(resource, document, name) for resource, document in writable}
 
 
 # --- writing ---------------------------------------------------------------------------------

@@ -10,10 +10,10 @@ from dataclasses import dataclass
 from cp.limits import PAGE_SIZE_MAX
 from mesh.resource import ResourceKey
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.names import describe_key
 from raftmesh.cli.parameters import flag
 from raftmesh.cli.resources.documents import Input
 from raftmesh.cli.resources.locations import Loaded
-from raftmesh.cli.resources.plan import describe_key
 from raftmesh.cli.resources.prune import key_of, list_labelled
 from raftmesh.cli.resources.writing.batches import batches
 from raftmesh.cli.sync import ownership

@@ -18,6 +18,7 @@ from cp.runtime.provenance import ACTOR
 from mesh.redaction import redact_resource
 from mesh.resource import Resource, ResourceKey
 from raftmesh.cli.names import label_of
+from raftmesh.cli.resources.history import undone_index
 from raftmesh.cli.resources.locations import Loaded
 from raftmesh.cli.resources.prune import key_of
 from raftmesh.client.models import Document, Event
@@ -91,11 +92,13 @@ def foreign_owner(folder: str, stored: Document | None, changes: Sequence[Event]
     """Return None if the folder may write a resource; otherwise the name of its folder, or "" if it has none.
 
     changes: from `changes_since_sync`. A resource whose label was overwritten is still the folder's, but not one
-    that somebody deleted and created again.
+    that somebody deleted and created again, unless by `undo`.
     """
     if stored is None or (owner := owner_of(stored)) == folder:
         return None
-    return None if not owner and changes and all(each.op == "put" for each in changes) else owner
+    undone = {undone_index(each.reason) for each in changes}
+    is_same = all(each.op == "put" or each.index in undone for each in changes)
+    return None if not owner and changes and is_same else owner
 
 
 def drift_of(declared: Document | None, stored: Document | None, changes: Sequence[Event]) -> str:

@@ -34,7 +34,7 @@ async def completions(cli: Cli, line: str) -> str:
         ("config control-planes re", "remove"),
         ("config control-planes add --ca", "--ca-cert-file"),
         ("get -m some --si", "--size"),
-        ("cluster members -o ", "table json yaml name"),
+        ("cluster members -o ", "table json yaml name wide"),
         ("inspect zonein", "zoneingress zoneingresses"),
         ("completion f", "fish"),
         ("apply -f ./", "file,./"),
@@ -51,6 +51,7 @@ async def test_names_of_resources_and_meshes(api: Api, cli: Cli) -> None:
         await api.mesh(name)
     assert await completions(cli, f"get --cp-address {api.base} mesh sh") == "shelf shop"
     assert await completions(cli, f"top --cp-address {api.base} --mesh f") == "fish"
+    assert await completions(cli, f"edit --cp-address {api.base} mesh/f") == "mesh/fish"
 
 
 async def test_only_plain_names_of_the_chosen_mesh_reach_the_shell(cli: Cli, host: Host) -> None:

@@ -247,7 +247,33 @@ async def test_a_kind_that_the_control_plane_does_not_know_is_skipped(
 
 async def test_a_variable_without_a_value_is_not_written(sync: Sync, folder: Path) -> None:
     write(folder / "secret.yaml", SECRET.format("'{{ key }}'"))
-    assert "no value for {{ key }}; set -v key=VALUE" in (await sync()).err
+    for flags in ((), ("-v", "key=")):
+        assert "no value for {{ key }}; set -v key=VALUE" in (await sync(*flags)).err
+
+
+async def test_a_subfolder_is_not_synced_in_place_of_the_whole(api: Api, sync: Sync, folder: Path) -> None:
+    name = orjson.loads((await sync("-o", "json")).out)["name"]
+    ran = await sync("--name", name, of=folder / "sub")
+    assert (f"sync {folder} instead" in ran.err, len(await stored(api))) == (True, 3)
+
+
+async def test_apply_warns_that_it_drops_the_owner(api: Api, cli: Cli, sync: Sync, tmp_path: Path) -> None:
+    await sync("--name", "shop")
+    ran = await cli("apply", "-f", write(tmp_path / "one.yaml", timeout("one", 1)), api=api)
+    assert '"one" in mesh "default" belongs to the folder shop, and loses that label' in ran.err
+    assert "belongs to" not in (await cli("delete", "meshtimeout/two", api=api)).err
+
+
+@pytest.mark.parametrize("has_labels", [True, False])
+async def test_an_undone_deletion_keeps_the_ownership(
+    api: Api, cli: Cli, sync: Sync, has_labels: bool
+) -> None:
+    await sync()
+    if not has_labels:
+        await put(api, timeout("one", 1))
+    await api.delete("/meshes/default/meshtimeouts/one")
+    assert (await cli("undo", "--yes", api=api)).status == 0
+    assert ((await sync()).status, (await stored(api))["one"]) == (0, "7s")
 
 
 async def test_a_folder_may_be_larger_than_a_transaction_but_its_changes_may_not(

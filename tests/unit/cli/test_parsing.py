@@ -19,7 +19,7 @@ HELP = "Run '{} --help' for usage.\n"
         (["get", "mesh", "a", "b"], "unexpected argument: b", "raftmesh get"),
         (["doctor", "--quie"], "unknown flag: --quie; did you mean --quiet?", "raftmesh doctor"),
         (["top", "--forever"], "unknown flag: --forever", "raftmesh top"),
-        (["top", "-o=xml"], "--output: 'xml' is not one of 'table', 'json', 'yaml'.", "raftmesh top"),
+        (["top", "-o=xml"], "--output: 'xml' is not one of 'table', 'json', 'yaml', 'wide'.", "raftmesh top"),
         (["top", "--window"], "Option '--window' requires an argument.", "raftmesh top"),
         (
             ["revoke", "user-token", "--name=a", "--id=b"],

@@ -9,9 +9,11 @@ import click
 import msgspec
 
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.names import describe_key
 from raftmesh.cli.output import is_terminal, warn
 from raftmesh.cli.resources.locations import annotated_warning, locate_errors
 from raftmesh.cli.resources.plan import Sources, ended_call_warnings
+from raftmesh.cli.sync.ownership import OWNER
 from raftmesh.client.client import Client
 from raftmesh.client.models import Operation, Plan, Result
 
@@ -33,7 +35,11 @@ def check_write(
     with locate_errors(operations):
         check_s = ASKING_CHECK_S if _asks(yes) else CHECK_S
         planned = client.plan(operations, proxies=False, linearizable=linearizable, check_s=check_s)
-    for warning in (*_located(planned.results, sources), *ended_call_warnings(planned)):
+    for warning in (
+        *_located(planned.results, sources),
+        *_lost_owners(planned.results),
+        *ended_call_warnings(planned),
+    ):
         warn(warning)
     if planned.ended_calls_reason:
         warn(f"not all calls were checked: {planned.ended_calls_reason}")
@@ -66,3 +72,14 @@ def _asks(yes: bool) -> bool:
 def _located(results: Iterable[Result], sources: Sources) -> Iterator[str]:
     for result in results:
         yield from (annotated_warning(sources.get(result.key), warning) for warning in result.warnings)
+
+
+def _lost_owners(results: Iterable[Result]) -> Iterator[str]:
+    for result in results:
+        for change in result.changes if result.outcome == "updated" else ():
+            if (change.op, change.path) == ("remove", f"labels.{OWNER}"):
+                yield (
+                    f"{describe_key(result.key)} belongs to the folder {change.before}, and loses that label. The "
+                    "next sync reverts this change, or leaves the resource behind if its document is gone; "
+                    "change it in the folder instead"
+                )

@@ -60,7 +60,9 @@ async def test_groups_of_kinds_and_labels(api: Api, cli: Cli, file: str) -> None
         == await names(cli, api, "meshtimeout/slow")
         == policies[2:]
     )
-    assert await names(cli, api, "meshtimeouts", "-l", "team=web", "-m", "second", "-A") == policies[2:]
+    assert await names(cli, api, "meshtimeouts", "-l", "team=web", "-m", "second", "-A") == [
+        "meshtimeout/default/slow"
+    ]
     assert await names(cli, api, "policies", "-m", "second") == []
     heading, row = (await cli("get", "policies", api=api)).out.splitlines()[:2]
     assert heading.split() == ["TYPE", "MESH", "NAME", "TARGET", "TO", "FROM", "PROXIES", "STATUS", "AGE"]
@@ -230,6 +232,40 @@ async def test_the_resources_of_a_file_are_deleted_all_or_none(api: Api, cli: Cl
     assert (refused.status, len(await names(cli, api, "all"))) == (1, 4)
     ran = await cli("delete", "-f", file, "--ignore-not-found", api=api)
     assert (ran.out.count("deleted "), await names(cli, api, "all")) == (3, ["mesh/default"])
+
+
+async def test_names_of_all_meshes_delete_what_they_name(
+    api: Api, cli: Cli, file: str, tmp_path: Path
+) -> None:
+    await api.mesh("shop")
+    documents = [
+        timeout(name, team="shop").replace("mesh: default", "mesh: shop") for name in ("other", "slow")
+    ]
+    applied = await cli("apply", "-f", write(tmp_path / "shop.yaml", *documents), "-o", "name", api=api)
+    listed = await names(cli, api, "mt", "-A", "-l", "team=shop")
+    assert listed == applied.out.split() == ["meshtimeout/shop/other", "meshtimeout/shop/slow"]
+    assert "is in another mesh" in (await cli("delete", listed[0], "-m", "default", api=api)).err
+    assert "nothing was deleted" in (await cli("delete", *listed, "mt/shop/none", api=api)).err
+    assert (await cli("delete", *listed, api=api)).out.count("deleted ") == 2
+    assert await names(cli, api, "mt", "-A") == ["meshtimeout/default/other", "meshtimeout/default/slow"]
+    assert (await cli("delete", "mt", "other", "slow", api=api)).out.count("deleted ") == 2
+
+
+async def test_a_dry_run_deletes_nothing(api: Api, cli: Cli, file: str) -> None:
+    before = await names(cli, api, "all")
+    assert (await cli("delete", "-f", file, "--dry-run", api=api)).out.count(" (dry run)\n") == 4
+    assert (
+        await cli("delete", "mt/slow", "--dry-run", api=api)
+    ).out == 'deleted MeshTimeout "slow" (dry run)\n'
+    assert (await cli("delete", "mt/slwo", "--dry-run", api=api)).err.endswith("Did you mean slow?\n")
+    assert await names(cli, api, "all") == before
+
+
+async def test_the_later_of_two_documents_takes_effect(api: Api, cli: Cli, file: str, tmp_path: Path) -> None:
+    for first, second in ((1, 1), (1, 2), (3, 2)):
+        path = write(tmp_path / "twice.yaml", timeout("slow", first), timeout("slow", second))
+        ran = await cli("apply", "-f", path, api=api)
+        assert (f"is declared twice: at {path}:1 and" in ran.err, await seconds(api)) == (True, f"{second}s")
 
 
 # --- history and undo -------------------------------------------------------------------------

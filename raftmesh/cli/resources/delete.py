@@ -1,0 +1,227 @@
+"""`raftmesh delete`: by names, by files, or the silent proxies."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import click
+import msgspec
+
+from mesh.documents.codec import decode
+from mesh.kinds.base import Kind
+from mesh.proxies.types import INSIGHT_OF_KIND
+from mesh.registry import KINDS
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.names import (
+    complete_names,
+    complete_references,
+    copy_name,
+    is_mesh_given,
+    mesh_option,
+    named_resource,
+    reference,
+    similar_name,
+)
+from raftmesh.cli.output import show
+from raftmesh.cli.parameters import FILE, exclusive, output_option, reason_option
+from raftmesh.cli.resources.apply import OUTPUTS
+from raftmesh.cli.resources.documents import (
+    read_input,
+    recursive_option,
+    var_option,
+    variables,
+)
+from raftmesh.cli.resources.plan import Key
+from raftmesh.cli.resources.writing.batches import batches
+from raftmesh.cli.resources.writing.confirmation import check_write, with_planned_warnings, yes_option
+from raftmesh.cli.resources.writing.preconditions import (
+    expected_version,
+    if_match_option,
+    version_of,
+)
+from raftmesh.client.client import Client, path_of, reason_headers
+from raftmesh.client.errors import ApiError, NotFound
+from raftmesh.client.models import Delete, Plan, Result
+
+
+@command()
+@click.argument(
+    "kind_name",
+    metavar="[TYPE]",
+    default="",
+    shell_complete=complete_references,
+    help="a kind, such as meshtimeout; or TYPE/NAME",
+)
+@click.argument(
+    "names",
+    metavar="[NAME]...",
+    nargs=-1,
+    shell_complete=complete_names(),
+    help="the names of resources, deleted all or none; after TYPE/NAME, more of that form",
+)
+@click.option(
+    "-f",
+    "--file",
+    "files",
+    type=FILE,
+    multiple=True,
+    metavar="FILE|DIR|URL|-",
+    help="in place of TYPE and NAME: delete the resources of these documents, all or none",
+)
+@recursive_option
+@var_option
+@click.option("--ignore-not-found", is_flag=True, help="succeed if a resource does not exist")
+@click.option(
+    "--silent",
+    is_flag=True,
+    help="in place of NAME: all proxies of this type that are silent, also those whose removal is held",
+)
+@click.option("--dry-run", "is_dry_run", is_flag=True, help="show what would be deleted, and delete nothing")
+@mesh_option()
+@if_match_option
+@yes_option
+@reason_option
+@output_option(OUTPUTS)
+@connection_options
+def delete(
+    kind_name: str,
+    names: Sequence[str],
+    files: Sequence[str],
+    recursive: bool,
+    pairs: Sequence[str],
+    ignore_not_found: bool,
+    silent: bool,
+    is_dry_run: bool,
+    mesh: str,
+    if_match: str,
+    yes: bool,
+    reason: str,
+    output: str,
+    connection: Connection,
+) -> None:
+    """Delete resources, by their names or those of files."""
+    exclusive({"TYPE": kind_name, "-f": files}, required=True)
+    if files:
+        exclusive({"-f": files, "--silent": silent, "--mesh": is_mesh_given()})
+        keys: list[Key] = [
+            each.key for each, _ in read_input(files, variables(pairs), recursive=recursive).writable()
+        ]
+    elif recursive or pairs:
+        raise CommandError("-R and -v: require -f")
+    else:
+        keys = _named_keys(kind_name, names, mesh)
+    deleter = _Deleter(connection.client(), reason, yes, is_dry_run, ignore_not_found)
+    if silent:
+        if keys[0][2] or if_match:
+            raise CommandError("--silent: cannot be combined with NAME or --if-match")
+        results = deleter.delete_silent(KINDS[keys[0][0]], keys[0][1])
+    elif files or len(keys) > 1:
+        version = expected_version(if_match, None, len(keys))
+        results = deleter.delete_all([Delete(*key, version) for key in deleter.existing(keys)])
+    else:
+        results = deleter.delete_named(keys[0], version_of(if_match, "--if-match") if if_match else None)
+    lines = [
+        reference(each.key, mesh)
+        if output == "name"
+        else f'deleted {each.type} "{each.name}"' + " (dry run)" * is_dry_run
+        for each in results
+    ]
+    if silent and not results and output == "text":
+        lines = [f"no {keys[0][0]} is silent"]
+    show(output, {"results": msgspec.to_builtins(list(results))}, *lines)
+
+
+def _named_keys(first: str, others: Sequence[str], mesh: str) -> list[Key]:
+    """Return the keys of `TYPE NAME...` or `TYPE/NAME...`; one without a name for `TYPE` alone. Raises CommandError."""
+    arguments = [first, *others]
+    if all("/" in each for each in arguments):
+        named = [named_resource(each, "", mesh) for each in arguments]
+    else:
+        named = [named_resource(first, each, mesh) for each in others or [""]]
+    return [(kind.name, its_mesh, name) for kind, its_mesh, name in named]
+
+
+@dataclass(frozen=True)
+class _Deleter:
+    """Deletes as the flags say. In a dry run, the results are those of the plan. All methods raise CommandError."""
+
+    client: Client
+    reason: str
+    yes: bool
+    is_dry_run: bool
+    ignore_not_found: bool
+
+    def existing(self, keys: Sequence[Key]) -> list[Key]:
+        """Return the keys of existing resources, each once."""
+        at, existing = {"at": str(self.client.index())}, []
+        for kind, mesh, name in dict.fromkeys(keys):
+            if (
+                self.client.call("GET", path_of(KINDS[kind], mesh, name), params=at, missing_ok=True).status
+                != 404
+            ):
+                existing.append((kind, mesh, name))
+            elif not self.ignore_not_found:
+                raise CommandError(
+                    f'there is no {kind} with name "{name}", so nothing was deleted; use --ignore-not-found'
+                )
+        return existing
+
+    def delete_all(self, operations: Sequence[Delete]) -> tuple[Result, ...]:
+        """Delete in one transaction."""
+        if not operations:
+            return ()
+        planned = check_write(self.client, operations, {}, yes=self.yes or self.is_dry_run, linearizable=True)
+        if self.is_dry_run:
+            return planned.results
+        written = self.client.transact(operations, reason=self.reason, check_s=0)
+        return tuple(with_planned_warnings(written.results, planned))
+
+    def delete_named(self, key: Key, version: int | None) -> tuple[Result, ...]:
+        """Delete one resource, or the copy that has this name, with the request and the errors of kumactl."""
+        kind, mesh, name = KINDS[key[0]], key[1], key[2]
+        if not name:
+            raise CommandError("NAME: is required, unless --silent is given")
+        results = self._try(kind, mesh, name, version)
+        if not results and (copy := copy_name(self.client, kind, mesh, name)) != name:
+            if kind.name not in INSIGHT_OF_KIND and copy.startswith(f"{name}-"):
+                remedy = f'to delete the copy from another cluster, name it "{copy}"'
+                raise CommandError(f'there is no {kind.name} with name "{name}"; {remedy}')
+            results = tuple(
+                msgspec.structs.replace(each, name=name) for each in self._try(kind, mesh, copy, version)[:1]
+            )
+        if not results and not self.ignore_not_found:
+            hint = similar_name(self.client, kind, mesh, name)
+            raise CommandError(f'there is no {kind.name} with name "{name}"{hint}')
+        return results
+
+    def _try(self, kind: Kind, mesh: str, name: str, version: int | None) -> tuple[Result, ...]:
+        if self.is_dry_run:
+            with contextlib.suppress(NotFound):
+                return self.delete_all([Delete(kind.name, mesh, name, version)])
+            return ()
+        headers = reason_headers(self.reason) | ({"If-Match": f'"{version}"'} if version else {})
+        planned = Plan(0, ())
+        with contextlib.suppress(ApiError):  # the deletion reports it, as it does to kumactl
+            planned = check_write(self.client, [Delete(kind.name, mesh, name)], {}, yes=self.yes)
+        path, params = path_of(kind, mesh, name), {"check": "0s"} if planned.results else {}
+        if self.client.call("DELETE", path, params=params, headers=headers, missing_ok=True).status == 404:
+            return ()
+        warnings = planned.results[0].warnings if planned.results else ()
+        return (Result(kind.name, mesh, name, "deleted", warnings=warnings),)
+
+    def delete_silent(self, kind: Kind, mesh: str) -> tuple[Result, ...]:
+        """Delete the proxies whose insights say that they are silent."""
+        if kind.name not in INSIGHT_OF_KIND:
+            raise CommandError(f"--silent: applies only to {', '.join(INSIGHT_OF_KIND)}")
+        stored = {each["name"] for each in self.client.list(kind.name, mesh=mesh)}
+        insights = map(decode, self.client.list(INSIGHT_OF_KIND[kind.name], mesh=mesh))
+        operations = [
+            Delete(kind.name, mesh, each.name)
+            for each in insights
+            if each.spec.is_silent and each.name in stored
+        ]
+        return tuple(result for batch in batches(operations) for result in self.delete_all(batch))
