@@ -6,7 +6,6 @@ import ast
 import re
 import subprocess
 import sys
-from functools import cache
 from pathlib import Path
 
 import pytest
@@ -25,15 +24,10 @@ def modules() -> list[Path]:
     return [path for package in PACKAGES for path in sorted((ROOT / package).rglob("*.py"))]
 
 
-@cache
 def imported(path: Path) -> set[str]:
-    names: set[str] = set()
-    for node in ast.walk(ast.parse(path.read_text())):
-        if isinstance(node, ast.Import):
-            names.update(alias.name for alias in node.names)
-        elif isinstance(node, ast.ImportFrom) and node.module and node.level == 0:
-            names.add(node.module)
-    return names
+    """The formatter gives each import its own line. Parsing all modules would take seconds."""
+    pattern = r"(?m)^ *(?:from ([\w.]+) import |import ([\w.]+)(?:$| as |  #))"
+    return {"".join(names) for names in re.findall(pattern, path.read_text())}
 
 
 @pytest.mark.slow
@@ -183,7 +177,8 @@ def test_no_module_keeps_its_own_list_of_policies() -> None:
         f"{path.relative_to(ROOT)}: {sorted(map(str, names))}"
         for path in modules()
         if not path.is_relative_to(ROOT / "chaos") and "migration" not in path.parts
-        for node in ast.walk(ast.parse(path.read_text()))
+        if len(POLICY_KINDS.keys() & re.findall(r'"(\w+)"', text := path.read_text())) > 2
+        for node in ast.walk(ast.parse(text))
         if len(names := names_in(node)) > 2
     ]
     assert offenders == []
@@ -197,7 +192,8 @@ def test_yaml_is_read_in_one_place() -> None:
     offenders = {
         str(path.relative_to(ROOT))
         for path in paths
-        for node in ast.walk(ast.parse(path.read_text()))
+        if "yaml" in (text := path.read_text())
+        for node in ast.walk(ast.parse(text))
         if (isinstance(node, ast.ImportFrom) and node.module == "yaml")
         or (
             isinstance(node, ast.Attribute) and reading.match(node.attr) and ast.unparse(node.value) == "yaml"
@@ -265,7 +261,8 @@ def test_fixtures_store_what_admission_gives() -> None:
         for folder in ("tests", "bench", "chaos")
         for path in sorted((ROOT / folder).rglob("*.py"))
         if (name := str(path.relative_to(ROOT))) not in exempt
-        and _stores_unadmitted(ast.parse(path.read_text()))
+        and re.search(r"encode_value|View\.of", text := path.read_text())
+        and _stores_unadmitted(ast.parse(text))
     ]
     assert offenders == []
 

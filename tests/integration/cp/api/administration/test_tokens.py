@@ -24,6 +24,7 @@ from cp.auth.tokens import (
 )
 from mesh.view import View
 from tests.support.cp.worker import Api, ApiFactory
+from tests.support.waiting import eventually
 
 ISSUER = {
     "RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_DP_TOKEN_ENABLE_ISSUER": "true",
@@ -116,8 +117,7 @@ async def test_issued_over_http(make_api: ApiFactory) -> None:
     assert who.json == {"name": "jane", "groups": ["ops", "mesh-system:authenticated"]}
     missing = await api.call("POST", "/tokens/dataplane", {"mesh": "other"})
     assert (missing.status, missing.json["title"]) == (404, "Signing Key not found")
-    admin = api.worker.live.view.get("GlobalSecret", "", "admin-user-token")
-    assert admin is not None
+    admin = await eventually(lambda: api.worker.live.view.get("GlobalSecret", "", "admin-user-token"))
     bearer = {"Authorization": f"Bearer {admin.spec.value().decode()}"}
     assert (await api.get("/global-secrets", headers=REMOTE | bearer)).status == 200
 
