@@ -108,16 +108,19 @@ def named_resource(argument: str, name: str, mesh: str) -> tuple[Kind, str, str]
     return kind, mesh if kind.scope == "mesh" else "", parts[-1] if parts else name
 
 
-def reference(key: tuple[str, str, str], implied_mesh: str | None) -> str:
-    """Return a resource as `-o name` prints it: `TYPE/NAME`, or `TYPE/MESH/NAME` if its mesh is not the implied one."""
+def reference(key: tuple[str, str, str], implied_mesh: str | None = "default") -> str:
+    """Return a resource as `-o name` prints it: `TYPE/NAME`, or `TYPE/MESH/NAME` if its mesh is not the implied one.
+
+    The command that reads it may have no --mesh, so no other mesh than the default one may be implied.
+    """
     kind, mesh, name = key
     return "/".join([kind.lower(), *([] if mesh in ("", implied_mesh) else [mesh]), name])
 
 
-def describe_key(key: tuple[str, str, str]) -> str:
-    """Return `MeshTimeout "slow" in mesh "default"`."""
+def describe_key(key: tuple[str, str, str], implied_mesh: str = "") -> str:
+    """Return `MeshTimeout "slow" in mesh "default"`, without the mesh if it is the implied one."""
     kind, mesh, name = key
-    return f'{kind} "{name}"' + (f' in mesh "{mesh}"' if mesh else "")
+    return f'{kind} "{name}"' + ("" if mesh in ("", implied_mesh) else f' in mesh "{mesh}"')
 
 
 def similar_name(client: Client, kind: Kind, mesh: str, name: str) -> str:

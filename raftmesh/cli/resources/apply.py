@@ -15,7 +15,6 @@ import msgspec
 
 from cp.limits import TRANSACTION_DOCUMENTS_MAX
 from mesh.documents.codec import to_document
-from mesh.documents.kubernetes import DEFAULT_MESH
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.resource import Resource
 from raftmesh.cli.command import command
@@ -78,7 +77,7 @@ def apply(
     is_dry_run: bool,
     prune: bool,
     selector: Sequence[str],
-    if_match: str,
+    if_match: str | None,
     if_none_match: str | None,
     in_batches: bool,
     guard_s: float | None,
@@ -155,9 +154,7 @@ def _write_changes(
 def print_results(results: Sequence[Result], output: str) -> None:
     """Print the outcome of each write in the format of -o."""
     lines = [
-        reference(each.key, DEFAULT_MESH)
-        if output == "name"
-        else f"resource {_named(each)} {each.outcome.capitalize()}"
+        reference(each.key) if output == "name" else f"resource {_named(each)} {each.outcome.capitalize()}"
         for each in results
     ]
     show(output, {"results": msgspec.to_builtins(list(results))}, *lines)
@@ -187,7 +184,7 @@ def _print_dry_run(
         show(
             output,
             msgspec.to_builtins(planned),
-            *(reference(each.key, DEFAULT_MESH) for each in planned.results),
+            *(reference(each.key) for each in planned.results),
         )
         return
     left = {result.key: result for result in planned.results}

@@ -20,6 +20,7 @@ from raftmesh.cli.names import (
     complete_names,
     complete_references,
     copy_name,
+    describe_key,
     is_mesh_given,
     mesh_option,
     named_resource,
@@ -41,7 +42,6 @@ from raftmesh.cli.resources.writing.confirmation import check_write, with_planne
 from raftmesh.cli.resources.writing.preconditions import (
     expected_version,
     if_match_option,
-    version_of,
 )
 from raftmesh.client.client import Client, path_of, reason_headers
 from raftmesh.client.errors import ApiError, NotFound
@@ -97,7 +97,7 @@ def delete(
     silent: bool,
     is_dry_run: bool,
     mesh: str,
-    if_match: str,
+    if_match: str | None,
     yes: bool,
     reason: str,
     output: str,
@@ -115,19 +115,19 @@ def delete(
     else:
         keys = _named_keys(kind_name, names, mesh)
     deleter = _Deleter(connection.client(), reason, yes, is_dry_run, ignore_not_found)
+    version = expected_version(if_match, None, len(keys))
     if silent:
-        if keys[0][2] or if_match:
+        if keys[0][2] or version:
             raise CommandError("--silent: cannot be combined with NAME or --if-match")
         results = deleter.delete_silent(KINDS[keys[0][0]], keys[0][1])
     elif files or len(keys) > 1:
-        version = expected_version(if_match, None, len(keys))
         results = deleter.delete_all([Delete(*key, version) for key in deleter.existing(keys)])
     else:
-        results = deleter.delete_named(keys[0], version_of(if_match, "--if-match") if if_match else None)
+        results = deleter.delete_named(keys[0], version)
     lines = [
-        reference(each.key, mesh)
+        reference(each.key)
         if output == "name"
-        else f'deleted {each.type} "{each.name}"' + " (dry run)" * is_dry_run
+        else f"deleted {describe_key(each.key, mesh)}" + " (dry run)" * is_dry_run
         for each in results
     ]
     if silent and not results and output == "text":
@@ -140,6 +140,8 @@ def _named_keys(first: str, others: Sequence[str], mesh: str) -> list[Key]:
     arguments = [first, *others]
     if all("/" in each for each in arguments):
         named = [named_resource(each, "", mesh) for each in arguments]
+    elif mixed := [each for each in others if "/" in each]:
+        raise CommandError(f"{mixed[0]}: cannot follow TYPE NAME; write all resources as TYPE/NAME")
     else:
         named = [named_resource(first, each, mesh) for each in others or [""]]
     return [(kind.name, its_mesh, name) for kind, its_mesh, name in named]

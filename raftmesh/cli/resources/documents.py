@@ -261,9 +261,10 @@ def _add_rendered(
     result: Input, name: str, text: str, values: Mapping[str, str], require_values: bool
 ) -> None:
     """Replace mustache variables, and add the documents. A variable without a value becomes empty, as in kumactl."""
-    if require_values:  # `-v key=$KEY` must not erase a Secret if the shell has no KEY
-        values = {variable: value for variable, value in values.items() if value}
-    missing = list(dict.fromkeys(each for each in _VARIABLE.findall(text) if each not in values))[:_NAMED_MAX]
+    # An empty value counts as none: `-v key=$KEY` would erase a Secret if the shell has no KEY.
+    missing = list(dict.fromkeys(each for each in _VARIABLE.findall(text) if not values.get(each)))[
+        :_NAMED_MAX
+    ]
     problem = f"no value for {', '.join(f'{{{{ {each} }}}}' for each in missing)}"
     remedy = f"set {' '.join(f'-v {each}=VALUE' for each in missing)}"
     if missing and require_values:

@@ -239,7 +239,8 @@ def _formatted(
 ) -> str:
     kinds = selection.kinds
     if output == "name":
-        return "".join(reference(key_of(each), selection.mesh) + "\n" for each in page["items"])
+        implied_mesh = None if selection.mesh is None else "default"
+        return "".join(reference(key_of(each), implied_mesh) + "\n" for each in page["items"])
     if output not in _TABLES:
         return render(page, output)
     # Scripts get kumactl's columns unless they ask for more.

@@ -21,7 +21,16 @@ from mesh.registry import Kind
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.names import complete_names, describe_key, mesh_option, similar_name, stored_name
+from raftmesh.cli.names import (
+    complete_names,
+    complete_references,
+    describe_key,
+    mesh_option,
+    named_resource,
+    reference,
+    similar_name,
+    stored_name,
+)
 from raftmesh.cli.output import print_coloured, printable, show, warn
 from raftmesh.cli.parameters import MOMENT, TEXT, complete_kinds, output_option
 from raftmesh.cli.resources.plan import results_lines
@@ -40,15 +49,15 @@ _since_option = click.option(
     "kind_name",
     metavar="[KIND]",
     default="",
-    shell_complete=complete_kinds,
-    help="a kind, such as meshtimeout (default: the latest changes by users)",
+    shell_complete=complete_references,
+    help="a kind, such as meshtimeout, or TYPE/NAME (default: the latest changes by users)",
 )
 @click.argument("name", default="", shell_complete=complete_names(), help="the name of the resource")
 @mesh_option("", "(default: default, for one resource; else all)")
 @click.option(
     "--all", "is_all", is_flag=True, help="all changes of all resources, also those of the control plane"
 )
-@output_option((*TEXT, "jsonl"))
+@output_option((*TEXT, "jsonl", "name"), "name prints each changed resource once")
 @_since_option
 @click.option(
     "--at", "--until", "at", type=MOMENT, default="", help="only changes up to that log index or time"
@@ -74,9 +83,10 @@ def history(
     if kind_name and is_all:
         raise CommandError("KIND and --all are mutually exclusive")
     if is_following and (at or output not in ("text", "jsonl")):
-        raise CommandError("--follow: cannot be used with --at or -o json")
-    client, kind = connection.client(), kind_of(kind_name) if kind_name else None
-    if kind is not None:
+        raise CommandError("--follow: cannot be used with --at, and needs -o text or jsonl")
+    client, kind = connection.client(), None
+    if kind_name:
+        kind, mesh, name = named_resource(kind_name, name, mesh)
         name = stored_name(connection.client(at=at), kind, mesh or "default", name)
         mesh = (mesh or "default") if kind.scope == "mesh" and (mesh or name) else ""
     given = {
@@ -103,7 +113,8 @@ def history(
         if output == "text":
             _print_events(newest, output)
         else:
-            show(output, newest)
+            names = (reference((each["type"], each["mesh"], each["name"])) for each in newest)
+            show(output, newest, *dict.fromkeys(names))
 
 
 def event_lines(event: Document) -> list[str]:

@@ -107,14 +107,18 @@ def _changed(client: Client, declared: Declared, stored: Stored) -> list[Resourc
     unchanged = {
         key for key, document in declared.items() if ownership.has_same_labels(document, stored.get(key))
     }
-    for batch in batches([(key, Put(declared[key])) for key in declared if key in unchanged]):
+    pending = list(batches([(key, Put(declared[key])) for key in declared if key in unchanged]))
+    while pending:
+        batch = pending.pop()
         try:
             results = client.plan([operation for _, operation in batch], proxies=False).results
             unchanged -= {ResourceKey(*result.key) for result in results if result.outcome != "unchanged"}
         except ApiError as error:
             if error.status != 400:
                 raise
-            unchanged -= {key for key, _ in batch}  # it may be valid together with the other changes
+            position = error.position or 0
+            unchanged.remove(batch[position][0])  # it may be valid together with the other changes
+            pending += filter(None, (batch[:position], batch[position + 1 :]))
     return [key for key in declared if key not in unchanged]
 
 

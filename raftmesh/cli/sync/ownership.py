@@ -76,10 +76,14 @@ def has_same_labels(declared: Document, stored: Document | None) -> bool:
 def changes_since_sync(folder: str, events: Iterable[Event]) -> list[Event]:
     """Return the changes by users since the folder wrote a resource; none unless it was the last to sync it.
 
-    events: those of the resource, newest first.
+    events: those of the resource, newest first. A sync that was undone does not count.
     """
     changes: list[Event] = []
     for event in events:
+        if event.reason.startswith(_REASON) and any(
+            undone_index(each.reason) == event.index for each in changes
+        ):
+            continue
         if event.reason.startswith(_REASON) and (event.resource is None or label_of(event.resource, OWNER)):
             is_ours = event.reason.partition(":")[0] == reason_of(folder, "")
             return changes if is_ours and event.op == "put" else []

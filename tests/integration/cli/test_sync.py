@@ -276,6 +276,21 @@ async def test_an_undone_deletion_keeps_the_ownership(
     assert ((await sync()).status, (await stored(api))["one"]) == (0, "7s")
 
 
+async def test_an_undone_adoption_ends_the_ownership(api: Api, cli: Cli, sync: Sync) -> None:
+    await put(api, timeout("one", 1))
+    await sync("--adopt")
+    assert (await cli("undo", "--yes", api=api)).status == 0
+    assert ("use --adopt" in (await sync()).err, await stored(api)) == (True, {"one": "1s"})
+
+
+async def test_an_invalid_secret_is_no_drift_of_other_resources(sync: Sync, folder: Path) -> None:
+    write(folder / "secret.yaml", SECRET.format("eA=="))
+    await sync()
+    write(folder / "secret.yaml", SECRET.format("eA==") + "labels: {kuma.io/mesh: other}\n")
+    ran = await sync()
+    assert (ran.status, f"at {folder}/secret.yaml" in ran.err, "MeshTimeout" in ran.out) == (1, True, False)
+
+
 async def test_a_folder_may_be_larger_than_a_transaction_but_its_changes_may_not(
     api: Api, sync: Sync, folder: Path
 ) -> None:

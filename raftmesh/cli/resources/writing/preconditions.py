@@ -17,7 +17,6 @@ ABSENT = 0  # the version of a resource that does not exist
 
 if_match_option = click.option(
     "--if-match",
-    default="",
     metavar="VERSION",
     help="only if the resource still has this version (see get -o etag)",
 )
@@ -26,15 +25,19 @@ if_none_match_option = click.option(
 )
 
 
-def expected_version(if_match: str, if_none_match: str | None, documents: int) -> int | None:
-    """Return the version that the flags require of the only document, or None. Raises CommandError."""
-    if if_match and if_none_match:
+def expected_version(if_match: str | None, if_none_match: str | None, resources: int) -> int | None:
+    """Return the version that the flags require of the only resource, or None. Raises CommandError.
+
+    An empty --if-match is an error: it is what a script passes after it has failed to read the version.
+    """
+    if if_match is not None and if_none_match:
         raise CommandError("--if-match and --if-none-match are mutually exclusive")
-    if not (if_match or if_none_match):
+    if if_match is None and not if_none_match:
         return None
-    version = version_of(if_match, "--if-match") if if_match else ABSENT
-    if documents != 1:
-        raise CommandError(f"--if-match and --if-none-match: require exactly one document, got {documents}")
+    flag = "--if-none-match" if if_match is None else "--if-match"
+    version = ABSENT if if_match is None else version_of(if_match, flag)
+    if resources != 1:
+        raise CommandError(f"{flag}: requires exactly one resource, got {resources}")
     return version
 
 

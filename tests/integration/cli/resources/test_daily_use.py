@@ -246,9 +246,20 @@ async def test_names_of_all_meshes_delete_what_they_name(
     assert listed == applied.out.split() == ["meshtimeout/shop/other", "meshtimeout/shop/slow"]
     assert "is in another mesh" in (await cli("delete", listed[0], "-m", "default", api=api)).err
     assert "nothing was deleted" in (await cli("delete", *listed, "mt/shop/none", api=api)).err
-    assert (await cli("delete", *listed, api=api)).out.count("deleted ") == 2
+    assert await names(cli, api, "mt", "-m", "shop", "-l", "team=shop") == listed
+    assert (await cli("history", listed[0], "-o", "name", api=api)).out.split() == listed[:1]
+    mixed = await cli("delete", "mt", "slow", listed[0], "--ignore-not-found", api=api)
+    assert "cannot follow TYPE NAME" in mixed.err
+    assert (await cli("delete", *listed, api=api)).out.count(' in mesh "shop"\n') == 2
     assert await names(cli, api, "mt", "-A") == ["meshtimeout/default/other", "meshtimeout/default/slow"]
     assert (await cli("delete", "mt", "other", "slow", api=api)).out.count("deleted ") == 2
+
+
+async def test_empty_shell_variables_are_noticed(api: Api, cli: Cli, file: str, tmp_path: Path) -> None:
+    for command in (("delete", "mt/slow"), ("apply", "-f", write(tmp_path / "one.yaml", timeout("slow", 1)))):
+        assert "--if-match '': must be a version" in (await cli(*command, "--if-match", "", api=api)).err
+    secret = write(tmp_path / "secret.yaml", 'type: Secret\nname: key\ndata: "{{ key }}"\n')
+    assert "no value for {{ key }}" in (await cli("apply", "-f", secret, "-v", "key=", api=api)).err
 
 
 async def test_a_dry_run_deletes_nothing(api: Api, cli: Cli, file: str) -> None:

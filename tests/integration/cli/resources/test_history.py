@@ -152,7 +152,7 @@ async def test_the_history_of_a_moment_a_kind_a_mesh_and_a_user(api: Api, cli: C
     ran = await cli("history", api=api)
     assert 'create MeshTimeout "b" in mesh "default"' in ran.out
     ran = await cli("history", "--all", "--follow", "--at", "1", api=api)
-    assert "--follow: cannot be used with --at or -o json" in ran.err
+    assert "--follow: cannot be used with --at, and needs -o text or jsonl" in ran.err
 
 
 async def test_differences_between_moments(api: Api, cli: Cli, tmp_path: Path) -> None:

@@ -61,7 +61,7 @@ async def test_what_is_known_is_not_sent_again(api: Api, cli: Cli, tmp_path: Pat
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
-        (("apply", "-f", "{two}", "--if-match", "3"), "require exactly one document, got 2"),
+        (("apply", "-f", "{two}", "--if-match", "3"), "requires exactly one resource, got 2"),
         (("apply", "-f", "{one}", "--if-match", "3", "--if-none-match", "*"), "are mutually exclusive"),
         (("apply", "-f", "{one}", "--if-match", "new"), "--if-match 'new': must be a version such as 42"),
         (("get", "meshtimeouts", "-o", "etag"), "require the NAME"),
