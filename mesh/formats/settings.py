@@ -288,12 +288,11 @@ def _settings_of(section: Struct, prefix: str = "", attributes: tuple[str, ...] 
 
 def _with_values(section: S, values: Mapping[str, Any], prefix: str = "") -> S:
     fields = {}
-    for field in msgspec.structs.fields(section):
-        path, default = prefix + field.encode_name, getattr(section, field.name)
+    # Not msgspec.structs.fields, which evaluates all annotations at each call.
+    for name, key in zip(section.__struct_fields__, section.__struct_encode_fields__, strict=True):
+        path, default = prefix + key, getattr(section, name)
         is_section = isinstance(default, Struct)
-        fields[field.name] = (
-            _with_values(default, values, f"{path}.") if is_section else values.get(path, default)
-        )
+        fields[name] = _with_values(default, values, f"{path}.") if is_section else values.get(path, default)
     return type(section)(**fields)
 
 
