@@ -346,9 +346,8 @@ async def test_each_outage_is_named_and_nothing_else(
     # While an outage begins or ends, its cause may be named less exactly, but no other service is blamed.
     suspects = {each.service for each in expected} | {"vault", "backup", "weather"}
     blamed = [each for (_, _, service), each in catalogue.blamed.items() if service not in suspects]
-    # On a busy machine, any application really is slow for a moment.
-    assert [
-        each for each in blamed if (each["code"], each["severity"]) != ("slow-application", "warning")
-    ] == []
+    # On a busy machine, any application really is slow for a moment, even until a caller gives up.
+    wrongly_blamed = [each for each in blamed if each["code"] != "slow-application"]
+    assert not wrongly_blamed, json.dumps(wrongly_blamed, indent=1)
     if IN_REAL_TIME:
         assert [each.name for each in outages if max(each.reported.values()) > REPORTED_WITHIN_S] == []

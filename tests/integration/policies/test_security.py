@@ -194,6 +194,7 @@ async def test_meshfaultinjection_of_one_caller(mesh: Services) -> None:
         await statuses(mesh, (451, 200))
 
 
+@pytest.mark.slow
 async def test_meshaccesslog_of_one_caller(mesh: Services) -> None:
     """Requests and connections, each in the file of the rule that is for its caller."""
     paths = [mesh.directory / "logs" / name for name in ("caller.log", "others.log")]
@@ -227,6 +228,7 @@ async def serials(mesh: Services, proxy: str) -> set[str]:
 
 
 async def test_certificates_are_renewed_while_requests_go_on(mesh: Services) -> None:
+    await statuses(mesh, (200, 200))  # a listener with the policy of an earlier test may still drain
     before = {proxy: await serials(mesh, proxy) for proxy in ("web", "backend-v1")}
     assert all(before.values())
 
