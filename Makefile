@@ -65,28 +65,20 @@ demo-script: $(VENV)/.run ## the same, unattended, then with two zones; exits wi
 # The three tiers of tests (CONTRIBUTING.md). The last line of `test` and `test-rest` prints the duration of each stage.
 TIERS := tests/e2e tests/integration tests/unit
 STAGES := check unit integration test-demo test-sim
-REST := docs test-slow conformance test-slow-processes test-catalogue test-side-by-side test-crossings sim test-kubernetes
+REST := docs conformance test-slow test-catalogue test-side-by-side test-some-crossings test-kubernetes
 
-# The simulation only needs CPU time, so it runs in the background from test-slow-processes on, with low priority. Its
-# printed duration is what remains after the other stages. $(call run_stages,stages)
+# $(call run_stages,stages)
 define run_stages
-@took=; behind=; log=$$(mktemp); trap 'kill $$behind 2>/dev/null; rm -f $$log' EXIT; \
-for stage in $(1); do \
+@took=; for stage in $(1); do \
     began=$$SECONDS; \
-    case $$stage in \
-    test-slow-processes) nice -n 19 $(MAKE) --no-print-directory sim SEEDS=300 >$$log 2>&1 & behind=$$!;; \
-    esac; \
-    case $$stage in \
-    sim) wait $$behind; status=$$?; behind=; cat $$log; [ $$status = 0 ];; \
-    *) $(MAKE) --no-print-directory $$stage;; \
-    esac || { echo "make $@: $$stage failed"; exit 1; }; \
+    $(MAKE) --no-print-directory $$stage || { echo "make $@: $$stage failed"; exit 1; }; \
     took+=" $$stage $$((SECONDS - began)) s,"; \
 done; echo "make $@: all stages passed;$${took%,}"
 endef
 
 .PHONY: unit
 unit: setup ## run the unit tests, in under a minute: [PKG=xds/protocol]
-	$(BIN)/python -m pytest tests/unit/$(PKG) -m unit $(ARGS)
+	$(BIN)/python -m pytest tests/unit/$(PKG) -m unit $(if $(PKG),,-n 2 --dist loadfile) $(ARGS)
 
 .PHONY: test
 test: ## run checks, unit and integration tests, the demo and a short simulation; needs no root
@@ -96,21 +88,30 @@ test: ## run checks, unit and integration tests, the demo and a short simulation
 test-all: test ## also run what takes long, or needs root, Docker or a browser
 	@$(MAKE) --no-print-directory test-rest test-long
 
-.PHONY: test-rest
-test-rest:
+# What only needs CPU time runs beside the other stages with low priority, so it gets what they leave (ADR 134).
+.PHONY: test-rest test-stages test-compute
+test-rest: setup
+	@log=$$(mktemp); set -m; nice -n 19 $(MAKE) --no-print-directory test-compute >$$log 2>&1 </dev/null & \
+	behind=$$!; set +m; trap 'kill -- -$$behind 2>/dev/null; rm -f $$log' EXIT; \
+	$(MAKE) --no-print-directory test-stages || exit; began=$$SECONDS; wait $$behind; status=$$?; cat $$log; \
+	echo "make $@: test-compute ended $$((SECONDS - began)) s after the other stages, with status $$status"; exit $$status
+test-stages:
 	$(call run_stages,$(REST))
+test-compute: setup
+	$(call pytest,2,compute and not long,tests/unit)
+	@$(MAKE) --no-print-directory sim SEEDS=150 LINK_SEEDS=15 PROXY_SEEDS=5
 
 # Each of the two keeps about one core busy.
 .PHONY: test-side-by-side test-faults
 test-side-by-side: setup
 	@$(MAKE) --no-print-directory --jobs 2 --output-sync=recurse test-compose test-faults
 test-faults:
-	$(call run_stages,test-wheel test-chaos test-outages)
+	$(call run_stages,test-wheel-newest test-chaos test-outages)
 
 .PHONY: test-long
-test-long: setup opa ## run the part of test-all that CI leaves to the night: the tests marked `long`, and the judges
+test-long: setup opa ## run the part of test-all that CI leaves to the night (ADR 134)
 	$(call pytest,3,long,$(TIERS))
-	@$(MAKE) --no-print-directory judges
+	@$(MAKE) --no-print-directory test-wheel test-compose HOWTO=yes test-crossings judges
 
 # Test files run side by side; those with processes mostly wait. ARGS=-n0 runs one after the other. In the usual folders
 # of xdist, the paths of sockets would be too long. The files stay if a test fails. $(call pytest,workers,markers,folders)
@@ -121,10 +122,6 @@ pytest = tmp=$$(mktemp -d /tmp/test-XXXX); $(BIN)/python -m pytest $(3) \
 integration: setup ## run the integration tests, with real sockets, replicas and Envoys
 	$(call pytest,3,not slow,tests/integration)
 
-.PHONY: test-slow
-test-slow: setup
-	$(call pytest,2,slow and not (process or envoy or sim or compose or long),$(TIERS))
-
 # The real OPA, for the tests of MeshOPA (docs/opa.md). If it cannot be installed, they are skipped.
 export OPA_TOOLS ?= $(abspath .venv-opa)
 WITH_OPA = PATH=$(OPA_TOOLS)/bin:$$PATH
@@ -134,9 +131,9 @@ opa: ## install OPA for the tests from conda-forge; needs micromamba
 	@[ -x $(OPA_TOOLS)/bin/opa ] || micromamba create --quiet --yes --prefix $(OPA_TOOLS) --channel conda-forge 'opa>=1' || \
 	    echo "*** THE TESTS WITH OPA ARE SKIPPED: it cannot be installed, see the reason above ***"
 
-.PHONY: test-slow-processes
-test-slow-processes: setup opa
-	$(call pytest,3,slow and (process or envoy) and not long,$(TIERS) --ignore $(CATALOGUE))
+.PHONY: test-slow
+test-slow: setup opa
+	$(call pytest,3,slow and not (compute or compose or long),$(TIERS) --ignore $(CATALOGUE))
 
 # Its fifty Envoys need the machine for themselves.
 CATALOGUE := tests/e2e/policies/test_outages.py
@@ -153,7 +150,9 @@ test-demo: setup
 test-sim:
 	@$(MAKE) --no-print-directory sim SEEDS=20 LINK_SEEDS=2 PROXY_SEEDS=1
 
-.PHONY: test-wheel
+.PHONY: test-wheel test-wheel-newest
+test-wheel-newest:
+	@$(MAKE) --no-print-directory test-wheel ONLY_NEWEST=yes
 test-wheel: setup ## build the wheel, and run the demo from fresh environments of the oldest and the newest Python
 	@dist=$$(mktemp -d); trap 'rm -rf $$dist' EXIT; \
 	PYTHON=$(BIN)/python scripts/wheel.sh $$dist && scripts/test_wheel.sh $$dist/*.whl
@@ -232,7 +231,9 @@ test-outages: setup
 test-diagnosis: setup ## as root, stage the catalogue of outages with the default intervals; each must be named within 45 s
 	OUTAGES_IN_REAL_TIME=yes $(BIN)/python -m pytest $(CATALOGUE) -s $(ARGS)
 
-.PHONY: test-crossings
+.PHONY: test-crossings test-some-crossings
+test-some-crossings:
+	@$(MAKE) --no-print-directory test-crossings ARGS=--sample
 test-crossings: setup opa ## as root, test all pairs of features with real Envoys: [ARGS="--only policy=MeshRetry"]
 	@$(call where_possible,$@,$(WITH_OPA) $(BIN)/python -m tests.crossings $(ARGS))
 
@@ -255,7 +256,7 @@ demo-kubernetes: setup ## as root, follow the guides for Kubernetes on a real cl
 
 .PHONY: test-compose
 test-compose: setup
-	@$(call where_possible,$@,PYTHON=$(BIN)/python HOWTO=yes TOPOLOGY=mesh FAULT="$(COMPOSE_IN_TEST)" compose/test.sh)
+	@$(call where_possible,$@,PYTHON=$(BIN)/python TOPOLOGY=mesh FAULT="$(COMPOSE_IN_TEST)" compose/test.sh)
 
 .PHONY: compose-test
 compose-test: setup ## inject faults into replicas in containers: [FAULT="name ..."] [TOPOLOGY=cluster-5|mesh|zones|outages]

@@ -3,7 +3,7 @@
 #
 # It is installed with the locked dependencies into a fresh environment of the oldest and of the newest supported Python.
 # Both import every module and run one of the demos. A Python that is not on the PATH is installed by micromamba; without
-# that it is skipped with a message, unless ALL_PYTHONS is set.
+# that it is skipped with a message, unless ALL_PYTHONS is set. ONLY_NEWEST omits the oldest one.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 OLDEST=3.11 NEWEST=3.14
@@ -39,5 +39,5 @@ END
     echo "the wheel works on Python $version"
 }
 
-check "$OLDEST" --zones 2
+[[ -n ${ONLY_NEWEST:-} ]] || check "$OLDEST" --zones 2
 check "$NEWEST"

@@ -13,7 +13,7 @@ import sys
 from collections.abc import Iterator
 
 import pytest
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 
 from chaos.minimal_settings import LOCALHOST_IS_ADMIN
 from cp.runtime.settings.schema import Config
@@ -26,12 +26,15 @@ if worker := os.environ.get("PYTEST_XDIST_WORKER"):
     workers = int(os.environ["PYTEST_XDIST_WORKER_COUNT"])
     os.environ[PART] = f"{int(worker.removeprefix('gw')) % workers}/{workers}"
 
-settings.register_profile("same", derandomize=True, deadline=None)
-settings.register_profile("explore", deadline=None, print_blob=True)
+gc.set_threshold(20_000)  # by default, it collects after each 700 new objects
+
+_UNTIMED = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile("same", _UNTIMED, derandomize=True)
+settings.register_profile("explore", _UNTIMED, print_blob=True)
 settings.load_profile("explore" if os.environ.get("RAFTMESH_EXPLORE") else "same")
 
 
-_NOT_UNIT = {"slow", "process", "envoy", "sim", "compose"}
+_WITH_PROCESSES = {"process", "envoy", "compose"}
 _IO_EVENTS = {"socket.bind", "socket.connect", "subprocess.Popen"}
 _io_seen: set[str] = set()
 _DATA_DIR = Config().raft.data_dir
@@ -58,9 +61,8 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     if item.path.is_relative_to(ROOT / "tests/e2e"):
         item.add_marker("slow")
     elif item.path.is_relative_to(ROOT / "tests/unit"):
-        item.add_marker(
-            "unit" if _NOT_UNIT.isdisjoint(marker.name for marker in item.iter_markers()) else "slow"
-        )
+        markers = {marker.name for marker in item.iter_markers()}
+        item.add_marker("slow" if markers & _WITH_PROCESSES else "compute" if "slow" in markers else "unit")
 
 
 @pytest.fixture(autouse=True)

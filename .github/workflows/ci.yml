@@ -35,7 +35,7 @@ jobs:
   test-all:
     name: .ci/run, as root on Debian
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: ${{ github.event_name == 'schedule' && 180 || 90 }}
     container:
       image: debian:12
       # The tests create network namespaces and file systems, and start a Docker daemon.

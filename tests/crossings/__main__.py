@@ -1,6 +1,7 @@
 """Run the matrix of features with real replicas, Envoys and requests (docs/crossings.md).
 
     python -m tests.crossings                                    all valid pairs of values
+    python -m tests.crossings --sample                           two thirds of them, in a third of the time
     python -m tests.crossings --triples                          all triples of destination, identity and policy
     python -m tests.crossings --only policy=MeshRetry --verbose  those of the cases that have a value
     python -m tests.crossings --case policy=MeshRetry,path=EGRESS --keep     one case, and keep its logs
@@ -61,6 +62,7 @@ def _case(text: str) -> Case:
 def _parsed(arguments: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m tests.crossings")
     parser.add_argument("--triples", action="store_true", help="instead of the pairs")
+    parser.add_argument("--sample", action="store_true", help="only the worlds with the most pairs")
     parser.add_argument("--only", type=_choice, action="append", default=[], metavar="DIMENSION=VALUE")
     parser.add_argument("--case", type=_case, action="append", metavar="DIMENSION=VALUE,…")
     parser.add_argument(
@@ -99,12 +101,16 @@ def _plan(options: argparse.Namespace) -> Plan:
     caught_by = BROKEN[options.build].caught_by if options.build else ""
     only = [*options.only, *([_choice(caught_by)] if caught_by else [])]
 
+    cases = (covering.triples if options.triples else covering.pairs)(without)
+    worlds = covering.sample(cases) if options.sample else None
+
     def is_chosen(case: Case) -> bool:
+        if worlds is not None and covering.world_of(case) not in worlds:
+            return False
         if options.only_kuma and covering.OF_KUMA.isdisjoint(case):
             return False
         return all(getattr(case, name) in values for choice in only for name, values in choice.items())
 
-    cases = (covering.triples if options.triples else covering.pairs)(without)
     plan.cases = list(filter(is_chosen, cases))
     if options.build:
         plan.build, plan.within_s = options.build, BROKEN_WITHIN_S

@@ -66,6 +66,25 @@ def pairs(without: frozenset[Value] = frozenset()) -> list[Case]:
     return [case for case in _stored() if without.isdisjoint(case)]
 
 
+def world_of(case: Case) -> tuple[Value, ...]:
+    """Cases with the same result share a mesh and its proxies, whose start takes most of the time of a run."""
+    return case.identity, case.line, case.other_zone
+
+
+def sample(cases: Sequence[Case]) -> set[tuple[Value, ...]]:
+    """A few worlds whose cases have two thirds of the pairs of these cases."""
+    pairs_of: dict[tuple[Value, ...], set[object]] = {}
+    for case in cases:
+        pairs_of.setdefault(world_of(case), set()).update(itertools.combinations(case._asdict().items(), 2))
+    missing = set().union(*pairs_of.values())
+    allowed, chosen = len(missing) // 3, set()
+    while len(missing) > allowed:
+        world = max(pairs_of, key=lambda each: len(pairs_of[each] & missing))
+        chosen.add(world)
+        missing -= pairs_of[world]
+    return chosen
+
+
 def store() -> None:
     """Add cases until all valid pairs are covered. The others stay, so a new value or rule changes few."""
     cases = dict.fromkeys(_stored())

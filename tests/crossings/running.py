@@ -21,6 +21,7 @@ from chaos.trials import RigFailed, path_of
 from tests.crossings import clients, parties
 from tests.crossings.behaviours import BEHAVIOURS
 from tests.crossings.behaviours.judge import SERVED, identities, outcome, sees
+from tests.crossings.covering import world_of
 from tests.crossings.dimensions import Case, Protocol, Proxy
 from tests.crossings.dimensions import Path as Via
 from tests.crossings.kubernetes import ACCOUNT
@@ -63,7 +64,7 @@ class Run:
     async def all(self) -> None:
         plan, by_world = self.plan, dict[object, list[Case]]()
         for case in (*plan.cases, *plan.declined):
-            by_world.setdefault((case.identity, case.line, case.other_zone), []).append(case)
+            by_world.setdefault(world_of(case), []).append(case)
         worlds = [World(self.site, cases) for cases in sorted(by_world.values(), key=len, reverse=True)]
         stopping = [World(self.site, [case], f"stop-{number}") for number, case in enumerate(plan.stops)]
         # A migration does not begin once the other mesh has its gateway, so all meshes are created first.

@@ -47,6 +47,7 @@ async def camera(user: Visitor) -> tuple[float, float, float]:
     return scale, x, y
 
 
+@pytest.mark.long
 async def test_sixty_services_are_all_legible_and_stay_in_place(browser: Browser) -> None:
     async with running_company(6, 10) as mesh, visit(browser, mesh.url, **LAPTOP) as user:
         await user.open("map")

@@ -16,6 +16,8 @@ ORDER = reading_order()
 # Pages without a number that use the practice cluster, and leave it as it was.
 _AFTER = ORDER.index("rate-limits.md") + 1
 ORDER[_AFTER:_AFTER] = ["share-a-rate-limit.md", "require-tokens.md"]
+# They wait long for guards, limits and restarts, and no later page depends on them.
+LONG = ("share-a-rate-limit.md", "guard-a-change.md", "upgrade.md")
 # What the guide to migration starts from. Without KUMA_CP, a second raftmesh is the source: it has Kuma's API.
 KUMA = """
 export KUMA_API_SERVER_HTTP_PORT=6681 KUMA_API_SERVER_HTTPS_PORT=6682 KUMA_DP_SERVER_PORT=6678
@@ -53,7 +55,7 @@ class Reader:
             pytest.skip(f"needs {self._unfinished}, which failed")
         for name in ORDER[self._done : ORDER.index(page) + 1]:
             self._unfinished = name
-            for step in steps((PAGES / name).read_text()):
+            for step in steps((PAGES / name).read_text()) if name == page or name not in LONG else ():
                 self._terminal.follow(step)
             self._done += 1
         self._unfinished = ""
@@ -73,7 +75,9 @@ def reader(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Reader]:
 
 @pytest.mark.process
 @pytest.mark.envoy
-@pytest.mark.parametrize("page", ORDER)
+@pytest.mark.parametrize(
+    "page", [pytest.param(each, marks=[pytest.mark.long] * (each in LONG)) for each in ORDER]
+)
 def test_a_page_works_as_it_is_written(reader: Reader, page: str) -> None:
     reader.follow_up_to(page)
 

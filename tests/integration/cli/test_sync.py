@@ -291,6 +291,7 @@ async def test_an_invalid_secret_is_no_drift_of_other_resources(sync: Sync, fold
     assert (ran.status, f"at {folder}/secret.yaml" in ran.err, "MeshTimeout" in ran.out) == (1, True, False)
 
 
+@pytest.mark.slow
 async def test_a_folder_may_be_larger_than_a_transaction_but_its_changes_may_not(
     api: Api, sync: Sync, folder: Path
 ) -> None:

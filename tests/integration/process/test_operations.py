@@ -270,6 +270,7 @@ async def test_the_leader_is_removed_after_it_handed_over(
     assert await api.put(others[1].api, path("after"), timeout_policy("after"))
 
 
+@pytest.mark.long
 async def test_leadership_moves_and_bad_input_is_told_in_one_line(
     cluster: LocalMesh, api: Api, machines: Machines
 ) -> None:
@@ -326,6 +327,7 @@ def damage(replica: Replica) -> Path:
     return segment
 
 
+@pytest.mark.long
 async def test_a_log_is_read_offline(cluster: LocalMesh, api: Api, machines: Machines) -> None:
     await default_mesh(api, cluster)
     first = cluster.replicas[0]
@@ -415,6 +417,7 @@ async def test_a_backup_becomes_a_new_cluster(cluster: LocalMesh, api: Api, mach
     await until("it grows again", lambda: role_is(restored, "new-2", "follower"))
 
 
+@pytest.mark.long
 async def test_what_backup_and_restore_refuse(cluster: LocalMesh, api: Api, machines: Machines) -> None:
     await default_mesh(api, cluster)
     where = machines.directory("x")

@@ -149,13 +149,8 @@ async def active(admin: Admin, replica: Replica) -> tuple[int, ...]:
     )
 
 
-@pytest.mark.parametrize(
-    "fault",
-    [
-        "without power",
-        *(pytest.param(each, marks=pytest.mark.long) for each in ("killed", "without a quorum")),
-    ],
-)
+@pytest.mark.long
+@pytest.mark.parametrize("fault", ["without power", "killed", "without a quorum"])
 async def test_health_and_traffic_share_a_connection_and_leave_a_failed_replica(
     cluster: LocalMesh, api: Api, fault: str
 ) -> None:

@@ -20,10 +20,6 @@ FUNCTION_LINES_MAX = 65
 
 # These grow by one module for each policy.
 REGISTRIES = {"xds/envoy/policies"}
-FULL_FOLDERS: set[str] = set()
-LONG_FUNCTIONS: set[str] = set()
-# Modules with circular imports, including those for type annotations.
-IN_CIRCLES: set[str] = set()
 
 
 def sources() -> list[Path]:
@@ -87,20 +83,13 @@ def reverse(edges: dict[str, set[str]]) -> dict[str, set[str]]:
 
 
 def test_no_folder_has_more_modules_than_fit_a_head() -> None:
-    assert full_folders() - FULL_FOLDERS == set()
-    assert FULL_FOLDERS - full_folders() == set(), "not full any more: take it from the list"
+    assert full_folders() == set()
 
 
 @pytest.mark.slow
 def test_no_function_is_longer_than_a_screen() -> None:
-    assert long_functions() - LONG_FUNCTIONS == set()
-    assert LONG_FUNCTIONS - long_functions() == set(), "short enough by now: take it from the list"
+    assert long_functions() == set()
 
 
 def test_no_imports_go_in_a_circle() -> None:
-    now = circles()
-    new = [circle for circle in now if not IN_CIRCLES.issuperset(circle)]
-    assert new == []
-    assert IN_CIRCLES - {module for circle in now for module in circle} == set(), (
-        "untangled: take it from the list"
-    )
+    assert circles() == []

@@ -56,8 +56,8 @@ def test_no_message_recommends_a_command_of_kuma() -> None:
         f"{path.relative_to(ROOT)}:{each.lineno}: {each.value[:80]!r}"
         for package in PACKAGES
         for path in sorted((ROOT / package).rglob("*.py"))
-        if path != EXEMPT
-        for each in strings(ast.parse(path.read_text()))
+        if path != EXEMPT and _RECOMMENDED.search(text := path.read_text())
+        for each in strings(ast.parse(text))
         if _RECOMMENDED.search(str(each.value))
     ]
     assert not found, "\n".join(found)
@@ -75,6 +75,7 @@ def texts() -> Iterator[tuple[str, str]]:
                 yield f"{path.relative_to(ROOT)}:{number}", line
 
 
+@pytest.mark.slow
 def test_messages_use_standard_terms() -> None:
     banned = {re.compile(pattern, re.IGNORECASE): instead for pattern, instead in BANNED.items()}
     violations = [

@@ -84,6 +84,7 @@ class Small:
 # --- names that a peer must accept -----------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_an_egress_that_is_a_dataplane_serves_clients_of_the_meshs_ca() -> None:
     small = Small([external()], east=[WEB, zone_proxy("ZoneEgress", "out", "10.1.9.4")])
     assert small.ways("shop_bank___extsvc_80") == [("out",)]

@@ -36,6 +36,14 @@ def test_each_kind_of_policy_has_a_row_for_each_of_its_fields() -> None:
     assert {each.kind for each in POLICIES} == {name for name, kind in KINDS.items() if kind.is_policy}
 
 
+def test_the_sample_has_two_thirds_of_the_pairs_in_few_worlds() -> None:
+    cases = covering.pairs(covering.OPTIONAL)
+    worlds = covering.sample(cases)
+    chosen = [case for case in cases if covering.world_of(case) in worlds]
+    assert len(pairs_in(chosen)) * 3 >= len(pairs_in(cases)) * 2
+    assert len(worlds) * 2 <= len(set(map(covering.world_of, cases)))
+
+
 def test_each_kind_of_destination_has_a_row() -> None:
     assert REAL_KINDS - {"MeshHTTPRoute"} <= set(Destination)
 
@@ -45,6 +53,7 @@ def test_each_value_has_a_case() -> None:
     assert {value for values in DIMENSIONS.values() for value in values} == used, REMEDY
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "without", LEFT_OUT, ids=["without either", "without Kubernetes", "without Kuma", "all"]
 )
@@ -60,6 +69,7 @@ def test_each_valid_pair_is_covered(without: frozenset[Value]) -> None:
     assert not missing, REMEDY
 
 
+@pytest.mark.slow
 def test_the_search_finds_the_pairs_that_are_valid() -> None:
     for pair in sorted(pairs_in(covering.pairs()[::60])):
         case = covering.completed(dict(pair), ())

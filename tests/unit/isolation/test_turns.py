@@ -129,6 +129,7 @@ def test_a_change_does_not_queue_behind_the_backlog_of_another_mesh() -> None:
     assert world.turn() > 50
 
 
+@pytest.mark.slow
 def test_the_generators_of_a_mesh_do_not_wait_for_those_of_another() -> None:
     generators = Generators(CONFIG, view_of(busy_and_quiet(300)), Breakers())
     for _ in range(4):

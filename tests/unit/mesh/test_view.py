@@ -180,6 +180,7 @@ def test_unknown_indexes_are_errors() -> None:
         View.empty().lookup("dataplane_by_service", "x")
 
 
+@pytest.mark.slow
 def test_a_list_is_right_whichever_threads_ask_for_it() -> None:
     """Threads that patch one bucket at once must not undo each other's work."""
     view = View.of(dataplane(f"dp-{n:04d}", "m", ("web",), {}, 1) for n in range(1000))

@@ -54,6 +54,7 @@ def test_a_pipe_is_not_replaced(tmp_path: Path) -> None:
         write_private(tmp_path / "pipe", b"marker")
 
 
+@pytest.mark.slow
 def test_no_other_code_truncates_a_file_that_it_calls_private() -> None:
     pattern = re.compile(r"O_TRUNC|touch\(mode=0o600\)")
     files = [

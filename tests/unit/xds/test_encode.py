@@ -102,6 +102,7 @@ def test_delta_response_is_read_alike_by_an_independent_decoder() -> None:
     assert (inside.name, inside.connect_timeout.total_seconds()) == ("a", 3)
 
 
+@pytest.mark.slow
 def test_sotw_response_equals_the_object_encoding_and_is_read_alike() -> None:
     message = cluster("a")
     spliced = e.sotw_response(CLUSTER, "v9", "n2", [e.encode(CLUSTER, "a", message)], "replica-1")

@@ -192,7 +192,7 @@ def target_of(body: bytes) -> str:
     return str(message.virtual_hosts[0].routes[0].route.cluster)
 
 
-@pytest.mark.sim
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(30))
 def test_no_reference_dangles_and_the_end_equals_the_mesh(seed: int) -> None:
     rig = Rig(seed)
@@ -211,7 +211,7 @@ def test_no_reference_dangles_and_the_end_equals_the_mesh(seed: int) -> None:
     assert rig.sends == sends, "a reconnect of an unchanged client is sent nothing"
 
 
-@pytest.mark.sim
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(30))
 def test_rejections_cost_the_rejected_resources_only(seed: int) -> None:
     rig = Rig(seed, rejects=0.15)

@@ -47,6 +47,7 @@ def test_clients_reach_the_same_in_the_same_way(zones: Zones, mesh: str) -> None
     assert comparable(mesh, ours) == comparable(mesh, KUMA["clients"][mesh])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("proxy", "mesh", "proxy_type", "golden"),
     [
@@ -78,6 +79,7 @@ def test_what_clients_of_one_zone_ask_for_the_ingresses_of_the_other_know(zones:
     assert asked <= known.keys()
 
 
+@pytest.mark.slow
 def test_an_egress_takes_all_traffic_for_other_zones_if_the_mesh_wants_it(zones: Zones) -> None:
     found = destinations(zones.config(VIEWER, "web", EGRESS))
     remote = {name: each for name, each in found.items() if any(" east " in at for at in each["endpoints"])}
@@ -96,6 +98,7 @@ def test_host_names_and_states_of_services_here_and_elsewhere(zones: Zones, mesh
     assert found == KUMA["services"][mesh]
 
 
+@pytest.mark.slow
 def test_zones_under_kuma_3_0() -> None:
     """It has no proxies for all meshes, and one form of server names."""
     kuma = json.loads((GOLDEN / "kuma-3.0.json").read_text())

@@ -142,6 +142,7 @@ def test_a_backend_by_name_is_in_the_zone_of_the_caller_or_of_the_producer() -> 
     assert "shop_canary_demo_east_msvc_80" in outbound(linked(east=[of_producer(route)]), "east")
 
 
+@pytest.mark.slow
 def test_a_backend_by_labels_is_not_taken_by_another_zone_while_the_own_has_one() -> None:
     def service(name: str) -> Json:
         return of(MESH, "MeshService", name, ports=[{"port": 80, "appProtocol": "http"}]) | {
@@ -155,6 +156,7 @@ def test_a_backend_by_labels_is_not_taken_by_another_zone_while_the_own_has_one(
     assert "shop_late__west_msvc_80" in outbound(zones, "east")
 
 
+@pytest.mark.slow
 def test_explanations_agree() -> None:
     view = linked([policy("MeshTimeout", BY_LABELS)]).zones["west"].cluster.view
     web, dataplane = node("web", mesh=MESH), view.get("Dataplane", MESH, "web")
@@ -180,6 +182,7 @@ def test_the_server_name_of_a_service_in_a_namespace(identity: bool) -> None:
     assert sni in server_names(zones.config("east", "ingress", proxy_type="ingress"))
 
 
+@pytest.mark.slow
 def test_a_third_zone_does_not_disturb_the_way_to_a_service() -> None:
     """Envoy refuses a listener with two chains for one server name, and weights whose sum exceeds 32 bits."""
     zones = linked(
@@ -228,6 +231,7 @@ def test_a_third_zone_does_not_disturb_the_way_to_a_service() -> None:
     assert sum(int(each.split()[3]) for each in by_tags) < 2**32
 
 
+@pytest.mark.slow
 def test_a_local_service_keeps_a_host_name_that_another_zone_claimed_first() -> None:
     generator = {
         "selector": {"meshService": {"matchLabels": NAMESPACE}},

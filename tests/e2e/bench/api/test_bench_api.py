@@ -11,6 +11,7 @@ from bench.api.http_client import Connection, message
 from bench.harness import Report
 
 
+@pytest.mark.long
 async def test_the_floor_answers_what_the_api_answers(capsys: pytest.CaptureFixture[str]) -> None:
     async with servers(20) as (api, bare):
         body = await set_floor(api, bare, GET)

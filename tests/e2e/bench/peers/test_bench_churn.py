@@ -11,6 +11,7 @@ from bench.peers import bench_churn
 
 
 @pytest.mark.process
+@pytest.mark.long
 def test_changes_are_made_and_both_processes_are_observed(tmp_path: Path) -> None:
     report = Report("churn", quick=True, results=tmp_path)
     bench_churn.run(report)

@@ -12,6 +12,7 @@ from bench.start import bench_start
 pytestmark = pytest.mark.process
 
 
+@pytest.mark.long
 def test_a_quick_run_without_kumactl(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("KUMACTL", raising=False)
     report = Report("start", quick=True, results=tmp_path)

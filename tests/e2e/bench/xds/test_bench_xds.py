@@ -59,6 +59,7 @@ def test_a_policy_for_all_is_told_to_all() -> None:
     assert work(10, 30, "route")[1] == CLIENTS
 
 
+@pytest.mark.long
 async def test_a_whole_cell() -> None:
     found = await Cell(10, 25).run()
     assert found["connect all"]["proxies"] == 25 and found["rejected"] == 0

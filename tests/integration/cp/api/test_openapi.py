@@ -64,7 +64,7 @@ async def test_the_description_is_valid_openapi(api: Api) -> None:
     document = (await api.get("/openapi.json")).json
     assert [str(error) for error in OpenAPIV31SpecValidator(document).iter_errors()] == []
     del document["info"]["title"]
-    assert list(OpenAPIV31SpecValidator(document).iter_errors())
+    assert next(OpenAPIV31SpecValidator(document).iter_errors(), None)
 
 
 async def test_references_names_and_parameters(api: Api) -> None:

@@ -87,6 +87,7 @@ async def allow(top: Api, name: str, action: str = "Allow") -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 async def test_zones_keep_what_a_restored_global_has_lost_until_its_plan_is_confirmed(
     clusters: Clusters,
     cli: Cli,  # noqa: F811

@@ -39,6 +39,7 @@ def test_a_global_may_be_restored_twice_from_the_same_backup() -> None:
     directed.run(directed.restored_twice)
 
 
+@pytest.mark.slow
 def test_older_states_of_a_restored_global_wait_for_the_operator() -> None:
     directed.run(directed.restored_with_older_states)
 

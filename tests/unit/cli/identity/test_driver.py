@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+import pytest
 from msgspec.structs import replace
 
 from chaos.stored_resources import resource
@@ -41,6 +42,7 @@ class OnView(Driver):
         return written
 
 
+@pytest.mark.slow
 def test_a_zone_that_reports_its_ca_late_does_not_stop_a_transition() -> None:
     driver = OnView(MeshState(View.of([resource({"type": "Mesh", "name": "m"})]), "m", ""))
     step = driver.write(

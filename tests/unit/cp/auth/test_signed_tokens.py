@@ -10,6 +10,7 @@ from chaos.stored_resources import view_of
 from cp.auth.tokens import USER, InvalidToken, new_key, sign, user_claims, verify
 
 
+@pytest.mark.slow
 def test_a_known_token_still_needs_its_key_and_its_time() -> None:
     key, claims = new_key(), user_claims("ada", ["ops"])
     check = partial(verify, view_of([], "east"), USER, sign(key, "1", claims, 1000, 60))

@@ -17,6 +17,7 @@ def key() -> Resource:
     return decode(key_document(ZONE, new_key()))
 
 
+@pytest.mark.slow
 def test_tokens_of_the_zone_and_of_global() -> None:
     own, of_global, of_another = key(), key(), key()
     received = public_key(of_global)

@@ -189,6 +189,7 @@ def test_a_retry_meets_an_event(event: str, offset_s: float) -> None:
     run(main())
 
 
+@pytest.mark.slow
 def test_a_write_whose_guard_keeps_failing_does_not_fill_the_log() -> None:
     """Without pauses, 58 entries a second went into the log, none of which had an effect."""
 
@@ -210,6 +211,7 @@ def test_a_write_whose_guard_keeps_failing_does_not_fill_the_log() -> None:
     run(main())
 
 
+@pytest.mark.slow
 def test_a_service_that_keeps_changing_is_not_written_later_and_later() -> None:
     async def main() -> None:
         world, tasks = World(), BackgroundTasks()

@@ -66,6 +66,7 @@ def received(
 NEW = response(CLUSTER, a="new")
 
 
+@pytest.mark.slow
 def test_a_new_envoy_waits_three_seconds_for_a_control_plane() -> None:
     assert received(NEW, 2.9) == [(3, "new")]
     assert received(NEW, NEVER_S) == [(3, "cached")]
@@ -78,6 +79,7 @@ def test_a_slow_control_plane_is_heard_in_the_end() -> None:
     assert received(NEW, 10, cached=False) == [(10, "new")]
 
 
+@pytest.mark.slow
 def test_the_cache_is_no_way_around_a_refusal() -> None:
     assert received(RpcError("UNAUTHENTICATED", "revoked"), 0) == []
 

@@ -175,6 +175,7 @@ def test_a_loss_in_one_kind_holds_the_deletions_of_the_others() -> None:
     assert held is not None and held.names == ("default/s",)
 
 
+@pytest.mark.slow
 def test_transactions_are_guarded_by_the_state_that_they_are_based_on() -> None:
     sent = message(*(timeout(f"t{number}") for number in range(700)))
     result = ReceivedCopies(FromZone("east", any_name=True)).reconcile(view(MESH), sent)

@@ -83,6 +83,7 @@ async def test_a_global_without_this_service_runs_kuma() -> None:
         await made.stop(None)
 
 
+@pytest.mark.slow
 async def test_a_comparison_waits_for_no_timer() -> None:
     """The questions, answers and acknowledgements of an idle link once waited for the next bookmark."""
     async with cluster("global") as one, cluster("east") as zone, served(one) as channel:

@@ -145,6 +145,7 @@ async def test_a_copy_whose_mesh_comes_later_is_stored_then() -> None:
             await eventually(lambda: not copies.refused)
 
 
+@pytest.mark.slow
 async def test_a_copy_that_cannot_be_decoded_is_reported_until_it_is_corrected() -> None:
     async with sides() as (zone, central):
         await zone.put({"type": "Mesh", "name": "late"}, timeout("a", 41), timeout("b") | {"mesh": "late"})

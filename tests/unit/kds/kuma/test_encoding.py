@@ -152,6 +152,7 @@ def test_what_cannot_be_decoded_is_named(kind: str, change: dict[str, bytes], na
     assert named in error.value.reason
 
 
+@pytest.mark.slow
 def test_damaged_resources_are_refused_one_by_one() -> None:
     """Any other exception would end the call."""
     random = Random(1)

@@ -142,6 +142,7 @@ def test_a_global_that_is_behind_does_not_delete_the_ca_in_use() -> None:
     assert copies.retry(view, "Secret", allowed=1).changes[-1][:2] == (ca.key, None)
 
 
+@pytest.mark.slow
 def test_a_copy_that_the_log_cannot_store_is_refused_alone() -> None:
     large = resource("Secret", "large", data="A" * (2 << 20))
     result = ReceivedCopies(FromGlobal()).reconcile(View.of([MESH]), Message("Secret", (large, KEY)))

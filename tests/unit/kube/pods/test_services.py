@@ -128,6 +128,7 @@ def test_a_service_does_not_take_the_host_name_of_a_machine() -> None:
     assert names(config(found, "vm-1.shop"))["vm.svc.mesh.local"] == [address["ip"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", MODES)
 @pytest.mark.parametrize("features", [(), ("feature-unified-resource-naming",)])
 def test_every_address_of_kubernetes_has_exactly_one_listener(mode: str, features: tuple[str, ...]) -> None:

@@ -51,6 +51,7 @@ def test_clients_of_the_old_cluster_trust_the_new_one(tmp_path: Path) -> None:
         presented(server, certificates.new_authority().ca)
 
 
+@pytest.mark.slow
 def test_a_running_server_presents_the_renewed_certificate(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

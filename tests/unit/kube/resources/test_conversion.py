@@ -55,6 +55,7 @@ def by_labels(**labels: str) -> Json:
     return {"kind": "MeshService", "labels": {NAME: "web"} | labels}
 
 
+@pytest.mark.slow
 def test_name_and_labels_come_from_the_place_of_an_object() -> None:
     lies = {
         ROLE: "system",

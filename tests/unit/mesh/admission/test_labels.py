@@ -38,6 +38,7 @@ def in_zone(item: Resource, previous: Resource | None = None, *, federated: bool
     return found, errors or (labels.immutability(previous.labels, found) if previous else [])
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not _FOLDER.is_dir(), reason=f"no conformance cases: {_FOLDER} is not a folder")
 def test_conformance_cases() -> None:
     """Each resource against the whole HTTP answer that it gets."""

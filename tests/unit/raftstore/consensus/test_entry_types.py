@@ -52,6 +52,7 @@ def test_a_malformed_change_is_refused(value: object) -> None:
         Change.from_wire(value)
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=200))
 def test_no_bytes_make_decoding_raise_anything_else(data: bytes) -> None:
     try:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from chaos.memory.disk import MemoryDisk
 from raftstore.consensus import node as node_module
 from raftstore.consensus.core_start import SnapshotMeta
@@ -54,6 +56,7 @@ def test_a_command_beyond_the_limit_is_refused() -> None:
     assert lone.node.last_index == 2
 
 
+@pytest.mark.slow
 def test_too_many_proposals_in_flight_are_refused() -> None:
     lone, results = leader(), list[ProposeResult]()
     for _ in range(node_module.PROPOSALS_WAITING_MAX + 1):

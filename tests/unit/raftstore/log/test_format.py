@@ -51,6 +51,7 @@ def test_a_record_of_another_segment_is_damage_until_it_is_sealed_anew() -> None
         assert decode_record(reseal(record, other), 0, other).fields() == (7, 2, b"cmd")
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**63), st.integers(0, 2**63), st.binary(max_size=50), st.integers(0, 5))
 def test_records_come_back(index: int, term: int, command: bytes, offset: int) -> None:
     data = bytes(offset) + encode_record(Type.ENTRY, (index, term, command), SEEDS)
@@ -81,6 +82,7 @@ def test_what_is_not_a_record_is_damage() -> None:
             decode_record(bad, 0, SEEDS)
 
 
+@pytest.mark.slow
 def test_an_entry_beyond_the_limit_is_not_written() -> None:
     with pytest.raises(ValueError, match="the limit is"):
         encode_record(Type.ENTRY, (1, 1, bytes(WAL_RECORD_BYTES_MAX)), SEEDS)

@@ -134,6 +134,7 @@ def test_random_work_cut_at_every_byte_is_the_work_up_to_there(seed: int) -> Non
         assert found == states[at]
 
 
+@pytest.mark.slow
 def test_every_flipped_bit_of_a_cleanly_written_log_is_noticed() -> None:
     disk = MemoryDisk()
     write(disk, [1, 2, 1], size=8)
@@ -169,6 +170,7 @@ def test_a_missing_segment_is_corrupt() -> None:
         open_wal(disk, 300)
 
 
+@pytest.mark.slow
 def test_a_torn_new_segment_is_discarded() -> None:
     disk = MemoryDisk()
     write(disk, [1] * 30, segment_bytes=300)

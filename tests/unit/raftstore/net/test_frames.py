@@ -48,6 +48,7 @@ def test_any_cut_of_the_stream_gives_the_same_values(sent: list, data: st.DataOb
     assert decoder.pending_bytes == 0
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(st.binary(max_size=200))
 def test_garbage_is_values_or_a_frame_error_and_nothing_else(garbage: bytes) -> None:

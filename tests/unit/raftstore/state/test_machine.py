@@ -107,6 +107,7 @@ def test_replicas_converge_whatever_garbage_is_in_the_log(entries: list[list[Txn
     assert one.state.digest() == two.state.digest()
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=80))
 def test_no_bytes_raise(data: bytes) -> None:
     machine = StateMachine()

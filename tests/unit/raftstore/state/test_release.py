@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import sys
 
+import pytest
+
 from raftstore.state.machine import StateMachine
 from raftstore.state.release import STEP, release
 from tests.support.raftstore.state.snapshot import a_state
 
 
+@pytest.mark.slow
 def test_it_is_freed_bit_by_bit() -> None:
     state = a_state(records=3 * STEP, requests=2 * STEP)
     record = next(state.scan())

@@ -119,6 +119,7 @@ def _referred(value: Any) -> Iterator[tuple[str, bool]]:
                 yield from _referred(item)
 
 
+@pytest.mark.long
 async def test_a_real_envoy_accepts_whatever_the_tests_derive(tmp_path: Path) -> None:
     folder = tmp_path / "kept"
     folder.mkdir()

@@ -177,6 +177,7 @@ def test_instances_of_a_workload_share_a_memory_that_outlasts_the_control_plane(
     assert (Envoy(plane, "web-2").loaded, Envoy(plane, "other-1").loaded) == ({A}, {B})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarts", [True, False])
 def test_without_a_quorum_questions_are_answered_and_a_new_stream_takes_nothing_away(restarts: bool) -> None:
     plane = Plane(40)

@@ -92,6 +92,7 @@ def _objects(world: World) -> int:
     return len(gc.get_objects())
 
 
+@pytest.mark.slow
 def test_one_endpoint_among_many_is_encoded_alone() -> None:
     world = World(proxies=1)
     many = [proxy(n * SERVICES + 20) for n in range(200)]  # all of service s0

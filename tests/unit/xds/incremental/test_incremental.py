@@ -213,6 +213,7 @@ def test_in_slices_too_and_what_a_proxy_was_told_never_refers_to_what_it_was_not
     found.check()
 
 
+@pytest.mark.slow
 def test_a_patch_that_cannot_be_applied_takes_nothing_from_a_connected_proxy() -> None:
     at = next(
         at for at, (first, *_) in enumerate(POOL) if first is not None and first.kind == "MeshProxyPatch"

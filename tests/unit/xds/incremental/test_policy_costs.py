@@ -60,12 +60,14 @@ def to_all(kind: str, config: Json, **spec: Json) -> Json:
     return policy(kind, "a", mesh=MESH, to=[{"targetRef": {"kind": "Mesh"}, "default": config}], **spec)
 
 
+@pytest.mark.slow
 def test_instances_of_a_service_share_the_encoding_of_their_resources() -> None:
     runs = Mesh().connecting
     assert runs["inbound._listener_body"] == runs["outbounds.declared_outbounds"] == SERVICES
     assert runs["outbound.backend_cluster"] == SERVICES and runs["inbound._cluster_body"] == 1
 
 
+@pytest.mark.slow
 def test_a_policy_that_selects_nobody_derives_next_to_nothing() -> None:
     mesh = Mesh()
     assert mesh.put(documents.unused_fault(0, PROXIES).document).total() <= 2 and not mesh.told
@@ -82,6 +84,7 @@ def test_a_new_policy_for_all_costs_about_as_much_as_its_change(change: Callable
     assert [len(each) for each in mesh.told.values()] == [1] * PROXIES, "each proxy gets all of it at once"
 
 
+@pytest.mark.slow
 def test_the_first_route_plans_no_proxy_and_encodes_what_its_change_does() -> None:
     mesh = Mesh()
     first, second = (mesh.put(documents.route(turn, PROXIES).document) for turn in (0, 1))
@@ -89,6 +92,7 @@ def test_the_first_route_plans_no_proxy_and_encodes_what_its_change_does() -> No
     assert first["outbound._parts"] == second["outbound._parts"] == SERVICES
 
 
+@pytest.mark.slow
 def test_a_log_of_inbounds_leaves_outbounds_alone_and_shared() -> None:
     mesh = Mesh()
     runs = mesh.put(documents.access_log(0, PROXIES).document)
@@ -100,6 +104,7 @@ def test_a_log_of_inbounds_leaves_outbounds_alone_and_shared() -> None:
     assert not PLANS & runs.keys() and runs["outbound._parts"] == SERVICES * SERVICES
 
 
+@pytest.mark.slow
 def test_a_field_of_clusters_encodes_no_listener_and_resolves_each_destination_once() -> None:
     mesh = Mesh()
     runs = mesh.put(documents.timeout(0, PROXIES).document)
@@ -126,6 +131,7 @@ def test_a_policy_for_one_service_is_compared_with_its_proxies_only() -> None:
     assert not runs["destinations.outbound_items"]
 
 
+@pytest.mark.slow
 def test_a_proxy_that_moves_to_another_group_never_gets_the_new_policy_with_its_old_profile() -> None:
     mesh = Mesh()
     mesh.put(to_all("MeshHealthCheck", {"http": {"path": "/checked"}}))

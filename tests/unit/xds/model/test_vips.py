@@ -72,6 +72,7 @@ def test_each_service_has_a_listener_a_cluster_and_endpoints() -> None:
     assert outbounds(found) == {"api", "web"}
 
 
+@pytest.mark.slow
 def test_addresses_lie_in_the_range_beside_those_of_resources() -> None:
     found = [IPv4Address(vip_of(f"s{n}", dataplane(f"s{n}"))) for n in range(40)]
     assert all(address in IPv4Network("240.0.0.0/4") for address in found)

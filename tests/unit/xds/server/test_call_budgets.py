@@ -148,6 +148,7 @@ async def ping(clients: list[Client], seconds: int) -> int:
     return sum(len(client.got(events.PingAckReceived)) for client in clients)
 
 
+@pytest.mark.slow
 @virtual
 async def test_the_connections_of_an_address_share_its_processor_time() -> None:
     server = server_of(CHUNK_S)
@@ -162,6 +163,7 @@ async def test_the_connections_of_an_address_share_its_processor_time() -> None:
     await server.stop(0)
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_connection_that_only_costs_is_closed() -> None:
     client = connect(server_of(CHUNK_S))
@@ -169,6 +171,7 @@ async def test_a_connection_that_only_costs_is_closed() -> None:
     assert client.closed
 
 
+@pytest.mark.slow
 @virtual
 async def test_an_authenticated_proxy_has_a_budget_of_its_own() -> None:
     server = server_of(CHUNK_S)

@@ -94,6 +94,7 @@ def quick_reports(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cp.proxies.lifecycle.reporting.URGENT_INTERVAL_S", 0.1)
 
 
+@pytest.mark.long
 async def test_a_command_and_aws(tmp_path: Path) -> None:
     script = Script(tmp_path)
     with emulated_pca() as arn:

@@ -27,6 +27,7 @@ def test_each_situation_has_a_line_and_those_never_reached_are_listed() -> None:
     assert set(missing(reached)) == set(Reached) - {Reached.TAIL_TRUNCATED}
 
 
+@pytest.mark.slow
 def test_the_situations_that_a_script_reaches_are_counted() -> None:
     replay = Replay(Recording.parse(STALLED))
     assert replay.violation() is None

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from chaos.sim.schedules.commands import Commands
 from chaos.sim.world.cluster import Cluster
 from chaos.sim.world.coverage import Reached
@@ -32,6 +34,7 @@ def test_it_is_removed_and_added_and_gets_all_data() -> None:
     assert cluster.hosts["C"].machine.version("w1") == cluster.history.acknowledged["w1"] > 0
 
 
+@pytest.mark.slow
 def test_an_observer_stays_an_observer() -> None:
     commands = Commands()
     for line in ("cluster A B C spare D seed 1", "run 1", "admin-add A D observer", "run 1"):
@@ -64,6 +67,7 @@ def test_no_voter_is_removed_while_another_has_a_corrupt_log() -> None:
     assert cluster.run(2, lambda: "B" not in cluster.hosts[cluster.leaders()[0]].node.voters)
 
 
+@pytest.mark.slow
 def test_it_does_not_vote_before_its_readmission() -> None:
     cluster = led_by_a()
     cluster.stop("A")

@@ -225,6 +225,7 @@ def test_each_cause_of_failing_calls_is_documented() -> None:
     assert [code for code in errors if f"`{code}`" not in page] == []
 
 
+@pytest.mark.slow
 def test_a_cause_with_thousands_of_callers_is_one_problem() -> None:
     edges = {
         (Source("default", f"caller-{number}"), target): values

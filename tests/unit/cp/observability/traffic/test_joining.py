@@ -121,6 +121,7 @@ def test_percentiles_come_from_the_buckets_of_all_reports() -> None:
     assert samples["mesh_traffic_latency_seconds_sum"] == pytest.approx(0.936)
 
 
+@pytest.mark.slow
 def test_what_is_silent_lost_or_capped_is_named() -> None:
     zone = Zone()
     zone.count(web=report_of(), job=report_of(), db=report_of())

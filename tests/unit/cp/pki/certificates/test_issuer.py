@@ -84,6 +84,7 @@ async def test_a_new_authority_issues_for_everybody(world: World, pair: Pair) ->
         (await each.certificate()).verify_directly_issued_by(root)
 
 
+@pytest.mark.slow
 async def test_a_very_large_key_keeps_no_other_mesh_waiting(
     world: World, pair: Pair, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -56,6 +56,7 @@ def generated() -> list[Resource]:
     return [replace(resource(each, "east"), modified_ms=int(now_s * 1000)) for each in need.make(view, now_s)]
 
 
+@pytest.mark.slow
 def test_a_generated_authority_is_trusted_until_its_identity_is_deleted() -> None:
     view = judged(identity(), *generated())
     assert conditions(view) == [

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 
+import pytest
+
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.lifecycle.reporting import REPORTS_PER_FLUSH_MAX, Reporter
 from tests.support.cp.proxies.lifecycle.connections import ACKED, NACKED, opened
@@ -57,6 +59,7 @@ async def test_news_are_taken_once_and_refusals_first() -> None:
     assert connections.take_changed(2) == []
 
 
+@pytest.mark.slow
 def test_urgent_reports_take_no_others_along_and_do_not_postpone_them() -> None:
     """With a new proxy every second, the counters of all others were written every second."""
 

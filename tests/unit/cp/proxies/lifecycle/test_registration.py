@@ -231,6 +231,7 @@ def test_a_bad_node_is_refused_with_the_reason(who: NodeInfo, said: str) -> None
     run(story())
 
 
+@pytest.mark.slow
 def test_a_proxy_without_a_dataplane_is_refused_after_a_while() -> None:
     async def story() -> None:
         async with World() as world:
@@ -365,6 +366,7 @@ def test_no_proxy_is_deleted_while_all_are_out_of_touch(caplog: pytest.LogCaptur
     assert "mesh 'default': the removal of 5 silent proxies is held" in caplog.text
 
 
+@pytest.mark.slow
 def test_a_proxy_takes_over_the_copy_that_holds_its_place() -> None:
     async def story() -> None:
         async with World() as world:

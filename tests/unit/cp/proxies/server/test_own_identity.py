@@ -217,6 +217,7 @@ def test_a_proxy_registers_only_the_service_and_type_of_its_token(
     play(story)
 
 
+@pytest.mark.slow
 def test_labels_and_tags_beyond_the_token_are_left_out() -> None:
     async def story(plane: Plane) -> None:
         labels = {"app": "bank", WORKLOAD: "bank", "kuma.io/display-name": "bank-1", "tier": "front"}
@@ -373,6 +374,7 @@ def test_the_setting_says_which_tokens_are_unbound(setting: str, admitted: list[
     play(story, **{BINDING: setting})
 
 
+@pytest.mark.slow
 def test_one_token_registers_a_limited_number_of_proxies_and_bytes() -> None:
     async def story(plane: Plane) -> None:
         token = signed(claims(service="web"))

@@ -112,6 +112,7 @@ def test_a_token_that_is_revoked_while_its_proxy_is_admitted() -> None:
     run(work())
 
 
+@pytest.mark.slow
 def test_when_the_key_is_gone_all_that_it_signed_are_sent_away_a_few_at_a_time() -> None:
     async def work() -> None:
         world = World()
@@ -247,6 +248,7 @@ def test_the_end_of_a_token_meets_everything_else(event: str, offset: float) -> 
     run(work())
 
 
+@pytest.mark.slow
 def test_whether_a_token_is_valid_for_any_proxy() -> None:
     async def work() -> None:
         world, foreign = World(), sign(new_key(), "1", dataplane_claims("dp-1", "default", {}, ""), NOW, 60)

@@ -225,6 +225,7 @@ def test_a_write_whose_response_is_lost_is_repeated_as_the_same_request() -> Non
     in_world(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_progress", [False, True])
 def test_repeated_writes_are_delayed_unless_they_are_progress(is_progress: bool) -> None:
     def reconcile(context: Context, key: ResourceKey, view: View, now: float) -> Result:

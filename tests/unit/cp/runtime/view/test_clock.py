@@ -86,6 +86,7 @@ async def test_certificates_of_a_single_replica_that_restarts_with_a_wrong_clock
     assert offset_s > 0 or replica.knows_the_time(), "a correction that the log supports is not doubted"
 
 
+@pytest.mark.slow
 def test_in_doubt_a_token_counts_if_it_is_valid_at_some_time() -> None:
     token = sign(new_key(), "1", {}, int(NOW_S), 3600)
     assert abs(time_for(token, (NOW_S - DAY_S, NOW_S + DAY_S)) - NOW_S) <= 5

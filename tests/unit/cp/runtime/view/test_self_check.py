@@ -70,6 +70,7 @@ async def checked() -> AsyncIterator[Checked]:
     await asyncio.gather(following, return_exceptions=True)
 
 
+@pytest.mark.slow
 async def test_a_view_that_follows_is_consistent(checked: Checked) -> None:
     assert (await checked.check.check()).consistent, "an empty one"
     await checked.put(*(mesh(f"m{n}") for n in range(500)))

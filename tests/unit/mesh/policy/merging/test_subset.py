@@ -83,6 +83,7 @@ def test_each_client_gets_what_the_selectors_that_contain_it_say_together(
         assert _first(rules, client) == (wanted[0] if wanted else None)
 
 
+@pytest.mark.slow
 def test_unrelated_selectors_are_not_combined() -> None:
     services = [({"kuma.io/service": f"s{n}"}, "Allow") for n in range(2000)]
     steps = Steps()

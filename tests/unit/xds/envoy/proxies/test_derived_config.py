@@ -194,6 +194,7 @@ def test_a_route_moves_traffic_to_a_version() -> None:
     assert ("Cluster", "-" + cluster) in web.changed()
 
 
+@pytest.mark.slow
 def test_the_own_change_of_a_proxy_comes_before_a_change_of_the_mesh() -> None:
     turns: list[Callable[[], None]] = []
     clients = [
@@ -225,6 +226,7 @@ def test_the_own_change_of_a_proxy_comes_before_a_change_of_the_mesh() -> None:
     assert world.source.settled
 
 
+@pytest.mark.slow
 def test_what_changes_again_before_the_turn_comes_is_derived_once() -> None:
     """A worker that falls behind takes up many commits with one turn, or it would never catch up."""
     turns: list[Callable[[], None]] = []

@@ -128,6 +128,7 @@ def test_a_certificate_may_be_in_the_gateway_itself(tmp_path: Path, field: str) 
     assert base64.b64decode(shown).startswith(b"-----BEGIN CERTIFICATE")
 
 
+@pytest.mark.slow
 def test_a_certificate_is_named_by_its_kind_of_key() -> None:
     key = rsa.generate_private_key(65537, 2048)
     forms = (serialization.PrivateFormat.PKCS8, serialization.PrivateFormat.TraditionalOpenSSL)
