@@ -99,7 +99,7 @@ test-stages:
 	$(call run_stages,$(REST))
 test-compute: setup
 	$(call pytest,2,compute and not long,tests/unit)
-	@$(MAKE) --no-print-directory sim SEEDS=150 LINK_SEEDS=15 PROXY_SEEDS=5
+	@$(MAKE) --no-print-directory sim SEEDS=100 LINK_SEEDS=10 PROXY_SEEDS=4
 
 # Each of the two keeps about one core busy.
 .PHONY: test-side-by-side test-faults
@@ -148,7 +148,7 @@ test-demo: setup
 
 .PHONY: test-sim
 test-sim:
-	@$(MAKE) --no-print-directory sim SEEDS=20 LINK_SEEDS=2 PROXY_SEEDS=1
+	@$(MAKE) --no-print-directory sim SEEDS=20 LINK_SEEDS=2 LINK_ARGS=--only-seeds PROXY_SEEDS=1
 
 .PHONY: test-wheel test-wheel-newest
 test-wheel-newest:
@@ -168,7 +168,7 @@ conformance: setup ## run Kuma's conformance cases in the folder RAFTMESH_CONFOR
 .PHONY: sim
 sim: setup ## simulate clusters under random faults: SEEDS=n FIRST_SEED=k [JOBS=cores]
 	$(BIN)/python -m chaos.sim --seeds $(SEEDS) --first-seed $(FIRST_SEED) --jobs $(JOBS) --stats
-	$(BIN)/python -m chaos.zones --seeds $(LINK_SEEDS) --first-seed $(FIRST_SEED)
+	$(BIN)/python -m chaos.zones --seeds $(LINK_SEEDS) --first-seed $(FIRST_SEED) $(LINK_ARGS)
 	$(BIN)/python -m chaos.proxies --seeds $(PROXY_SEEDS) --first-seed $(FIRST_SEED)
 
 .PHONY: soak

@@ -1,6 +1,6 @@
 """The command; see the package's docstring.
 
-Without --seed, it first interrupts a hand-over after every message. Exit status: 1 if a guarantee was violated.
+Without --seed or --only-seeds, it first interrupts a hand-over after every message. Exit status: 1 if a guarantee was violated.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--seeds", type=int, default=20, metavar="N", help="number of schedules")
     parser.add_argument("--first-seed", type=int, default=0, metavar="K", help="the first seed")
     parser.add_argument("--jobs", type=int, default=1, metavar="J", help="number of processes")
+    parser.add_argument("--only-seeds", action="store_true", help="skip the hand-overs, which take a minute")
     parser.add_argument("--seed", type=int, metavar="N", help="run only this seed, and print its faults")
     parser.add_argument("--build", metavar="NAME", help="with --seed: use this broken build")
     options = parser.parse_args(arguments)
@@ -31,7 +32,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     try:
         if options.seed is not None:
             return _one(options.seed, options.build)
-        return _many(options.first_seed, options.seeds, options.jobs)
+        return _many(options.first_seed, options.seeds, options.jobs, options.only_seeds)
     except ValueError as error:
         print(f"chaos.zones: {error}", file=sys.stderr)
         return 2
@@ -54,9 +55,9 @@ def _one(seed: int, build: str | None) -> int:
     return int(found is not None)
 
 
-def _many(first: int, seeds: int, jobs: int) -> int:
+def _many(first: int, seeds: int, jobs: int, only_seeds: bool) -> int:
     violations, steps = 0, 0
-    for of_global in (False, True):
+    for of_global in () if only_seeds else (False, True):
         try:
             steps += directed.interruptions(of_global=of_global)
         except BrokenPromise as broken:

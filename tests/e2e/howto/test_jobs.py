@@ -16,8 +16,8 @@ ORDER = reading_order()
 # Pages without a number that use the practice cluster, and leave it as it was.
 _AFTER = ORDER.index("rate-limits.md") + 1
 ORDER[_AFTER:_AFTER] = ["share-a-rate-limit.md", "require-tokens.md"]
-# They wait long for guards, limits and restarts, and no later page depends on them.
-LONG = ("share-a-rate-limit.md", "guard-a-change.md", "upgrade.md")
+# They wait long for limits, guards, restarts and diagnoses, and none of the other pages depends on them.
+LONG = ("share-a-rate-limit.md", "guard-a-change.md", "upgrade.md", "why-a-request-fails.md")
 # What the guide to migration starts from. Without KUMA_CP, a second raftmesh is the source: it has Kuma's API.
 KUMA = """
 export KUMA_API_SERVER_HTTP_PORT=6681 KUMA_API_SERVER_HTTPS_PORT=6682 KUMA_DP_SERVER_PORT=6678
@@ -55,7 +55,7 @@ class Reader:
             pytest.skip(f"needs {self._unfinished}, which failed")
         for name in ORDER[self._done : ORDER.index(page) + 1]:
             self._unfinished = name
-            for step in steps((PAGES / name).read_text()) if name == page or name not in LONG else ():
+            for step in steps((PAGES / name).read_text()) if page in LONG or name not in LONG else ():
                 self._terminal.follow(step)
             self._done += 1
         self._unfinished = ""

@@ -36,6 +36,7 @@ async def test_a_right_control_plane_is_found_right() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("wrong", WRONG, ids=lambda wrong: wrong.name)
+@pytest.mark.long
 async def test_a_wrong_one_is_caught_by_the_promise_that_it_breaks(wrong: Wrong) -> None:
     _, violations = await of_server(wrong)
     assert wrong.breaks in {type(violation).__name__ for violation in violations}

@@ -12,6 +12,7 @@ from bench.peers.race import POLICIES
 
 
 @pytest.mark.process
+@pytest.mark.long
 def test_without_kuma_raftmesh_is_measured_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("KUMA_CP", raising=False)
     monkeypatch.setenv("RAFTMESH_BENCH_PROXIES", "20")

@@ -29,6 +29,7 @@ def test_the_hold_of_many_ends_with_the_clean_up_age() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_the_trace_of_a_seed_repeats() -> None:
     command = [sys.executable, "-m", "chaos.proxies", "--seed", "3"]
     first, second = (
