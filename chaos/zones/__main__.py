@@ -1,6 +1,7 @@
 """The command; see the package's docstring.
 
-Without --seed or --only-seeds, it first interrupts a hand-over after every message. Exit status: 1 if a guarantee was violated.
+Without --seed or --only-seeds, it first interrupts a hand-over after every message.
+Exit status: 1 if a guarantee was violated.
 """
 
 from __future__ import annotations
