@@ -17,6 +17,8 @@ import click
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
+_SELECTING_OPTIONS = ("--mesh", "--namespace", "--selector", "--actor", "--name", "--at", "--to")
+
 
 class Command(click.Command):
     """A command whose summary is the first paragraph of its docstring, and whose help ends with examples."""
@@ -54,6 +56,21 @@ class Command(click.Command):
         super().format_epilog(ctx, formatter)
 
 
+class SelectingCommand(Command):
+    """A command whose arguments select resources. It refuses empty ones: an unset shell variable would select more."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        words = list(self._split_short_flags(args))
+        rest = super().parse_args(ctx, args)
+        given = {} if ctx.resilient_parsing else self.make_parser(ctx).parse_args(words)[0]
+        for param in self.params:
+            value = given.get(param.name or "")
+            is_selecting = isinstance(param, click.Argument) or name_of(param) in _SELECTING_OPTIONS
+            if is_selecting and "" in (value if isinstance(value, list | tuple) else [value]):
+                raise click.BadParameter("must not be empty; give a value, or omit it", ctx, param)
+        return rest
+
+
 class Group(Command, click.Group):
     """A group that lists its commands in the order of their definition."""
 
@@ -84,9 +101,9 @@ class LazyCommands(UserDict[str, Any]):
             gc.enable()
 
 
-def command(name: str | None = None) -> Callable[[Callable[..., Any]], Command]:
+def command(name: str | None = None, cls: type[Command] = Command) -> Callable[[Callable[..., Any]], Command]:
     """Declare a command; its help is the docstring, and its name by default that of the function."""
-    return click.command(name, cls=Command)
+    return click.command(name, cls=cls)
 
 
 def group(name: str | None = None) -> Callable[[Callable[..., Any]], Group]:

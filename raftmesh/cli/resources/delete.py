@@ -13,7 +13,7 @@ from mesh.documents.codec import decode
 from mesh.kinds.base import Kind
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
-from raftmesh.cli.command import command
+from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import (
@@ -48,7 +48,7 @@ from raftmesh.client.errors import ApiError, NotFound
 from raftmesh.client.models import Delete, Plan, Result
 
 
-@command()
+@command(cls=SelectingCommand)
 @click.argument(
     "kind_name",
     metavar="[TYPE]",

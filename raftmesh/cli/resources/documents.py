@@ -187,7 +187,7 @@ class _Folders:
             raise Unreadable(f"error while reading {folder}: {error.strerror}") from None
         names = []
         for path, is_folder in paths:
-            if not is_folder and not path.name.endswith(_SUFFIXES):
+            if not is_folder and not path.name.lower().endswith(_SUFFIXES):
                 if not os.path.exists(path) and not path.name.startswith("."):
                     self._broken_links.append(path)  # it may have led to a folder
                 continue
@@ -218,7 +218,9 @@ class _Folders:
         )
         names = list(islice(below, _SEARCHED_FILES_MAX)) if path.is_dir() else [str(path)]
         unread = [
-            name for name in names if name.endswith(_SUFFIXES) and os.path.realpath(name) not in self.visited
+            name
+            for name in names
+            if name.lower().endswith(_SUFFIXES) and os.path.realpath(name) not in self.visited
         ]
         if is_hidden:
             return any(map(_names_a_kind, unread))
@@ -277,9 +279,17 @@ def _add_rendered(
         reason = str(error).removeprefix(f"{name}: ")
         raise CommandError(f"{name}: {problem}; {remedy}. Without it: {reason}") from None
     if missing and values:
+        if any(map(_lacks_mesh_or_key, parsed.documents)):
+            raise CommandError(f"{name}: {problem}; {remedy}")
         warn(f"{name}: {problem}, so it is replaced with an empty string; {remedy}")
     result.documents.extend(parsed.documents)
     result.gaps.extend(parsed.gaps)
+
+
+def _lacks_mesh_or_key(document: Loaded) -> bool:
+    """Return whether an empty variable may have moved a document to the default mesh, or erased a key."""
+    is_secret = document.get("type") in ("Secret", "GlobalSecret")
+    return not document.get("mesh", True) or (is_secret and not document.get("data"))
 
 
 def parse(name: str, text: str) -> Input:

@@ -13,7 +13,7 @@ import orjson
 
 from mesh.registry import KINDS, Kind
 from mesh.resource import ResourceKey
-from raftmesh.cli.command import command
+from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import (
@@ -76,7 +76,7 @@ def _complete_types(ctx: click.Context, param: click.Parameter, incomplete: str)
     )
 
 
-@command()
+@command(cls=SelectingCommand)
 @click.argument(
     "kind_name",
     metavar="TYPE",

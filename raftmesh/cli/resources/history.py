@@ -18,7 +18,7 @@ import orjson
 from cp.net.headers import OLDEST_HEADER
 from cp.write.field_diff import field_changes, of_document
 from mesh.registry import Kind
-from raftmesh.cli.command import command
+from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import (
@@ -44,7 +44,7 @@ _since_option = click.option(
 )
 
 
-@command()
+@command(cls=SelectingCommand)
 @click.argument(
     "kind_name",
     metavar="[KIND]",
@@ -195,7 +195,7 @@ def _print_commits(client: Client, params: Mapping[str, str], count: int) -> Non
         print("No changes by users were found; --all includes those of the control plane", file=sys.stderr)
 
 
-@command()
+@command(cls=SelectingCommand)
 @click.argument(
     "kind_name", metavar="KIND", shell_complete=complete_kinds, help="a kind, such as meshtimeout"
 )
@@ -230,7 +230,7 @@ def _document(client: Client, kind: Kind, mesh: str, name: str) -> Any:
     return None if response.status == 404 else response.body
 
 
-@command()
+@command(cls=SelectingCommand)
 @click.argument(
     "kind_name", metavar="[KIND]", default="", shell_complete=complete_kinds, help="(default: all kinds)"
 )

@@ -12,14 +12,13 @@ import click
 import msgspec
 
 from cp.runtime.provenance import OTHER_CLUSTERS
-from raftmesh.cli.command import command
+from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.names import complete_names, mesh_option, stored_name
+from raftmesh.cli.names import complete_names, complete_references, mesh_option, named_resource, stored_name
 from raftmesh.cli.output import confirm_write, narration, print_coloured, show
 from raftmesh.cli.parameters import (
     MOMENT,
-    complete_kinds,
     exclusive,
     output_option,
     reason_option,
@@ -28,17 +27,17 @@ from raftmesh.cli.parameters import (
 from raftmesh.cli.resources.history import commit_heading, commits_by_users, undone_index
 from raftmesh.cli.resources.plan import print_plan
 from raftmesh.cli.resources.prune import labels_of, selector_option
-from raftmesh.client.client import Client, kind_of, reason_headers
+from raftmesh.client.client import Client, reason_headers
 from raftmesh.client.models import Document, Operation, decode_response
 
 
-@command()
+@command(cls=SelectingCommand)
 @click.argument(
     "kind_name",
     metavar="[KIND]",
     default="",
-    shell_complete=complete_kinds,
-    help="a kind, such as meshtimeout",
+    shell_complete=complete_references,
+    help="a kind, such as meshtimeout; or TYPE/NAME",
 )
 @click.argument("name", default="", shell_complete=complete_names(), help="(default: all of the kind)")
 @click.option(
@@ -70,13 +69,13 @@ def rollback(
     labels = ",".join(f"{label}={value}" for label, value in labels_of(selector).items())
     query = {"to": to, "mesh": mesh, "labels": labels}
     if kind_name:
-        kind = kind_of(kind_name)
+        kind, mesh, name = named_resource(kind_name, name, mesh)
         mesh = (mesh or "default") if kind.scope == "mesh" else ""
         query |= {"type": kind.name, "mesh": mesh, "name": stored_name(client, kind, mesh, name)}
     _restore(client, query, to, yes, reason or f"rollback to {to}", output)
 
 
-@command()
+@command(cls=SelectingCommand)
 @click.argument(
     "index",
     type=click.IntRange(1),

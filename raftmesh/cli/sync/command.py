@@ -17,7 +17,7 @@ import msgspec
 
 from cp.limits import TRANSACTION_DOCUMENTS_MAX
 from mesh.resource import ResourceKey
-from raftmesh.cli.command import command
+from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import describe_key
@@ -41,7 +41,7 @@ _DIGEST_PATHS = (f"labels.{DIGEST}", f"labels.{KEY}")
 _NAME = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9._-]{0,61}[A-Za-z0-9])?")  # the value of a label
 
 
-@command()
+@command(cls=SelectingCommand)
 @click.argument("folder", metavar="DIR", type=PATH, help="the folder; its subfolders are also read")
 @click.option(
     "--name",

@@ -76,13 +76,12 @@ def has_same_labels(declared: Document, stored: Document | None) -> bool:
 def changes_since_sync(folder: str, events: Iterable[Event]) -> list[Event]:
     """Return the changes by users since the folder wrote a resource; none unless it was the last to sync it.
 
-    events: those of the resource, newest first. A sync that was undone does not count.
+    events: those of the resource, newest first. An update by a sync that was undone does not count.
     """
     changes: list[Event] = []
     for event in events:
-        if event.reason.startswith(_REASON) and any(
-            undone_index(each.reason) == event.index for each in changes
-        ):
+        restored = (undone_index(each.reason) for each in changes if each.op == "put")
+        if event.reason.startswith(_REASON) and event.index in restored:
             continue
         if event.reason.startswith(_REASON) and (event.resource is None or label_of(event.resource, OWNER)):
             is_ours = event.reason.partition(":")[0] == reason_of(folder, "")

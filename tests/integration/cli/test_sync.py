@@ -276,6 +276,12 @@ async def test_an_undone_deletion_keeps_the_ownership(
     assert ((await sync()).status, (await stored(api))["one"]) == (0, "7s")
 
 
+async def test_an_undone_creation_is_drift(api: Api, cli: Cli, sync: Sync) -> None:
+    await sync()
+    await cli("undo", "--yes", api=api)
+    assert (await sync("--check")).out.count(" was deleted by ") == 3
+
+
 async def test_an_undone_adoption_ends_the_ownership(api: Api, cli: Cli, sync: Sync) -> None:
     await put(api, timeout("one", 1))
     await sync("--adopt")

@@ -256,10 +256,25 @@ async def test_names_of_all_meshes_delete_what_they_name(
 
 
 async def test_empty_shell_variables_are_noticed(api: Api, cli: Cli, file: str, tmp_path: Path) -> None:
+    command: tuple[str, ...]
     for command in (("delete", "mt/slow"), ("apply", "-f", write(tmp_path / "one.yaml", timeout("slow", 1)))):
         assert "--if-match '': must be a version" in (await cli(*command, "--if-match", "", api=api)).err
     secret = write(tmp_path / "secret.yaml", 'type: Secret\nname: key\ndata: "{{ key }}"\n')
-    assert "no value for {{ key }}" in (await cli("apply", "-f", secret, "-v", "key=", api=api)).err
+    moved = write(tmp_path / "moved.yaml", timeout("slow").replace("mesh: default", "mesh: {{ key }}"))
+    for command in (("apply", "-f", secret), ("delete", "-f", moved)):
+        ran = await cli(*command, "-v", "key=", api=api)
+        assert (ran.status, "no value for {{ key }}" in ran.err) == (1, True)
+    for command in (
+        ("rollback", "mt", "", "--to", "1"),
+        ("rollback", "-m", "default", "-l", "", "--to", "1"),
+        ("undo", "--mesh="),
+        ("get", "mt", ""),
+        ("delete", "mt", "slow", ""),
+        ("sync", ""),
+    ):
+        assert "must not be empty" in (await cli(*command, api=api)).err, command
+    assert "meshtimeout/slow" in await names(cli, api, "mt")
+    assert 'MeshTimeout "slow"' in (await cli("rollback", "mt/slow", "--to", "1", api=api)).out
 
 
 async def test_a_dry_run_deletes_nothing(api: Api, cli: Cli, file: str) -> None:
