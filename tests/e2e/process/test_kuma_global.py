@@ -63,6 +63,7 @@ async def join(zone: str, central: str) -> None:
     assert process.returncode == 0, output.decode()
 
 
+@pytest.mark.skipif(not os.environ.get("KUMA_CP"), reason="needs KUMA_CP, the path of kuma-cp")
 async def test_a_running_zone_joins_and_outlives_global(cluster: LocalMesh, api: Api, tmp_path: Path) -> None:
     """Global restarts with an empty store: Kuma's own zones delete everything then."""
     replica = cluster.replicas[0].api
