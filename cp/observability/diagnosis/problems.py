@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from cp.observability.diagnosis import state
 from cp.observability.diagnosis.causes import OF_DESTINATION, cause_of, client_errors, no_response
+from cp.observability.diagnosis.chains import PASSED_ON, fold_chains
 from cp.observability.diagnosis.changes import Noted
 from cp.observability.diagnosis.destinations import dead_ends
 from cp.observability.diagnosis.evidence import Call, Evidence, Finding, Rates, any_of, nothing, service_name
@@ -43,17 +44,11 @@ CLIENT_ERRORS_MIN, CLIENT_ERROR_FACTOR, SUCCESS_SHARE_MIN = 10, 4.0, 0.1
 # Calls that end without a complete response are a problem if the share and the rate of the others have fallen by
 # ANSWERED_FACTOR, and by more calls than UNANSWERED_MIN and than chance explains.
 ANSWERED_FACTOR, UNANSWERED_MIN, NOISE_DEVIATIONS = 0.6, 5, 4.0
-# A service's failures are put down to those of its own calls, if these are at least this share of them.
-EXPLAINED_SHARE = 0.5
 # Failures that retries hide have no known beginning. A change is named for them only while it is this recent.
 UNTIMED_S = 900.0
 CALLS_MAX, INSTANCES_MAX, DETAILS_MAX, FAILURES_PER_EDGE_MAX = 20, 10, 3, 20
 # Of the findings that are merged into one, this many different ones say which changes are suspected.
 SUSPECTS_MAX = 50
-# What an application does when a call of its own fails or takes long.
-_PASSED_ON = (
-    "application-errors", "grpc-errors", "application-resets", "slow-application", "no-response", "calls-failing",
-)  # fmt: skip
 
 
 def diagnose(evidence: Evidence, of_state: Iterable[Diagnostic]) -> list[Diagnostic]:
@@ -61,7 +56,7 @@ def diagnose(evidence: Evidence, of_state: Iterable[Diagnostic]) -> list[Diagnos
     rules = _failures, _slow_calls, _client_errors, _unanswered_calls
     counted = _merged(finding for rule in rules for finding in rule(evidence))
     findings = _merged([*state.findings(evidence, of_state), *dead_ends(evidence), *counted])
-    findings = _fold_chains(evidence, state.fold(evidence, findings))
+    findings = fold_chains(evidence, state.fold(evidence, findings))
     findings.sort(key=lambda each: (-each.failed, each.problem.severity != "error"))
     problems = [problem for each in findings if (problem := _problem(evidence, each))]
     return by_urgency([*_by_change(problems), *state.silence(evidence)])
@@ -86,16 +81,16 @@ def _failures(evidence: Evidence) -> Iterator[Finding]:
     totals: dict[Call, float] = defaultdict(float)
     for edge, values in evidence.traffic.outbounds():
         totals[_call(edge)] += values.rate
-    has_recovered: dict[Target, bool] = {}
+    inbounds: dict[Target, list[Values]] = defaultdict(list)
     for _, values in evidence.traffic.inbounds():
-        for target in values.serves if values.failures else ():
-            has_recovered[target] = has_recovered.get(target, True) and _has_ended(evidence, values)
+        for target in values.serves:
+            inbounds[target].append(values)
     failing = set()
     for edge, values in evidence.traffic.outbounds():
         if values.failures or values.retried:
             failing.add(target := edge[1].addressed())
             for finding in _of_edge(evidence, edge, values, totals[_call(edge)]):
-                if not _is_out_of_step(evidence, finding, values, has_recovered.get(target)):
+                if not _is_out_of_step(evidence, finding, values, inbounds[target]):
                     yield finding
     for edge, values in evidence.traffic.inbounds():
         if values.failures:
@@ -138,18 +133,19 @@ def _has_ended(evidence: Evidence, values: Values) -> bool:
     return values.last_error > 0 and values.last_seen - values.last_error >= evidence.lag_s
 
 
-def _is_out_of_step(evidence: Evidence, finding: Finding, values: Values, has_recovered: bool | None) -> bool:
+def _is_out_of_step(evidence: Evidence, finding: Finding, values: Values, inbounds: list[Values]) -> bool:
     """Whether only the callers show failures that have just resumed or ceased, because the two ends report at different
     times. The destination may merely have passed them on, which only its own reports tell.
 
-    has_recovered: whether the failures that the destination reported have ended; None if it has none in the window.
+    values: what the callers have counted. inbounds: what the destination has.
     """
-    if has_recovered is None:
-        is_one_sided = finding.is_unconfirmed
-    else:
-        is_one_sided = has_recovered and finding.problem.code in _PASSED_ON
-    has_resumed = values.errors_resumed > evidence.traffic.now - evidence.lag_s
-    return is_one_sided and (has_resumed or values.last_seen > values.last_error)
+    recently = evidence.traffic.now - evidence.lag_s
+    has_changed = values.errors_resumed > recently or values.last_seen > values.last_error
+    if failing := [each for each in inbounds if each.failures]:
+        has_recovered = all(_has_ended(evidence, each) for each in failing)
+        return has_changed and has_recovered and finding.problem.code in PASSED_ON
+    has_left_window = any(each.last_error > recently - evidence.window_s for each in inbounds)
+    return finding.is_unconfirmed and (has_changed or has_left_window)
 
 
 def _is_usual(edge: Edge, failure: Failure, rates: Rates) -> bool:
@@ -288,49 +284,6 @@ def _merged(findings: Iterable[Finding]) -> list[Finding]:
     return [group[0] for group in by_cause.values()]
 
 
-def _fold_chains(evidence: Evidence, findings: list[Finding]) -> list[Finding]:
-    """Fold the failures that a service only passes on into those of the calls that it makes."""
-    by_caller: dict[tuple[str, str], list[tuple[Finding, Rates]]] = defaultdict(list)
-    for finding in findings:
-        for call, rates in finding.calls.items():
-            by_caller[call.caller_mesh, call.caller].append((finding, rates))
-
-    def cause_of_effect(effect: Finding) -> Finding | None:
-        problem = effect.problem
-        if problem.code not in _PASSED_ON:
-            return None
-        names = {name for each in evidence.services(problem.mesh, problem.name) for name in each.callers}
-        candidates = [
-            (rates.failed, cause)
-            for name in sorted(names)
-            for cause, rates in by_caller.get((problem.mesh, name), ())
-            if cause is not effect and _explains(cause, rates, problem.code, effect.failed)
-        ]
-        return max(candidates, key=lambda each: each[0], default=(0, None))[1]
-
-    causes = {id(each): cause_of_effect(each) for each in findings}
-    roots = []
-    for finding in findings:
-        root, passed = finding, set()
-        while (cause := causes[id(root)]) is not None and id(root) not in passed:
-            passed.add(id(root))
-            root = cause
-        if root is finding or causes[id(root)] is not None:  # in a circle, nobody is known to be innocent
-            roots.append(finding)
-        else:
-            root.add_calls(finding)
-    return roots
-
-
-def _explains(cause: Finding, rates: Rates, code: str, failed: float) -> bool:
-    """Whether what happens to a service's own calls accounts for its `failed` calls per second."""
-    if not rates.total:
-        return not cause.is_counted  # its calls have no listener
-    if code == "slow-application" and cause.problem.code in ("slow-application", "fault-injected"):
-        return True
-    return bool(rates.failed) and rates.failed >= failed * EXPLAINED_SHARE
-
-
 def _by_change(problems: Sequence[Diagnostic]) -> Iterator[Diagnostic]:
     """Merge the problems of several services that one change of a policy began into one problem of that policy."""
     groups: dict[object, list[Diagnostic]] = defaultdict(list)
@@ -371,7 +324,7 @@ def _problem(evidence: Evidence, finding: Finding) -> Diagnostic | None:
     if finding.is_counted:
         if measured is None:
             return None
-        severity = "warning" if severity == "warning" else measured
+        severity = measured if severity == "error" else severity
         if finding.is_inferred and _is_settling(evidence, finding):
             severity = "unknown"
     elif measured == "error":

@@ -287,7 +287,7 @@ class Part(msgspec.Struct):
     series: (rates, error rates) of each edge of the query; empty for all zeros.
     has_restarted: an earlier process of this worker knew traffic, and its counts are lost.
     reporting: the proxies that were heard lately; only if the query asks for rates.
-    troubled: if the query asks for them, the names of the destinations and inbounds of which some calls in the window
+    troubled: if the query asks for them, the names of the destinations and inbounds of which some recent calls
     failed, were retried or were slow. seen: when each edge was last seen, by position in `targets`.
     """
 

@@ -385,7 +385,8 @@ class Collector:
 
     def _troubled(self, query: Query, newest: Iterable[Sample]) -> set[str]:
         """A caller may not notice what fails at an inbound, so all destinations that lead there are troubled, too."""
-        since = min([(query.at or self.clock()) - (query.window_s or 0), *(each.end for each in newest)])
+        # Failures just before the window can be the cause of those in it.
+        since = min([(query.at or self.clock()) - 2 * (query.window_s or 0), *(each.end for each in newest)])
         if since < self.clock() - limits.RECENT_S:
             since -= limits.STEP_S  # such counts are kept by whole minutes
         names, view, proxies = set(), self._view(), self._proxies()
