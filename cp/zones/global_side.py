@@ -62,7 +62,7 @@ from mesh.records import LINK_STATUS
 from mesh.records.links import Holder
 from mesh.view import View
 from raftstore.port import Store
-from raftstore.types import Exists, Key
+from raftstore.types import Exists, Guard, Key
 from xds.config_source import AdmittedHeaders
 
 log = logging.getLogger(__name__)
@@ -150,7 +150,9 @@ class GlobalSide:
             here = Cluster(
                 store=self._store, live=self._live, id=cluster, release=version(), replica=self._node_id
             )
-            link = connection.link = EventLink(here, call.zone, is_global=True, notice=notice)
+            link = connection.link = EventLink(
+                here, call.zone, is_global=True, notice=notice, guards=_guards_of(call.zone)
+            )
             yield link
 
     async def check_health(self, call: ZoneCall) -> float:
@@ -381,7 +383,7 @@ class GlobalSide:
             actor=f"mesh-system:zone/{zone}",
             cause=f"sent by zone {zone}",
             via=self._node_id,
-            guards=(Exists(Key("Zone", "", zone)),),
+            guards=_guards_of(zone),
         )
         known = LINK_STATUS.get(self._live.view, zone)
         copies = CopyWriter(zone, FromZone(zone), destination, known.held if known else ())
@@ -401,6 +403,11 @@ class GlobalSide:
             requests.close()
             if self.inspections.get((call.zone, call.method)) is requests:
                 del self.inspections[call.zone, call.method]
+
+
+def _guards_of(zone: str) -> tuple[Guard, ...]:
+    """What a zone has sent is not stored after its deletion, when nothing would remove it any more."""
+    return (Exists(Key("Zone", "", zone)),)
 
 
 def _claimant(call: ZoneCall) -> Holder:

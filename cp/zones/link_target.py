@@ -15,9 +15,11 @@ from cp.auth.tokens import unverified_claims
 from cp.runtime.settings.federation import TOKEN, addresses_of
 from cp.runtime.settings.schema import Config
 from kds.channel import CannotConnect, GlobalAddress
+from kds.submission import guard_unchanged
 from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.reader import Reader
 from mesh.records import GLOBAL_LINK
+from raftstore.types import Guard
 
 CLUSTER_KEY = "zone-link-cluster-key"  # GlobalSecret, see LinkTarget
 RENEWED_TOKEN = "zone-link-renewed-token"  # GlobalSecret: `<SHA-256 of the configured token>:<renewed token>`
@@ -26,13 +28,15 @@ RENEWED_TOKEN = "zone-link-renewed-token"  # GlobalSecret: `<SHA-256 of the conf
 @dataclass(frozen=True, slots=True)
 class LinkTarget:
     """token: "" if Global needs none. cluster: the id of the Global that was joined, "" if unknown.
-    key: the secret by which Global recognizes the replicas of this zone. renewed: the successor of `token`, or ""."""
+    key: the secret by which Global recognizes the replicas of this zone. renewed: the successor of `token`, or "".
+    guards: hold until the zone leaves this Global, so that nothing which it sends is stored afterwards."""
 
     addresses: tuple[GlobalAddress, ...]
     token: str = field(default="", repr=False)
     cluster: str = ""
     key: str = field(default="", repr=False)
     renewed: str = field(default="", repr=False)
+    guards: tuple[Guard, ...] = ()
 
     @property
     def newest_token(self) -> str:
@@ -84,6 +88,7 @@ def _configured(config: Config, reader: Reader) -> LinkTarget | None:
         tuple(GlobalAddress(url, link.ca.encode(), link.skip_verify, size) for url in link.addresses),
         _secret(reader, TOKEN),
         link.cluster,
+        guards=(guard_unchanged(reader, GLOBAL_LINK.key()),),
     )
 
 

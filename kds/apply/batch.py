@@ -43,8 +43,8 @@ from raftstore.types import (
     Write,
 )
 
-# Leaves room for the guards that the caller adds to each transaction.
-_GUARDS_MAX = TXN_GUARDS_MAX - 1
+# Leaves room for the guards of the link and of its position, which the caller adds to each transaction.
+_GUARDS_MAX = TXN_GUARDS_MAX - 2
 # What the encoding of a write and its guard adds to their keys and value, generously.
 _OVERHEAD_BYTES = 64
 

@@ -154,6 +154,8 @@ class CopyWriter:
                 ) from error
             if outcome.failed_guard is not None:
                 if outcome.failed_guard < len(to.guards):
-                    raise CallRefused("UNAVAILABLE", f"zone {self._zone!r} was deleted on Global")
+                    raise CallRefused(
+                        "UNAVAILABLE", f"the link of zone {self._zone!r} was removed or replaced"
+                    )
                 return False
         return True

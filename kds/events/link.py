@@ -10,13 +10,14 @@ import asyncio
 import contextlib
 import logging
 import uuid
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
 from msgspec import structs
 
 from kds.events.limits import PROBLEMS_MAX, VIEW_WAIT_S, WRITE_RETRY_S, WRITE_TIMEOUT_S
+from kds.events.receiver import Superseded
 from kds.events.session import Session
 from kds.link_status import epoch_of, is_current
 from kds.port import LiveViews
@@ -26,7 +27,7 @@ from mesh.records.links import LinkStatus, Problem
 from mesh.tasks.concurrency import race
 from mesh.view import Changes, View
 from raftstore.port import Store
-from raftstore.types import Commit, Delete, Key, Outcome, Txn
+from raftstore.types import Commit, Delete, Guard, Key, Outcome, Txn
 
 log = logging.getLogger(__name__)
 
@@ -52,14 +53,16 @@ class EventLink:
     """The link between Global and one zone, over one connection. Implements `kds.link.Link`.
 
     zone: the name of the zone; on Global the authenticated one. is_global: whether this cluster is Global.
-    notice: see Session.
+    notice: see Session. guards: what must hold for every write of the peer; the link ends when one fails.
     """
 
     session_type = Session
     counters = None
 
-    def __init__(self, cluster: Cluster, zone: str, *, is_global: bool, notice: str = "") -> None:
-        self._notice = notice
+    def __init__(
+        self, cluster: Cluster, zone: str, *, is_global: bool, notice: str = "", guards: Sequence[Guard] = ()
+    ) -> None:
+        self._notice, self._guards = notice, guards
         self._cluster, self._zone, self._is_global = cluster, zone, is_global
         self._wake = asyncio.Event()  # something has happened
         self._may_write = asyncio.Event()  # and the session has processed it
@@ -193,7 +196,9 @@ class EventLink:
             self._may_write.clear()
             processed = session.processed
             while (txn := session.next_write()) is not None:
-                outcome = await self._submit(txn)
+                outcome = await self._submit(structs.replace(txn, guards=(*txn.guards, *self._guards)))
+                if outcome.failed_guard is not None and outcome.failed_guard >= len(txn.guards):
+                    raise Superseded(f"the link of zone {self._zone!r} was removed or replaced")
                 session.written(outcome)
                 self._wake.set()
                 # The next transaction needs this view. If nothing was written, no subscriber is notified of it.

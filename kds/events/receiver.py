@@ -62,7 +62,7 @@ class State(Enum):
 
 
 class Superseded(Exception):
-    """Another replica applies the events of this link."""
+    """Another replica applies the events of this link, or the link no longer exists."""
 
 
 class _Queued(NamedTuple):

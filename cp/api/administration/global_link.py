@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
 from collections.abc import Callable, Sequence
 
@@ -25,7 +24,6 @@ from cp.write.checks import control_plane_of
 from cp.write.operations import DeleteOp, Operation, PutOp
 from cp.zones.joining import kept_on_leaving, named_as_by_global
 from cp.zones.link_target import RENEWED_TOKEN
-from cp.zones.zone_side import CHECK_S
 from kds.apply.batch import CopyChange, unit_of
 from kds.apply.writer import Destination
 from kds.channel import CannotConnect, GlobalAddress
@@ -90,8 +88,6 @@ async def leave_global(request: web.Request, context: Context) -> web.Response:
     )
     if operations := [DeleteOp(key) for key in keys if view.get(*key) is not None]:
         await _write(request, context, operations)
-        # Until the leader has noticed that, it stores what Global sends, and such copies must be converted, too.
-        await asyncio.sleep(2 * CHECK_S)
 
     def kept() -> list[CopyChange]:
         view = context.live.view

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import pytest
 
-from mesh.records import LINK_STATUS
+from chaos.memory.store import MemoryStore
+from cp.write.operations import DeleteOp, PutOp
+from cp.write.writer import Origin
+from mesh.records import GLOBAL_LINK, LINK_STATUS
 from mesh.records.links import LinkStatus
 from raftmesh.demo.scenario import until
+from raftstore.types import Outcome, Txn
 from tests.support.cp.worker import Api, ApiFactory
+from tests.support.cp.zones.local_global import ENVIRON as OF_GLOBAL
 from tests.support.cp.zones.local_global import LocalGlobal, local_global
 from tests.support.cp.zones.zone_side import names, permission
 
@@ -27,6 +33,20 @@ def timeout(name: str, **labels: str) -> dict[str, Any]:
     to = {"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": "1s"}}
     spec = {"targetRef": {"kind": "Mesh"}, "to": [to]}
     return {"type": "MeshTimeout", "mesh": "default", "name": name, "labels": labels, "spec": spec}
+
+
+class LateStore(MemoryStore):
+    """Hands the transactions that write a resource named `late` to the test, which submits them when it likes."""
+
+    def __init__(self, node_id: str) -> None:
+        super().__init__(node_id=node_id)
+        self.delayed = asyncio.Queue[Txn]()
+
+    async def submit(self, txn: Txn, **options: Any) -> Outcome:
+        if any(each.key.name.startswith("late") for each in txn.writes):
+            self.delayed.put_nowait(txn)
+            await asyncio.Event().wait()
+        return await super().submit(txn, **options)
 
 
 async def has(side: Api | LocalGlobal, *wanted: str, kind: str = "MeshTimeout") -> None:
@@ -162,6 +182,36 @@ async def test_a_running_zone_joins(make_api: ApiFactory) -> None:
     )
     assert (await zone.put(f"/meshes/default/meshtimeouts/{copy.name}", timeout(copy.name))).status == 200
     assert (await zone.delete(f"/meshes/default/meshtimeouts/{copy.name}")).status == 200
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("protocol", ["kds", "events"])
+async def test_a_copy_that_is_under_way_when_the_zone_leaves_is_not_stored(
+    make_api: ApiFactory, protocol: str
+) -> None:
+    store = LateStore(node_id="cp-1")
+    zone = await make_api(store, **ENVIRON)
+    async with local_global() as central:
+        url, resources = central.url, central.resources
+        if protocol == "events":
+            worker = (await make_api(MemoryStore(node_id="cp-1", cluster_id="global"), **OF_GLOBAL)).worker
+            url, resources = (
+                f"grpc://127.0.0.1:{worker.ports['multizone.global.kds.grpcPort']}",
+                worker.resources,
+            )
+        await resources.write([PutOp(MESH), PutOp(timeout("early"))], Origin("test"))
+        assert (await zone.put("/global-link", {"addresses": [url]})).status == 200
+        await has(zone, "early")
+        await link(zone, connected=True, protocol=protocol)
+        await resources.write([PutOp(timeout("late"))], Origin("test"))
+        late = await asyncio.wait_for(store.delayed.get(), 15.0)
+
+        # The worst moment: the link is deleted, and nothing else has changed yet.
+        await zone.worker.resources.write([DeleteOp(GLOBAL_LINK.key())], Origin("test"))
+        assert (await MemoryStore.submit(store, late)).failed_guard is not None
+        assert (await zone.delete("/global-link")).status == 200
+        assert names(zone) == {"early"}
+        assert not any(each.origin == "global" for each in zone.worker.live.view)
 
 
 @pytest.mark.slow
