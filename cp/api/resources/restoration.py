@@ -13,12 +13,13 @@ registered are left to these proxies, which register them again: nobody would re
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from itertools import groupby
 from typing import NamedTuple
 
 from cp.proxies.lifecycle.presence import registered_version
 from cp.runtime.provenance import ACTOR
+from mesh.formats.label_selectors import EVERYTHING, Requirements
 from mesh.kinds.security.transition import RECORD
 from mesh.overview import insight_of
 from mesh.proxies.types import TYPE_OF_KIND
@@ -36,7 +37,7 @@ class Selection(NamedTuple):
     kind: str = ""
     name: str = ""
     mesh: str = ""
-    labels: Mapping[str, str] = {}
+    labels: Requirements = EVERYTHING
 
     def has_key(self, key: ResourceKey) -> bool:
         of_kind = key.kind == self.kind if self.kind else key.kind not in _ONLY_BY_KIND
@@ -44,7 +45,7 @@ class Selection(NamedTuple):
         return of_kind and self.name in ("", key.name) and self.mesh in ("", mesh)
 
     def has_labels(self, resource: Resource | None) -> bool:
-        return resource is not None and self.labels.items() <= resource.labels.items()
+        return resource is not None and self.labels.matches(resource.labels)
 
 
 def to_restore(then: View, now: View, commits: Sequence[Commit], selection: Selection) -> list[ResourceKey]:

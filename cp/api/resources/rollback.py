@@ -25,6 +25,7 @@ from cp.net.responses import json_response
 from cp.problems import Problem, bad_parameter
 from mesh.documents.codec import to_document
 from mesh.documents.ownership import is_from_kubernetes, where_to_change
+from mesh.formats.label_selectors import EVERYTHING, parse_selector
 from mesh.records.record import RECORD_KIND
 from mesh.redaction import redact_resource
 from mesh.registry import KINDS
@@ -44,7 +45,7 @@ _WAY_BACK = "use `raftmesh mesh migrate-identity` or `rotate-ca`, with --abort i
     response=obj({"operations": array(ANYTHING), "warnings": array(TEXT)}),
     parameters=[
         query("to", MOMENT, "the point in time to restore"),
-        query("labels", TEXT, "only resources with these labels: a=1,b=2"),
+        query("labels", TEXT, "only resources that match this label selector: a=1,b notin (2,3),!c"),
         *SELECTION,
         query("undo", NUMBER, "instead of the above: the index of one commit to undo"),
         *READ[1:],
@@ -138,10 +139,10 @@ def _selection(request: web.Request) -> Selection:
     query = request.query
     if "type" in query and query["type"] not in KINDS:
         raise bad_parameter("type", f"unknown kind {query['type'][:60]!r}")
-    pairs = [part.partition("=") for part in query.get("labels", "").split(",") if part]
-    if not all(name and value for name, _, value in pairs):
-        raise bad_parameter("labels", "must be a comma-separated list of label=value")
-    labels = {name: value for name, _, value in pairs}
+    try:
+        labels = parse_selector(query["labels"]) if query.get("labels") else EVERYTHING
+    except ValueError as error:
+        raise bad_parameter("labels", str(error)) from None
     return Selection(query.get("type", ""), query.get("name", ""), query.get("mesh", ""), labels)
 
 

@@ -11,6 +11,7 @@ from typing import Any
 import click
 import orjson
 
+from mesh.formats.label_selectors import EVERYTHING, Requirements
 from mesh.registry import KINDS, Kind
 from mesh.resource import ResourceKey
 from raftmesh.cli.command import SelectingCommand, command
@@ -31,7 +32,7 @@ from raftmesh.cli.names import (
 from raftmesh.cli.output import is_terminal, render
 from raftmesh.cli.parameters import TABLE, at_option, exclusive, output_option
 from raftmesh.cli.resources.columns import STATUS, columns_of
-from raftmesh.cli.resources.prune import has_labels, key_of, labels_of, selector_option
+from raftmesh.cli.resources.prune import key_of, requirements_of, selector_option
 from raftmesh.cli.resources.writing.preconditions import version_of
 from raftmesh.cli.tables import table
 from raftmesh.client.client import Client, kind_of, label_filters, path_of
@@ -61,13 +62,17 @@ class _Selection:
     kinds: list[Kind]
     mesh: str | None
     name: str
-    labels: Mapping[str, str]
+    labels: Requirements = EVERYTHING
 
     def matches(self, document: Document) -> bool:
         key = key_of(document)
         mesh = key.name if key.kind == "Mesh" and self.kinds == _group("all") else key.mesh
         is_named = KINDS[key.kind] in self.kinds and self.name in ("", key.name)
-        return is_named and (not mesh or self.mesh in (None, mesh)) and has_labels(document, self.labels)
+        return (
+            is_named
+            and (not mesh or self.mesh in (None, mesh))
+            and self.labels.matches(document.get("labels"))
+        )
 
 
 def _complete_types(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
@@ -140,7 +145,7 @@ def get(
     if len(kinds) > 1 and (name or paging):
         raise CommandError("NAME, --size and --offset: require a single kind")
     client = connection.client(at=at)
-    selection = _Selection(kinds, None if all_meshes else mesh, name, labels_of(selector))
+    selection = _Selection(kinds, None if all_meshes else mesh, name, requirements_of(selector))
     if watch:
         _watch(client, replace(selection, name=stored_name(client, kinds[0], mesh, name)), output)
     elif name:
@@ -185,7 +190,7 @@ def _get_one(client: Client, kind: Kind, mesh: str, name: str, output: str, if_n
     return (
         render(response.body, output)
         if output == "json"
-        else _formatted(_Selection([kind], mesh, name, {}), {"items": [response.body]}, output, client)
+        else _formatted(_Selection([kind], mesh, name), {"items": [response.body]}, output, client)
     )
 
 
@@ -200,7 +205,15 @@ def resource_yaml(kind: Kind, document: Mapping[str, Any]) -> str:
 
 def _get_page(client: Client, selection: _Selection, output: str, paging: Mapping[str, str]) -> str:
     """Return one page, as kumactl does. Names have no place for a hint at the next page, so they are complete."""
-    path, params = path_of(selection.kinds[0], selection.mesh), label_filters(selection.labels)
+    labels = selection.labels
+    path, params = path_of(selection.kinds[0], selection.mesh), label_filters(labels.equalities)
+    if len(params) < len(labels.terms):  # the API cannot filter by the others, so any page may have a match
+        if paging:
+            raise CommandError(
+                "--size and --offset: support only -l label=value; omit them to list all matches"
+            )
+        items = list(filter(selection.matches, client.items(path, params, pin=True)))
+        return _formatted(selection, {"total": len(items), "items": items, "next": None}, output, client)
     if output == "name" and not paging:
         return _formatted(selection, {"items": client.items(path, params, pin=True)}, output)
     page = client.call("GET", path, params={**paging, **params}).body
@@ -217,7 +230,9 @@ def _list(client: Client, selection: _Selection) -> tuple[int, list[Document]]:
     documents = [
         document
         for kind in selection.kinds
-        for document in client.list(kind.name, mesh=selection.mesh, labels=selection.labels, at=index)
+        for document in client.list(
+            kind.name, mesh=selection.mesh, labels=selection.labels.equalities, at=index
+        )
     ]
     return index, list(filter(selection.matches, documents))
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 import click
 
 from mesh.documents.ownership import SOURCE_KIND
+from mesh.formats.label_selectors import FORMS, Requirements, parse_selector
 from mesh.naming import HASHED_NAME_CHARS_MAX
 from mesh.registry import KINDS, Kind
 from mesh.resource import DISPLAY_NAME, ORIGIN, ZONE, Resource, ResourceKey
@@ -28,31 +29,23 @@ if TYPE_CHECKING:  # `get` uses the labels, and reads no files
 Labels = Mapping[str, str]
 
 prune_option = click.option(
-    "--prune", is_flag=True, help="delete resources that have the labels of -l and are not in the documents"
+    "--prune", is_flag=True, help="delete resources that match -l and are not in the documents"
 )
 selector_option = click.option(
     "-l",
     "--selector",
     multiple=True,
-    metavar="LABEL=VALUE",
-    help="a label that resources must have; can be repeated",
+    metavar="SELECTOR",
+    help=f"select by labels: {FORMS}; can be repeated",
 )
 
 
-def labels_of(selector: Iterable[str]) -> dict[str, str]:
-    """Parse `["a=1,b=2"]` as labels. Raises CommandError."""
-    labels = {}
-    for part in (part for each in selector for part in each.split(",") if part):
-        name, _, value = part.replace("==", "=", 1).partition("=")
-        if not name or not value or name.endswith("!"):
-            raise CommandError(f"-l {part!r}: must be label=value")
-        labels[name] = value
-    return labels
-
-
-def has_labels(document: Document, labels: Labels) -> bool:
-    """Return whether a document has all of these labels."""
-    return labels.items() <= (document.get("labels") or {}).items()
+def requirements_of(selector: Iterable[str]) -> Requirements:
+    """Parse the values of -l. Raises CommandError."""
+    try:
+        return parse_selector(*selector)
+    except ValueError as error:
+        raise CommandError(f"-l {error}") from None
 
 
 def key_of(document: Document) -> ResourceKey:
@@ -60,30 +53,33 @@ def key_of(document: Document) -> ResourceKey:
     return ResourceKey(document["type"], document.get("mesh", ""), document["name"])
 
 
-def pruned_labels(prune: bool, selector: Sequence[str]) -> Labels:
+def pruned_labels(prune: bool, selector: Sequence[str]) -> Requirements:
     """Return the labels that select what is pruned; none without --prune. Raises CommandError."""
-    labels = labels_of(selector)
+    labels = requirements_of(selector)
     if selector and not prune:
         raise CommandError("-l: requires --prune")
-    if prune and not labels:
+    if prune and not labels.requires_value:
         raise CommandError(
-            "--prune: requires -l label=value; without it, all other resources would be deleted"
+            "--prune: requires -l label=value or -l 'label in (a,b)'; "
+            "without it, unrelated resources would be deleted"
         )
     return labels
 
 
-def deletions(client: Client, given: Input, resources: Sequence[Resource], labels: Labels) -> list[Delete]:
+def deletions(
+    client: Client, given: Input, resources: Sequence[Resource], labels: Requirements
+) -> list[Delete]:
     """Return the deletions of what has the labels and is not among the resources. Raises CommandError."""
-    if not labels:
+    if not labels.terms:
         return []
     for n, resource in enumerate(resources):
-        if not labels.items() <= resource.labels.items():  # it would be written now, and never pruned
-            wanted = ",".join(f"{name}={value}" for name, value in labels.items())
+        if not labels.matches(resource.labels):  # it would be written now, and never pruned
             raise CommandError(
-                f'resource[{n}]: {resource.kind} "{resource.name}" must have the labels {wanted} of --prune'
+                f'resource[{n}]: {resource.kind} "{resource.name}" must have the labels {labels} of --prune'
             )
     kept, index = {resource.key for resource in resources}, client.index()
-    keys = [key for key in list_labelled(client, labels, index) if key not in kept]
+    listed = list_labelled(client, labels.equalities, index)
+    keys = [key for key, each in listed.items() if key not in kept and labels.matches(each.get("labels"))]
     if keys:
         given.check_complete()
     return [Delete(*key, client.get(key.kind, key.name, mesh=key.mesh, at=index).version) for key in keys]

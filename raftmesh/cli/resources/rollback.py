@@ -26,7 +26,7 @@ from raftmesh.cli.parameters import (
 )
 from raftmesh.cli.resources.history import commit_heading, commits_by_users, undone_index
 from raftmesh.cli.resources.plan import print_plan
-from raftmesh.cli.resources.prune import labels_of, selector_option
+from raftmesh.cli.resources.prune import requirements_of, selector_option
 from raftmesh.client.client import Client, reason_headers
 from raftmesh.client.models import Document, Operation, decode_response
 
@@ -63,11 +63,11 @@ def rollback(
     connection: Connection,
 ) -> None:
     """Restore resources to their state at a log index or time."""
-    if not (kind_name or mesh or selector or is_all):
+    labels = requirements_of(selector)
+    if not (kind_name or mesh or labels.requires_value or is_all):
         raise CommandError("KIND: required, or --mesh, -l label=value or --all")
     client = connection.client()
-    labels = ",".join(f"{label}={value}" for label, value in labels_of(selector).items())
-    query = {"to": to, "mesh": mesh, "labels": labels}
+    query = {"to": to, "mesh": mesh, "labels": str(labels)}
     if kind_name:
         kind, mesh, name = named_resource(kind_name, name, mesh)
         mesh = (mesh or "default") if kind.scope == "mesh" else ""

@@ -13,7 +13,6 @@ from aiohttp import web
 
 from cp.limits import TRANSACTION_DOCUMENTS_MAX
 from raftmesh.cli.resources.plan import CHANGES
-from raftmesh.cli.resources.prune import labels_of
 from tests.support.cli.resources.apply import WEB, timeout, write
 from tests.support.cli.running import Cli, Host
 from tests.support.cp.worker import Api
@@ -169,7 +168,9 @@ async def test_a_mesh_goes_after_what_is_in_it(api: Api, cli: Cli, tmp_path: Pat
     ("flags", "said"),
     [
         (["--prune"], "--prune: requires -l label=value"),
-        (["--prune", "-l", "team"], "-l 'team': must be label=value"),
+        (["--prune", "-l", "team"], "--prune: requires -l label=value"),
+        (["--prune", "-l", "team!=y,!old"], "--prune: requires -l label=value"),
+        (["--prune", "-l", "team="], "-l 'team=': must be label=value"),
         (["--prune", "-l", "team=y"], 'MeshTimeout "a" must have the labels team=y of --prune'),
         (["-l", "team=x"], "-l: requires --prune"),
     ],
@@ -183,8 +184,13 @@ async def test_pruning_without_a_set_is_refused(
     assert await names(api) == []
 
 
-def test_labels_of_a_selector() -> None:
-    assert labels_of(["a=1,b=2", "c=3"]) == {"a": "1", "b": "2", "c": "3"}
+async def test_pruning_obeys_every_term_of_the_selector(api: Api, cli: Cli, tmp_path: Path) -> None:
+    await api.mesh()
+    first = [timeout("a", team="x"), timeout("b", team="y"), timeout("c", team="y", keep="1"), timeout("d")]
+    await cli("apply", "-f", write(tmp_path / "1", *first), api=api)
+    prune = ("--prune", "-l", "team in (x,y)", "-l", "!keep")
+    await cli("apply", "-f", write(tmp_path / "2", first[0]), *prune, api=api)
+    assert await names(api) == ["a", "c", "d"]
 
 
 async def test_what_the_control_plane_computes_is_skipped(api: Api, cli: Cli, tmp_path: Path) -> None:

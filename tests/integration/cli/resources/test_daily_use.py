@@ -85,7 +85,8 @@ async def test_a_list_can_be_applied_again_and_is_unchanged(
     assert (await cli("get", "meshtimeout", "slow", "-o", "etag", api=api)).out == version
 
 
-async def test_watch_prints_what_enters_and_leaves_the_selection(api: Api, file: str) -> None:
+@pytest.mark.parametrize("selector", ["team=web", "team,team!=shop"])
+async def test_watch_prints_what_enters_and_leaves_the_selection(api: Api, file: str, selector: str) -> None:
     command = [
         sys.executable,
         "-m",
@@ -94,7 +95,7 @@ async def test_watch_prints_what_enters_and_leaves_the_selection(api: Api, file:
         "policies",
         "-w",
         "-l",
-        "team=web",
+        selector,
         "--cp-address",
         api.base,
     ]
@@ -122,6 +123,16 @@ async def test_watch_prints_what_enters_and_leaves_the_selection(api: Api, file:
     finally:
         process.kill()
         await process.wait()
+
+
+async def test_a_set_based_selector_searches_all_pages(
+    api: Api, cli: Cli, file: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("cp.api.resources.lists.PAGE_SIZE_DEFAULT", 1)
+    assert await names(cli, api, "policies", "-l", "team!=web") == ["meshretry/again", "meshtimeout/other"]
+    page = orjson.loads((await cli("get", "mt", "-l", "team", "-o", "json", api=api)).out)
+    assert ([each["name"] for each in page["items"]], page["total"], page["next"]) == (["slow"], 1, None)
+    assert "omit them" in (await cli("get", "mt", "-l", "team", "--size", "1", api=api)).err
 
 
 async def test_describe_and_status(api: Api, cli: Cli, file: str) -> None:

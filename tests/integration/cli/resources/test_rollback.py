@@ -67,6 +67,8 @@ async def test_everything_but_what_must_be_named(changed: Api, cli: Cli) -> None
         (["--mesh", "default"], 2),
         (["--mesh", "new"], 1),
         (["-l", "team=x"], 1),
+        (["-l", "team in (x,y)"], 1),
+        (["meshtimeouts", "-l", "team!=x"], 1),
         (["secrets"], 1),
         (["dataplane", "dp"], 1),
     ],
@@ -75,6 +77,11 @@ async def test_selections(changed: Api, cli: Cli, selection: list[str], count: i
     ran = await cli("rollback", *selection, "--to", NOON_TEXT, "--yes", api=changed)
     assert ran.out.endswith(f"rolled back: {count}\n"), ran.out + ran.err
     assert (await changed.get("/history?size=1")).json["items"][0]["reason"] == f"rollback to {NOON_TEXT}"
+
+
+async def test_a_negative_selector_alone_is_refused(changed: Api, cli: Cli) -> None:
+    ran = await cli("rollback", "-l", "!team", "--to", NOON_TEXT, "--yes", api=changed)
+    assert "KIND: required" in ran.err
 
 
 async def test_a_mesh_comes_back_with_what_was_in_it(changed: Api, cli: Cli) -> None:
