@@ -10,7 +10,7 @@ import contextlib
 import dataclasses
 import io
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -60,6 +60,12 @@ def complete_references(ctx: click.Context, param: click.Parameter, incomplete: 
     return [f"{kind_name}/{each}" for each in _names_to_complete(kind_name, ctx.params, name)]
 
 
+def complete_more(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Complete a later argument of `TYPE NAME...` or `TYPE/NAME...`."""
+    complete = complete_references if "/" in (ctx.params.get("kind_name") or "") else complete_names()
+    return complete(ctx, param, incomplete)
+
+
 def mesh_option(default: str = "default", help: str = "the name of the mesh") -> Decorator:
     """Add -m as the parameter `mesh`."""
     completer = complete_names("mesh")
@@ -106,6 +112,18 @@ def named_resource(argument: str, name: str, mesh: str) -> tuple[Kind, str, str]
             raise CommandError(f"--mesh {mesh}: {argument} is in another mesh")
         mesh = parts[0]
     return kind, mesh if kind.scope == "mesh" else "", parts[-1] if parts else name
+
+
+def named_keys(first: str, others: Sequence[str], mesh: str) -> list[tuple[str, str, str]]:
+    """Return the keys of `TYPE NAME...` or `TYPE/NAME...`; one without a name for `TYPE` alone. Raises CommandError."""
+    arguments = [first, *others]
+    if all("/" in each for each in arguments):
+        named = [named_resource(each, "", mesh) for each in arguments]
+    elif mixed := [each for each in others if "/" in each]:
+        raise CommandError(f"{mixed[0]}: cannot follow TYPE NAME; write all resources as TYPE/NAME")
+    else:
+        named = [named_resource(first, each, mesh) for each in others or [""]]
+    return [(kind.name, its_mesh, name) for kind, its_mesh, name in named]
 
 
 def reference(key: tuple[str, str, str], implied_mesh: str | None = "default") -> str:

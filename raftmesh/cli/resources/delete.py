@@ -17,13 +17,13 @@ from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import (
-    complete_names,
+    complete_more,
     complete_references,
     copy_name,
     describe_key,
     is_mesh_given,
     mesh_option,
-    named_resource,
+    named_keys,
     reference,
     similar_name,
 )
@@ -60,7 +60,7 @@ from raftmesh.client.models import Delete, Plan, Result
     "names",
     metavar="[NAME]...",
     nargs=-1,
-    shell_complete=complete_names(),
+    shell_complete=complete_more,
     help="the names of resources, deleted all or none; after TYPE/NAME, more of that form",
 )
 @click.option(
@@ -113,7 +113,7 @@ def delete(
     elif recursive or pairs:
         raise CommandError("-R and -v: require -f")
     else:
-        keys = _named_keys(kind_name, names, mesh)
+        keys = named_keys(kind_name, names, mesh)
     deleter = _Deleter(connection.client(), reason, yes, is_dry_run, ignore_not_found)
     version = expected_version(if_match, None, len(keys))
     if silent:
@@ -133,18 +133,6 @@ def delete(
     if silent and not results and output == "text":
         lines = [f"no {keys[0][0]} is silent"]
     show(output, {"results": msgspec.to_builtins(list(results))}, *lines)
-
-
-def _named_keys(first: str, others: Sequence[str], mesh: str) -> list[Key]:
-    """Return the keys of `TYPE NAME...` or `TYPE/NAME...`; one without a name for `TYPE` alone. Raises CommandError."""
-    arguments = [first, *others]
-    if all("/" in each for each in arguments):
-        named = [named_resource(each, "", mesh) for each in arguments]
-    elif mixed := [each for each in others if "/" in each]:
-        raise CommandError(f"{mixed[0]}: cannot follow TYPE NAME; write all resources as TYPE/NAME")
-    else:
-        named = [named_resource(first, each, mesh) for each in others or [""]]
-    return [(kind.name, its_mesh, name) for kind, its_mesh, name in named]
 
 
 @dataclass(frozen=True)

@@ -9,10 +9,10 @@ from typing import Any
 import click
 
 from mesh.redaction import redacted_document
-from mesh.registry import Kind
-from raftmesh.cli.command import command
+from mesh.registry import KINDS, Kind
+from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.names import complete_names, complete_references, get_stored, mesh_option, named_resource
+from raftmesh.cli.names import complete_more, complete_references, get_stored, mesh_option, named_keys
 from raftmesh.cli.output import pluralize, render, show
 from raftmesh.cli.parameters import output_option
 from raftmesh.cli.resources.get import statuses_of
@@ -33,7 +33,7 @@ _HEAD = {
 }
 
 
-@command()
+@command(cls=SelectingCommand)
 @click.argument(
     "kind_name",
     metavar="TYPE",
@@ -41,22 +41,30 @@ _HEAD = {
     help="a kind, such as meshtimeout; or TYPE/NAME",
 )
 @click.argument(
-    "name",
-    default="",
-    shell_complete=complete_names(),
-    help="the name of the resource (default: all of the kind)",
+    "names",
+    metavar="[NAME]...",
+    nargs=-1,
+    shell_complete=complete_more,
+    help="the names of resources (default: all); after TYPE/NAME, more of that form",
 )
 @mesh_option()
 @output_option()
 @connection_options
-def describe(kind_name: str, name: str, mesh: str, output: str, connection: Connection) -> None:
+def describe(kind_name: str, names: Sequence[str], mesh: str, output: str, connection: Connection) -> None:
     """Show a resource with the proxies that it selects, its problems and its last changes."""
-    (kind, mesh, name), client = named_resource(kind_name, name, mesh), connection.client()
-    names = [name] if name else [each["name"] for each in client.list(kind.name, mesh=mesh)]
-    problems = _optional(client, "/problems", {"mesh": mesh} if mesh else {})["items"]
-    described = [_description(client, kind, mesh, each, problems) for each in names]
+    keys, client = named_keys(kind_name, names, mesh), connection.client()
+    kind, mesh, name = keys[0]
+    if not name:
+        keys = [(kind, mesh, each["name"]) for each in client.list(kind, mesh=mesh)]
+    problems = {
+        each: _optional(client, "/problems", {"mesh": each} if each else {})["items"]
+        for each in {mesh for _, mesh, _ in keys}
+    }
+    described = [_description(client, KINDS[kind], mesh, name, problems[mesh]) for kind, mesh, name in keys]
     texts = ["\n".join(_lines(each)) + "\n" for each in described]
-    show(output, described[0] if name else described, "\n".join(texts) or f"no {kind.name} found")
+    show(
+        output, described[0] if name and len(keys) == 1 else described, "\n".join(texts) or f"no {kind} found"
+    )
 
 
 def _description(client: Client, kind: Kind, mesh: str, name: str, problems: Sequence[Document]) -> Document:

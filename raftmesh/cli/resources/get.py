@@ -19,12 +19,13 @@ from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import (
     NAMESPACE,
-    complete_names,
+    complete_more,
     complete_references,
     copy_name,
+    get_stored,
     label_of,
     mesh_option,
-    named_resource,
+    named_keys,
     reference,
     similar_name,
     stored_name,
@@ -89,7 +90,11 @@ def _complete_types(ctx: click.Context, param: click.Parameter, incomplete: str)
     help="a kind, such as meshes or meshtimeout; or a comma-separated list; all, policies or services; or TYPE/NAME",
 )
 @click.argument(
-    "name", default="", shell_complete=complete_names(), help="the name of one resource (default: all)"
+    "names",
+    metavar="[NAME]...",
+    nargs=-1,
+    shell_complete=complete_more,
+    help="the names of resources (default: all); after TYPE/NAME, more of that form",
 )
 @mesh_option()
 @click.option("-A", "--all-meshes", is_flag=True, help="list the resources of all meshes")
@@ -112,7 +117,7 @@ def _complete_types(ctx: click.Context, param: click.Parameter, incomplete: str)
 @connection_options
 def get(
     kind_name: str,
-    name: str,
+    names: Sequence[str],
     mesh: str,
     all_meshes: bool,
     namespace: str,
@@ -126,12 +131,11 @@ def get(
     connection: Connection,
 ) -> None:
     """Show resources."""
-    kinds, mesh, name = _named(kind_name, name, mesh)
-    exclusive({"NAME": name, "-l or -A": selector or all_meshes})
-    if namespace:
-        name, selector = (
-            (f"{name}.{namespace}", ()) if name else ("", (*selector, f"{NAMESPACE}={namespace}"))
-        )
+    kinds, keys = _named(kind_name, names, mesh, namespace)
+    exclusive({"NAME": keys, "-l or -A": selector or all_meshes})
+    mesh, name = keys[0][1:] if keys else (mesh, "")
+    if namespace and not keys:
+        selector = (*selector, f"{NAMESPACE}={namespace}")
     paging = ({} if size is None else {"size": str(size)}) | ({"offset": offset} if offset else {})
     is_conditional = output == "etag" or bool(if_none_match)
     exclusive(
@@ -140,14 +144,18 @@ def get(
             "--at, --size, --offset, --if-none-match or -o etag": at or paging or is_conditional,
         }
     )
-    if is_conditional and not name:
+    exclusive({"several names": keys[1:], "--watch, --size or --offset": watch or paging})
+    if is_conditional and len(keys) != 1:
         raise CommandError("-o etag and --if-none-match: require the NAME of one resource")
-    if len(kinds) > 1 and (name or paging):
-        raise CommandError("NAME, --size and --offset: require a single kind")
+    if len(kinds) > 1 and paging:
+        raise CommandError("--size and --offset: require a single kind")
     client = connection.client(at=at)
     selection = _Selection(kinds, None if all_meshes else mesh, name, requirements_of(selector))
     if watch:
         _watch(client, replace(selection, name=stored_name(client, kinds[0], mesh, name)), output)
+    elif len(keys) > 1:
+        documents = [get_stored(client, KINDS[key.kind], key.mesh, key.name).document for key in keys]
+        sys.stdout.write(_formatted(selection, _single_page(documents), output, client))
     elif name:
         sys.stdout.write(_get_one(client, kinds[0], mesh, name, output, if_none_match))
     elif len(kinds) == 1:
@@ -156,17 +164,29 @@ def get(
         documents = _list(client, selection)[1]
         if kinds == _group("services") and output in _TABLES and not selector:
             documents += _services_by_tags(client, selection.mesh, documents)
-        page = {"total": len(documents), "items": documents, "next": None}
-        sys.stdout.write(_formatted(selection, page, output, client))
+        sys.stdout.write(_formatted(selection, _single_page(documents), output, client))
 
 
-def _named(argument: str, name: str, mesh: str) -> tuple[list[Kind], str, str]:
-    if "/" in argument:
-        kind, mesh, name = named_resource(argument, name, mesh)
-        return [kind], mesh, name
+def _named(
+    argument: str, names: Sequence[str], mesh: str, namespace: str
+) -> tuple[list[Kind], list[ResourceKey]]:
+    """Return the kinds, and the keys of the resources that are named. Raises CommandError."""
+    if names and ("," in argument or argument in GROUPS):
+        raise CommandError("NAME: requires a single kind; write resources of several kinds as TYPE/NAME")
+    if names or "/" in argument:
+        suffix = f".{namespace}" if namespace else ""
+        keys = [
+            ResourceKey(kind, its_mesh, name + suffix)
+            for kind, its_mesh, name in named_keys(argument, names, mesh)
+        ]
+        return list(dict.fromkeys(KINDS[key.kind] for key in keys)), keys
     words = argument.split(",")
     kinds = [kind for word in words for kind in (_group(word) if word in GROUPS else [kind_of(word)])]
-    return list(dict.fromkeys(kinds)), mesh, name
+    return list(dict.fromkeys(kinds)), []
+
+
+def _single_page(documents: Sequence[Document]) -> Document:
+    return {"total": len(documents), "items": documents, "next": None}
 
 
 def _get_one(client: Client, kind: Kind, mesh: str, name: str, output: str, if_none_match: str) -> str:
@@ -213,7 +233,7 @@ def _get_page(client: Client, selection: _Selection, output: str, paging: Mappin
                 "--size and --offset: support only -l label=value; omit them to list all matches"
             )
         items = list(filter(selection.matches, client.items(path, params, pin=True)))
-        return _formatted(selection, {"total": len(items), "items": items, "next": None}, output, client)
+        return _formatted(selection, _single_page(items), output, client)
     if output == "name" and not paging:
         return _formatted(selection, {"items": client.items(path, params, pin=True)}, output)
     page = client.call("GET", path, params={**paging, **params}).body

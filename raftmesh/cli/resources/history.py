@@ -197,9 +197,12 @@ def _print_commits(client: Client, params: Mapping[str, str], count: int) -> Non
 
 @command(cls=SelectingCommand)
 @click.argument(
-    "kind_name", metavar="KIND", shell_complete=complete_kinds, help="a kind, such as meshtimeout"
+    "kind_name",
+    metavar="KIND",
+    shell_complete=complete_references,
+    help="a kind, such as meshtimeout; or TYPE/NAME",
 )
-@click.argument("name", shell_complete=complete_names(), help="the name of the resource")
+@click.argument("name", default="", shell_complete=complete_names(), help="the name of the resource")
 @mesh_option()
 @click.option(
     "--from", "--at", "since", type=MOMENT, required=True, help="a log index, a time, or an age such as 5m"
@@ -211,7 +214,10 @@ def diff(
     kind_name: str, name: str, mesh: str, since: str, to: str, output: str, connection: Connection
 ) -> None:
     """Show what changed in a resource between two log indexes or times."""
-    kind, then, now = kind_of(kind_name), connection.client(at=since), connection.client(at=to)
+    kind, mesh, name = named_resource(kind_name, name, mesh)
+    if not name:
+        raise click.UsageError("NAME: is required")
+    then, now = connection.client(at=since), connection.client(at=to)
     stored = stored_name(now, kind, mesh, name)
     after = _document(now, kind, mesh, stored)
     before = _document(then, kind, mesh, stored_name(then, kind, mesh, name) if after is None else stored)

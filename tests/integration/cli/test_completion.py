@@ -52,6 +52,8 @@ async def test_names_of_resources_and_meshes(api: Api, cli: Cli) -> None:
     assert await completions(cli, f"get --cp-address {api.base} mesh sh") == "shelf shop"
     assert await completions(cli, f"top --cp-address {api.base} --mesh f") == "fish"
     assert await completions(cli, f"edit --cp-address {api.base} mesh/f") == "mesh/fish"
+    assert await completions(cli, f"edit --cp-address {api.base} mesh/") == "mesh/fish mesh/shelf mesh/shop"
+    assert await completions(cli, f"get --cp-address {api.base} mesh/shop mesh/f") == "mesh/fish"
 
 
 async def test_only_plain_names_of_the_chosen_mesh_reach_the_shell(cli: Cli, host: Host) -> None:

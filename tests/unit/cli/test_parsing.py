@@ -16,7 +16,7 @@ HELP = "Run '{} --help' for usage.\n"
         (["gett", "x"], 'unknown command "gett" for "raftmesh"; did you mean get?', "raftmesh"),
         (["xyzzy"], 'unknown command "xyzzy" for "raftmesh"', "raftmesh"),
         (["get", "meshes", "--nope=1"], "unknown flag: --nope", "raftmesh get"),
-        (["get", "mesh", "a", "b"], "unexpected argument: b", "raftmesh get"),
+        (["edit", "mesh", "a", "b"], "unexpected argument: b", "raftmesh edit"),
         (["doctor", "--quie"], "unknown flag: --quie; did you mean --quiet?", "raftmesh doctor"),
         (["top", "--forever"], "unknown flag: --forever", "raftmesh top"),
         (["top", "-o=xml"], "--output: 'xml' is not one of 'table', 'json', 'yaml', 'wide'.", "raftmesh top"),

@@ -135,6 +135,29 @@ async def test_a_set_based_selector_searches_all_pages(
     assert "omit them" in (await cli("get", "mt", "-l", "team", "--size", "1", api=api)).err
 
 
+async def test_get_and_describe_take_several_names(api: Api, cli: Cli, file: str) -> None:
+    assert await names(cli, api, "mt", "slow", "other") == ["meshtimeout/slow", "meshtimeout/other"]
+    listed = await names(cli, api, "all")
+    assert (await cli("get", *listed, api=api)).out.count("\n") == 1 + len(listed)
+    assert await names(cli, api, *listed) == listed
+    described = orjson.loads((await cli("describe", "mt/slow", "mr/again", "-o", "json", api=api)).out)
+    assert [each["resource"]["name"] for each in described] == ["slow", "again"]
+    for more, said in (("mt/slwo", "Did you mean slow?"), ("-w", "exclusive"), ("-o=etag", "one resource")):
+        ran = await cli("get", *listed, more, api=api)
+        assert (ran.out, said in ran.err) == ("", True), ran.err
+
+
+async def test_several_names_are_read_in_the_past(api: Api, cli: Cli, file: str) -> None:
+    before = str(api.worker.live.index)
+    await cli("delete", "mt/slow", api=api)
+    assert len(await names(cli, api, "mt", "slow", "other", "--at", before)) == 2
+
+
+async def test_diff_takes_a_reference(api: Api, cli: Cli, file: str) -> None:
+    assert '"7s"' in (await cli("diff", "mt/slow", "--from", "0", api=api)).out
+    assert "NAME: is required" in (await cli("diff", "mt", "--from", "0", api=api)).err
+
+
 async def test_describe_and_status(api: Api, cli: Cli, file: str) -> None:
     policy = (await cli("describe", "meshtimeout", "slow", api=api)).out
     assert all(
