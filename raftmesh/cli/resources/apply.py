@@ -102,7 +102,7 @@ def apply(
             f"{len(writable)} documents: more than the {TRANSACTION_DOCUMENTS_MAX} of one transaction. "
             "Use --in-batches to write several transactions, each all or none"
         )
-    pruned = deletions(client, given, resources, labels)
+    pruned = deletions(client, given, writable, labels)
     keyed: list[tuple[Key, Operation]] = [
         (resource.key, Put(document, version)) for resource, document in writable
     ]

@@ -157,6 +157,8 @@ def read_input(
             _add_rendered(
                 result, "standard input" if name == "-" else name, _text(name), values, require_values
             )
+    for position, document in enumerate(result.documents):
+        document.position = position
     result.gaps.extend(folders.gaps())
     for gap in result.gaps:
         warn(gap)

@@ -43,11 +43,14 @@ class Loaded(dict[str, Any]):
         file: The name of its source for messages; "" omits locations.
         text: The whole text of the source.
         steps: The position of its YAML document in the text, and its path within a list of resources.
+        position: Its index among all documents that the command read: the N of `resource[N]` in errors.
     """
 
-    def __init__(self, document: Mapping[str, Any], file: str, text: str, steps: Steps) -> None:
+    def __init__(
+        self, document: Mapping[str, Any], file: str, text: str, steps: Steps, position: int = 0
+    ) -> None:
         super().__init__(document)
-        self.file, self.text, self.steps = file, text, steps
+        self.file, self.text, self.steps, self.position = file, text, steps, position
 
     def where(self, steps: Steps = ()) -> str:
         """Return `FILE:LINE` of the document, or of a value in it."""
@@ -87,6 +90,10 @@ def locate_errors(operations: Sequence[Operation]) -> Iterator[None]:
     except ApiError as error:
         position = 0 if len(operations) == 1 else error.position
         refused = operations[position] if position is not None and position < len(operations) else None
+        # The control plane counts operations, which omit what is unchanged, repeated or in another batch.
+        document = refused.resource if isinstance(refused, Put) else None
+        number = f"resource[{document.position}], " if isinstance(document, Loaded) else ""
+        error.args = (str(error).replace(f"resource[{error.position}], ", number, 1),)
         if isinstance(refused, Put) and (error.fields or error.position is not None):
             head = str(error).partition("\n* ")[0]
             error.args = (

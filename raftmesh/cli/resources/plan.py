@@ -71,7 +71,7 @@ def plan(
     operations: list[Operation] = [
         Put(document, as_kubectl="apiVersion" in document) for _, document in writable
     ]
-    operations += deletions(client, given, [resource for resource, _ in writable], labels)
+    operations += deletions(client, given, writable, labels)
     with locate_errors(operations):
         planned = client.plan(operations)
     if output == "text":

@@ -25,6 +25,7 @@ from raftmesh.client.models import Delete, Document
 
 if TYPE_CHECKING:  # `get` uses the labels, and reads no files
     from raftmesh.cli.resources.documents import Input
+    from raftmesh.cli.resources.locations import Loaded
 
 Labels = Mapping[str, str]
 
@@ -67,17 +68,18 @@ def pruned_labels(prune: bool, selector: Sequence[str]) -> Requirements:
 
 
 def deletions(
-    client: Client, given: Input, resources: Sequence[Resource], labels: Requirements
+    client: Client, given: Input, writable: Sequence[tuple[Resource, Loaded]], labels: Requirements
 ) -> list[Delete]:
-    """Return the deletions of what has the labels and is not among the resources. Raises CommandError."""
+    """Return the deletions of what has the labels and is not among the documents. Raises CommandError."""
     if not labels.terms:
         return []
-    for n, resource in enumerate(resources):
+    for resource, document in writable:
         if not labels.matches(resource.labels):  # it would be written now, and never pruned
             raise CommandError(
-                f'resource[{n}]: {resource.kind} "{resource.name}" must have the labels {labels} of --prune'
+                f'resource[{document.position}]: {resource.kind} "{resource.name}" '
+                f"must have the labels {labels} of --prune"
             )
-    kept, index = {resource.key for resource in resources}, client.index()
+    kept, index = {resource.key for resource, _ in writable}, client.index()
     listed = list_labelled(client, labels.equalities, index)
     keys = [key for key, each in listed.items() if key not in kept and labels.matches(each.get("labels"))]
     if keys:

@@ -42,7 +42,7 @@ def with_owner(resource: Resource, document: Loaded, folder: str) -> Loaded:
 
     A document with key material gets no digest: everybody can read labels in the history, and could guess the key.
     """
-    owned = Loaded(document, document.file, document.text, document.steps)
+    owned = Loaded(document, document.file, document.text, document.steps, document.position)
     head: Document = owned
     if "apiVersion" in owned:
         head = owned["metadata"] = dict(owned.get("metadata") or {})

@@ -233,6 +233,15 @@ async def test_errors_and_warnings_name_the_line_and_a_correction(
         assert f"  at {path}:{note}" in ran.out + ran.err
 
 
+async def test_errors_count_documents_and_not_operations(api: Api, cli: Cli, tmp_path: Path) -> None:
+    await api.mesh()
+    write(tmp_path / "1.yaml", "type: MeshInsight\nname: default\n", timeout("a", team="x"))
+    write(tmp_path / "2.yaml", timeout("Bad_"))
+    for command in ("apply -f", "plan -f", "apply --prune -l team=x -f", "sync"):
+        ran = await cli(*command.split(), str(tmp_path), api=api)
+        assert "resource[2]" in ran.err, command
+
+
 async def test_a_skipped_subfolder_is_reported_and_stops_pruning(api: Api, cli: Cli, tmp_path: Path) -> None:
     await api.mesh()
     (tmp_path / "teams/web").mkdir(parents=True)
