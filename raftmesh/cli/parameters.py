@@ -121,12 +121,15 @@ TABLE = ("table", "json", "yaml")
 TEXT = ("text", "json", "yaml")
 
 
-def output_option(formats: tuple[str, ...] = TEXT, help: str = "the output format") -> Decorator:
+def output_option(
+    formats: tuple[str, ...] = TEXT, help: str = "the output format", **aliases: str
+) -> Decorator:
     """Add -o as the parameter `output`, for `raftmesh.cli.output.show`. The first format is the default.
 
     A table that has no `wide` form always shows all of its columns, so `wide` is another name for it.
+    aliases: other names for formats, such as `wide="text"`.
     """
-    aliases = {"wide": "table"} if "table" in formats and "wide" not in formats else {}
+    aliases |= {"wide": "table"} if "table" in formats and "wide" not in formats else {}
     return click.option(
         "-o",
         "--output",

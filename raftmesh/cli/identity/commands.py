@@ -297,7 +297,7 @@ def _to_keep(state: MeshState, transition: Transition) -> Iterator[str]:
 
 @mesh_group.command()
 @mesh_option()
-@output_option()
+@output_option(wide="text")
 @connection_options
 def status(mesh: str, output: str, connection: Connection) -> None:
     """Show the issuers of certificates, proxies without identity, and a running transition."""

@@ -96,9 +96,7 @@ def _complete_what(ctx: click.Context, param: click.Parameter, incomplete: str) 
 )
 @click.argument("name", default="", shell_complete=complete_names(), help="the name of the resource")
 @mesh_option()
-@output_option(
-    (*TABLE, "wide", "name"), "wide and name are for lists; wide has all columns, also on a terminal"
-)
+@output_option((*TABLE, "wide", "name"), "name is for lists; wide has all columns, also on a terminal")
 @pass_flags(InspectFlags)
 @pass_flags(Part, "part")
 @at_option
@@ -120,8 +118,9 @@ def inspect(
         return
     if not name:
         raise CommandError(f"inspect {kind_name} needs a NAME; lists: {', '.join(sorted(_LISTS))}")
-    if output in ("wide", "name"):
-        raise CommandError(f"-o {output}: applies only to lists; omit NAME")
+    if output == "name":
+        raise CommandError("-o name: applies only to lists; omit NAME")
+    output = "table" if output == "wide" else output
     kind = kind_of(_PROXIES.get(kind_name, kind_name))
     if kind_name in _PROXIES:
         aspect = _checked_aspect(kind, flags, at)

@@ -19,7 +19,7 @@ PROBLEMS_SHOWN_MAX = 5
 
 
 @command()
-@output_option()
+@output_option(wide="text")
 @connection_options
 def status(output: str, connection: Connection) -> int:
     """Summarize replicas, zones, meshes and problems.

@@ -39,7 +39,7 @@ DROPPED_S = 10.0
 @click.option("--rate", type=click.IntRange(1, 100), default=20, help="at most this many requests per second")
 @click.option("--duration", "duration_s", type=DURATION, default="5m", help="end after this time, at most 1h")
 @click.option("-n", "--count", type=click.IntRange(0), default=0, help="end after this many requests")
-@output_option(("table", "jsonl"), "jsonl: one JSON object for each request")
+@output_option(("table", "jsonl"), "jsonl, json: one JSON object for each request", json="jsonl")
 @connection_options
 def tap(
     service: str,

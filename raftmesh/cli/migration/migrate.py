@@ -40,7 +40,7 @@ def migrate() -> None:
 
 @migrate.command()
 @pass_flags(MigrateFlags)
-@output_option(help="json, yaml: the plan for each resource, and the exit status")
+@output_option(help="json, yaml: the plan for each resource, and the exit status", wide="text")
 @pass_flags(TargetConnection, "connection")
 def kuma(flags: MigrateFlags, output: str, connection: Connection) -> int:
     """Copy a running Kuma, by its HTTP API."""

@@ -91,13 +91,13 @@ def _row(member: ClusterMember, status: ClusterStatus) -> tuple[str, ...]:
 
 
 @cluster.command("status")
-@output_option(TABLE)
+@output_option((*TABLE, "name"))
 @connection_options
 def versions(output: str, connection: Connection) -> None:
     """Show the cluster version, and the release of each replica."""
     body = connection.client().call("GET", "/cluster").body
     if output != "table":
-        sys.stdout.write(render(body, output))
+        show(output, body, *(member["id"] for member in body["members"]))
         return
     status = decode_response(body, ClusterStatus)
     replicas, version = status.members, status.version or FIRST_VERSION

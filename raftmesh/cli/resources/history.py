@@ -57,7 +57,7 @@ _since_option = click.option(
 @click.option(
     "--all", "is_all", is_flag=True, help="all changes of all resources, also those of the control plane"
 )
-@output_option((*TEXT, "jsonl", "name"), "name prints each changed resource once")
+@output_option((*TEXT, "jsonl", "name"), "name prints each changed resource once", wide="text")
 @_since_option
 @click.option(
     "--at", "--until", "at", type=MOMENT, default="", help="only changes up to that log index or time"

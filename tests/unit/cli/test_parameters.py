@@ -17,7 +17,7 @@ WITHOUT_JSON = {
     "nothing": ("dp drain", "dp wait"),
     "a script or rules": ("completion", "install transparent-proxy", "uninstall transparent-proxy"),
     "PEM, as kumactl does": ("generate signing-key", "generate public-key", "generate tls-certificate"),
-    "JSON lines": ("log dump", "tap", "watch"),
+    "JSON lines": ("log dump", "watch"),
     "documents": ("export", "install control-plane", "install rate-limits"),
     "an editor": ("edit",),
 }
@@ -48,6 +48,11 @@ def test_an_age_becomes_a_time(text: str, sent: str, monkeypatch: pytest.MonkeyP
 def test_every_parameter_in_seconds_is_a_duration() -> None:
     params = [param for each in walk() for param in each.command.params if param.name.endswith("_s")]
     assert len(params) > 20 and all(isinstance(param.type, Parsed) for param in params)
+
+
+@pytest.mark.parametrize("line", ["history", "status", "mesh status", "migrate kuma --address http://a"])
+def test_wide_is_accepted_where_the_text_is_a_list(line: str) -> None:
+    assert parse(*line.split(), "-o", "wide")["output"] == "text"
 
 
 def test_every_command_with_a_result_prints_json() -> None:

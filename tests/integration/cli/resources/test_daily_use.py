@@ -158,6 +158,13 @@ async def test_diff_takes_a_reference(api: Api, cli: Cli, file: str) -> None:
     assert "NAME: is required" in (await cli("diff", "mt", "--from", "0", api=api)).err
 
 
+async def test_other_tables_take_wide_and_name(api: Api, cli: Cli, file: str) -> None:
+    assert "web" in (await cli("inspect", "meshtimeout", "slow", "-o", "wide", api=api)).out
+    members = [each["id"] for each in (await api.get("/cluster")).json["members"]]
+    ran = await cli("cluster", "status", "-o", "name", api=api)
+    assert (ran.status, ran.out.split()) == (0, members)
+
+
 async def test_describe_and_status(api: Api, cli: Cli, file: str) -> None:
     policy = (await cli("describe", "meshtimeout", "slow", api=api)).out
     assert all(
