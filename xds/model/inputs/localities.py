@@ -8,21 +8,26 @@ overprovisioning factor of the assignment determines how few.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any
 
 import msgspec
 
 from mesh.formats.decimals import number
+from mesh.kinds.traffic.meshloadbalancingstrategy import (
+    AffinityTag,
+    CrossZone,
+    LocalityAwareness,
+    LocalZone,
+    ToZone,
+)
 from xds.encode import LocalityEndpoints
 from xds.model.inputs.endpoints import Endpoint
 from xds.model.inputs.facts import Pairs
 
 FAILOVER_PERCENTAGE = 50
 OTHERS_WEIGHT = 1
-
-Json = Mapping[str, Any]
+_UNSET = (None, LocalZone(), CrossZone())
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,26 +53,28 @@ def localities_of(endpoints: Iterable[Endpoint], place: ClientLocality) -> list[
     return _by_zone(endpoints) if config is None else _by_priority(endpoints, place, config)
 
 
-def _awareness(place: ClientLocality) -> Json | None:
+def _awareness(place: ClientLocality) -> LocalityAwareness | None:
     """The config `localityAwareness`; None if all zones have the same priority."""
-    config: Json = msgspec.json.decode(place.awareness) if place.awareness else {}
-    return None if config.get("disabled") or not (place.awareness or place.zone_first) else config
+    if not place.awareness:
+        return LocalityAwareness() if place.zone_first else None
+    config = msgspec.json.decode(place.awareness, type=LocalityAwareness)
+    return None if config.disabled else config
 
 
 def _by_priority(
-    endpoints: Iterable[Endpoint], place: ClientLocality, config: Json
+    endpoints: Iterable[Endpoint], place: ClientLocality, config: LocalityAwareness
 ) -> list[LocalityEndpoints]:
     """The endpoints that may get traffic, grouped by priority, zone and affinity."""
     groups: dict[tuple[int, str, str], list[Endpoint]] = {}
     weights: dict[str, int] = {}
-    by_weight = bool((config.get("localZone") or {}).get("affinityTags"))
+    tags = (config.local_zone.affinity_tags if config.local_zone else None) or ()
     for endpoint in endpoints:
         priority = _priority(endpoint.zone, place.zone, config)
         if priority is None:
             continue
         sub_zone = ""
         if priority == 0:
-            sub_zone, weight = _affinity(endpoint, place, config)
+            sub_zone, weight = _affinity(endpoint, place, tags)
             weights[sub_zone] = weight
         groups.setdefault((priority, endpoint.zone, sub_zone), []).append(endpoint)
     return [
@@ -77,7 +84,7 @@ def _by_priority(
             sub_zone=sub_zone,
             priority=priority,
             weight=(weights[sub_zone] if priority == 0 else OTHERS_WEIGHT)
-            if by_weight or (priority == 0 and _says_where(config))
+            if tags or (priority == 0 and _says_where(config))
             else None,
         )
         for priority, zone, sub_zone in sorted(groups)
@@ -95,32 +102,27 @@ def _by_zone(endpoints: Iterable[Endpoint]) -> list[LocalityEndpoints]:
 # --- other zones ---------------------------------------------------------------------------------
 
 
-def _priority(zone: str, own: str, config: Json) -> int | None:
+def _priority(zone: str, own: str, config: LocalityAwareness) -> int | None:
     """The priority of a zone; None if it gets no traffic. Endpoints without a zone are in the client's own zone."""
     if zone in ("", own):
         return 0
-    rules = (config.get("crossZone") or {}).get("failover")
+    rules = config.cross_zone.failover if config.cross_zone else None
     if not rules:
         return 1
     for index, rule in enumerate(rules):
-        if _is_from(rule, own) and _leads_to(rule["to"], zone):
+        if (rule.from_ is None or own in rule.from_.zones) and _leads_to(rule.to, zone):
             return index + 1
     return None
 
 
-def _says_where(config: Json) -> bool:
+def _says_where(config: LocalityAwareness) -> bool:
     """Whether a config contains more than the default preference for the own zone."""
-    return bool(config.get("localZone") or config.get("crossZone"))
+    return config.local_zone not in _UNSET or config.cross_zone not in _UNSET
 
 
-def _is_from(rule: Json, own: str) -> bool:
-    zones = (rule.get("from") or {}).get("zones")
-    return zones is None or own in zones
-
-
-def _leads_to(target: Json, zone: str) -> bool:
-    zones = target.get("zones") or ()
-    match target["type"]:
+def _leads_to(target: ToZone, zone: str) -> bool:
+    zones = target.zones or ()
+    match target.type:
         case "Any":
             return True
         case "Only":
@@ -136,29 +138,26 @@ def overprovisioning(place: ClientLocality) -> int | None:
     config = _awareness(place)
     if config is None or not _says_where(config):
         return None
-    given = ((config.get("crossZone") or {}).get("failoverThreshold") or {}).get("percentage")
-    threshold = number(FAILOVER_PERCENTAGE if given is None else given) or FAILOVER_PERCENTAGE
+    given = config.cross_zone.failover_threshold if config.cross_zone else None
+    threshold = number(FAILOVER_PERCENTAGE if given is None else given.percentage) or FAILOVER_PERCENTAGE
     return int(100 * 100 / threshold)
 
 
 # --- inside the zone -----------------------------------------------------------------------------
 
 
-def _affinity(endpoint: Endpoint, place: ClientLocality, config: Json) -> tuple[str, int]:
+def _affinity(endpoint: Endpoint, place: ClientLocality, tags: Sequence[AffinityTag]) -> tuple[str, int]:
     """The sub-zone of an endpoint, by affinity tags, and the weight of that sub-zone."""
-    tags = (config.get("localZone") or {}).get("affinityTags") or ()
     own, theirs = dict(place.tags), dict(endpoint.tags)
     for index, tag in enumerate(tags):
-        key = tag["key"]
+        key = tag.key
         if key in own and own[key] == theirs.get(key):
             return f"{key}={own[key]}", _weight(tags, index)
     return "", OTHERS_WEIGHT
 
 
-def _weight(tags: Sequence[Json], index: int) -> int:
+def _weight(tags: Sequence[AffinityTag], index: int) -> int:
     """The weight of an affinity tag: if not set, the first tag gets nine tenths, the next one nine tenths of the
     rest, and so on."""
-    weight = tags[index].get("weight")
-    if weight is not None:
-        return int(weight)
-    return int(9 * 10 ** (len(tags) - 1 - index))
+    weight = tags[index].weight
+    return int(9 * 10 ** (len(tags) - 1 - index)) if weight is None else weight
