@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
+from collections.abc import Iterable, Iterator
 
 import msgspec
 
+from mesh.kinds.policy_structs import Match
 from mesh.proxies.types import SERVER_LISTENER
 from xds.encode import encode
 from xds.engine import Context, derivation
@@ -69,12 +69,11 @@ def _guards(text: str, mesh: str, security: Security) -> Iterator[Draft]:
     yield _rules("ALLOW", [_named("prefix", each) for each in security.trust_prefixes or ("spiffe://",)])
     decided = msgspec.json.decode(text or "{}", type=permissions.Permissions)
     if decided.rules is not None:
-        configs = [rule["conf"] for rule in decided.rules]
         # A server does not see the server name (SNI). So a denial holds for any name, and a permission for none.
-        if denied := [_principal(match) for match in _matches(configs, "deny")]:
+        if denied := [_principal(match) for rule in decided.rules for match in rule.deny]:
             yield _rules("DENY", denied)
-        allowed = _matches(configs, "allow", "allowWithShadowDeny")
-        yield _rules("ALLOW", [_principal(match) for match in allowed if not match.get("sni")])
+        allowed = (match for rule in decided.rules for match in rule.allowed)
+        yield _rules("ALLOW", [_principal(match) for match in allowed if not match.sni])
     if decided.by_tags is not None:
         needs_tags = decided.by_tags.denies and security.trusts_spiffe_ids
         yield permission.by_tags(decided.by_tags, mesh, needs_tags=needs_tags)["rules"]
@@ -82,15 +81,11 @@ def _guards(text: str, mesh: str, security: Security) -> Iterator[Draft]:
         yield _NOBODY
 
 
-def _matches(configs: Iterable[Mapping[str, Any]], *fields: str) -> list[Mapping[str, Any]]:
-    return [match for config in configs for field in fields for match in config.get(field) or ()]
-
-
-def _principal(match: Mapping[str, Any]) -> Draft:
-    spiffe = match.get("spiffeID")
+def _principal(match: Match) -> Draft:
+    spiffe = match.spiffe_id
     if not spiffe:
         return {"any": True}
-    return _named("prefix" if spiffe["type"] == "Prefix" else "exact", spiffe["value"])
+    return _named("prefix" if spiffe.type == "Prefix" else "exact", spiffe.value)
 
 
 def _named(how: str, value: str) -> Draft:

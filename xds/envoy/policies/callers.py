@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from mesh.kinds.policy_structs import Match, SpiffeIDMatch
 from mesh.registry import PolicyKind
 from mesh.resource import ConfigT
 from mesh.work import spend
@@ -26,7 +27,7 @@ from xds.envoy.draft import Draft, named_extension
 from xds.envoy.limits import CONDITIONS_PER_EXPRESSION
 from xds.envoy.messages import hcm
 from xds.envoy.policies.permission import predicate
-from xds.model.identity.permissions import matches_id
+from xds.model.identity.permissions import ANY_ID, matches_id
 from xds.model.inputs.policy_config import KindConfigs
 
 WITH_MATCHER = "envoy.extensions.common.matching.v3.ExtensionWithMatcher"
@@ -36,9 +37,7 @@ LUA_FILTER = "envoy.filters.http.lua"
 CEL = "envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter"
 CEL_FILTER = "envoy.access_loggers.extension_filters.cel"
 NAMESPACE = "kuma.callers"
-_ANY_ID = {"type": "Prefix", "value": ""}
-
-Json = Mapping[str, Any]
+ANY_CLIENT = Match()
 
 
 class Rule(NamedTuple):
@@ -49,9 +48,9 @@ class Rule(NamedTuple):
 
     key: str
     kri: str
-    match: Json | None
-    earlier: tuple[Json, ...]
-    config: Json
+    match: Match | None
+    earlier: tuple[Match, ...]
+    config: Mapping[str, Any]
 
     def typed(self, kind: PolicyKind[Any, ConfigT]) -> ConfigT:
         """Return the config as the type of the kind."""
@@ -66,25 +65,22 @@ def rules_of(kind: str, texts: KindConfigs) -> list[Rule]:
     # The earlier matches as sorted (SPIFFE ID, position), by their server name ("": any), and all of them under None.
     earlier: dict[str | None, list[tuple[str, int]]] = defaultdict(list)
     for position, rule in enumerate((msgspec.json.decode(text) if text else {}).get("rules") or ()):
-        match = rule.get("match")
-        spiffe = (match or {}).get("spiffeID") or _ANY_ID
-        sni = ((match or {}).get("sni") or {}).get("value", "")
+        match = None if rule.get("match") is None else msgspec.convert(rule["match"], Match)
+        spiffe = (match or ANY_CLIENT).spiffe_id or ANY_ID
+        sni = match.sni.value if match and match.sni else ""
         lists = (earlier[""], earlier[sni]) if sni else (earlier[None],)
         taken = sorted(at for each in lists for at in _covered(spiffe, each))
         spend(len(taken))
-        rules.append(
-            Rule(
-                str(position), rule["kri"], match, tuple(rules[at].match or {} for at in taken), rule["conf"]
-            )
-        )
+        before = tuple(rules[at].match or ANY_CLIENT for at in taken)
+        rules.append(Rule(str(position), rule["kri"], match, before, rule["conf"]))
         for name in () if match is None else (None, sni):
-            insort(earlier[name], (spiffe["value"], position))
+            insort(earlier[name], (spiffe.value, position))
     return rules
 
 
-def _covered(spiffe: Json, earlier: Sequence[tuple[str, int]]) -> Iterator[int]:
+def _covered(spiffe: SpiffeIDMatch, earlier: Sequence[tuple[str, int]]) -> Iterator[int]:
     """The positions of the matches whose clients a `spiffeID` covers. Earlier ones are never wider (`match_rank`)."""
-    at = bisect_left(earlier, (spiffe["value"],))
+    at = bisect_left(earlier, (spiffe.value,))
     while at < len(earlier) and matches_id(spiffe, earlier[at][0]):
         yield earlier[at][1]
         at += 1
@@ -171,12 +167,12 @@ def _matches(rules: Iterable[Rule]) -> str:
 def _lua(rule: Rule) -> Iterator[str]:
     """The fields of a Lua table. Strings are quoted as in JSON."""
     yield f"key = {json.dumps(rule.key)}"
-    match = rule.match or {}
-    if spiffe := match.get("spiffeID"):
-        yield f"id = {json.dumps(spiffe['value'])}"
-        yield f"prefix = {json.dumps(spiffe['type'] == 'Prefix')}"
-    if sni := match.get("sni"):
-        yield f"sni = {json.dumps(sni['value'])}"
+    match = rule.match or ANY_CLIENT
+    if spiffe := match.spiffe_id:
+        yield f"id = {json.dumps(spiffe.value)}"
+        yield f"prefix = {json.dumps(spiffe.type == 'Prefix')}"
+    if sni := match.sni:
+        yield f"sni = {json.dumps(sni.value)}"
 
 
 def rule_matcher(kind: str, rule: Rule) -> Draft:
@@ -218,12 +214,12 @@ def connections_of(rule: Rule) -> Draft | None:
     return {"and_filter": {"filters": filters}} if len(filters) > 1 else next(iter(filters), None)
 
 
-def _expression(match: Json) -> str:
+def _expression(match: Match) -> str:
     parts = []
-    if spiffe := match.get("spiffeID"):
-        value = json.dumps(spiffe["value"])
+    if spiffe := match.spiffe_id:
+        value = json.dumps(spiffe.value)
         san = "connection.uri_san_peer_certificate"
-        parts.append(f"{san}.startsWith({value})" if spiffe["type"] == "Prefix" else f"{san} == {value}")
-    if sni := match.get("sni"):
-        parts.append(f"connection.requested_server_name == {json.dumps(sni['value'])}")
+        parts.append(f"{san}.startsWith({value})" if spiffe.type == "Prefix" else f"{san} == {value}")
+    if sni := match.sni:
+        parts.append(f"connection.requested_server_name == {json.dumps(sni.value)}")
     return " && ".join(parts)

@@ -8,12 +8,12 @@ of the mesh's own CA), `rules` by identity; there, denials take precedence over 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import lru_cache
-from typing import Any
 
 import msgspec
 
+from mesh.kinds.policy_structs import Match
 from mesh.kinds.security.meshtrafficpermission import KIND
 from mesh.limits import REGEX_LITERAL_CHARS_MAX
 from mesh.naming import domain_prefix, service_id
@@ -24,7 +24,7 @@ from xds.envoy.draft import Draft, message, named_extension, stat_name
 from xds.envoy.limits import PERMISSIONS_KEPT
 from xds.envoy.messages import hcm
 from xds.envoy.policies import hooks
-from xds.model.identity.permissions import ByTags, Permissions, matches_id
+from xds.model.identity.permissions import ByTags, Permissions, Rule, matches_id
 from xds.model.identity.tls import Security
 from xds.model.inbound import Inbound
 from xds.model.zone_proxy import Chain, ZoneListener
@@ -39,8 +39,6 @@ ACTION = "envoy.config.rbac.v3.Action"
 URI_SAN = "envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput"
 SERVER_NAME = "envoy.extensions.matching.common_inputs.network.v3.ServerNameInput"
 TAG_SCHEME = "kuma://"
-
-Json = Mapping[str, Any]
 
 
 @hooks.INBOUND_LISTENER.register(KIND)
@@ -99,10 +97,9 @@ def _decoded(text: str) -> Permissions:
 def allows(text: str, mesh: str, security: Security | None, uris: Sequence[str], sni: str) -> bool:
     """The decision of the filters of `guards` for a client with these URIs in its certificate, and this server name."""
     permissions = _decoded(text)
-    if permissions.rules is not None:
-        configs = [rule["conf"] for rule in permissions.rules]
-        denied = any(_matches(match, uris, sni) for config in configs for match in config.get("deny") or ())
-        if denied or not any(_matches(match, uris, sni) for config in configs for match in _allowed(config)):
+    if (rules := permissions.rules) is not None:
+        denied = any(_matches(match, uris, sni) for rule in rules for match in rule.deny)
+        if denied or not any(_matches(match, uris, sni) for rule in rules for match in rule.allowed):
             return False
     if permissions.by_tags is None:
         return permissions.rules is not None
@@ -124,10 +121,10 @@ def allows(text: str, mesh: str, security: Security | None, uris: Sequence[str],
     return any(map(is_among, permissions.by_tags.allowed))
 
 
-def _matches(match: Json, uris: Sequence[str], sni: str) -> bool:
-    if (name := match.get("sni")) and name["value"] != sni:
+def _matches(match: Match, uris: Sequence[str], sni: str) -> bool:
+    if (name := match.sni) and name.value != sni:
         return False
-    spiffe = match.get("spiffeID")
+    spiffe = match.spiffe_id
     return not spiffe or any(matches_id(spiffe, uri) for uri in uris)
 
 
@@ -188,29 +185,19 @@ def _tag_principal(tag: Tag, mesh: str) -> Draft:
 # --- by identity ---------------------------------------------------------------------------------
 
 
-def by_identity(rules: Sequence[Json], mesh: str = "") -> Draft:
+def by_identity(rules: Sequence[Rule], mesh: str = "") -> Draft:
     """RBAC for `rules`: first all denials, then all permissions; everything else is denied. mesh: see `predicate`."""
-    denied = [
-        _matcher(rule["kri"], matches, "DENY", mesh)
-        for rule in rules
-        if (matches := rule["conf"].get("deny"))
-    ]
-    allowed = [
-        _matcher(rule["kri"], matches, "ALLOW", mesh) for rule in rules if (matches := _allowed(rule["conf"]))
-    ]
+    denied = [_matcher(rule.kri, rule.deny, "DENY", mesh) for rule in rules if rule.deny]
+    allowed = [_matcher(rule.kri, matches, "ALLOW", mesh) for rule in rules if (matches := rule.allowed)]
     shadow = [
-        _matcher(rule["kri"], matches, "DENY", mesh)
+        _matcher(rule.kri, matches, "DENY", mesh)
         for rule in rules
-        if (matches := rule["conf"].get("allowWithShadowDeny"))
+        if (matches := rule.allow_with_shadow_deny)
     ]
     fields: Draft = {"matcher": _tree([*denied, *allowed])}
     if shadow:
         fields["shadow_matcher"] = _tree(shadow)
     return fields
-
-
-def _allowed(config: Json) -> list[Json]:
-    return [*(config.get("allow") or ()), *(config.get("allowWithShadowDeny") or ())]
 
 
 def _tree(matchers: list[Draft]) -> Draft:
@@ -222,29 +209,29 @@ def _action(name: str, action: str) -> Draft:
     return named_extension("envoy.filters.rbac.action", ACTION, {"name": name, "action": action})
 
 
-def _matcher(kri: str, matches: Sequence[Json], action: str, mesh: str) -> Draft:
+def _matcher(kri: str, matches: Sequence[Match], action: str, mesh: str) -> Draft:
     predicates = [predicate(match, mesh) for match in matches]
     combined = predicates[0] if len(predicates) == 1 else {"or_matcher": {"predicate": predicates}}
     return {"predicate": combined, "on_match": {"action": _action(kri, action)}}
 
 
-def predicate(match: Json, mesh: str = "") -> Draft:
+def predicate(match: Match, mesh: str = "") -> Draft:
     """Return a condition on the client's identity (`spiffeID`) and the server name (`sni`).
 
     mesh: set if certificates are issued by the mesh's own CA. They contain tags in addition to identities, and Envoy
     matches the comma-separated list of all of them.
     """
     predicates = []
-    if spiffe := match.get("spiffeID"):
-        prefix, value = spiffe["type"] == "Prefix", spiffe["value"]
+    if spiffe := match.spiffe_id:
+        prefix, value = spiffe.type == "Prefix", spiffe.value
         text: Draft = {"prefix" if prefix else "exact": value}
         # No certificate has a longer name, and RE2 would not compile every length.
         if mesh and value.startswith(domain_prefix(mesh)) and len(value) <= REGEX_LITERAL_CHARS_MAX:
             rest = ".*" if prefix else "(,.*)?"
             text = {"safe_regex": {"google_re2": {}, "regex": f"(.*,)?{re.escape(value)}{rest}"}}
         predicates.append(_single("envoy.matching.inputs.uri_san", URI_SAN, text))
-    if sni := match.get("sni"):
-        predicates.append(_single("envoy.matching.inputs.server_name", SERVER_NAME, {"exact": sni["value"]}))
+    if sni := match.sni:
+        predicates.append(_single("envoy.matching.inputs.server_name", SERVER_NAME, {"exact": sni.value}))
     return predicates[0] if len(predicates) == 1 else {"and_matcher": {"predicate": predicates}}
 
 

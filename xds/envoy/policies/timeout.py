@@ -80,7 +80,8 @@ def _edit_inbound(draft: Draft, config: PolicyConfig | None, rules: Sequence[cal
     for manager in hcm.managers(draft):
         for host in manager["route_config"]["virtual_hosts"]:
             common = host["routes"]
-            host["routes"] = [_route_of(rule, route) for rule in rules for route in common if rule.match]
+            specific = (rule for rule in rules if rule.match not in (None, callers.ANY_CLIENT))
+            host["routes"] = [_route_of(rule, route) for rule in specific for route in common]
             host["routes"] += common
             if config is not None:
                 for route in common:

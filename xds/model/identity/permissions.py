@@ -11,13 +11,16 @@ from __future__ import annotations
 
 import contextlib
 from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
 from mesh.formats.go_templates import TemplateError
+from mesh.kinds.base import Model
+from mesh.kinds.policy_structs import Match, SpiffeIDMatch
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.pods import workload_of_service
 from mesh.kinds.security.meshidentity import MESH_IDENTITY
@@ -38,7 +41,7 @@ from xds.model.limits import SHARED_SERVER_NAMES_MAX
 
 KIND = "MeshTrafficPermission"
 ALLOW, DENY, SHADOW_DENY = "Allow", "Deny", "AllowWithShadowDeny"
-Json = dict[str, Any]
+ANY_ID = SpiffeIDMatch("Prefix", "")
 Aliases = tuple[tuple[str, tuple[str, ...]], ...]
 """Each SPIFFE ID of each client, sorted, with all IDs by which that client may be known."""
 
@@ -51,10 +54,24 @@ class ByTags(msgspec.Struct, frozen=True):
     denies: bool = False
 
 
-class Permissions(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Each part that is not None must admit a client. rules: `{"kri": ..., "conf": {"allow": [...], ...}}`."""
+class Rule(Model):
+    """The `default` of one of `rules`, and the KRI of its policy."""
 
-    rules: list[Json] | None = None
+    kri: str
+    deny: Sequence[Match] = ()
+    allow: Sequence[Match] = ()
+    allow_with_shadow_deny: Sequence[Match] = ()
+
+    @property
+    def allowed(self) -> Sequence[Match]:
+        """The clients that it admits, unless any rule denies them."""
+        return (*self.allow, *self.allow_with_shadow_deny)
+
+
+class Permissions(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Each part that is not None must admit a client."""
+
+    rules: list[Rule] | None = None
     by_tags: ByTags | None = None
 
 
@@ -82,9 +99,10 @@ def permission_rules(ctx: Context, mesh: str, names: Names, zone: str) -> str:
     by_identity = [item for item in items if item.spec.get("rules")]
     if not by_identity:
         return text_of(Permissions(by_tags=_by_tags(elements))) if items else ""
-    rules = [
-        {"kri": rule.source.meta.kri, "conf": rule.config} for rule in inbound_rules(KIND, by_identity).rules
+    configs = [
+        {**rule.config, "kri": rule.source.meta.kri} for rule in inbound_rules(KIND, by_identity).rules
     ]
+    rules = msgspec.convert(configs, list[Rule])
     if trusts(ctx, mesh) or has_issuing_identity(ctx, mesh):
         rules = list(_with_aliases(ctx, mesh, zone, rules))
     denials = _denials_beside(by_identity, elements)
@@ -101,12 +119,14 @@ def permissions_by_sni(ctx: Context, mesh: str, names: Names, zone: str) -> Mapp
     """
     text = permission_rules(ctx, mesh, names, zone)
     permissions = msgspec.json.decode(text or "{}", type=Permissions)
-    by_sni: dict[str, dict[int, Json]] = {"": {}}
+    by_sni: dict[str, dict[int, Rule]] = {"": {}}
     for at, rule in enumerate(permissions.rules or ()):
-        for field, matches in rule["conf"].items():
-            for match in matches or ():
-                own = by_sni.setdefault(_key(match)[0], {}).setdefault(at, rule | {"conf": {}})
-                own["conf"].setdefault(field, []).append(match)
+        lists: dict[str, tuple[list[Match], ...]] = defaultdict(lambda: ([], [], []))
+        for field, matches in enumerate((rule.deny, rule.allow, rule.allow_with_shadow_deny)):
+            for match in matches:
+                lists[match.sni.value if match.sni else ""][field].append(match)
+        for sni, (deny, allow, shadow) in lists.items():
+            by_sni.setdefault(sni, {})[at] = Rule(rule.kri, tuple(deny), tuple(allow), tuple(shadow))
     if len(by_sni) <= SHARED_SERVER_NAMES_MAX:
         return {"": text}
     general = list(by_sni[""].values())
@@ -183,9 +203,9 @@ def _by_tags(elements: Sequence[_Element]) -> ByTags:
 # --- by identity ---------------------------------------------------------------------------------
 
 
-def _with_aliases(ctx: Context, mesh: str, zone: str, rules: Sequence[Json]) -> Iterator[Json]:
+def _with_aliases(ctx: Context, mesh: str, zone: str, rules: Sequence[Rule]) -> Iterator[Rule]:
     """The rules, whose denials also name the other IDs of the denied clients, unless a denial covers them already."""
-    denied = {_key(match) for rule in rules for match in rule["conf"].get("deny") or ()}
+    denied = {_key(match) for rule in rules for match in rule.deny}
     lengths = {len(value) for _, kind, value in denied if kind == "Prefix"}
     widened: set[tuple[str, str, str]] = set()
 
@@ -194,44 +214,44 @@ def _with_aliases(ctx: Context, mesh: str, zone: str, rules: Sequence[Json]) -> 
         return any((name, *form) in denied for name in {"", sni} for form in forms)
 
     for rule in rules:
-        own, added = rule["conf"].get("deny") or (), []
-        for match in own:
-            if not match.get("spiffeID") or (key := _key(match)) in widened:
+        added = []
+        for match in rule.deny:
+            if not match.spiffe_id or (key := _key(match)) in widened:
                 continue
             widened.add(key)
-            for alias in _aliases_of(match["spiffeID"], _candidates(ctx, mesh, zone, match["spiffeID"])):
+            for alias in _aliases_of(match.spiffe_id, _candidates(ctx, mesh, zone, match.spiffe_id)):
                 if not is_denied(key[0], alias):
                     denied.add((key[0], "Exact", alias))
-                    added.append({**match, "spiffeID": {"type": "Exact", "value": alias}})
-        yield rule | {"conf": rule["conf"] | {"deny": [*own, *added]}} if added else rule
+                    added.append(Match(SpiffeIDMatch("Exact", alias), match.sni))
+        yield msgspec.structs.replace(rule, deny=(*rule.deny, *added)) if added else rule
 
 
-def _key(match: Json) -> tuple[str, str, str]:
+def _key(match: Match) -> tuple[str, str, str]:
     """The server name of a match ("": any), and the type and value of its SPIFFE ID."""
-    spiffe = match.get("spiffeID") or {"type": "Prefix", "value": ""}
-    return (match.get("sni") or {}).get("value", ""), spiffe["type"], spiffe["value"]
+    spiffe = match.spiffe_id or ANY_ID
+    return match.sni.value if match.sni else "", spiffe.type, spiffe.value
 
 
-def matches_id(matcher: Mapping[str, str], spiffe_id: str) -> bool:
+def matches_id(matcher: SpiffeIDMatch, spiffe_id: str) -> bool:
     """Return whether the `spiffeID` of a match is for an ID."""
-    value = matcher["value"]
-    return spiffe_id.startswith(value) if matcher["type"] == "Prefix" else spiffe_id == value
+    value = matcher.value
+    return spiffe_id.startswith(value) if matcher.type == "Prefix" else spiffe_id == value
 
 
-def _aliases_of(matcher: Mapping[str, str], aliases: Aliases) -> Iterator[str]:
+def _aliases_of(matcher: SpiffeIDMatch, aliases: Aliases) -> Iterator[str]:
     """All IDs of the clients that have one that matches."""
-    at = bisect_left(aliases, (matcher["value"],))
+    at = bisect_left(aliases, (matcher.value,))
     while at < len(aliases) and matches_id(matcher, aliases[at][0]):
         yield from aliases[at][1]
         at += 1
 
 
-def _candidates(ctx: Context, mesh: str, zone: str, matcher: Mapping[str, str]) -> Aliases:
+def _candidates(ctx: Context, mesh: str, zone: str, matcher: SpiffeIDMatch) -> Aliases:
     """The clients among which are those that a denial names by an ID that they may not present."""
     own = domain_prefix(mesh)
-    if matcher["value"].startswith(own) and matcher["type"] != "Prefix":
-        return _of_service(ctx, mesh, zone, matcher["value"].removeprefix(own))
-    may_be_old = matcher["value"].startswith(own) or matches_id(matcher, own)
+    if matcher.value.startswith(own) and matcher.type != "Prefix":
+        return _of_service(ctx, mesh, zone, matcher.value.removeprefix(own))
+    may_be_old = matcher.value.startswith(own) or matches_id(matcher, own)
     issuers = has_mesh_ca(ctx, mesh) + len(MESH_IDENTITY.list(ctx, mesh))
     return _of_mesh(ctx, mesh, zone) if may_be_old or issuers > 1 else ()
 

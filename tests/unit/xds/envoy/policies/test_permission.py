@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import pytest
 
+from mesh.kinds.policy_structs import Match, SpiffeIDMatch
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, TCP_IN, Sidecar, rules
 from tests.support.xds.envoy.worlds import policy
 from xds.envoy.policies.permission import predicate
@@ -133,13 +134,13 @@ def test_envoy_accepts(document: dict[str, Any], tmp_path: Path) -> None:
         ("Prefix", "spiffe://default/api", False),
     ],
 )
-def test_an_identity_is_found_among_tags(kind: str, uris: str, matched: bool) -> None:
+def test_an_identity_is_found_among_tags(kind: Literal["Exact", "Prefix"], uris: str, matched: bool) -> None:
     """Envoy matches all names of a certificate as one text."""
-    match = {"spiffeID": {"type": kind, "value": "spiffe://default/web"}}
+    match = Match(SpiffeIDMatch(kind, "spiffe://default/web"))
     value = predicate(match, "default")["single_predicate"]["value_match"]["safe_regex"]["regex"]
     assert (re.fullmatch(value, uris) is not None) == matched
 
 
 def test_identities_of_others_are_alone_in_their_certificates() -> None:
-    match = {"spiffeID": {"type": "Exact", "value": "spiffe://other/web"}}
+    match = Match(SpiffeIDMatch("Exact", "spiffe://other/web"))
     assert predicate(match, "default")["single_predicate"]["value_match"] == {"exact": "spiffe://other/web"}

@@ -8,7 +8,7 @@ import pstats
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import ANY, patch
 
 import msgspec
 import pytest
@@ -30,7 +30,7 @@ from tests.support.xds.model.identity.permissions import (
     subset,
 )
 from xds.engine import Engine
-from xds.model.identity.permissions import Permissions, permissions_by_sni
+from xds.model.identity.permissions import permissions_by_sni
 from xds.model.inputs.policy_config import service_config
 
 Json = dict[str, Any]
@@ -131,9 +131,7 @@ def test_a_chain_of_an_egress_has_the_rules_for_its_own_name_and_for_any() -> No
     document = policy(KIND, "p", rules=[{"default": each} for each in (*own, everywhere)])
     found = Engine(view_of([document])).get(permissions_by_sni, "default", ("p",), "default")
     for sni, expected in (("name7", [own[7], everywhere]), ("", [everywhere])):
-        assert [
-            rule["conf"] for rule in msgspec.json.decode(found[sni], type=Permissions).rules or ()
-        ] == expected
+        assert msgspec.json.decode(found[sni])["rules"] == [each | {"kri": ANY} for each in expected]
 
 
 def test_a_policy_for_a_route_takes_nothing_from_its_service() -> None:
