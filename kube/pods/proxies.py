@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -121,7 +121,7 @@ class _Derivation:
         """Raises _Refused."""
         context, pod = self._context, self._pod
         own = {SERVICE_ACCOUNT: pod.service_account, POD_UID: pod.uid}
-        spec: Any
+        spec: Dataplane | ZoneIngress | ZoneEgress
         if self.role in ("ingress", "egress"):
             kind, mesh_name, spec = f"Zone{self.role.title()}", "", self._zone_proxy()
         elif (mesh := context.mesh(pod)) is None:

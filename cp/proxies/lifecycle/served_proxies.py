@@ -22,7 +22,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -33,6 +33,7 @@ from cp.proxies.lifecycle.node_identity import NodeIdentity
 from cp.proxies.lifecycle.presence import (
     PROXIES,
     THIS_VERSION,
+    Insight,
     Slot,
     belongs_to_proxy,
     insight_key,
@@ -51,7 +52,12 @@ from cp.proxies.lifecycle.presence import (
 from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.reconciler import Reconciler, Result, Writes
 from mesh.documents.codec import encode_value
-from mesh.kinds.observability.insights import DiscoverySubscription, DiscoverySubscriptionStatus, MtlsInsight
+from mesh.kinds.observability.insights import (
+    DataplaneInsight,
+    DiscoverySubscription,
+    DiscoverySubscriptionStatus,
+    MtlsInsight,
+)
 from mesh.kinds.security.meshidentity import MESH_TRUST
 from mesh.naming import kri_of
 from mesh.proxies.identity import identity_for, is_in_use
@@ -305,7 +311,7 @@ class ServedProxies:
             return False
         return last.id in streams.open or not self._slot.has_served(last)
 
-    def _connected(self, spec: Any, registration: Registration) -> Any:
+    def _connected(self, spec: Insight, registration: Registration) -> Insight:
         """The insight with the stream as the newest: it has begun, or was closed in the log by mistake."""
         status = registration.report.status if registration.report else DiscoverySubscriptionStatus()
         last = spec.subscriptions[-1] if spec.subscriptions else None
@@ -368,7 +374,7 @@ def _removed_by_control_plane(proxy: ResourceKey, commit: Commit | None) -> bool
     )
 
 
-def _encoded(proxy: ResourceKey, spec: Any) -> bytes:
+def _encoded(proxy: ResourceKey, spec: Insight) -> bytes:
     return encode_value(Resource(*insight_key(proxy), spec=spec))
 
 
@@ -378,21 +384,21 @@ def _unchanged(proxy: ResourceKey, insight: Resource | None) -> Guard:
     )
 
 
-def _with_listening(spec: Any, registration: Registration) -> Any:
+def _with_listening(spec: Insight, registration: Registration) -> Insight:
     """The insight with what the stream shows about listeners, if it is the newest stream and that has changed."""
     *earlier, last = spec.subscriptions
     stream = with_listening(last, registration.listening) if last.id == registration.stream.id else last
     return spec if stream == last else replace(spec, subscriptions=(*earlier, stream))
 
 
-def _with_report(spec: Any, registration: Registration, view: View) -> Any:
+def _with_report(spec: Insight, registration: Registration, view: View) -> Insight:
     """The insight with the reported status of the stream, if it is the newest stream and the status has changed."""
     report, last = registration.report, spec.subscriptions[-1]
     if report is None or last.id != registration.stream.id:
         return spec
     if not same_status(last.status, report.status):
         spec = record_status(spec, report.status)
-    if registration.proxy.kind != "Dataplane":
+    if not isinstance(spec, DataplaneInsight):
         return spec
     mtls = _certificate(spec.mtls, report.issued, view, registration.proxy.key)
     return spec if mtls == spec.mtls else replace(spec, mtls=mtls)
