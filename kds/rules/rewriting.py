@@ -28,6 +28,7 @@ from mesh.kinds.services.meshexternalservice import (
     Verification,
 )
 from mesh.kinds.services.meshservice import MeshMultiZoneService, MeshService
+from mesh.kinds.traffic.meshhttproute import PathRewrite
 from mesh.registry import KINDS
 from mesh.resource import Resource
 
@@ -93,6 +94,8 @@ def _with_valid_patterns(value: Any) -> Any:
         return value
     if value.get("type") == "RegularExpression":
         return value | {"value": regexes.for_envoy(value.get("value") or "")}
+    if value.get("type") in ("ReplaceFullPath", "ReplacePrefixMatch"):
+        return None if msgspec.convert(value, PathRewrite).replacement is None else value
     return {name: _with_valid_patterns(each) for name, each in value.items()}
 
 

@@ -154,7 +154,7 @@ class Kind(Generic[SpecT, StatusT]):
         apart, because kumactl exports nothing if it finds an unknown kind.
     holds_credentials: it declares no keys, but has headers, payloads or URLs in which users put credentials, so it is
         encrypted at rest.
-    pattern_warnings: reports the regular expressions that are stored although Envoy cannot use them (ADR 78).
+    pattern_warnings: reports the regular expressions and rewrites that are stored, but unusable (ADR 78).
     example: a YAML document without `type` and `mesh` for the reference page, which a test applies. Its first line is
         a comment that says what it does. Every kind that users can write needs one.
     """

@@ -70,6 +70,11 @@ class PathRewrite(Model):
     replace_full_path: str | None = None
     replace_prefix_match: str | None = None
 
+    @property
+    def replacement(self) -> str | None:
+        """The value of the field that applies."""
+        return self.replace_full_path if self.type == "ReplaceFullPath" else self.replace_prefix_match
+
 
 class RequestRedirect(Model):
     """Responds with a redirect. scheme, hostname, port: of the new location. statusCode: of the response."""
@@ -307,13 +312,11 @@ def _pattern_warnings(resource: Resource[MeshHTTPRoute]) -> Iterator[str]:
 def _substitutions(change: URLRewrite | RequestRedirect | None, path: str) -> Iterator[str]:
     if change is None or change.path is None:
         return
-    texts = {
-        "replaceFullPath": change.path.replace_full_path,
-        "replacePrefixMatch": change.path.replace_prefix_match,
-    }
-    for field, text in texts.items():
-        if text and not regexes.is_substitution(text):
-            yield f"{path}.path.{field}: cannot refer to groups, so backslashes are sent literally; remove them"
+    field, text = f"{path}.path.r{change.path.type[1:]}", change.path.replacement
+    if text is None:
+        yield f"{field}: is not set, so the path stays as it is; set it, or remove `path`"
+    elif not regexes.is_substitution(text):
+        yield f"{field}: cannot refer to groups, so backslashes are sent literally; remove them"
 
 
 KIND = PolicyKind(

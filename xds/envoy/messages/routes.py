@@ -11,6 +11,8 @@ from typing import Any
 import msgspec
 
 from mesh.formats import regexes
+from mesh.kinds.policy_structs import HeaderModifier
+from mesh.kinds.traffic.meshhttproute import Filter, PathRewrite, RequestRedirect, URLRewrite
 from mesh.work import spend
 from xds.envoy.draft import Draft, fraction, seconds, wrap_value
 from xds.model.routes import PERCENTAGE, Route, Split
@@ -32,7 +34,7 @@ def route_drafts(routes: Iterable[Route]) -> list[tuple[Route, Draft]]:
 def _drafts(route: Route) -> Iterator[Draft]:
     spend(30 + 3 * len(route.splits) + (len(route.match) + len(route.filters)) // 16)
     match = msgspec.json.decode(route.match)
-    filters = msgspec.json.decode(route.filters)
+    filters = msgspec.json.decode(route.filters, type=list[Filter])
     for path, prefix in _paths(match.get("path")):
         draft: Draft = {"name": route.name, "match": path | _conditions(match)}
         draft["route"] = {
@@ -41,7 +43,7 @@ def _drafts(route: Route) -> Iterator[Draft]:
             "idle_timeout": seconds(ROUTE_IDLE_S),
         }
         for route_filter in filters:
-            _FILTERS[route_filter["type"]](draft, route_filter, prefix)
+            _apply(draft, route_filter, prefix)
         action = draft.get("route")
         if action and "host_rewrite_literal" not in action and any(split.external for split in route.splits):
             action["auto_host_rewrite"] = wrap_value(True)
@@ -123,29 +125,33 @@ def _target(splits: Sequence[Split]) -> Draft:
 # --- filters -------------------------------------------------------------------------------------
 
 
-def _request_headers(draft: Draft, config: Mapping[str, Any], prefix: str) -> None:
-    modifier = config.get("requestHeaderModifier") or {}
-    _headers(draft, modifier, "request")
-    hosts = [header["value"] for header in modifier.get("set") or () if header["name"].lower() == HOST]
-    if hosts and "route" in draft:
-        draft["route"]["host_rewrite_literal"] = hosts[-1]
+def _apply(draft: Draft, change: Filter, prefix: str) -> None:
+    """Apply one filter. Mirrors are not among them: the route has their clusters."""
+    match change:
+        case Filter(type="RequestHeaderModifier", request_header_modifier=HeaderModifier() as modifier):
+            _headers(draft, modifier, "request")
+            hosts = [header.value for header in modifier.set or () if header.name.lower() == HOST]
+            if hosts and "route" in draft:
+                draft["route"]["host_rewrite_literal"] = hosts[-1]
+        case Filter(type="ResponseHeaderModifier", response_header_modifier=HeaderModifier() as modifier):
+            _headers(draft, modifier, "response")
+        case Filter(type="RequestRedirect", request_redirect=RequestRedirect() as redirect):
+            _redirect(draft, redirect, prefix)
+        case Filter(type="URLRewrite", url_rewrite=URLRewrite() as rewrite) if "route" in draft:
+            _rewrite(draft["route"], rewrite, prefix)
 
 
-def _response_headers(draft: Draft, config: Mapping[str, Any], prefix: str) -> None:
-    _headers(draft, config.get("responseHeaderModifier") or {}, "response")
-
-
-def _headers(draft: Draft, modifier: Mapping[str, Any], side: str) -> None:
+def _headers(draft: Draft, modifier: HeaderModifier, side: str) -> None:
     """Change headers, except the host: Envoy refuses routes that do, since it has a field of its own for that."""
     added = [
-        header_option(header["name"], header["value"], append=append)
-        for field, append in (("set", False), ("add", True))
-        for header in modifier.get(field) or ()
-        if header["name"].lower() != HOST
+        header_option(header.name, header.value, append=append)
+        for headers, append in ((modifier.set, False), (modifier.add, True))
+        for header in headers or ()
+        if header.name.lower() != HOST
     ]
     if added:
         draft.setdefault(f"{side}_headers_to_add", []).extend(added)
-    if removed := [name for name in modifier.get("remove") or () if name.lower() != HOST]:
+    if removed := [name for name in modifier.remove or () if name.lower() != HOST]:
         draft.setdefault(f"{side}_headers_to_remove", []).extend(removed)
 
 
@@ -166,65 +172,42 @@ _REDIRECT_CODES = {
 }
 
 
-def _redirect(draft: Draft, config: Mapping[str, Any], prefix: str) -> None:
-    redirect = config["requestRedirect"]
-    action: Draft = {"response_code": _REDIRECT_CODES[redirect.get("statusCode", 302)]}
-    if scheme := redirect.get("scheme"):
-        action["scheme_redirect"] = scheme
-    if hostname := redirect.get("hostname"):
-        action["host_redirect"] = hostname
-    if port := redirect.get("port"):
-        action["port_redirect"] = port
-    action |= _path(redirect.get("path"), prefix)
+def _redirect(draft: Draft, redirect: RequestRedirect, prefix: str) -> None:
+    action: Draft = {"response_code": _REDIRECT_CODES[redirect.status_code]}
+    if redirect.scheme:
+        action["scheme_redirect"] = redirect.scheme
+    if redirect.hostname:
+        action["host_redirect"] = redirect.hostname
+    if redirect.port:
+        action["port_redirect"] = redirect.port
     draft.pop("route", None)
-    draft["redirect"] = action
+    draft["redirect"] = action | _path(redirect.path, prefix)
 
 
-def _rewrite(draft: Draft, config: Mapping[str, Any], prefix: str) -> None:
-    rewrite = config["urlRewrite"]
-    action = draft.get("route")
-    if action is None:
-        return
-    if hostname := rewrite.get("hostname"):
-        action["host_rewrite_literal"] = hostname
-    elif rewrite.get("hostToBackendHostname"):
+def _rewrite(action: Draft, rewrite: URLRewrite, prefix: str) -> None:
+    if rewrite.hostname:
+        action["host_rewrite_literal"] = rewrite.hostname
+    elif rewrite.host_to_backend_hostname:
         action["auto_host_rewrite"] = wrap_value(True)
-    action |= _path(rewrite.get("path"), prefix)
+    action |= _path(rewrite.path, prefix)
 
 
-def _path(path: Mapping[str, str] | None, prefix: str) -> Draft:
+def _path(path: PathRewrite | None, prefix: str) -> Draft:
     """The rewrite of a path. prefix: the matched prefix, "" if the match is not a prefix.
 
     If the prefix ends in a slash, so does its replacement, so that the rest remains a separate path element.
     """
-    if path is None or (path["type"] != "ReplaceFullPath" and not prefix):
+    if path is None or path.replacement is None or (path.type == "ReplacePrefixMatch" and not prefix):
         return {}
-    if path["type"] == "ReplaceFullPath":
-        replacement = path["replaceFullPath"]
-    elif prefix.endswith("/"):
-        return {"prefix_rewrite": path["replacePrefixMatch"].translate(_NOT_IN_PATHS).rstrip("/") + "/"}
-    else:
-        replacement = path["replacePrefixMatch"]
-    return whole_path(replacement)
+    if path.type == "ReplacePrefixMatch" and prefix.endswith("/"):
+        return {"prefix_rewrite": path.replacement.translate(_NOT_IN_PATHS).rstrip("/") + "/"}
+    return whole_path(path.replacement)
 
 
 def whole_path(replacement: str) -> Draft:
     """Return the rewrite that replaces the whole path."""
     text = regexes.substitution(replacement.translate(_NOT_IN_PATHS))
     return {"regex_rewrite": {"pattern": {"regex": ".*"}, "substitution": text}}
-
-
-def _no_change(draft: Draft, found: Mapping[str, Any], prefix: str) -> None:
-    """Mirroring of requests; the clusters are already resolved."""
-
-
-_FILTERS = {
-    "RequestHeaderModifier": _request_headers,
-    "ResponseHeaderModifier": _response_headers,
-    "RequestRedirect": _redirect,
-    "URLRewrite": _rewrite,
-    "RequestMirror": _no_change,
-}
 
 
 def _mirror(cluster: str, percentage: str) -> Draft:

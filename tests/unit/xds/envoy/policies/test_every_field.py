@@ -13,10 +13,12 @@ from typing import Any, get_args
 import msgspec
 import pytest
 
+from kds.rules.rewriting import accepted_by_zones
 from mesh.admission.admit import admit_document
 from mesh.admission.labels import ControlPlane
 from mesh.kinds.security.meshtrafficpermission import RuleConfig
 from mesh.registry import POLICY_KINDS
+from mesh.resource import Resource
 from tests.support.effects.changes import Path, leaves, variants
 from tests.support.xds.envoy.envoy_check import validate
 from tests.support.xds.envoy.policies.samples import SAMPLES, WORLD
@@ -102,6 +104,29 @@ def test_a_field_counts(tried: Tried, kind: str, number: int, path: Path) -> Non
     assert any(tried.resources(_document(kind, other)) != whole for other in others)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", SAMPLES)
+def test_what_is_admitted_without_a_part_can_be_derived(tried: Tried, kind: str) -> None:
+    for sample in SAMPLES[kind]:
+        for smaller in _reduced(sample):
+            if _is_valid(kind, smaller):
+                tried.resources(document := _document(kind, smaller))
+                sent = accepted_by_zones(resource(document))
+                assert isinstance(sent, Resource) and not any(POLICY_KINDS[kind].pattern_warnings(sent))
+
+
+def _reduced(value: Any) -> Iterator[Any]:
+    """Yield the value with one part, at any depth, left out or empty."""
+    yield type(value)()
+    if isinstance(value, dict):
+        for key, part in value.items():
+            yield {name: each for name, each in value.items() if name != key}
+            yield from (value | {key: each} for each in _reduced(part))
+    elif isinstance(value, list):
+        for at, part in enumerate(value):
+            yield from ([*value[:at], each, *value[at + 1 :]] for each in _reduced(part))
+
+
 def _is_valid(kind: str, sample: Any) -> bool:
     admitted = admit_document(_document(kind, sample), ControlPlane(mode="zone"))
     return not (admitted.faults or admitted.refusal)
@@ -135,13 +160,14 @@ class Tried:
         self.key: Any = None
 
     def resources(self, document: Any) -> frozenset[Any]:
-        """The resources of the proxies with a policy; none when it makes no sense."""
+        """The resources of the proxies with a policy; none with a patch that does not fit."""
         found = resource(document)
         changes: list[Any] = [] if self.key is None else [(self.key, None)]
         self.key = found.key
         self.view, changed = self.view.with_changes(self.view.index + 1, [*changes, (found.key, found)])
         self.source.advance(self.view, changed)
         if self.source.failures:
+            assert found.kind == "MeshProxyPatch", "only a patch may turn out not to fit a proxy"
             return frozenset()
         return frozenset(
             (number, type_url, each.body)
