@@ -24,8 +24,8 @@ import grpc
 import uvloop
 
 from bench.harness import Report, cpu_s, scratch_directory
-from bench.xds import traffic_reports as reports
 from bench.xds.traffic_envoy import measure_envoy
+from chaos import traffic_reports as reports
 from chaos.tagged_demo import Cluster
 from cp.observability.traffic.counting.collector import default_interval_s
 from cp.process.telemetry.problems import OUTAGE_PAUSE_S

@@ -316,3 +316,9 @@ def test_settings_are_loaded_in_one_place() -> None:
     """The precedence of the two prefixes, and the conversion of variables, are in the loader (ADR 91)."""
     prefixes = r'"KUMA_?", "RAFTMESH|"RAFTMESH_?", "KUMA|environ\.get\(f?"KUMA_'
     assert _modules_with(prefixes, "mesh", "cp", "dp", "raftmesh") == {"mesh/formats/settings.py"}
+
+
+def test_only_tests_of_benchmarks_import_them() -> None:
+    """What tests and benchmarks share belongs in chaos/."""
+    importers = _modules_with(r"(?m)^ *(from|import) bench\b", "tests")
+    assert {name for name in importers if Path(name).parts[2:3] != ("bench",)} == set()

@@ -13,7 +13,7 @@ import pytest
 import pytest_asyncio
 from aiohttp import web
 
-from bench.xds import traffic_reports
+from chaos import traffic_reports
 from dp.ports import free_ports
 from tests.support.policies.harness import DEADLINE_S, HOST, Seen, World
 from tests.support.xds.envoy.worlds import MTLS

@@ -12,7 +12,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from bench.xds.traffic_reports import DENIED, received, sent
+from chaos.traffic_reports import DENIED, received, sent
 from cp.observability.traffic import limits
 from cp.observability.traffic.edges import Query
 from cp.observability.traffic.service import Traffic

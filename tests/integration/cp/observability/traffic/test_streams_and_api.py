@@ -10,7 +10,7 @@ from typing import Any
 import grpc
 import pytest
 
-from bench.xds.traffic_reports import encode_report, sent
+from chaos.traffic_reports import encode_report, sent
 from cp.auth import tokens
 from tests.support.cli.running import Cli
 from tests.support.cli.running import cli as cli

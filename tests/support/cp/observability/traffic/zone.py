@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from bench.xds.traffic_reports import encode_report
+from chaos.traffic_reports import encode_report
 from cp.observability.traffic.counting.collector import Collector
 from cp.observability.traffic.edges import Query, encode_part
 from cp.observability.traffic.ended_calls import ended_calls

@@ -7,7 +7,7 @@ from itertools import permutations
 
 import pytest
 
-from bench.xds.traffic_reports import REFUSED, encode_report, received, report_of, sent
+from chaos.traffic_reports import REFUSED, encode_report, received, report_of, sent
 from cp.observability.diagnosis.evidence import Evidence
 from cp.observability.diagnosis.problems import diagnose
 from cp.observability.traffic.edges import Query

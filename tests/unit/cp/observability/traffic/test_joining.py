@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from bench.xds.traffic_reports import DENIED, REFUSED, attempted, received, report_of, sent
+from chaos.traffic_reports import DENIED, REFUSED, attempted, received, report_of, sent
 from cp.observability.traffic.counting.outcomes import Logged, of_handshake, of_request
 from cp.observability.traffic.documents import gaps_document
 from cp.observability.traffic.edges import Values
