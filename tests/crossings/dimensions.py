@@ -5,6 +5,8 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import NamedTuple
 
+from tests.support.protocols.protocol import Protocol
+
 
 class Destination(StrEnum):
     """What the caller calls."""
@@ -103,22 +105,6 @@ class Proxy(StrEnum):
     BEHIND_NAT = "behind NAT"
     OWN_RUNNER = "raftmesh dp run"
     KUMA_DP = "kuma-dp"
-
-
-class Protocol(StrEnum):
-    """What client and application speak."""
-
-    HTTP = "HTTP/1.1"
-    HTTP2 = "HTTP/2"
-    GRPC = "gRPC streams"
-    WEBSOCKET = "WebSocket"
-    TCP = "TCP"
-    SERVER_FIRST = "a server that speaks first"
-
-    @property
-    def declared(self) -> str:
-        """The protocol that an inbound or a port of a service declares for it."""
-        return {"HTTP": "http", "HTTP2": "http2", "GRPC": "grpc"}.get(self.name, "tcp")
 
 
 class Line(StrEnum):

@@ -18,12 +18,12 @@ from chaos.processes.namespaces import entered
 from chaos.trials import until
 from dp.options import POD_WORK_DIR
 from dp.workdir import BOOTSTRAP
-from tests.crossings.applications import serve
 from tests.crossings.parties import Party
 from tests.crossings.services import EAST, PODS, PORT, SECTION, ZONE, Json, Target, namespace_of
 from tests.support.kubernetes import chart, images, kuma
 from tests.support.kubernetes.cluster import BUSYBOX, POLL_S, Kubernetes
 from tests.support.kubernetes.pods import Pod
+from tests.support.protocols.applications import serve
 
 ACCOUNT = "clerk"  # the service account of all pods
 _MESH = "kuma.io/mesh"

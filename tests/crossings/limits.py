@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from chaos.outages.rig import STRICT_MTLS
 from tests.crossings.behaviours import rules as of_kinds
-from tests.crossings.dimensions import By, Line, Loading, OtherZone, Policy, Protocol, Proxy, Written
+from tests.crossings.dimensions import By, Line, Loading, OtherZone, Policy, Proxy, Written
 from tests.crossings.dimensions import Destination as To
 from tests.crossings.dimensions import Identity as Id
 from tests.crossings.dimensions import Path as Via
 from tests.crossings.rules import Rule, but, fields, impossible, kinds, unsupported
 from tests.crossings.services import DOOR, NAME, SERVICE, ZONE, ZONE_PROXIES, Json, resource
+from tests.support.protocols.protocol import Protocol
 from tests.support.zones.documents import IDENTITY
 
 _KUMA = {each for each in OtherZone if each.is_kuma}

@@ -18,18 +18,20 @@ from chaos.outages.proxies import INBOUND_PORTS
 from chaos.outages.rig import Rig
 from chaos.processes.namespaces import Network
 from chaos.trials import RigFailed, path_of
-from tests.crossings import clients, parties
+from tests.crossings import parties
 from tests.crossings.behaviours import BEHAVIOURS
 from tests.crossings.behaviours.judge import SERVED, identities, outcome, sees
 from tests.crossings.covering import world_of
-from tests.crossings.dimensions import Case, Protocol, Proxy
+from tests.crossings.dimensions import Case, Proxy
 from tests.crossings.dimensions import Path as Via
 from tests.crossings.kubernetes import ACCOUNT
 from tests.crossings.rules import Rule
-from tests.crossings.scene import Declined, Scene, Target, Violated
+from tests.crossings.scene import Declined, Scene, Target, Violated, ask
 from tests.crossings.services import EAST, NAMESPACE, WEST, Json
 from tests.crossings.site import Site, with_origin
 from tests.crossings.world import SIDECARS, World
+from tests.support.protocols import clients
+from tests.support.protocols.protocol import Protocol
 
 IN_A_ROW = 4  # calls to each service that must succeed before a case begins
 CALLS_AROUND_A_STOP = 20
@@ -143,7 +145,7 @@ async def _until_reached(scene: Scene) -> None:
 
         async def is_reached(target: Target = target, seen: list[clients.Response] = seen) -> bool:
             for _ in range(IN_A_ROW):
-                seen.append(await clients.ask(scene, target))
+                seen.append(await ask(scene, target))
                 if seen[-1].status != 200:
                     return False
             if {each.instance for each in seen[-IN_A_ROW:]} != {each.name for each in target.applications}:
@@ -174,7 +176,7 @@ async def _has_no_warning(scenes: Sequence[Scene]) -> None:
 
     async def is_silent() -> bool:
         for key, scene in list(calling.items()):
-            if (await clients.ask(scene, scene.target)).status != 200:
+            if (await ask(scene, scene.target)).status != 200:
                 del calling[key]  # a later case has changed its path
         lists = [
             await (await world.site.zone(each)).call("GET", f"/problems?mesh={world.mesh}") for each in zones
@@ -234,13 +236,13 @@ async def _stop_zone_proxies(scene: Scene) -> None:
     outcomes: Counter[str] = Counter()
 
     async def call() -> None:
-        response = await clients.ask(scene, scene.target)
+        response = await ask(scene, scene.target)
         outcomes["served" if response.status == 200 else f"{response.status} {response.detail}"] += 1
 
     for party in await scene.world.passed(scene.target.sort, 2):
 
         async def takes_calls() -> bool:
-            await clients.ask(scene, scene.target)
+            await ask(scene, scene.target)
             return await party.has_forwarded(scene.target)  # noqa: B023
 
         await scene.until(f"{party.name} takes calls", takes_calls)

@@ -24,6 +24,8 @@ from tests.crossings.services import (
 )
 from tests.crossings.site import with_origin
 from tests.crossings.world import World, caller_of, sorts_of
+from tests.support.protocols.applications import Call
+from tests.support.protocols.clients import Headers, Response, send
 
 __all__ = ["Declined", "Party", "Scene", "Target", "Violated"]
 
@@ -190,3 +192,10 @@ def _dataplane(party: Party, by: By) -> Json:
     return {"kind": "Dataplane"} | (
         {"name": party.name} if by is By.NAME else {"labels": {"app": party.name}}
     )
+
+
+async def ask(
+    scene: Scene, target: Target, call: Call | None = None, headers: Headers | None = None
+) -> Response:
+    """Make one call from the caller of a scene, in the protocol of its case."""
+    return await send(scene.case.protocol, lambda: scene.connect(target), target.host, call, headers)

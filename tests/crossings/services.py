@@ -5,8 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from tests.crossings.applications import Application
-from tests.crossings.dimensions import By, Case, Destination, Line, OtherZone, Path, Protocol, Written
+from tests.crossings.dimensions import By, Case, Destination, Line, OtherZone, Path, Written
+from tests.support.protocols.applications import Application
+from tests.support.protocols.protocol import Protocol
 
 Json = dict[str, Any]
 
@@ -258,9 +259,3 @@ def _rule(backend: Json, *, is_http: bool) -> Json:
 
 def resource(kind: str, mesh: str, name: str, spec: Json, labels: dict[str, str] | None = None) -> Json:
     return {"type": kind, "mesh": mesh, "name": name, "labels": labels or {}, "spec": spec}
-
-
-def mesh_gateway(mesh: str, name: str, listeners: list[Json]) -> Json:
-    """For the proxy whose service has the same name."""
-    fields = {"selectors": [{"match": {SERVICE: name}}], "conf": {"listeners": listeners}}
-    return {"type": "MeshGateway", "mesh": mesh, "name": name, **fields}

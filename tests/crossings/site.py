@@ -31,9 +31,9 @@ from tests.crossings.services import (
     SERVICE,
     WEST,
     Json,
-    mesh_gateway,
 )
 from tests.support.kubernetes.kuma import Programs
+from tests.support.mesh.gateways import mesh_gateway
 
 T = TypeVar("T")
 _LINES = {zone: line for line, zone in KUMA_ZONES.items()}

@@ -22,7 +22,6 @@ from chaos.outages.proxies import APPLICATION_PORT, BORDER_PORT, INBOUND_PORTS
 from chaos.outages.rig import STRICT_MTLS
 from chaos.trials import until
 from tests.crossings import parties
-from tests.crossings.applications import serve
 from tests.crossings.dimensions import Case, Destination, Identity, Line, Loading, OtherZone, Path, Proxy
 from tests.crossings.parties import BEHIND_NAT, REDIRECTION, Party
 from tests.crossings.services import (
@@ -33,11 +32,12 @@ from tests.crossings.services import (
     Json,
     Sort,
     Target,
-    mesh_gateway,
     resource,
     sort_of,
 )
 from tests.crossings.site import Once, Site, program
+from tests.support.mesh.gateways import mesh_gateway
+from tests.support.protocols.applications import serve
 from tests.support.zones.documents import IDENTITY
 
 STYLES = {

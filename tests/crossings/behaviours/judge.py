@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
-from tests.crossings.applications import Call, Seen
-from tests.crossings.clients import Response
 from tests.crossings.dimensions import By, Destination, Identity, Path
 from tests.crossings.scene import Scene, Target, Violated
+from tests.support.protocols.applications import Call, Seen
+from tests.support.protocols.clients import Response
 
 Spec = Mapping[str, Any]
 Observe = Callable[[Target], Awaitable[str]]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 
-from tests.crossings.applications import EVERYWHERE, Call
 from tests.crossings.behaviours.judge import (
     INJECTED,
     SERVED,
@@ -14,10 +13,11 @@ from tests.crossings.behaviours.judge import (
     outcome,
     switches,
 )
-from tests.crossings.clients import CLOSED, ask
-from tests.crossings.dimensions import Protocol
 from tests.crossings.parties import refusing
-from tests.crossings.scene import Scene, Target
+from tests.crossings.scene import Scene, Target, ask
+from tests.support.protocols.applications import EVERYWHERE, Call
+from tests.support.protocols.clients import CLOSED
+from tests.support.protocols.protocol import Protocol
 
 LIMIT_MS = 150
 SLOW_S = 0.4

@@ -8,11 +8,12 @@ from contextlib import AsyncExitStack
 from functools import partial
 from typing import Any
 
-from tests.crossings.applications import CALL_HEADER, EVERYWHERE, Call, serve
 from tests.crossings.behaviours.judge import SERVED, attempts, has_requests, outcome, sees, switches
-from tests.crossings.clients import CLOSED, Headers, ask, send
-from tests.crossings.dimensions import Line, Path, Protocol
-from tests.crossings.scene import Scene, Target
+from tests.crossings.dimensions import Line, Path
+from tests.crossings.scene import Scene, Target, ask
+from tests.support.protocols.applications import CALL_HEADER, EVERYWHERE, Call, serve
+from tests.support.protocols.clients import CLOSED, Headers, send
+from tests.support.protocols.protocol import Protocol
 
 CALLS = 6
 

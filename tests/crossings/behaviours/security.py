@@ -6,7 +6,6 @@ import shutil
 from functools import partial
 
 from tests.crossings import parties
-from tests.crossings.applications import CALL_HEADER, Call
 from tests.crossings.behaviours.judge import (
     SERVED,
     SOMEBODY_ELSE,
@@ -16,10 +15,12 @@ from tests.crossings.behaviours.judge import (
     outcome,
     switches,
 )
-from tests.crossings.clients import CLOSED, ask, send
-from tests.crossings.dimensions import Identity, OtherZone, Protocol
-from tests.crossings.scene import Scene, Target
+from tests.crossings.dimensions import Identity, OtherZone
+from tests.crossings.scene import Scene, Target, ask
 from tests.support.policies.tokens import Issuer
+from tests.support.protocols.applications import CALL_HEADER, Call
+from tests.support.protocols.clients import CLOSED, send
+from tests.support.protocols.protocol import Protocol
 
 
 async def traffic_permission(scene: Scene) -> None:

@@ -9,7 +9,6 @@ from typing import Any
 
 from aiohttp import web
 
-from tests.crossings.applications import CALL_HEADER, Call
 from tests.crossings.behaviours.judge import (
     attempts,
     for_the_caller,
@@ -19,9 +18,11 @@ from tests.crossings.behaviours.judge import (
     sees,
     switches,
 )
-from tests.crossings.clients import CLOSED, ask, send
-from tests.crossings.dimensions import Destination, Path, Protocol
-from tests.crossings.scene import Scene, Target, Violated
+from tests.crossings.dimensions import Destination, Path
+from tests.crossings.scene import Scene, Target, Violated, ask
+from tests.support.protocols.applications import CALL_HEADER, Call
+from tests.support.protocols.clients import CLOSED, send
+from tests.support.protocols.protocol import Protocol
 
 METRICS_PORT = 5671
 

@@ -322,3 +322,8 @@ def test_only_tests_of_benchmarks_import_them() -> None:
     """What tests and benchmarks share belongs in chaos/."""
     importers = _modules_with(r"(?m)^ *(from|import) bench\b", "tests")
     assert {name for name in importers if Path(name).parts[2:3] != ("bench",)} == set()
+
+
+def test_shared_test_code_imports_no_test_suite() -> None:
+    importing = r"(?m)^ *(from tests import |(from|import) tests\.)(?!support\b)"
+    assert _modules_with(importing, "tests/support") == set()

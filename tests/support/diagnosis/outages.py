@@ -11,8 +11,6 @@ from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 from dp.ports import free_port, free_ports
-from tests.crossings.dimensions import Protocol
-from tests.crossings.services import mesh_gateway
 from tests.support.diagnosis.stage import (
     APPLICATION_PORT,
     EAST,
@@ -24,9 +22,11 @@ from tests.support.diagnosis.stage import (
     Instance,
     Scene,
 )
+from tests.support.mesh.gateways import mesh_gateway
 from tests.support.policies.opa import OPA, modules
 from tests.support.policies.refusals import BROKEN
 from tests.support.policies.tokens import Issuer
+from tests.support.protocols.protocol import Protocol
 
 Steps = AsyncIterator[list[Expected]]
 Outage = Callable[[Scene], Steps]

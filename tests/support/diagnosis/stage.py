@@ -30,11 +30,11 @@ from dp.proxyless import runner
 from mesh.registry import KINDS
 from mesh.resource import PROXYLESS
 from raftmesh.demo.scenario import until
-from tests.crossings import clients
-from tests.crossings.applications import GRPC_METHOD
-from tests.crossings.dimensions import Protocol
 from tests.support.identity.harness import command
 from tests.support.policies.harness import HOST, App, Seen, serving
+from tests.support.protocols import clients
+from tests.support.protocols.applications import GRPC_METHOD
+from tests.support.protocols.protocol import Protocol
 from tests.support.proxyless.harness import application
 from tests.support.zones.documents import IDENTITY, MTLS
 from tests.support.zones.harness import OWN, GlobalControlPlane, Zone

@@ -1,4 +1,4 @@
-"""Applications for each protocol of the matrix.
+"""Applications for each protocol.
 
 An application has no switches: each call says what shall happen to it (`Call`), so that concurrent tests do not
 disturb each other. The application records what it saw, and answers with its name.
@@ -26,7 +26,7 @@ from grpclib.const import Cardinality, Handler, Status
 from grpclib.exceptions import GRPCError
 from grpclib.health.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
 
-from tests.crossings.dimensions import Protocol
+from tests.support.protocols.protocol import Protocol
 
 CALL_HEADER = "x-call"
 INSTANCE_HEADER = "x-instance"

@@ -1,4 +1,4 @@
-"""Clients for each protocol of the matrix: one call on a connection of its own, without retries."""
+"""Clients for each protocol: one call on a connection of its own, without retries."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import time
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import aiohttp
 import grpclib.client
@@ -21,11 +21,8 @@ from google.protobuf.wrappers_pb2 import StringValue
 from grpclib.const import Status
 from grpclib.exceptions import GRPCError, ProtocolError, StreamTerminatedError
 
-from tests.crossings.applications import CALL_HEADER, GREETING, GRPC_METHOD, INSTANCE_HEADER, Call
-from tests.crossings.dimensions import Protocol
-
-if TYPE_CHECKING:
-    from tests.crossings.scene import Scene, Target
+from tests.support.protocols.applications import CALL_HEADER, GREETING, GRPC_METHOD, INSTANCE_HEADER, Call
+from tests.support.protocols.protocol import Protocol
 
 CLOSED = 0
 """The status of a call whose connection was refused or closed."""
@@ -80,19 +77,6 @@ async def send(
     except _BROKEN as error:
         response = Response(CLOSED, detail=repr(error))
     return replace(response, took_s=time.monotonic() - began)
-
-
-async def ask(
-    scene: Scene, target: Target, call: Call | None = None, headers: Headers | None = None
-) -> Response:
-    """Make one call from the caller of a scene, in the protocol of its case."""
-    return await send(scene.case.protocol, lambda: scene.connect(target), target.host, call, headers)
-
-
-async def served_by(scene: Scene) -> str:
-    """The name of the application that serves an ordinary call; "" if the call fails."""
-    response = await ask(scene, scene.target)
-    return response.instance if response.status == 200 else ""
 
 
 def _response(status: int, headers: Mapping[Any, Any], detail: str = "") -> Response:
