@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import time
 from collections.abc import Callable
 from typing import Any
 
@@ -11,11 +12,17 @@ DEADLINE_S = 30.0
 POLL_S = 0.01
 
 
-async def eventually(condition: Callable[[], Any], what: str = "", within_s: float = DEADLINE_S) -> Any:
+class Timeout(AssertionError):
+    """A condition was not met before its deadline."""
+
+
+async def eventually(
+    condition: Callable[[], Any], what: str = "", within_s: float = DEADLINE_S, *, poll_s: float = POLL_S
+) -> Any:
     """Poll `condition`, which may return an awaitable, and return its first true result.
 
     Raises:
-        AssertionError: It was not true within the time; the message names `what`.
+        Timeout: It was not true within the time; the message names `what`.
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + within_s
@@ -25,5 +32,18 @@ async def eventually(condition: Callable[[], Any], what: str = "", within_s: flo
             result = await result
         if result:
             return result
-        assert loop.time() < deadline, f"not within {within_s:g} s: {what or condition}"
-        await asyncio.sleep(POLL_S)
+        if loop.time() >= deadline:
+            raise Timeout(f"not within {within_s:g} s: {what or condition}")
+        await asyncio.sleep(poll_s)
+
+
+def eventually_blocking(
+    condition: Callable[[], Any], what: str = "", within_s: float = DEADLINE_S, *, poll_s: float = POLL_S
+) -> Any:
+    """Poll as `eventually` does, in a test without an event loop."""
+    deadline = time.monotonic() + within_s
+    while not (result := condition()):
+        if time.monotonic() >= deadline:
+            raise Timeout(f"not within {within_s:g} s: {what or condition}")
+        time.sleep(poll_s)
+    return result

@@ -16,7 +16,6 @@ import signal
 import subprocess
 import sys
 import threading
-import time
 import urllib.request
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -29,6 +28,7 @@ import pytest
 from dp.envoy.process import find_envoy
 from tests.support.paths import ROOT
 from tests.support.process.hosts import Host, fetched, moved, network
+from tests.support.waiting import eventually_blocking
 from tests.support.zones.peers import path_of, program
 from tests.support.zones.postgres import USER, Postgres, binary
 
@@ -81,10 +81,7 @@ def recipe() -> Recipe:
 
 
 def until(what: str, condition: Callable[[], Any]) -> None:
-    deadline = time.monotonic() + STEP_S
-    while not condition():
-        assert time.monotonic() < deadline, f"waited in vain: {what}"
-        time.sleep(0.2)
+    eventually_blocking(condition, what, STEP_S, poll_s=0.2)
 
 
 class Machine:

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.support.howto.machines import Failed, Machine, Network, docker, eventually, network, replaced
+from tests.support.howto.machines import Failed, Machine, Network, docker, network, replaced, retry
 from tests.support.howto.vm import BASE, IMAGE, booted
 from tests.support.paths import ROOT
 
@@ -84,7 +84,7 @@ def requests(machine: Machine) -> Iterator[list[str]]:
 
 def control_plane(net: Network) -> Machine:
     made = net.machine("cp", IMAGE, "-ec", CONTROL_PLANE, options=["--user=root", "--entrypoint=/bin/sh"])
-    eventually(lambda: made.run("raftmesh apply -f -", text=MESH), 90)
+    retry(lambda: made.run("raftmesh apply -f -", text=MESH), 90)
     return made
 
 

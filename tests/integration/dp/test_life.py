@@ -24,6 +24,7 @@ from aiohttp import web
 from dp.http.client import Address, Failed, Response, request_async
 from dp.ports import free_ports
 from tests.support.certificates import Certificate, make_certificate
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy]
 
@@ -124,15 +125,19 @@ class Proxy:
 
 
 async def until(holds: Callable[[], object], process: asyncio.subprocess.Process | None = None) -> None:
-    async with asyncio.timeout(PATIENCE_S):
-        while True:
-            found = holds()
-            if await found if asyncio.iscoroutine(found) else found:
-                return
-            if process is not None and process.returncode is not None:
-                assert process.stderr is not None
-                pytest.fail((await process.stderr.read()).decode())
-            await asyncio.sleep(0.02)
+    """Wait for a condition. Fail with the errors of `process` if it exits first."""
+
+    async def check() -> bool:
+        result = holds()
+        if await result if asyncio.iscoroutine(result) else result:
+            return True
+        if process is not None and process.returncode is not None:
+            assert process.stderr is not None
+            pytest.fail((await process.stderr.read()).decode())
+        return False
+
+    async with asyncio.timeout(PATIENCE_S):  # a single check can hang, too
+        await eventually(check, within_s=PATIENCE_S, poll_s=0.02)
 
 
 async def ends(process: asyncio.subprocess.Process) -> tuple[int, float]:

@@ -22,7 +22,7 @@ async def answers(mesh: Services, count: int, **headers: str) -> list[str]:
     return [(await mesh.request(mesh.ports.backend, **headers)).text for _ in range(count)]
 
 
-async def eventually(mesh: Services, what: str, holds: Callable[[set[str]], bool]) -> None:
+async def until_backends(mesh: Services, what: str, holds: Callable[[set[str]], bool]) -> None:
     async def check() -> bool:
         return holds(set(await answers(mesh, 10)))
 
@@ -43,7 +43,7 @@ async def test_meshloadbalancingstrategy_sticks_by_hash(mesh: Services) -> None:
         first = {user: (await answers(mesh, 1, x_user=user))[0] for user in users}
         assert set(first.values()) == {"v1", "v2"}, "all users at one backend: nothing is hashed"
         assert {user: (await answers(mesh, 1, x_user=user))[0] for user in users} == first
-    await eventually(mesh, "requests without a policy go to both", lambda found: found == {"v1", "v2"})
+    await until_backends(mesh, "requests without a policy go to both", lambda found: found == {"v1", "v2"})
 
 
 PROBED = {
@@ -64,10 +64,10 @@ async def unhealthy(seen: Seen) -> web.Response:
 async def test_meshhealthcheck_takes_an_unhealthy_endpoint_out(mesh: Services) -> None:
     mesh.apps["v1"].answer = unhealthy
     async with mesh.policy("MeshHealthCheck", {"to": [{**TO_BACKEND, "default": PROBED}]}):
-        await eventually(mesh, "only the healthy backend is used", lambda found: found == {"v2"})
+        await until_backends(mesh, "only the healthy backend is used", lambda found: found == {"v2"})
         assert "/health" in mesh.apps["v1"].paths()
         mesh.apps["v1"].answer = None
-        await eventually(mesh, "it comes back when it is well", lambda found: found == {"v1", "v2"})
+        await until_backends(mesh, "it comes back when it is well", lambda found: found == {"v1", "v2"})
 
 
 async def move(mesh: Services, name: str, zone: str) -> None:
@@ -88,10 +88,10 @@ async def test_meshloadbalancingstrategy_fails_over_to_the_next_priority(mesh: S
         mesh.policy("MeshLoadBalancingStrategy", {"to": [{**TO_BACKEND, "default": conf}]}),
         mesh.policy("MeshHealthCheck", {"to": [{**TO_BACKEND, "default": PROBED}]}),
     ):
-        await eventually(mesh, "only the own zone is used", lambda found: found == {"v1"})
+        await until_backends(mesh, "only the own zone is used", lambda found: found == {"v1"})
         mesh.apps["v1"].answer = unhealthy
-        await eventually(mesh, "the next zone takes over", lambda found: found == {"v2"})
+        await until_backends(mesh, "the next zone takes over", lambda found: found == {"v2"})
         mesh.apps["v1"].answer = None
-        await eventually(mesh, "the own zone is used again", lambda found: found == {"v1"})
+        await until_backends(mesh, "the own zone is used again", lambda found: found == {"v1"})
     await move(mesh, "backend-v2", "default")
-    await eventually(mesh, "both are near", lambda found: found == {"v1", "v2"})
+    await until_backends(mesh, "both are near", lambda found: found == {"v1", "v2"})

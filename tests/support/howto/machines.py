@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import subprocess
-import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 
 from tests.support.paths import ROOT
+from tests.support.waiting import Timeout, eventually_blocking
 
 WHEELS = ROOT / "compose/wheels"
 COMMAND_S = 120
@@ -69,19 +69,24 @@ class Machine:
 
     def until(self, command: str, *, user: str = "root", seconds: float = 60) -> str:
         """The output of a command, once it succeeds. Raises Failed."""
-        return eventually(lambda: self.run(command, user=user), seconds)
+        return retry(lambda: self.run(command, user=user), seconds)
 
 
-def eventually(tried: Callable[[], str], seconds: float) -> str:
-    """The first result without Failed."""
-    deadline = time.monotonic() + seconds
-    while True:
+def retry(command: Callable[[], str], seconds: float) -> str:
+    """Return the output of the first attempt that succeeds. Raises the last Failed after the deadline."""
+    failures: list[Failed] = []
+
+    def attempt() -> list[str]:
         try:
-            return tried()
-        except Failed:
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.1)
+            return [command()]  # true even if the output is empty
+        except Failed as error:
+            failures.append(error)
+            return []
+
+    try:
+        return str(eventually_blocking(attempt, within_s=seconds, poll_s=0.1)[0])
+    except Timeout:
+        raise failures[-1] from None
 
 
 class Network:

@@ -17,7 +17,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
 from types import TracebackType
@@ -30,12 +29,9 @@ from raftstore.port import Status
 from raftstore.service.client import SocketStore
 from raftstore.types import Outcome, Txn
 from tests.support.paths import ROOT
+from tests.support.waiting import Timeout, eventually
 
 DEADLINE_S = 30.0
-
-
-class Timeout(AssertionError):
-    """A condition did not come true in time."""
 
 
 class StoreProcess:
@@ -179,14 +175,10 @@ class Cluster:
         self, what: str, condition: Callable[[], Awaitable[Any]], within_s: float = DEADLINE_S
     ) -> Any:
         """The first truthy result of `condition`. Raises Timeout with the logs."""
-        deadline = time.monotonic() + within_s
-        while True:
-            result = await condition()
-            if result:
-                return result
-            if time.monotonic() > deadline:
-                raise Timeout(f"not within {within_s} s: {what}\n{self.logs()}")
-            await asyncio.sleep(0.02)
+        try:
+            return await eventually(condition, what, within_s, poll_s=0.02)
+        except Timeout as error:
+            raise Timeout(f"{error}\n{self.logs()}") from None
 
     async def leader(self, within_s: float = DEADLINE_S) -> StoreProcess:
         """The running replica that leads with a quorum."""

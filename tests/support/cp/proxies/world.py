@@ -40,6 +40,7 @@ from raftstore.errors import Unavailable, UnknownOutcome
 from raftstore.port import Member, Status
 from raftstore.types import Event, FeedItem, Op, Outcome, Txn
 from tests.support.cp.runtime.controllers import run_controller
+from tests.support.waiting import eventually
 from tests.support.xds.streams import open_stream
 from xds.config_source import NodeInfo, OnChange, ProxyHandle
 from xds.proto import msg
@@ -308,10 +309,7 @@ class World:
         await replica.start()
 
     async def until(self, condition: Callable[[], Any], within_s: float = 60.0) -> None:
-        deadline = asyncio.get_running_loop().time() + within_s
-        while not condition():
-            assert asyncio.get_running_loop().time() < deadline, "it does not come true"
-            await asyncio.sleep(0.001)
+        await eventually(condition, within_s=within_s, poll_s=0.001)
 
     # --- what is there --------------------------------------------------------------------
 

@@ -29,6 +29,7 @@ from cp.write.writer import Origin, ResourceWriter
 from mesh.documents.codec import to_document
 from raftstore.errors import Unavailable
 from tests.support.cp.proxies.world import node
+from tests.support.waiting import eventually
 from tests.support.xds.envoy.worlds import MTLS
 from tests.support.xds.fixtures import StaticSource, cluster, endpoints
 from xds.server.ads_server import AdsServer
@@ -85,9 +86,7 @@ class Rig:
         await self.store.close()
 
     async def until(self, condition: Callable[[], Any]) -> None:
-        async with asyncio.timeout(DEADLINE_S):
-            while not condition():
-                await asyncio.sleep(0.001)
+        await eventually(condition, within_s=DEADLINE_S, poll_s=0.001)
 
     def connect(self, envoy: FakeEnvoy) -> Client:
         return Client(envoy, self.channel, {})
