@@ -182,12 +182,11 @@ class Metrics:
         """A group of background tasks whose failures are counted here."""
         return BackgroundTasks(lambda name: self._background_failures.labels(name).inc())
 
-    def expose(self) -> bytes:
-        """All metrics in the text format of Prometheus."""
-        return generate_latest(self.registry)
-
     async def expose_in_thread(self) -> bytes:
-        """As `expose`, but only their values are read on the event loop: a large zone has some 20,000 lines."""
+        """Return all metrics in the text format of Prometheus.
+
+        Only their values are read on the event loop: a large zone has some 20,000 lines.
+        """
         return await asyncio.to_thread(generate_latest, _Collected(self.registry.collect()))
 
 

@@ -149,11 +149,6 @@ def code_of(message: bytes) -> int:
     return message[3] & 0x0F
 
 
-def is_truncated(message: bytes) -> bool:
-    """Return whether the whole answer must be requested by TCP."""
-    return bool(message[2] & _TRUNCATED)
-
-
 def is_response_to(query: bytes, question: Question, message: bytes) -> bool:
     """Return whether a message is the response to this query: the same number and the same question."""
     if len(message) < HEADER_BYTES or not message[2] & _RESPONSE or message[:2] != query[:2]:

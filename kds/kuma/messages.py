@@ -52,7 +52,6 @@ StatsRequest = message_class("kuma.mesh.v1alpha1.StatsRequest")
 StatsResponse = message_class("kuma.mesh.v1alpha1.StatsResponse")
 ClustersRequest = message_class("kuma.mesh.v1alpha1.ClustersRequest")
 ClustersResponse = message_class("kuma.mesh.v1alpha1.ClustersResponse")
-HealthRequest = message_class("kuma.mesh.v1alpha1.ZoneHealthCheckRequest")
 HealthResponse = message_class("kuma.mesh.v1alpha1.ZoneHealthCheckResponse")
 
 

@@ -155,7 +155,7 @@ async def test_it_is_reported_in_its_status_the_troubles_and_a_metric(world: Wor
     assert [(each.code, each.name) for each in failed_resources(world.live.view)] == [("set-aside", "t")]
     assert (
         b'resource_failures{mesh="default",reason="SetAside",resource_type="MeshTimeout"} 1'
-        in world.metrics.expose()
+        in await world.metrics.expose_in_thread()
     )
 
 

@@ -36,7 +36,10 @@ METHODS = {
     messages.CONFIGS: (messages.ConfigResponse, messages.ConfigRequest),
     messages.STATS: (messages.StatsResponse, messages.StatsRequest),
     messages.CLUSTERS: (messages.ClustersResponse, messages.ClustersRequest),
-    messages.HEALTH_CHECK: (messages.HealthRequest, messages.HealthResponse),
+    messages.HEALTH_CHECK: (
+        message_class("kuma.mesh.v1alpha1.ZoneHealthCheckRequest"),
+        messages.HealthResponse,
+    ),
 }
 _PEM = re.compile(r"-----BEGIN [A-Z ]+-----[^-]+-----END [A-Z ]+-----\\?n?")
 _NEUTRAL_CONFIG = '{"environment":"universal","mode":"zone","store":{"type":"memory"}}'

@@ -134,7 +134,7 @@ async def test_a_derivation_that_misses_an_event_is_caught(caplog: pytest.LogCap
             found = await auditor.check_next()
     assert Difference(CLUSTER, API, "stale") in found
     assert f"Cluster {API} (stale)" in caplog.text
-    text = metrics.expose().decode()
+    text = (await metrics.expose_in_thread()).decode()
     assert "xds_consistency_checks_total 2.0" in text
     assert f"xds_consistency_differences_total {len(found)}.0" in text
 

@@ -53,14 +53,14 @@ async def test_the_view_is_compared_with_the_store_when_somebody_asks(
             assert "the store restarts" in await response.text()
 
 
-def test_each_sample_is_under_its_worker() -> None:
+async def test_each_sample_is_under_its_worker() -> None:
     texts = []
     for number in range(2):
         metrics = Metrics()
         metrics.view_index.set(10 + number)
         metrics.store_conflicts.inc(number)
         metrics.store.labels("submit").observe(0.003)
-        texts.append((str(number), metrics.expose().decode()))
+        texts.append((str(number), (await metrics.expose_in_thread()).decode()))
     merged = merge(texts).decode()
     assert 'view_index{worker="0"} 10.0' in merged
     assert 'view_index{worker="1"} 11.0' in merged
@@ -69,10 +69,10 @@ def test_each_sample_is_under_its_worker() -> None:
     assert merged.count("# TYPE view_index gauge") == 1
 
 
-def test_merging_keeps_each_sample_whatever_its_labels_contain() -> None:
+async def test_merging_keeps_each_sample_whatever_its_labels_contain() -> None:
     metrics = Metrics()
     metrics.store.labels('a "b"} 1\n# HELP c\\').observe(0.003)
-    text = metrics.expose().decode()
+    text = (await metrics.expose_in_thread()).decode()
 
     def samples(exposed: str) -> list[Sample]:
         return [each for family in text_string_to_metric_families(exposed) for each in family.samples]

@@ -8,16 +8,7 @@ from pathlib import Path
 import pytest
 
 from dp.dns import message
-from dp.dns.message import (
-    AAAA,
-    FORMAT_ERROR,
-    NO_SUCH_NAME,
-    SERVER_FAILURE,
-    A,
-    code_of,
-    is_truncated,
-    question_of,
-)
+from dp.dns.message import AAAA, FORMAT_ERROR, NO_SUCH_NAME, SERVER_FAILURE, A, code_of, question_of
 from dp.dns.server import listening_sockets
 from dp.dns.table import Document, OnDemand, Table, read
 from dp.errors import Busy
@@ -31,6 +22,7 @@ from tests.support.dp.dns.queries import (
     ask,
     ask_by_tcp,
     failing,
+    is_truncated,
     name_server,
     query,
     saying,

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from dp.dns import upstream
-from dp.dns.message import REFUSED, SERVER_FAILURE, code_of, is_truncated, question_of, response
+from dp.dns.message import REFUSED, SERVER_FAILURE, code_of, question_of, response
 from dp.dns.name_servers import NameServers, socket_address
 from dp.dns.upstream import MISSES
 from tests.support.dp.dns.queries import (
@@ -19,6 +19,7 @@ from tests.support.dp.dns.queries import (
     ask_by_tcp,
     by_tcp,
     failing,
+    is_truncated,
     name_server,
     query,
     saying,

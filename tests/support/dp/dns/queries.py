@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+import dns.flags
 import dns.message
 
 from dp.dns.message import A, question_of, record, response, wire
@@ -141,3 +142,7 @@ async def ask_by_tcp(port: int, *asked: bytes, host: str = LOOPBACK) -> list[byt
         found.append(await reader.readexactly(int.from_bytes(await reader.readexactly(2), "big")))
     writer.close()
     return found
+
+
+def is_truncated(message: bytes) -> bool:
+    return bool(dns.message.from_wire(message).flags & dns.flags.TC)

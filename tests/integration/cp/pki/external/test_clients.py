@@ -85,7 +85,7 @@ async def test_roots_are_fetched_once_and_another_root_is_refused(
     await doctor_says(api, "the HSM is unplugged")
     assert (
         'external_authority_failing{authority="corp",mesh="default"} 1'
-        in api.worker.metrics.expose().decode()
+        in (await api.worker.metrics.expose_in_thread()).decode()
     )
     script.broken.unlink()
     await doctor_says(api, "no request fails")

@@ -149,14 +149,14 @@ async def test_a_refusal_names_the_resource_and_the_reason_and_goes_when_it_is_g
     assert rig.status()["cds"]["responsesRejected"] == "1"
     assert (
         'xds_resources_rejected{dataplane="web",mesh="default",type_url="' + CLUSTER
-        in rig.metrics.expose().decode()
+        in (await rig.metrics.expose_in_thread()).decode()
     )
     judged_bad.clear()
     rig.source.put(cluster("bad", connect_timeout=9))
     await rig.until(rig.connections.urgent.is_set)
     rig.reporter.flush()
     await rig.until(lambda: "rejections" not in rig.status())
-    assert "xds_resources_rejected{" not in rig.metrics.expose().decode()
+    assert "xds_resources_rejected{" not in (await rig.metrics.expose_in_thread()).decode()
     await client.close()
 
 

@@ -21,7 +21,7 @@ async def test_counters() -> None:
     (web,) = opened(connections, "web")
     for effect in (Send(CLUSTER, "1", ("a",), (), b""), ACKED, Send(CLUSTER, "2", ("a",), (), b""), NACKED):
         observer.stream_effect(web, effect)
-    text = metrics.expose().decode()
+    text = (await metrics.expose_in_thread()).decode()
     assert "xds_streams_active 1.0" in text
     assert f'xds_responses_sent{{type_url="{CLUSTER}"}} 2.0' in text
     for confirmation in ("ACK", "NACK"):
@@ -37,7 +37,9 @@ async def test_only_those_who_refuse_have_series() -> None:
     bad.status.of(LISTENER).rejections["in"] = Rejection("v", "bad")
     connections.stream_effect(bad, NACKED)
     series = [
-        line for line in metrics.expose().decode().splitlines() if line.startswith("xds_resources_rejected{")
+        line
+        for line in (await metrics.expose_in_thread()).decode().splitlines()
+        if line.startswith("xds_resources_rejected{")
     ]
     assert series == [f'xds_resources_rejected{{dataplane="bad",mesh="default",type_url="{LISTENER}"}} 1.0']
 
@@ -48,5 +50,5 @@ async def test_a_flood_of_refusals_is_cut_off() -> None:
     for each in opened(connections, *map(str, range(xds_metrics.REJECTING_SERIES_MAX + 5))):
         each.status.of(LISTENER).rejections["in"] = Rejection("v", "bad")
         connections.stream_effect(each, NACKED)
-    text = metrics.expose().decode()
+    text = (await metrics.expose_in_thread()).decode()
     assert text.count("xds_resources_rejected{") == xds_metrics.REJECTING_SERIES_MAX
