@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 
+from mesh.formats.pem import certificates_in
 from mesh.health import protocols, service_modes
 from mesh.health.diagnostic import Diagnostic, diagnostic
 from mesh.health.failures import failures
@@ -13,12 +14,15 @@ from mesh.health.proxies import ProxySummary
 from mesh.health.service_ports import problems_of
 from mesh.health.services import ServiceSummary
 from mesh.health.topology import Topology
-from mesh.health.trust import untrusted_domains
+from mesh.kinds.security.meshidentity import MeshTrust
+from mesh.kinds.security.transition import transition_of
+from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.proxies.coverage import gap_of, has_issuing_identity
 from mesh.proxies.credential import Credential, credential_in
 from mesh.proxies.external_access import is_unreachable
 from mesh.proxies.silence import silent_proxies
 from mesh.reader import Reader
+from mesh.resource import Resource
 
 # A certificate is near its end if less than this share of its lifetime is left. Then its renewal is overdue: raftmesh
 # renews with 0.5 left, a zone of Kuma with 0.2. A fixed time would not fit lifetimes from minutes to months.
@@ -67,7 +71,7 @@ def unenforced_policies(reader: Reader) -> Iterator[Diagnostic]:
 def untrusted_zones(reader: Reader, zone: str) -> Iterator[Diagnostic]:
     """Yield the zones whose certificates other zones refuse. zone: the own one; "" on Global."""
     for mesh in reader.list("Mesh"):
-        for other, domain in untrusted_domains(reader, mesh.name, zone):
+        for other, domain in _untrusted_domains(reader, mesh.name, zone):
             message = (
                 f"has proxies in zone {other} whose CA is not trusted by {'this' if zone else 'every'} zone"
             )
@@ -175,3 +179,46 @@ def _of_proxy(proxy: ProxySummary, now_s: float) -> Iterator[Diagnostic]:
 
 def _seconds(time: str) -> float:
     return datetime.fromisoformat(time).timestamp()
+
+
+def _untrusted_domains(reader: Reader, mesh: str, own_zone: str) -> Iterator[tuple[str, str]]:
+    """(zone, trust domain) of the proxies whose certificates another zone refuses. own_zone: "" on Global.
+
+    None during a transition, which writes the MeshTrusts itself. See "Zones" in docs/identity.md.
+    """
+    trusts = reader.list("MeshTrust", mesh)
+    if trusts and transition_of(reader, mesh) is None:
+        found = (
+            _untrusted_in_zone(reader, mesh, own_zone, trusts)
+            if own_zone
+            else _untrusted_on_global(reader, mesh, trusts)
+        )
+        yield from sorted(set(found))
+
+
+def _untrusted_on_global(
+    reader: Reader, mesh: str, trusts: Sequence[Resource[MeshTrust]]
+) -> Iterator[tuple[str, str]]:
+    """A zone trusts the CAs of its own MeshTrusts, and those of Global's. It has a CA also without any proxy."""
+    trusted: dict[str, set[tuple[str, bytes]]] = {}
+    for trust in trusts:
+        pems = (bundle.pem.value.encode() for bundle in trust.spec.ca_bundles if bundle.pem is not None)
+        cas = {(trust.spec.trust_domain, each) for each in certificates_in(*pems)}
+        trusted.setdefault(trust.zone if trust.origin == "zone" else "", set()).update(cas)
+    shared = trusted.pop("", set())
+    by_all = shared | set.intersection(*trusted.values()) if trusted else shared
+    for zone, own in trusted.items():
+        if own - by_all and any(each.zone == zone for each in reader.list("Dataplane", mesh)):
+            yield from ((zone, domain) for domain, _ in own - by_all)
+
+
+def _untrusted_in_zone(
+    reader: Reader, mesh: str, zone: str, trusts: Sequence[Resource[MeshTrust]]
+) -> Iterator[tuple[str, str]]:
+    """A zone knows the other zones' trust domains from their services, but not their CAs."""
+    known = {trust.spec.trust_domain for trust in trusts}
+    for service in MESH_SERVICE.list(reader, mesh):
+        ids = (each.value for each in service.spec.identities or () if each.type == "SpiffeID")
+        domains = {each.removeprefix("spiffe://").partition("/")[0] for each in ids}
+        if service.zone not in ("", zone) and known.isdisjoint(domains):
+            yield from ((service.zone, domain) for domain in domains)

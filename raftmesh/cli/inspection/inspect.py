@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import shutil
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any, cast
@@ -24,12 +24,10 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.cli.inspection.attachments import HEADING, affected_text, attached_text
 from raftmesh.cli.inspection.inspect_tables import SPARE, TABLES, Row
 from raftmesh.cli.inspection.proxy_parts import ASPECTS, Part, is_about_a_part, part_text
-from raftmesh.cli.inspection.proxy_policies import policies_text
-from raftmesh.cli.inspection.proxy_status import status_text
 from raftmesh.cli.names import NAMESPACE, complete_names, label_of, mesh_option, stored_name
 from raftmesh.cli.output import is_terminal, render
 from raftmesh.cli.parameters import TABLE, at_option, flag, output_option, pass_flags
-from raftmesh.cli.tables import fit_table, table
+from raftmesh.cli.tables import age, fit_table, table
 from raftmesh.client.client import Client, kind_of, path_of
 
 Document = Mapping[str, Any]
@@ -55,6 +53,8 @@ _PROXIES: Mapping[str, str] = {
     "zoneegress": "zoneegress",
     "zone-egress": "zoneegress",
 }
+_XDS_TYPES = ("cds", "eds", "lds", "rds", "total")
+_COUNTERS = ("responsesSent", "responsesAcknowledged", "responsesRejected")
 
 
 @dataclass(frozen=True)
@@ -249,3 +249,70 @@ def _affected(client: Client, kind: Kind, mesh: str, name: str, flags: InspectFl
     if kind.is_policy:
         return affected_text(page)
     return "".join(f"{item['dataplane']['name']}\n" for item in page["items"])
+
+
+def policies_text(rules: Document) -> str:
+    """Return the policies of a proxy, by scope: the whole proxy, an inbound, or a destination."""
+    scopes: dict[str, dict[str, list[str]]] = {}
+    for rule in rules["rules"]:
+        for scope, origins in _scopes(rule):
+            names = scopes.setdefault(scope, {}).setdefault(rule["type"], [])
+            names += [name for name in map(_origin_name, origins) if name not in names]
+    return "\n".join(
+        f"{scope}:\n"
+        + "".join(f"  {kind}\n" + "".join(f"    {name}\n" for name in names) for kind, names in kinds.items())
+        for scope, kinds in scopes.items()
+    )
+
+
+def _scopes(rule: Document) -> Iterator[tuple[str, Sequence[Document]]]:
+    if proxy := rule.get("proxyRule"):
+        yield "DATAPLANE", proxy["origin"]
+    for field in ("inboundRules", "fromRules"):
+        for inbound in rule.get(field) or ():
+            service = (inbound["inbound"].get("tags") or {}).get("kuma.io/service", "")
+            for entry in inbound["rules"]:
+                yield f"INBOUND {inbound['inbound']['port']}({service})", entry["origin"]
+    for entry in rule.get("toResourceRules") or ():
+        meta, section = entry["resourceMeta"], entry.get("resourceSectionName") or ""
+        yield f"OUTBOUND {meta['type']} {meta['name']}{':' if section else ''}{section}", entry["origin"]
+    for entry in rule.get("toRules") or ():
+        matchers = [f"{'!' if m['not'] else ''}{m['key']}={m['value']}" for m in entry["matchers"]]
+        yield f"OUTBOUND {', '.join(matchers) or '*'}", entry["origin"]
+
+
+def _origin_name(origin: Document) -> str:
+    return str(origin.get("resourceMeta", origin)["name"])
+
+
+def status_text(insight: Document, now: datetime) -> str:
+    """Return the counters of a proxy's newest stream by xDS type, then each rejected resource with Envoy's message."""
+    subscriptions = insight.get("subscriptions") or []
+    if not subscriptions:
+        return "never connected\n"
+    newest: Document = subscriptions[-1]
+    status: Document = newest.get("status") or {}
+    rows = [
+        [kind, *(str((status.get(kind) or {}).get(counter) or 0) for counter in _COUNTERS)]
+        for kind in _XDS_TYPES
+        if kind in status
+    ]
+    text = _stream_text(newest, status, now)
+    if rows:
+        text += "\n" + table(["TYPE", "SENT", "ACKNOWLEDGED", "REJECTED"], rows)
+    return text + "".join(_rejections(status))
+
+
+def _stream_text(newest: Document, status: Document, now: datetime) -> str:
+    instance = newest.get("controlPlaneInstanceId") or "?"
+    ended = newest.get("disconnectTime")
+    state = f"disconnected {age(ended, now)} ago from" if ended else "connected to"
+    written = status.get("lastUpdateTime") or ""
+    counted = f"; counted {age(written, now)} ago" if written else ""
+    return f"{state} {instance}, since {newest.get('connectTime') or '?'}{counted}\n"
+
+
+def _rejections(status: Document) -> Iterator[str]:
+    for rejection in status.get("rejections") or ():
+        yield f"\nrejects {rejection['type'].rpartition('.')[2]} {rejection['name']} (version {rejection['version']})\n"
+        yield f"  {rejection['message']}\n"

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from chaos.stored_resources import transaction_of
-from raftmesh.cli.inspection.proxy_status import status_text
+from raftmesh.cli.inspection.inspect import status_text
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmesh.cli.inspection.proxy_policies import policies_text
+from raftmesh.cli.inspection.inspect import policies_text
 
 INBOUND = {"port": 80, "tags": {"kuma.io/service": "web", "version": "1"}}
 
