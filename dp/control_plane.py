@@ -295,8 +295,8 @@ async def fetch_or_cached(options: Options, envoy_version: str, cached: Bootstra
                     str(error) or f"no response within {PATIENCE_S:g} s",
                 )
     finally:
-        for each in asked:
-            each.cancel()
+        for task in asked:
+            task.cancel()
         await asyncio.gather(*asked, return_exceptions=True)
     return None if is_refused else cached
 

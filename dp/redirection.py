@@ -135,8 +135,8 @@ class Redirection:
             problems = [*current_problems, *self._dns_problems(installed)]
             if self.problem != (problem := problems[0] if problems else ""):
                 self.problem = problem
-                for each in problems:
-                    log.error("redirection: %s", each)
+                for message in problems:
+                    log.error("redirection: %s", message)
 
     def _diagnose(self, installed: record.Installed) -> list[str] | None:
         """None while Envoy starts or stops, and so does not listen."""

@@ -41,8 +41,8 @@ Rules = tuple[Rule, ...]
 def rules_of(reader: Reader, user: User) -> Rules:
     """Return the rules of all roles that are bound to the user, or to a group of the user."""
     names: dict[str, None] = {}
-    for each in ACCESS_ROLE_BINDING.list(reader):
-        binding: AccessRoleBinding = each.spec
+    for resource in ACCESS_ROLE_BINDING.list(reader):
+        binding: AccessRoleBinding = resource.spec
         if any(_is_subject(subject.type, subject.name, user) for subject in binding.subjects):
             names |= dict.fromkeys(binding.roles)
     rules: list[Rule] = []

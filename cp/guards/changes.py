@@ -57,14 +57,14 @@ def undo_of(guard: Guard, plan: GuardPlan) -> tuple[Content, ...]:
 def operations_for(view: View, contents: Sequence[Content]) -> list[Operation]:
     """Return the operations for those resources that do not have these contents yet."""
     operations: list[Operation] = []
-    for each in contents:
-        stored = view.get(*each.key)
-        if each.document is None:
-            operations += [DeleteOp(each.key)] if stored else []
+    for content in contents:
+        stored = view.get(*content.key)
+        if content.document is None:
+            operations += [DeleteOp(content.key)] if stored else []
             continue
-        wanted = decode(each.document)
+        wanted = decode(content.document)
         if stored is None or (stored.spec, stored.labels) != (wanted.spec, wanted.labels):
-            operations.append(PutOp(each.document, initial_policies=False))
+            operations.append(PutOp(content.document, initial_policies=False))
     return operations
 
 
@@ -89,12 +89,12 @@ def later_change(guard: Guard, view: View, history: History) -> str:
     longer tells who wrote, any difference counts.
     """
     rewritten = {}
-    for each in guard.resources:
-        stored = view.get(*each.key)
-        if (stored is not None) != bool(each.digest) or (
+    for guarded_resource in guard.resources:
+        stored = view.get(*guarded_resource.key)
+        if (stored is not None) != bool(guarded_resource.digest) or (
             stored is not None and stored.version > guard.written
         ):
-            rewritten[each.key] = stored, each.digest
+            rewritten[guarded_resource.key] = stored, guarded_resource.digest
     for entry in history.between(guard.written, view.index) if rewritten else ():
         for event in entry.commit.events:
             if event.actor != ACTOR and ResourceKey(*event.key) in rewritten:

@@ -72,9 +72,9 @@ def add_guard(made: Plan, guard_id: str, guard: Guard, watched: GuardPlan, allow
     made.put(GUARD.resource(replace(guard, resources=guarded(made.view, keys)), guard_id))
     made.put(GUARD_PLAN.resource(watched, guard_id))
     ended = [each for each, other in others.items() if other.state != "watching"]
-    for each in ended[limits.ENDED_KEPT :]:
-        made.depend_on(GUARD.key(each))
-        made.delete(GUARD.key(each))
+    for ended_id in ended[limits.ENDED_KEPT :]:
+        made.depend_on(GUARD.key(ended_id))
+        made.delete(GUARD.key(ended_id))
 
 
 def _conflicts(guard: Guard, keys: Sequence[ResourceKey], others: dict[str, Guard]) -> Iterator[str]:

@@ -76,10 +76,10 @@ class CopyWriter:
     def summary(self) -> tuple[Held, ...]:
         """Return the held deletions and changes, by kind."""
         summary = dict(self.held)
-        for each in self._hold.summary() if self._hold is not None else ():
-            deletions = summary.get(each.kind, each)
-            summary[each.kind] = structs.replace(
-                deletions, changed=each.changed, changes=each.changes, digest=each.digest
+        for held in self._hold.summary() if self._hold is not None else ():
+            deletions = summary.get(held.kind, held)
+            summary[held.kind] = structs.replace(
+                deletions, changed=held.changed, changes=held.changes, digest=held.digest
             )
         return tuple(summary[kind] for kind in sorted(summary))
 

@@ -165,10 +165,10 @@ def reachable_backends(text: str) -> ReachableBackends:
             f"must be YAML such as `refs: [{{kind: MeshService, name: web}}]`: {error}"
         ) from None
     proxying = TransparentProxying(reachable_backends=backends)
-    for each in validate_networking(
+    for violation in validate_networking(
         Networking(address="192.0.2.1", transparent_proxying=proxying), probes=False
     ):
-        raise ValueError(f"{each.field.partition('reachableBackends.')[2]}: {each.reason}")
+        raise ValueError(f"{violation.field.partition('reachableBackends.')[2]}: {violation.reason}")
     return backends
 
 

@@ -170,11 +170,12 @@ class _Derivation:
         """A Service that targets a port of the sidecar must not take the pod away from its other Services."""
         own = {admin.port} if admin else set()
         own |= {proxying.redirect_port_inbound, proxying.redirect_port_outbound} if proxying else set()
-        for each in served:
-            if each.target.number in own:
+        for served_port in served:
+            if served_port.target.number in own:
                 message = (
-                    f"port {each.target.number} of the Service {each.service.name} is used by the sidecar, and is not "
-                    "served; declare it as a containerPort, so that the sidecar takes another one"
+                    f"port {served_port.target.number} of the Service {served_port.service.name} "
+                    "is used by the sidecar, and is not served; "
+                    "declare it as a containerPort, so that the sidecar takes another one"
                 )
                 self.derived.problems.append(Event("PortOfSidecar", message))
         return [each for each in served if each.target.number not in own]
@@ -183,23 +184,26 @@ class _Derivation:
         """One for each port of each Service, whose name is in its tags. Those of one port share a listener, so they
         have the same name, protocol and readiness."""
         pod, by_port = self._pod, dict[int, list[_Served]]()
-        for each in served:
-            by_port.setdefault(each.target.number, []).append(each)
+        for served_port in served:
+            by_port.setdefault(served_port.target.number, []).append(served_port)
         protocols = {number: self._protocol(sharing) for number, sharing in by_port.items()}
-        for each in served:
-            service, sharing = each.service, by_port[each.target.number]
-            tags = as_tags(pod.labels) | {SERVICE_NAME: service.name, SERVICE_PORT: str(each.port.port)}
+        for served_port in served:
+            service, sharing = served_port.service, by_port[served_port.target.number]
+            tags = as_tags(pod.labels) | {
+                SERVICE_NAME: service.name,
+                SERVICE_PORT: str(served_port.port.port),
+            }
             tags |= {} if service.cluster_ip else {INSTANCE_TAG: pod.name}
             is_early = all(other.service.publishes_unready for other in sharing)
             yield self._inbound(
-                each.target.number,
-                service_tag(service.name, pod.namespace, each.port.port),
+                served_port.target.number,
+                service_tag(service.name, pod.namespace, served_port.port.port),
                 tags,
-                self._state(SIDECAR if is_early else each.target.container)
-                if each.is_selected
+                self._state(SIDECAR if is_early else served_port.target.container)
+                if served_port.is_selected
                 else "Ignored",
-                protocols[each.target.number],
-                each.target.name,
+                protocols[served_port.target.number],
+                served_port.target.name,
             )
 
     def _without_service(self) -> Inbound:
@@ -305,7 +309,7 @@ class _Derivation:
 def _without_tags(inbounds: list[Inbound]) -> list[Inbound]:
     """One inbound for each port; if possible, one that is not ignored."""
     by_port: dict[int, Inbound] = {}
-    for each in inbounds:
-        if by_port.setdefault(each.port, each).state == "Ignored":
-            by_port[each.port] = each
+    for inbound in inbounds:
+        if by_port.setdefault(inbound.port, inbound).state == "Ignored":
+            by_port[inbound.port] = inbound
     return [replace(each, tags=None) for each in by_port.values()]

@@ -157,10 +157,10 @@ class Follower:
             self._context.enqueue(Step.MARK, asyncio.get_running_loop().time() + MARK_AFTER_S)
 
     def _invalidate(self, dependents: Iterable[Dependent]) -> None:
-        for each in dependents:
-            if isinstance(each, Source):
-                self._graph.outdated.add(each)
-            self._context.enqueue(each)
+        for dependent in dependents:
+            if isinstance(dependent, Source):
+                self._graph.outdated.add(dependent)
+            self._context.enqueue(dependent)
 
     def _enqueue(self, *keys: Key) -> None:
         for key in keys:

@@ -110,11 +110,11 @@ def _for_kstatus(accepted: Condition) -> Condition:
 
 def _conditions_in(status: Json) -> Iterator[Condition]:
     listed = status.get("conditions")
-    for each in listed if isinstance(listed, list) else ():
-        if isinstance(each, dict):
-            is_true = {"True": True, "False": False}.get(str(each.get("status")))
+    for item in listed if isinstance(listed, list) else ():
+        if isinstance(item, dict):
+            is_true = {"True": True, "False": False}.get(str(item.get("status")))
             yield Condition(
-                str(each.get("type")), is_true, str(each.get("reason", "")), str(each.get("message", ""))
+                str(item.get("type")), is_true, str(item.get("reason", "")), str(item.get("message", ""))
             )
 
 

@@ -147,8 +147,8 @@ class Losses:
     def _without_held(self, missing: Sequence[Resource], view: View, *, is_behind: bool) -> list[ResourceKey]:
         """Update `held`, and return the keys of the others."""
         by_kind: dict[str, list[Resource]] = {}
-        for each in missing:
-            by_kind.setdefault(each.kind, []).append(each)
+        for absent in missing:
+            by_kind.setdefault(absent.kind, []).append(absent)
         unwatched = {each.kind for each in missing if not self._is_watched(each)}
         rules = FromKubernetes(self._config, view)
         guard = DeletionGuard(rules, self.held.keys() | unwatched)

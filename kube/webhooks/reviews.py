@@ -122,8 +122,8 @@ def decode_review(review: object, *, is_verified: bool) -> tuple[str, Request]:
     """Return the uid and the request of an AdmissionReview. Raises msgspec.ValidationError."""
     sent = msgspec.convert(review, _Review).request
     needed = {"CREATE": [sent.object], "UPDATE": [sent.object, sent.old_object], "DELETE": [sent.old_object]}
-    for each in needed.get(sent.operation, ()):
-        msgspec.convert((each or {}).get("metadata"), _Metadata)
+    for obj in needed.get(sent.operation, ()):
+        msgspec.convert((obj or {}).get("metadata"), _Metadata)
     return sent.uid, Request(
         operation=sent.operation,
         group=sent.kind.group,

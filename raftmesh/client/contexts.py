@@ -164,10 +164,10 @@ class ContextFile:
     def current(self, context: str = "") -> ControlPlane:
         """Return the control plane of `context`, of the current one, or the local default."""
         wanted = context or self.document.get("currentContext") or ""
-        for each in self.document["contexts"] or []:
-            if each.get("name") == wanted:
+        for entry in self.document["contexts"] or []:
+            if entry.get("name") == wanted:
                 for control_plane in self.control_planes():
-                    if control_plane.name == each.get("controlPlane"):
+                    if control_plane.name == entry.get("controlPlane"):
                         return control_plane
         if context:
             raise Error(f"--context: there is no context {context!r} in {self.path}")

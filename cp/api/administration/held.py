@@ -41,10 +41,10 @@ async def list_held_changes(request: web.Request, context: Context) -> Json:
         {"type": key.kind, "mesh": key.mesh, "name": key.name} | msgspec.structs.asdict(held)
         for key, held in held_proxies(view)
     ]
-    for each in _held_deletions(view):
-        deletions = tuple(f"- {each.kind} {name}" for name in each.names)
+    for hold in _held_deletions(view):
+        deletions = tuple(f"- {hold.kind} {name}" for name in hold.names)
         held = HeldChanges(
-            reason="missing", token=each.digest, changes=deletions, count=each.deleted, renews=True
+            reason="missing", token=hold.digest, changes=deletions, count=hold.deleted, renews=True
         )
         items.append({"type": "Kubernetes", "mesh": "", "name": "API server"} | msgspec.structs.asdict(held))
     return {"items": items}

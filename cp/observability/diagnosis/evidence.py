@@ -253,10 +253,10 @@ class Evidence:
                 self._sections[key] = []
         for section in self._sections.get(key, ()):
             is_wanted = section["kind"] == kind and (callee is not None or section["direction"] != "outbound")
-            for each in section["values"] if is_wanted else ():
-                if each["path"].startswith(path) and each["from"]:
-                    policy = self.view.get(kind, dataplanes[0].mesh, each["from"][0]["policy"])
-                    yield from [Setting(each["value"], policy)] if policy is not None else ()
+            for entry in section["values"] if is_wanted else ():
+                if entry["path"].startswith(path) and entry["from"]:
+                    policy = self.view.get(kind, dataplanes[0].mesh, entry["from"][0]["policy"])
+                    yield from [Setting(entry["value"], policy)] if policy is not None else ()
 
     def of_policies(self, kinds: Iterable[str], dataplanes: Sequence[Resource]) -> Suspects:
         """Suspect the policies of some kinds that select, or did select, one of some Dataplanes."""

@@ -32,13 +32,13 @@ def kubernetes_problems(reader: Reader, zone: str) -> Iterator[Diagnostic]:
         counts = ", ".join(f"{each.deleted} of the kind {each.kind}" for each in status.held)
         message = f"lacks resources that the control plane keeps ({counts})"
         yield diagnostic("kubernetes-deletions-held", server, message, status.held_because)
-    for each in status.refused:
-        subject = each.kind, each.mesh, each.name, zone
-        yield diagnostic("kubernetes-object-refused", subject, "in Kubernetes is not applied", each.reason)
+    for refused in status.refused:
+        subject = refused.kind, refused.mesh, refused.name, zone
+        yield diagnostic("kubernetes-object-refused", subject, "in Kubernetes is not applied", refused.reason)
     if more := status.refused_count - len(status.refused):
         yield diagnostic("kubernetes-object-refused", server, f"has {more} more objects that are not applied")
-    for each in status.in_use:
-        subject = each.kind, each.mesh, each.name, zone
+    for used in status.in_use:
+        subject = used.kind, used.mesh, used.name, zone
         yield diagnostic(
-            "kubernetes-deleted-in-use", subject, "was deleted in Kubernetes, but is in use", each.reason
+            "kubernetes-deleted-in-use", subject, "was deleted in Kubernetes, but is in use", used.reason
         )

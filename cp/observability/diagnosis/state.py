@@ -378,10 +378,10 @@ def _members(evidence: Evidence, problem: Diagnostic) -> Iterator[str]:
             whole := evidence.view.get(service.type, service.mesh, service.resource)
         ):
             wanted = (whole.spec.selector.mesh_service.match_labels or {}).items()
-            for each in evidence.view.list("MeshService", problem.mesh):
-                is_selected = wanted <= {**each.labels, DISPLAY_NAME: each.display_name}.items()
-                if is_selected and service_name(each) != service.name:
-                    yield service_name(each)
+            for candidate in evidence.view.list("MeshService", problem.mesh):
+                is_selected = wanted <= {**candidate.labels, DISPLAY_NAME: candidate.display_name}.items()
+                if is_selected and service_name(candidate) != service.name:
+                    yield service_name(candidate)
 
 
 def _is_side_effect(effect: Finding, cause: Finding) -> bool:

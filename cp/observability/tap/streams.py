@@ -138,6 +138,6 @@ def _decoded(data: bytes) -> Any:
 def _field(message: bytes, number: int, *below: int) -> Iterator[bytes]:
     """The values at a path of field numbers, as bytes: one text that is not UTF-8 must not spoil the other entries."""
     fields: Any = UnknownFieldSet(Empty.FromString(message))
-    for each in fields:
-        if each.field_number == number and isinstance(each.data, bytes):
-            yield from _field(each.data, *below) if below else (each.data,)
+    for field in fields:
+        if field.field_number == number and isinstance(field.data, bytes):
+            yield from _field(field.data, *below) if below else (field.data,)

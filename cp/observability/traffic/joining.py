@@ -44,13 +44,18 @@ def join_zone(edges: Mapping[Edge, Values]) -> None:
     """Explain the failures of a zone's calls by its own inbounds and egresses, in place. Must be called once."""
     for (_, target), values in edges.items():
         if values.attempts or values.retried_rate:
-            for each in (values, *values.versions.values()):
-                _use_attempts(each, has_retries=target.kind != INBOUND)
+            for variant in (values, *values.versions.values()):
+                _use_attempts(variant, has_retries=target.kind != INBOUND)
     _join(edges, _ends(edges, (INBOUND, "ZoneEgress")))
     for values in (each for each in edges.values() if each.failures):
-        for each in (values, *values.versions.values(), *values.instances.values(), *values.callers.values()):
-            if len(each.failures) > 1:
-                each.failures = added_up(each.failures)
+        for subset in (
+            values,
+            *values.versions.values(),
+            *values.instances.values(),
+            *values.callers.values(),
+        ):
+            if len(subset.failures) > 1:
+                subset.failures = added_up(subset.failures)
 
 
 def join_ends(summaries: Iterable[Zone]) -> None:
@@ -59,8 +64,8 @@ def join_ends(summaries: Iterable[Zone]) -> None:
     ends = [_ends(edges, (INBOUND, "ZoneIngress")) for edges in zones]
     for edges, own in zip(zones, ends, strict=True):
         others: dict[Target, list[_End]] = defaultdict(list)
-        for each in ends:
-            for target, more in each.items() if each is not own else ():
+        for end in ends:
+            for target, more in end.items() if end is not own else ():
                 others[target] += more
         _join(edges, others)
 

@@ -143,11 +143,11 @@ class Names:
                 continue
             if not {*selector.tags, *selector.labels} <= pairs or selector.name not in ("", dataplane.name):
                 continue
-            for each in (each for each in facts.ports if each.target in (port, inbound.section)):
+            for service_port in (each for each in facts.ports if each.target in (port, inbound.section)):
                 yield Target(
-                    facts.kind, mesh, facts.display_name, facts.namespace, each.number, self._zone, ""
+                    facts.kind, mesh, facts.display_name, facts.namespace, service_port.number, self._zone, ""
                 )
-                yield from self._spanning(mesh, key.name, each.number)
+                yield from self._spanning(mesh, key.name, service_port.number)
 
     def _spanning(self, mesh: str, service: str, port: int) -> Iterator[Target]:
         for resource in self.list("MeshMultiZoneService", mesh):
@@ -257,9 +257,10 @@ class NamesCache:
     def served_by(self, dataplanes: Iterable[Resource], port: int) -> list[Target]:
         """Return the destinations that lead to an inbound of some proxies."""
         served: set[Target] = set()
-        for each in dataplanes:
+        for dataplane in dataplanes:
             served |= self._cached(
-                (each.key, each.version, port), lambda names, each=each: set(names.served_by(each, port))
+                (dataplane.key, dataplane.version, port),
+                lambda names, dataplane=dataplane: set(names.served_by(dataplane, port)),
             )
         return sorted(served)
 

@@ -135,8 +135,8 @@ class Rivalry:
         else:
             if target["kind"] == "MeshService" and not target.get("labels"):
                 yield "to", "tag", target.get("name")
-            for each in resolve(self._reader, element.policy.meta, target):
-                yield "to", each.meta.key, each.section
+            for destination in resolve(self._reader, element.policy.meta, target):
+                yield "to", destination.meta.key, destination.section
 
     def _contests(self, element: Element) -> Iterator[Contest]:
         if element.field == "to":

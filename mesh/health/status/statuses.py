@@ -312,15 +312,15 @@ def ineffective_policies(reader: Reader, zone: str) -> Iterator[Diagnostic]:
 def _diagnostics(reader: Reader, mesh: str, zone: str) -> Iterator[Diagnostic]:
     statuses = Statuses(reader, zone)
     for resource in (each for kind in KINDS for each in reader.list(kind, mesh)):
-        for each in statuses.warnings(resource) or ():
+        for warning in statuses.warnings(resource) or ():
             yield Diagnostic(
-                CODES[each.code][0],
-                each.code,
+                CODES[warning.code][0],
+                warning.code,
                 *resource.key,
                 resource.zone,
-                each.message,
-                each.missing,
-                each.remedy,
+                warning.message,
+                warning.missing,
+                warning.remedy,
             )
 
 

@@ -115,10 +115,11 @@ def of_service(client: Client, mesh: str, service: str, caller: str = "") -> lis
             )
             return [CheckResult(f"{mesh}/{name}", "service", "error", f"there is no such service; {hint}")]
     rows = rows_of(diagnosis)
-    for each in known:
-        if each["name"] == service and each["serving"]:
+    for summary in known:
+        if summary["name"] == service and summary["serving"]:
             message = (
-                f"{each['serving']} of {len(each['proxies'])} are connected and ready in zone {each['zone']}"
+                f"{summary['serving']} of {len(summary['proxies'])} are connected and ready "
+                f"in zone {summary['zone']}"
             )
             rows.append(CheckResult(f"{mesh}/{service}", "instances", "ok", message))
     # A pod calls as NAME_NAMESPACE_svc_PORT.

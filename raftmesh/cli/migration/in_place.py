@@ -240,24 +240,24 @@ def _compared(inventory: Inventory, target: Client, namespace: str) -> Iterator[
         if kind.name not in inventory.kinds - inventory.denied.keys() - inventory.left.keys() - {"Zone"}:
             continue
         here = {key(each): each for each in target.items(f"/{kind.path}") if not _is_translation(each)}
-        for each in sorted(each for each in there.keys() | here.keys() if each.kind == kind.name):
-            if each not in there:
+        for ref in sorted(each for each in there.keys() | here.keys() if each.kind == kind.name):
+            if ref not in there:
                 if kind.is_policy:
                     yield Item(
-                        each, "refuse", "Kuma does not have it, so it would change the traffic; delete it"
+                        ref, "refuse", "Kuma does not have it, so it would change the traffic; delete it"
                     )
-            elif kind.name == "GlobalSecret" and each.name in OWN_CAS:
-                yield Item(each, "skip", "each control plane has its own")
-            elif each not in here:
+            elif kind.name == "GlobalSecret" and ref.name in OWN_CAS:
+                yield Item(ref, "skip", "each control plane has its own")
+            elif ref not in here:
                 yield Item(
-                    each, "refuse", "raftmesh has not accepted it; `raftmesh doctor` and its Events say why"
+                    ref, "refuse", "raftmesh has not accepted it; `raftmesh doctor` and its Events say why"
                 )
-            elif there[each].get("data") != here[each].get("data"):
+            elif there[ref].get("data") != here[ref].get("data"):
                 yield Item(
-                    each, "refuse", "raftmesh has another key of this name; reinstall it with new volumes"
+                    ref, "refuse", "raftmesh has another key of this name; reinstall it with new volumes"
                 )
             else:
-                yield Item(each, "keep")
+                yield Item(ref, "keep")
 
 
 def switch_commands(kuma: _Installation, own: _Installation) -> list[str]:
@@ -293,8 +293,8 @@ def _after_the_switch(target: Client, error: Unreachable) -> Result:
         print("next: wait a moment. If you have not stopped Kuma yet, check --address")
     elif of_kuma:
         print("next: restart the pods that still run kuma-dp, now or with their next release:")
-        for each in sorted(of_kuma - {namespace}):
-            print(f"    kubectl rollout restart deployments,statefulsets,daemonsets -n {each}")
+        for other_namespace in sorted(of_kuma - {namespace}):
+            print(f"    kubectl rollout restart deployments,statefulsets,daemonsets -n {other_namespace}")
         if namespace in of_kuma:
             print("and replace Kuma's zone proxies by those of the chart: ingress.enabled, egress.enabled")
     else:

@@ -174,14 +174,15 @@ def _missing_settings(kept: dict[str, Any], present: dict[str, Any]) -> dict[str
 def _opened(inventory: Inventory) -> Iterator[str]:
     """The permissions that allow more here than in Kuma, which ignores `from` at proxies with a MeshIdentity."""
     meshes = {each.get("mesh") for each in inventory.documents if each["type"] == "MeshIdentity"}
-    for each in inventory.documents:
-        if each["type"] != "MeshTrafficPermission" or each.get("mesh") not in meshes:
+    for document in inventory.documents:
+        if document["type"] != "MeshTrafficPermission" or document.get("mesh") not in meshes:
             continue
-        elements = each.get("spec", {}).get("from") or ()
+        elements = document.get("spec", {}).get("from") or ()
         if any(element.get("default", {}).get("action") != "Deny" for element in elements):
             yield (
-                f"warning: MeshTrafficPermission {each['mesh']}/{each['name']} allows clients with `from`. Kuma "
-                "ignores that at proxies with a MeshIdentity, but here it is in force; delete it unless you want that"
+                f"warning: MeshTrafficPermission {document['mesh']}/{document['name']} allows clients with `from`. "
+                "Kuma ignores that at proxies with a MeshIdentity, but here it is in force; "
+                "delete it unless you want that"
             )
 
 

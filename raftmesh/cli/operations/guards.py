@@ -149,9 +149,9 @@ def _details(guard: Guard) -> Iterator[str]:
 
 def _find(client: Client, name: str, mesh: str) -> Guard:
     client.index()  # the replica must not be behind
-    for each in client.guards():
-        if name == each.id or (each.canary and each.canary.service == name and mesh in each.meshes):
-            return each
+    for guard in client.guards():
+        if name == guard.id or (guard.canary and guard.canary.service == name and mesh in guard.meshes):
+            return guard
     raise CommandError(
         f'there is no guard "{name}", and no canary of such a service; see `raftmesh guard list`'
     )

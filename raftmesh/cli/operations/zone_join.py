@@ -198,8 +198,8 @@ def _compared(flags: JoinFlags, sides: Sides) -> Comparison:
 
 
 def _lines(comparison: Comparison) -> Iterator[str]:
-    for each in comparison.missing:
-        yield f"copied to Global: {_named(each['type'], each.get('mesh', ''), each['name'])}"
+    for document in comparison.missing:
+        yield f"copied to Global: {_named(document['type'], document.get('mesh', ''), document['name'])}"
     for differing in comparison.differing:
         yield f"differs on Global: {_named(*differing[:3])}: {differing.effect}"
     if any(each["name"].startswith(TOKEN_KEY) for each in comparison.missing):

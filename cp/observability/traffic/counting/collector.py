@@ -183,8 +183,8 @@ class Collector:
         counted = ((name, count) for name, count in report.counters if count <= COUNT_MAX)
         series, counts, known = [], [], reporter.series
         for name, count in islice(chain(timed, counted), room):
-            for each in known.get(name) or self._read(reporter, reader, name, start) if count else ():
-                series.append(each)
+            for counter in known.get(name) or self._read(reporter, reader, name, start) if count else ():
+                series.append(counter)
                 counts.append(count)
         for name, level in islice(
             (each for each in report.gauges if 0 < each[1] <= COUNT_MAX), STAT_SERIES_MAX
@@ -254,10 +254,10 @@ class Collector:
                 # so is a connection that a MeshTCPRoute sends to an HTTP service.
                 total = max(issued if seen.target.protocol == "tcp" else issued - active, succeeded + failed)
                 for outcome, count in ((_SUCCEEDED, total - failed), (_FAILED, failed)):
-                    for each in self._series(
+                    for counter in self._series(
                         reporter, [seen._replace(outcome=outcome)] if count else (), start
                     ):
-                        series.append(each)
+                        series.append(counter)
                         counts.append(min(count, COUNT_MAX))
                 reporter.active += [
                     (each, active) for each in self._series(reporter, [seen] if active else (), start)
@@ -419,8 +419,8 @@ class Collector:
                         {each for one in dataplanes for each in self._names.identities(one)}
                     )
                 values.identities = identities[source]
-            for each in (values, *values.versions.values()) if values.attempts else ():
-                each.attempts = [(placed(target, failure), rate) for failure, rate in each.attempts]
+            for variant in (values, *values.versions.values()) if values.attempts else ():
+                variant.attempts = [(placed(target, failure), rate) for failure, rate in variant.attempts]
 
 
 def _dataplanes(view: View, keys: Iterable[ProxyKey]) -> list[Resource]:

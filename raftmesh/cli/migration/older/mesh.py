@@ -200,10 +200,10 @@ def some(**fields: Any) -> Document:
 def header_changes(added: Iterable[Given]) -> Document:
     """Headers to add, or to set in place of others."""
     changes: dict[str, list[Document]] = {"add": [], "set": []}
-    for each in added:
-        header = each.get("header") or each
+    for entry in added:
+        header = entry.get("header") or entry
         name = header.get("key") or header["name"]
-        changes["add" if each.get("append") else "set"].append(
+        changes["add" if entry.get("append") else "set"].append(
             {"name": name.lower(), "value": header.get("value", "")}
         )
     return some(**changes)
