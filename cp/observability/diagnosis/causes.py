@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from cp.observability.diagnosis import destinations
 from cp.observability.diagnosis.evidence import (
     Evidence,
-    Finding,
+    ProbableCause,
     Suspects,
     any_of,
     did_you_mean,
@@ -52,13 +52,13 @@ OF_DESTINATION = frozenset({
 })  # fmt: skip
 
 
-def cause_of(symptom: Symptom) -> Finding:
+def cause_of(symptom: Symptom) -> ProbableCause:
     """Return the cause of a symptom, without its calls and times."""
-    finding = _closed(symptom) or _RULES.get(symptom.failure.reason, _unreachable_outside)(symptom)
-    return finding or _unavailable_elsewhere(symptom) or _unexplained(symptom)
+    cause = _closed(symptom) or _RULES.get(symptom.failure.reason, _unreachable_outside)(symptom)
+    return cause or _unavailable_elsewhere(symptom) or _unexplained(symptom)
 
 
-def _closed(symptom: Symptom) -> Finding | None:
+def _closed(symptom: Symptom) -> ProbableCause | None:
     """A proxyless server denies all calls under a security policy that it cannot follow, and reports nothing."""
     failure = symptom.failure
     if failure.reason not in (Reason.DENIED, Reason.GRPC_ERROR) and failure.grpc_status != _PERMISSION_DENIED:
@@ -70,39 +70,39 @@ def _closed(symptom: Symptom) -> Finding | None:
                 problem = diagnostic(
                     "proxyless-closed", (*policy.key, policy.zone), "closes proxyless workloads"
                 )
-                return Finding(problem, of_resources(policy.key), is_configured=True)
+                return ProbableCause(problem, of_resources(policy.key), is_configured=True)
     return None
 
 
-def _unavailable_elsewhere(symptom: Symptom) -> Finding | None:
+def _unavailable_elsewhere(symptom: Symptom) -> ProbableCause | None:
     """An egress without endpoints only closes connections, but the service's zone says that it is unavailable."""
     if symptom.is_remote and symptom.service and symptom.service.status in ("offline", "empty"):
         return _no_endpoints(symptom)
     return None
 
 
-def _unexplained(symptom: Symptom) -> Finding:
+def _unexplained(symptom: Symptom) -> ProbableCause:
     problem = symptom.problem("calls-failing", "is failing calls", of_instance=True)
     if symptom.is_remote:
         problem = replace(problem, message=f"is failing calls in zone {symptom.zone}", remedy=_ASK_ITS_ZONE)
-    return Finding(problem, any_of(symptom.of_servers, _of_routes_to(symptom)), is_inferred=True)
+    return ProbableCause(problem, any_of(symptom.of_servers, _of_routes_to(symptom)), is_inferred=True)
 
 
 # --- the call found no instance --------------------------------------------------------------------
 
 
-def _no_endpoints(symptom: Symptom) -> Finding | None:
+def _no_endpoints(symptom: Symptom) -> ProbableCause | None:
     service = symptom.service
     if symptom.is_external:
         return _egress_down(symptom) or _taken_out(symptom) or _unresolved_name(symptom)
     if service is None or (service.status == "empty" and not symptom.is_remote):
-        finding = destinations.broken_route(
+        cause = destinations.broken_route(
             symptom.evidence, symptom.source, symptom.target, of_all_requests=False
         )
-        if finding is None:
-            finding = destinations.without_instances(symptom.evidence, symptom.target)
-            finding.suspects = any_of(finding.suspects, _of_routes_to(symptom))
-        return finding
+        if cause is None:
+            cause = destinations.without_instances(symptom.evidence, symptom.target)
+            cause.suspects = any_of(cause.suspects, _of_routes_to(symptom))
+        return cause
     elsewhere = [
         each for each in symptom.evidence.services(service.mesh, service.name) if each.role == "service"
     ]
@@ -110,7 +110,7 @@ def _no_endpoints(symptom: Symptom) -> Finding | None:
         service.role == "multizone" and all(each.status in ("offline", "empty") for each in elsewhere)
     ):
         where = f" in zone {service.zone}" if symptom.is_remote else ""
-        return Finding(symptom.problem("no-healthy-endpoint", f"has no healthy endpoint{where}", ""))
+        return ProbableCause(symptom.problem("no-healthy-endpoint", f"has no healthy endpoint{where}", ""))
     if symptom.is_remote or service.role == "multizone":
         return _taken_out(symptom) if service.role == "multizone" else _zone_unreachable(symptom)
     return _empty_subset(symptom) or _taken_out(symptom)
@@ -124,7 +124,7 @@ def _of_routes_to(symptom: Symptom) -> Suspects:
     )
 
 
-def _empty_subset(symptom: Symptom) -> Finding | None:
+def _empty_subset(symptom: Symptom) -> ProbableCause | None:
     """The subsets that the caller's routes and outbounds ask for, and that no serving instance is in."""
     evidence, name = symptom.evidence, symptom.target.name
     subsets: list[tuple[Resource, Mapping[str, str]]] = [
@@ -148,13 +148,13 @@ def _empty_subset(symptom: Symptom) -> Finding | None:
             suspects = any_of(
                 of_resources(author.key), of_service(symptom.target.mesh, name, "left", "updated")
             )
-            return Finding(
+            return ProbableCause(
                 symptom.problem("empty-subset", message, detail), suspects, True, covers={author.key}
             )
     return None
 
 
-def _taken_out(symptom: Symptom) -> Finding | None:
+def _taken_out(symptom: Symptom) -> ProbableCause | None:
     """The instances are ready, but the caller's proxy has judged them itself."""
     for kind, path, code, message in (
         (
@@ -171,18 +171,18 @@ def _taken_out(symptom: Symptom) -> Finding | None:
         ),
     ):
         if setting := symptom.evidence.setting(kind, path, symptom.source, symptom.target):
-            finding = symptom.by_policy(code, message, setting, kind)
-            finding.suspects = any_of(finding.suspects, symptom.of_servers)
-            finding.is_configured, finding.is_inferred = False, True
-            finding.delay_s = HEALTH_CHECK_S if kind == "MeshHealthCheck" else 0.0
-            return finding
+            cause = symptom.by_policy(code, message, setting, kind)
+            cause.suspects = any_of(cause.suspects, symptom.of_servers)
+            cause.is_configured, cause.is_inferred = False, True
+            cause.delay_s = HEALTH_CHECK_S if kind == "MeshHealthCheck" else 0.0
+            return cause
     return None
 
 
 # --- the call did not reach the instance -----------------------------------------------------------
 
 
-def _connection_failed(symptom: Symptom) -> Finding | None:
+def _connection_failed(symptom: Symptom) -> ProbableCause | None:
     if symptom.failure.via == "ZoneEgress" or symptom.is_external:
         return _egress_down(symptom) or _unreachable_outside(symptom)
     if symptom.is_remote:
@@ -190,22 +190,22 @@ def _connection_failed(symptom: Symptom) -> Finding | None:
     if not symptom.servers:
         return None
     message = "has instances that their callers cannot connect to"
-    return Finding(
+    return ProbableCause(
         symptom.problem("instance-unreachable", message, of_instance=True), symptom.of_servers, False, True
     )
 
 
-def _zone_unreachable(symptom: Symptom) -> Finding:
-    if finding := _egress_down(symptom):
-        return finding
+def _zone_unreachable(symptom: Symptom) -> ProbableCause:
+    if cause := _egress_down(symptom):
+        return cause
     message = f"cannot be reached through the ingress of zone {symptom.zone}"
     problem = symptom.problem("zone-unreachable", message)
-    return Finding(
+    return ProbableCause(
         problem, lambda noted: noted.change.type == "ZoneIngress" and noted.versions[-1].zone == symptom.zone
     )
 
 
-def _egress_down(symptom: Symptom) -> Finding | None:
+def _egress_down(symptom: Symptom) -> ProbableCause | None:
     """The call needs an egress of the caller's zone, and reaches none."""
     evidence, failure = symptom.evidence, symptom.failure
     egresses = evidence.zone_proxies("egress", symptom.source.mesh, evidence.zone)
@@ -232,7 +232,7 @@ def _egress_down(symptom: Symptom) -> Finding | None:
     problem = diagnostic(
         "egress-down", subject, "has an egress that cannot be reached", describe(failure), "", names
     )
-    return Finding(
+    return ProbableCause(
         problem, of_resources(*(evidence.resource(each).key for each in egresses)), is_configured=True
     )
 
@@ -245,25 +245,27 @@ def _endpoints(symptom: Symptom) -> list[tuple[str, int]]:
     ]
 
 
-def _unreachable_outside(symptom: Symptom) -> Finding | None:
+def _unreachable_outside(symptom: Symptom) -> ProbableCause | None:
     if not symptom.is_external:
         return None
     if symptom.target.kind == PASSTHROUGH:
-        return Finding(symptom.problem("external-unreachable", "cannot reach an address outside the mesh"))
+        return ProbableCause(
+            symptom.problem("external-unreachable", "cannot reach an address outside the mesh")
+        )
     where = ", ".join(f"{address}:{port}" for address, port in _endpoints(symptom)[:3])
-    return Finding(
+    return ProbableCause(
         symptom.problem("external-unreachable", f"cannot be reached at {where}"), symptom.of_servers
     )
 
 
-def _unresolved_name(symptom: Symptom) -> Finding | None:
+def _unresolved_name(symptom: Symptom) -> ProbableCause | None:
     names = [address for address, _ in _endpoints(symptom) if not _is_address(address)]
     if symptom.failure.reason != Reason.NAME_NOT_RESOLVED and not names:
         return None
     name = ", ".join(names[:3]) or symptom.failure.address
     verb = "calls" if symptom.target.kind == PASSTHROUGH else "has"
     problem = symptom.problem("name-not-resolved", f"{verb} a host name that does not resolve", name)
-    return Finding(problem, symptom.of_servers)
+    return ProbableCause(problem, symptom.of_servers)
 
 
 def _is_address(text: str) -> bool:
@@ -273,26 +275,26 @@ def _is_address(text: str) -> bool:
         return text.startswith("unix:")
 
 
-def _no_route(symptom: Symptom) -> Finding:
+def _no_route(symptom: Symptom) -> ProbableCause:
     evidence = symptom.evidence
-    if finding := destinations.broken_route(evidence, symptom.source, symptom.target, of_all_requests=False):
-        return finding
+    if cause := destinations.broken_route(evidence, symptom.source, symptom.target, of_all_requests=False):
+        return cause
     suspects = evidence.of_policies(ROUTE_KINDS, symptom.callers)
     if symptom.target.kind != UNROUTED:
         suspects = _of_routes_to(symptom)
     if symptom.failure.reason == Reason.UNKNOWN_DESTINATION:
         message = "has a route to a backend that does not exist"
-        return Finding(symptom.problem("route-without-backend", message), suspects, is_configured=True)
-    return Finding(symptom.problem("no-route", "receives requests that match no route", ""), suspects)
+        return ProbableCause(symptom.problem("route-without-backend", message), suspects, is_configured=True)
+    return ProbableCause(symptom.problem("no-route", "receives requests that match no route", ""), suspects)
 
 
 # --- TLS and permissions ---------------------------------------------------------------------------
 
 
-def _denied(symptom: Symptom) -> Finding:
+def _denied(symptom: Symptom) -> ProbableCause:
     evidence, mesh = symptom.evidence, symptom.target.mesh
     if evidence.once(("denied", mesh), lambda: denies_everything(mesh, evidence.view)):
-        return Finding(diagnostic("traffic-denied", ("Mesh", mesh, mesh, ""), "denies all requests"))
+        return ProbableCause(diagnostic("traffic-denied", ("Mesh", mesh, mesh, ""), "denies all requests"))
     policies = evidence.policies(PERMISSION, symptom.servers)
     caller = (
         symptom.source.name if symptom.target.kind != INBOUND else symptom.failure.peer.rpartition("/")[2]
@@ -314,7 +316,7 @@ def _denied(symptom: Symptom) -> Finding:
     suspects = evidence.of_policies([PERMISSION], symptom.servers or symptom.callers)
     if denying := [each.key for each in policies if symptom.failure.policy in (each.name, each.display_name)]:
         suspects = of_resources(*denying)
-    return Finding(
+    return ProbableCause(
         symptom.problem("permission-denied", "is denying calls", detail), suspects, True, covers=covers
     )
 
@@ -336,10 +338,10 @@ def _of_tls(symptom: Symptom) -> Suspects:
     )
 
 
-def _tls(code: str, message: str) -> Callable[[Symptom], Finding]:
-    def rule(symptom: Symptom) -> Finding:
+def _tls(code: str, message: str) -> Callable[[Symptom], ProbableCause]:
+    def rule(symptom: Symptom) -> ProbableCause:
         suspects = symptom.of_servers if symptom.is_external else _of_tls(symptom)
-        return Finding(
+        return ProbableCause(
             symptom.problem(code, message, of_instance=True), suspects, code != "clients-turned-away"
         )
 
@@ -349,17 +351,17 @@ def _tls(code: str, message: str) -> Callable[[Symptom], Finding]:
 # --- the instance, or a policy, failed the call ----------------------------------------------------
 
 
-def _of_instance(code: str, message: str) -> Callable[[Symptom], Finding | None]:
-    def rule(symptom: Symptom) -> Finding | None:
+def _of_instance(code: str, message: str) -> Callable[[Symptom], ProbableCause | None]:
+    def rule(symptom: Symptom) -> ProbableCause | None:
         if code == "application-unreachable" and symptom.is_external:
             return _unreachable_outside(symptom)
         # Only the destination's proxy knows whether a response was the application's. Its report is yet to come.
         is_unconfirmed = symptom.failure.seen_by == CALLER and code != "wrong-protocol"
         if is_unconfirmed and any(_reports_reasons(symptom.evidence, each) for each in symptom.servers):
-            finding = _unexplained(symptom)
-            finding.is_unconfirmed = True
-            return finding
-        return Finding(symptom.problem(code, message, of_instance=True), symptom.of_servers)
+            cause = _unexplained(symptom)
+            cause.is_unconfirmed = True
+            return cause
+        return ProbableCause(symptom.problem(code, message, of_instance=True), symptom.of_servers)
 
     return rule
 
@@ -370,7 +372,7 @@ def _reports_reasons(evidence: Evidence, dataplane: Resource) -> bool:
     )
 
 
-def _timeout(symptom: Symptom) -> Finding:
+def _timeout(symptom: Symptom) -> ProbableCause:
     limits = (
         symptom.setting("MeshTimeout", "http.requestTimeout"),
         symptom.setting("MeshRetry", "http.perTryTimeout"),
@@ -389,35 +391,35 @@ def _timeout(symptom: Symptom) -> Finding:
     is_new = age_s < symptom.evidence.lag_s or (age_s < RECENT_POLICY_S and not was_faster)
     if is_new or (limit_s < 1 and not was_faster):
         message = f"needs longer than the timeout of {setting.value} that {named(setting.policy)} allows"
-        return Finding(
+        return ProbableCause(
             symptom.problem("timeout-too-short", message, ""), of_resources(setting.policy.key), True
         )
     message = f"does not respond within the timeout of {setting.value} of {named(setting.policy)}"
     return _waited(symptom, "slow-application", message)
 
 
-def _cancelled(symptom: Symptom) -> Finding:
+def _cancelled(symptom: Symptom) -> ProbableCause:
     return _waited(symptom, "slow-application", "does not respond before its callers give up")
 
 
-def no_response(symptom: Symptom) -> Finding:
-    """Return the finding for connections without a byte from the destination, or responses that do not end."""
+def no_response(symptom: Symptom) -> ProbableCause:
+    """Return the cause of connections without a byte from the destination, or responses that do not end."""
     if symptom.target.protocol == "tcp":
         return _waited(symptom, "no-response", "no longer responds on the connections that it accepts")
     return _waited(symptom, "no-response", "does not finish its responses before its callers give up")
 
 
-def _waited(symptom: Symptom, code: str, message: str) -> Finding:
+def _waited(symptom: Symptom, code: str, message: str) -> ProbableCause:
     """Callers have waited in vain: for the application, or for an ingress in front of it that has frozen."""
     problem = symptom.problem(code, message, "", of_instance=True)
     if symptom.is_remote and symptom.evidence.zone:
         detail = f"it may also be the ingress of zone {symptom.zone}, or the network to it"
         problem = replace(problem, detail=detail, remedy=_ASK_ITS_ZONE)
-    return Finding(problem, symptom.of_servers, crosses_zones=symptom.crosses_zones)
+    return ProbableCause(problem, symptom.of_servers, crosses_zones=symptom.crosses_zones)
 
 
-def client_errors(symptom: Symptom, share: float) -> Finding:
-    """Return the finding for 4xx of an application. A route that alters the requests is suspected."""
+def client_errors(symptom: Symptom, share: float) -> ProbableCause:
+    """Return the cause of 4xx of an application. A route that alters the requests is suspected."""
     if closed := _closed(symptom):
         return closed
     failure, evidence = symptom.failure, symptom.evidence
@@ -425,29 +427,29 @@ def client_errors(symptom: Symptom, share: float) -> Finding:
     problem = symptom.problem("client-errors", f"now responds to {share:.0%} of the calls with {status}", "")
     if symptom.is_remote and evidence.zone and failure.status in _OF_POLICIES:
         detail = f"a {_OF_POLICIES[failure.status]} in zone {symptom.zone} may reject them"
-        return Finding(
+        return ProbableCause(
             replace(problem, severity="error", detail=detail, remedy=_ASK_ITS_ZONE), is_counted=False
         )
     for route, rule in destinations.route_rules(evidence, symptom.source, symptom.target):
         filters = (rule.get("default") or {}).get("filters") or ()
         if any(each["type"] in ("URLRewrite", "RequestHeaderModifier") for each in filters):
             problem = replace(problem, detail=f"{named(route)} alters their URLs or headers")
-            return Finding(problem, of_resources(route.key), is_configured=True, is_counted=False)
-    return Finding(problem, is_counted=False)
+            return ProbableCause(problem, of_resources(route.key), is_configured=True, is_counted=False)
+    return ProbableCause(problem, is_counted=False)
 
 
-def _request_rejected(symptom: Symptom) -> Finding:
+def _request_rejected(symptom: Symptom) -> ProbableCause:
     verb = "receives" if symptom.target.kind == UNROUTED else "is sent"
     problem = symptom.problem("request-rejected", f"{verb} requests that the mesh cannot pass on")
     callers = of_service(symptom.source.mesh, symptom.source.name)
-    return Finding(problem, any_of(callers, symptom.of_servers))
+    return ProbableCause(problem, any_of(callers, symptom.of_servers))
 
 
-def _policy(code: str, message: str, kind: str, path: str = "") -> Callable[[Symptom], Finding]:
+def _policy(code: str, message: str, kind: str, path: str = "") -> Callable[[Symptom], ProbableCause]:
     return lambda symptom: symptom.by_policy(code, message, symptom.setting(kind, path), kind)
 
 
-def _rate_limited(symptom: Symptom) -> Finding:
+def _rate_limited(symptom: Symptom) -> ProbableCause:
     """Envoy reports both kinds of limits alike, so the local one is named if there is one."""
     local, shared = symptom.setting("MeshRateLimit", ""), symptom.setting(_GLOBAL_LIMIT, "http")
     return symptom.by_policy(
@@ -455,29 +457,29 @@ def _rate_limited(symptom: Symptom) -> Finding:
     )
 
 
-def _of_opa(code: str, message: str) -> Callable[[Symptom], Finding]:
-    def rule(symptom: Symptom) -> Finding:
+def _of_opa(code: str, message: str) -> Callable[[Symptom], ProbableCause]:
+    def rule(symptom: Symptom) -> ProbableCause:
         proxies = [*symptom.servers, *(each for each in symptom.callers if each.spec.networking.gateway)]
         names = " and ".join(map(named, symptom.evidence.policies("MeshOPA", proxies)[:3])) or "a MeshOPA"
         suspects = symptom.evidence.of_policies(["MeshOPA"], proxies)
-        return Finding(symptom.problem(code, message.format(names)), suspects, is_configured=True)
+        return ProbableCause(symptom.problem(code, message.format(names)), suspects, is_configured=True)
 
     return rule
 
 
-def _passthrough_blocked(symptom: Symptom) -> Finding:
+def _passthrough_blocked(symptom: Symptom) -> ProbableCause:
     policies = symptom.evidence.policies("MeshPassthrough", symptom.callers)
     message = f"calls addresses outside the mesh that {named(policies[0]) if policies else 'the Mesh'} does not allow"
     suspects = symptom.evidence.of_policies(["MeshPassthrough"], symptom.callers)
     suspects = any_of(
         suspects, of_resources(ResourceKey("Mesh", "", "" if policies else symptom.source.mesh))
     )
-    return Finding(symptom.problem("passthrough-blocked", message), suspects, is_configured=True)
+    return ProbableCause(symptom.problem("passthrough-blocked", message), suspects, is_configured=True)
 
 
-def _not_loaded(symptom: Symptom) -> Finding:
+def _not_loaded(symptom: Symptom) -> ProbableCause:
     message = "calls addresses of the mesh for which its proxies get no destination"
-    return Finding(symptom.problem("destination-not-loaded", message))
+    return ProbableCause(symptom.problem("destination-not-loaded", message))
 
 
 _UNREACHABLE = _of_instance(
@@ -486,7 +488,7 @@ _UNREACHABLE = _of_instance(
 _UNTRUSTED = _tls("certificate-rejected", "cannot be called, because a certificate is rejected")
 _MISMATCH = _tls("tls-mismatch", "cannot be called, because the two ends do not agree on TLS")
 _TOKENS_REFUSED = _policy("tokens-refused", "refuses requests that {} does not allow", "MeshJWT")
-_RULES: Mapping[str, Callable[[Symptom], Finding | None]] = {
+_RULES: Mapping[str, Callable[[Symptom], ProbableCause | None]] = {
     Reason.NO_ENDPOINTS: _no_endpoints,
     Reason.NO_ROUTE: _no_route,
     Reason.UNKNOWN_DESTINATION: _no_route,

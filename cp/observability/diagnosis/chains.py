@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from cp.observability.diagnosis.evidence import Evidence, Finding, Rates
+from cp.observability.diagnosis.evidence import Evidence, ProbableCause, Rates
 from cp.observability.traffic.edges import Edge, Values
 from cp.observability.traffic.failures import Reason
 
@@ -25,16 +25,16 @@ _Caller = tuple[str, str]
 """The mesh, and the name under which a service makes calls."""
 
 
-def fold_chains(evidence: Evidence, findings: list[Finding]) -> list[Finding]:
-    """Return the findings that are no effect of a service's own calls. Each cause gets the calls of its effects."""
-    by_caller: dict[_Caller, list[tuple[Finding, Rates]]] = defaultdict(list)
-    for finding in findings:
-        for call, rates in finding.calls.items():
-            by_caller[call.caller_mesh, call.caller].append((finding, rates))
+def fold_chains(evidence: Evidence, probable_causes: list[ProbableCause]) -> list[ProbableCause]:
+    """Return the causes that are not an effect of a service's own calls. Each gets the calls of its effects."""
+    by_caller: dict[_Caller, list[tuple[ProbableCause, Rates]]] = defaultdict(list)
+    for probable_cause in probable_causes:
+        for call, rates in probable_cause.calls.items():
+            by_caller[call.caller_mesh, call.caller].append((probable_cause, rates))
     passes_on = _passing_on(evidence)
 
-    causes: dict[int, Finding] = {}
-    for effect in (each for each in findings if each.problem.code in PASSED_ON):
+    causes: dict[int, ProbableCause] = {}
+    for effect in (each for each in probable_causes if each.problem.code in PASSED_ON):
         problem = effect.problem
         services = evidence.services(problem.mesh, problem.name)
         callers = sorted({(problem.mesh, name) for each in services for name in each.callers})
@@ -55,19 +55,19 @@ def fold_chains(evidence: Evidence, findings: list[Finding]) -> list[Finding]:
             effect.problem = replace(problem, severity="unknown", detail="its own calls failed at that time")
 
     roots = []
-    for finding in findings:
-        root, passed = finding, set()
+    for probable_cause in probable_causes:
+        root, passed = probable_cause, set()
         while id(root) in causes and id(root) not in passed:
             passed.add(id(root))
             root = causes[id(root)]
-        if root is finding or id(root) in causes:  # in a circle, nobody is known to be innocent
-            roots.append(finding)
+        if root is probable_cause or id(root) in causes:  # in a circle, nobody is known to be innocent
+            roots.append(probable_cause)
         else:
-            root.add_calls(finding)
+            root.add_calls(probable_cause)
     return roots
 
 
-def _explains(cause: Finding, rates: Rates, code: str, failed: float) -> bool:
+def _explains(cause: ProbableCause, rates: Rates, code: str, failed: float) -> bool:
     """Whether what happens to a service's own calls accounts for its `failed` calls per second."""
     if not rates.total:
         return not cause.is_counted  # its calls have no listener

@@ -12,7 +12,7 @@ from cp.observability.diagnosis.changes import Noted
 from cp.observability.diagnosis.evidence import (
     Call,
     Evidence,
-    Finding,
+    ProbableCause,
     Rates,
     Suspects,
     any_of,
@@ -46,8 +46,8 @@ CALLED_S, WANTED_S = 20.0, 900.0
 DRAINED_S = 120.0  # for so long, the open connections of a listener that was removed may still carry calls
 
 
-def dead_ends(evidence: Evidence) -> Iterator[Finding]:
-    """Yield a finding for each caller whose destination, or whose route's backend, does not exist."""
+def dead_ends(evidence: Evidence) -> Iterator[ProbableCause]:
+    """Yield a cause for each caller whose destination, or whose route's backend, does not exist."""
     seen = evidence.traffic.last_calls()
     called: dict[tuple[str, str], float] = defaultdict(float)
     for target, callers in seen.items():
@@ -74,7 +74,7 @@ def dead_ends(evidence: Evidence) -> Iterator[Finding]:
                 of_resources(dataplane.key), of_service(target.mesh, target.name, "left", "deleted")
             )
             yield _uncounted(
-                Finding(problem, suspects, is_configured=True, covers={dataplane.key}), source, target
+                ProbableCause(problem, suspects, is_configured=True, covers={dataplane.key}), source, target
             )
     for source, target in _edges(each for each in seen.items() if evidence.service(each[0]) is None):
         if _is_still_wanted(evidence, source, target, seen[target][source]):
@@ -84,8 +84,8 @@ def dead_ends(evidence: Evidence) -> Iterator[Finding]:
     suspected = _routes_with_missing_backends(evidence)
     for source, target in dict.fromkeys(_edges(seen.items())) | declared if suspected else ():
         is_suspected = not suspected[source.mesh].isdisjoint((target.name, ""))
-        if is_suspected and (finding := broken_route(evidence, source, target, of_all_requests=True)):
-            yield _uncounted(finding, source, target)
+        if is_suspected and (cause := broken_route(evidence, source, target, of_all_requests=True)):
+            yield _uncounted(cause, source, target)
 
 
 def _is_missing_for_global(
@@ -107,7 +107,9 @@ def _edges(seen: Iterable[tuple[Target, Iterable[Source]]]) -> list[Edge]:
     return sorted((source, target) for target, callers in seen for source in callers)
 
 
-def _closed_gateways(evidence: Evidence, seen: Mapping[Target, Mapping[Source, float]]) -> Iterator[Finding]:
+def _closed_gateways(
+    evidence: Evidence, seen: Mapping[Target, Mapping[Source, float]]
+) -> Iterator[ProbableCause]:
     """The builtin gateways that had calls a short time ago, and that no MeshGateway gives a listener any more."""
     used = {
         source
@@ -123,7 +125,7 @@ def _closed_gateways(evidence: Evidence, seen: Mapping[Target, Mapping[Source, f
             message = "refuses all connections, because no MeshGateway selects its proxies"
             names = tuple(each.display_name for each in dataplanes)
             routes = (each for kind in ROUTE_KINDS for each in evidence.view.list(kind, source.mesh))
-            yield Finding(
+            yield ProbableCause(
                 diagnostic("gateway-closed", subject, message, "", source.name, names),
                 any_of(of_resources(*(each.key for each in dataplanes)), _of_gateway(dataplanes[0])),
                 is_configured=True,
@@ -134,7 +136,7 @@ def _closed_gateways(evidence: Evidence, seen: Mapping[Target, Mapping[Source, f
 
 def _removed_outbounds(
     evidence: Evidence, seen: Mapping[Target, Mapping[Source, float]]
-) -> Iterator[Finding]:
+) -> Iterator[ProbableCause]:
     """The outbounds that a user took from a running proxy while they were in use, and whose calls have ceased."""
     now = evidence.traffic.now
     for noted in evidence.newest_changes(now - WANTED_S):
@@ -158,8 +160,8 @@ def _removed_outbounds(
             message = f"has lost its outbound to {name} at port {outbound.port}, which was in use"
             subject, instances = ("Service", source.mesh, source.name, proxy.zone), (name_in_zone(dataplane),)
             problem = diagnostic("outbound-removed", subject, message, "", source.name, instances)
-            finding = Finding(problem, noted.__eq__, is_configured=True)
-            yield _uncounted(finding, source, target)
+            cause = ProbableCause(problem, noted.__eq__, is_configured=True)
+            yield _uncounted(cause, source, target)
 
 
 def _has_restarted(evidence: Evidence, noted: Noted) -> bool:
@@ -181,14 +183,14 @@ def _of_gateway(dataplane: Resource) -> Suspects:
     )
 
 
-def _uncounted(finding: Finding, source: Source, target: Target) -> Finding:
-    finding.is_counted = False
-    finding.calls[Call(source.name, source.mesh, service_name(target), target.mesh)] = Rates()
-    return finding
+def _uncounted(cause: ProbableCause, source: Source, target: Target) -> ProbableCause:
+    cause.is_counted = False
+    cause.calls[Call(source.name, source.mesh, service_name(target), target.mesh)] = Rates()
+    return cause
 
 
-def without_instances(evidence: Evidence, target: Target) -> Finding:
-    """Return the finding for a destination that has no Dataplane, or does not exist any more."""
+def without_instances(evidence: Evidence, target: Target) -> ProbableCause:
+    """Return the cause of a destination that has no Dataplane, or does not exist any more."""
     name, service = service_name(target), evidence.service(target)
     resource = evidence.view.get(service.type, service.mesh, service.resource) if service else None
     has_left = of_service(target.mesh, target.name, "left", "deleted")
@@ -202,7 +204,7 @@ def without_instances(evidence: Evidence, target: Target) -> Finding:
         detail = f"no Dataplane has {_pairs(labels)}" if labels else ""
     subject = "Service", target.mesh, name, target.zone or evidence.zone
     problem = diagnostic("no-instances", subject, "is called, but has no instances", detail, name)
-    return Finding(problem, of_service(target.mesh, target.name), is_configured=True)
+    return ProbableCause(problem, of_service(target.mesh, target.name), is_configured=True)
 
 
 def _is_still_wanted(evidence: Evidence, source: Source, target: Target, last_seen: float) -> bool:
@@ -306,8 +308,8 @@ def route_rules(evidence: Evidence, source: Source, target: Target) -> Iterator[
 
 def broken_route(
     evidence: Evidence, source: Source, target: Target, *, of_all_requests: bool
-) -> Finding | None:
-    """Return the finding for a rule of a call's routes that has no usable backend.
+) -> ProbableCause | None:
+    """Return the cause of a rule of a call's routes that has no usable backend.
 
     of_all_requests: only if the rule matches all requests. Those that another rule matches may be served without it.
     """
@@ -318,7 +320,7 @@ def broken_route(
             subject = "Service", target.mesh, name, target.zone or evidence.zone
             message = f"cannot be called: {named(route)} has no backend that can take its calls"
             problem = diagnostic("route-without-backend", subject, message, fault, name)
-            return Finding(problem, of_resources(route.key), is_configured=True, covers={route.key})
+            return ProbableCause(problem, of_resources(route.key), is_configured=True, covers={route.key})
     return None
 
 

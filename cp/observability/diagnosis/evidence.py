@@ -1,4 +1,4 @@
-"""What a diagnosis is made from, and the findings that become its problems. Times are Unix seconds. Pure."""
+"""What a diagnosis is made from, and the causes that become its problems. Times are Unix seconds. Pure."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ class Rates:
 
 
 @dataclass
-class Finding:
+class ProbableCause:
     """One cause, and what is known of its effects.
 
     Attributes:
@@ -68,7 +68,7 @@ class Finding:
         is_unconfirmed: Whether the destination's proxy, which knows the cause, has not reported it.
         since: The failures began between this time and `by`; both are 0 if none were counted.
         delay_s: How long such a change can take to have this effect, beyond the time that reports take.
-        covers: The resources whose own warnings this finding explains.
+        covers: The resources whose own warnings this cause explains.
         crosses_zones: Whether only callers in other zones wait in vain, so that an ingress may be the cause.
     """
 
@@ -90,7 +90,7 @@ class Finding:
         """The calls that fail for this cause, per second."""
         return sum(each.failed for each in self.calls.values())
 
-    def add_calls(self, effect: Finding) -> None:
+    def add_calls(self, effect: ProbableCause) -> None:
         """Add the calls of an effect to those of this cause."""
         for call, rates in effect.calls.items():
             known = self.calls.get(call) or self.calls.setdefault(call, Rates())
@@ -98,7 +98,7 @@ class Finding:
             known.failed += rates.failed
             known.retried += rates.retried
 
-    def absorb(self, effect: Finding) -> None:
+    def absorb(self, effect: ProbableCause) -> None:
         """Add the calls of a direct effect, whose beginning is also that of this cause."""
         self.add_calls(effect)
         if effect.since and (not self.since or effect.since < self.since):

@@ -19,7 +19,15 @@ from cp.observability.diagnosis.causes import OF_DESTINATION, cause_of, client_e
 from cp.observability.diagnosis.chains import PASSED_ON, fold_chains
 from cp.observability.diagnosis.changes import Noted
 from cp.observability.diagnosis.destinations import dead_ends
-from cp.observability.diagnosis.evidence import Call, Evidence, Finding, Rates, any_of, nothing, service_name
+from cp.observability.diagnosis.evidence import (
+    Call,
+    Evidence,
+    ProbableCause,
+    Rates,
+    any_of,
+    nothing,
+    service_name,
+)
 from cp.observability.diagnosis.symptom import Symptom
 from cp.observability.traffic.coverage import format_names
 from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Edge, Target, Values, timestamp
@@ -47,18 +55,18 @@ ANSWERED_FACTOR, UNANSWERED_MIN, NOISE_DEVIATIONS = 0.6, 5, 4.0
 # Failures that retries hide have no known beginning. A change is named for them only while it is this recent.
 UNTIMED_S = 900.0
 CALLS_MAX, INSTANCES_MAX, DETAILS_MAX, FAILURES_PER_EDGE_MAX = 20, 10, 3, 20
-# Of the findings that are merged into one, this many different ones say which changes are suspected.
+# Of the causes that are merged into one, this many different ones say which changes are suspected.
 SUSPECTS_MAX = 50
 
 
 def diagnose(evidence: Evidence, of_state: Iterable[Diagnostic]) -> list[Diagnostic]:
     """Return all problems, the most urgent first. of_state: those that follow from the log alone."""
     rules = _failures, _slow_calls, _client_errors, _unanswered_calls
-    counted = _merged(finding for rule in rules for finding in rule(evidence))
-    findings = _merged([*state.findings(evidence, of_state), *dead_ends(evidence), *counted])
-    findings = fold_chains(evidence, state.fold(evidence, findings))
-    findings.sort(key=lambda each: (-each.failed, each.problem.severity != "error"))
-    problems = [problem for each in findings if (problem := _problem(evidence, each))]
+    counted = _merged(cause for rule in rules for cause in rule(evidence))
+    causes = _merged([*state.probable_causes(evidence, of_state), *dead_ends(evidence), *counted])
+    causes = fold_chains(evidence, state.fold(evidence, causes))
+    causes.sort(key=lambda each: (-each.failed, each.problem.severity != "error"))
+    problems = [problem for each in causes if (problem := _problem(evidence, each))]
     return by_urgency([*_by_change(problems), *state.silence(evidence)])
 
 
@@ -76,7 +84,7 @@ def needs_usual_latency(traffic: Summary) -> bool:
 # --- what the counts show --------------------------------------------------------------------------
 
 
-def _failures(evidence: Evidence) -> Iterator[Finding]:
+def _failures(evidence: Evidence) -> Iterator[ProbableCause]:
     """The causes of what callers count. Those of what destinations count, if no caller in this zone accounts for it."""
     totals: dict[Call, float] = defaultdict(float)
     for edge, values in evidence.traffic.outbounds():
@@ -89,9 +97,9 @@ def _failures(evidence: Evidence) -> Iterator[Finding]:
     for edge, values in evidence.traffic.outbounds():
         if values.failures or values.retried:
             failing.add(target := edge[1].addressed())
-            for finding in _of_edge(evidence, edge, values, totals[_call(edge)]):
-                if not _is_out_of_step(evidence, finding, values, inbounds[target]):
-                    yield finding
+            for cause in _of_edge(evidence, edge, values, totals[_call(edge)]):
+                if not _is_out_of_step(evidence, cause, values, inbounds[target]):
+                    yield cause
     for edge, values in evidence.traffic.inbounds():
         if values.failures:
             only = "" if failing.isdisjoint(values.serves) else Reason.CALLER_WITHOUT_MTLS
@@ -100,7 +108,7 @@ def _failures(evidence: Evidence) -> Iterator[Finding]:
 
 def _of_edge(
     evidence: Evidence, edge: Edge, values: Values, total: float, only: str = ""
-) -> Iterator[Finding]:
+) -> Iterator[ProbableCause]:
     """total: the rate of all calls between the two services. only: the one reason that is of interest, if any."""
     if _has_ended(evidence, values):
         return
@@ -116,16 +124,14 @@ def _of_edge(
             )
             failure = failure._replace(instance=min(names, default=""))
         if only in ("", failure.reason) and not _is_usual(edge, failure, rates):
-            finding = _cause(evidence, edge, values, failure)
-            finding.calls[call] = rates
-            finding.since, finding.by = values.errors_since, values.errors_by or values.last_error
+            cause = _cause(evidence, edge, values, failure)
+            cause.calls[call] = rates
+            cause.since, cause.by = values.errors_since, values.errors_by or values.last_error
             # Calls that never succeeded say nothing about when their cause began.
-            finding.is_configured |= values.first_seen >= values.errors_since > 0
+            cause.is_configured |= values.first_seen >= values.errors_since > 0
             if failure.reason == Reason.CALLER_WITHOUT_MTLS and values.last_error <= values.errors_by:
-                finding.problem = replace(
-                    finding.problem, severity="warning"
-                )  # so far, it may be a port scan
-            yield finding
+                cause.problem = replace(cause.problem, severity="warning")  # so far, it may be a port scan
+            yield cause
 
 
 def _has_ended(evidence: Evidence, values: Values) -> bool:
@@ -133,7 +139,7 @@ def _has_ended(evidence: Evidence, values: Values) -> bool:
     return values.last_error > 0 and values.last_seen - values.last_error >= evidence.lag_s
 
 
-def _is_out_of_step(evidence: Evidence, finding: Finding, values: Values, inbounds: list[Values]) -> bool:
+def _is_out_of_step(evidence: Evidence, cause: ProbableCause, values: Values, inbounds: list[Values]) -> bool:
     """Whether only the callers show failures that have just resumed or ceased, because the two ends report at different
     times. The destination may merely have passed them on, which only its own reports tell.
 
@@ -143,9 +149,9 @@ def _is_out_of_step(evidence: Evidence, finding: Finding, values: Values, inboun
     has_changed = values.errors_resumed > recently or values.last_seen > values.last_error
     if failing := [each for each in inbounds if each.failures]:
         has_recovered = all(_has_ended(evidence, each) for each in failing)
-        return has_changed and has_recovered and finding.problem.code in PASSED_ON
+        return has_changed and has_recovered and cause.problem.code in PASSED_ON
     has_left_window = any(each.last_error > recently - evidence.window_s for each in inbounds)
-    return finding.is_unconfirmed and (has_changed or has_left_window)
+    return cause.is_unconfirmed and (has_changed or has_left_window)
 
 
 def _is_usual(edge: Edge, failure: Failure, rates: Rates) -> bool:
@@ -157,16 +163,16 @@ def _is_usual(edge: Edge, failure: Failure, rates: Rates) -> bool:
     )
 
 
-def _cause(evidence: Evidence, edge: Edge, values: Values, failure: Failure) -> Finding:
+def _cause(evidence: Evidence, edge: Edge, values: Values, failure: Failure) -> ProbableCause:
     """As `cause_of`, which runs only for the first caller if the cause is the same for all."""
     source, target = edge
-    known = evidence.once("causes", dict[object, Finding])
+    known = evidence.once("causes", dict[object, ProbableCause])
     if (cause := known.get(key := (source.mesh, target, failure))) is None:
         cause = cause_of(Symptom(evidence, source, target, values, failure))
         if cause.problem.code not in OF_DESTINATION or target.kind in (PASSTHROUGH, UNROUTED):
             return cause
         known[key] = cause
-    return Finding(cause.problem, cause.suspects, cause.is_configured, cause.is_inferred)
+    return ProbableCause(cause.problem, cause.suspects, cause.is_configured, cause.is_inferred)
 
 
 def _usual_ms(usual: Values | None, quantile: float) -> float:
@@ -177,7 +183,7 @@ def _usual_ms(usual: Values | None, quantile: float) -> float:
     return usual.percentile_ms(failed + quantile * (1 - failed)) or 0.0
 
 
-def _slow_calls(evidence: Evidence) -> Iterator[Finding]:
+def _slow_calls(evidence: Evidence) -> Iterator[ProbableCause]:
     for edge, values in evidence.traffic.calls() if evidence.usual else ():
         usual = evidence.usual.get(edge)
         for quantile, count_min in SLOW_QUANTILES.items() if usual and edge[1].protocol == "http" else ():
@@ -189,21 +195,23 @@ def _slow_calls(evidence: Evidence) -> Iterator[Finding]:
                 symptom = Symptom(evidence, *edge, values, Failure(Reason.UNKNOWN))
                 detail = f"p{quantile * 100:.0f} of the latency is {now_ms:,.0f} ms; usually it is {usual_ms:,.0f} ms"
                 problem = symptom.problem("slow-application", "responds much more slowly than usual", detail)
-                finding = Finding(replace(problem, severity="warning"), symptom.of_servers, is_counted=False)
-                finding.since, finding.by = evidence.traffic.now - evidence.window_s, evidence.traffic.now
+                cause = ProbableCause(
+                    replace(problem, severity="warning"), symptom.of_servers, is_counted=False
+                )
+                cause.since, cause.by = evidence.traffic.now - evidence.window_s, evidence.traffic.now
                 if delay := symptom.evidence.inbound_setting("MeshFaultInjection", "", symptom.servers):
                     delayed = symptom.by_policy(
                         "fault-injected", "has calls delayed by {}", delay, delay.policy.kind
                     )
-                    finding.problem = replace(delayed.problem, severity="warning", detail=detail)
-                    finding.suspects, finding.is_configured = delayed.suspects, True
-                finding.calls[_call(edge)] = Rates(values.rate)
-                finding.crosses_zones = symptom.crosses_zones and not delay
-                yield finding
+                    cause.problem = replace(delayed.problem, severity="warning", detail=detail)
+                    cause.suspects, cause.is_configured = delayed.suspects, True
+                cause.calls[_call(edge)] = Rates(values.rate)
+                cause.crosses_zones = symptom.crosses_zones and not delay
+                yield cause
                 break
 
 
-def _client_errors(evidence: Evidence) -> Iterator[Finding]:
+def _client_errors(evidence: Evidence) -> Iterator[ProbableCause]:
     """The calls that used to succeed, and to nearly all of which the application now responds with 4xx."""
     for edge, values in evidence.traffic.calls() if evidence.usual else ():
         share, usual = _client_error_share(values), evidence.usual.get(edge)
@@ -212,16 +220,16 @@ def _client_errors(evidence: Evidence) -> Iterator[Finding]:
         usually_served = 1 - _client_error_share(usual) - usual.error_rate / usual.rate
         if usually_served > max(CLIENT_ERROR_FACTOR * (1 - share), SUCCESS_SHARE_MIN):
             commonest, _ = max(values.client_errors(), key=lambda each: each[1])
-            finding = client_errors(Symptom(evidence, *edge, values, commonest), share)
-            finding.calls[_call(edge)] = Rates(values.rate)
-            yield finding
+            cause = client_errors(Symptom(evidence, *edge, values, commonest), share)
+            cause.calls[_call(edge)] = Rates(values.rate)
+            yield cause
 
 
 def _client_error_share(values: Values) -> float:
     return sum(rate for _, rate in values.client_errors()) / values.rate if values.rate else 0.0
 
 
-def _unanswered_calls(evidence: Evidence) -> Iterator[Finding]:
+def _unanswered_calls(evidence: Evidence) -> Iterator[ProbableCause]:
     """The calls that used to get a complete response, and no longer do. Streams and one-way protocols never did.
 
     A caller that stops leaves many at once. But then it makes no further calls, or these are answered as before.
@@ -240,10 +248,10 @@ def _unanswered_calls(evidence: Evidence) -> Iterator[Finding]:
         missing = (share * rate - answered) * evidence.window_s
         noise = NOISE_DEVIATIONS * math.sqrt(max(rate, 0) * evidence.window_s * share * (1 - share))
         if answered < ANSWERED_FACTOR * min(usually, share * rate) and missing >= max(UNANSWERED_MIN, noise):
-            finding = no_response(Symptom(evidence, *edge, values, Failure(Reason.CANCELLED)))
-            finding.since, finding.by = evidence.traffic.now - evidence.window_s, evidence.traffic.now
-            finding.calls[_call(edge)] = Rates(values.rate, unanswered)
-            yield finding
+            cause = no_response(Symptom(evidence, *edge, values, Failure(Reason.CANCELLED)))
+            cause.since, cause.by = evidence.traffic.now - evidence.window_s, evidence.traffic.now
+            cause.calls[_call(edge)] = Rates(values.rate, unanswered)
+            yield cause
 
 
 def _call(edge: Edge) -> Call:
@@ -256,12 +264,12 @@ def _call(edge: Edge) -> Call:
 # --- one problem for each cause --------------------------------------------------------------------
 
 
-def _merged(findings: Iterable[Finding]) -> list[Finding]:
-    """Merge the findings with the same code and subject; the first one provides the message."""
-    by_cause: dict[object, list[Finding]] = defaultdict(list)
-    for finding in findings:
-        problem = finding.problem
-        is_of_calls = finding.calls or problem.code in (
+def _merged(causes: Iterable[ProbableCause]) -> list[ProbableCause]:
+    """Merge the causes with the same code and subject; the first one provides the message."""
+    by_cause: dict[object, list[ProbableCause]] = defaultdict(list)
+    for cause in causes:
+        problem = cause.problem
+        is_of_calls = cause.calls or problem.code in (
             "no-healthy-endpoint",
             "traffic-denied",
             "proxyless-closed",
@@ -269,11 +277,11 @@ def _merged(findings: Iterable[Finding]) -> list[Finding]:
         key = (
             (problem.code, problem.type, problem.mesh, problem.name, problem.zone) if is_of_calls else problem
         )
-        by_cause[key].append(finding)
+        by_cause[key].append(cause)
     for group in (each for each in by_cause.values() if len(each) > 1):
         first = group[0]
-        for finding in group[1:]:
-            first.absorb(finding)
+        for cause in group[1:]:
+            first.absorb(cause)
         suspects = [*dict.fromkeys(each.suspects for each in group)]
         details = [*dict.fromkeys(each.problem.detail for each in group if each.problem.detail)]
         instances = tuple(sorted({name for each in group for name in each.problem.instances}))
@@ -317,35 +325,35 @@ def _by_change(problems: Sequence[Diagnostic]) -> Iterator[Diagnostic]:
 # --- severity, time and change ---------------------------------------------------------------------
 
 
-def _problem(evidence: Evidence, finding: Finding) -> Diagnostic | None:
-    """The problem of a finding; None if too few calls fail to speak of one."""
-    problem, measured = finding.problem, _severity(finding, evidence.window_s)
+def _problem(evidence: Evidence, cause: ProbableCause) -> Diagnostic | None:
+    """The problem of a cause; None if too few calls fail to speak of one."""
+    problem, measured = cause.problem, _severity(cause, evidence.window_s)
     severity = problem.severity
-    if finding.is_counted:
+    if cause.is_counted:
         if measured is None:
             return None
         severity = measured if severity == "error" else severity
-        if finding.is_inferred and _is_settling(evidence, finding):
+        if cause.is_inferred and _is_settling(evidence, cause):
             severity = "unknown"
     elif measured == "error":
         severity = "error"
-    noted = _began_with(evidence, finding)
+    noted = _began_with(evidence, cause)
     calls = [
         FailingCall(*call, *(round(each, 4) for each in (rates.total, rates.failed, rates.retried)))
-        for call, rates in finding.calls.items()
+        for call, rates in cause.calls.items()
     ]
     return replace(
         problem,
         severity=severity,
         instances=problem.instances[:INSTANCES_MAX],
-        since=timestamp(max(finding.since, noted.time_s if noted else 0.0)) or problem.since,
+        since=timestamp(max(cause.since, noted.time_s if noted else 0.0)) or problem.since,
         calls=_worst(calls),
         change=noted.change if noted else None,
     )
 
 
-def _severity(finding: Finding, window_s: float) -> Severity | None:
-    calls = [each for each in finding.calls.values() if each.total]
+def _severity(cause: ProbableCause, window_s: float) -> Severity | None:
+    calls = [each for each in cause.calls.values() if each.total]
     failed = max((each.failed / each.total for each in calls), default=0.0)
     retried = max((each.retried / (each.total + each.retried) for each in calls), default=0.0)
     is_repeated = sum(each.failed + each.retried for each in calls) * window_s > 1.5
@@ -358,34 +366,30 @@ def _severity(finding: Finding, window_s: float) -> Severity | None:
     )
 
 
-def _is_settling(evidence: Evidence, finding: Finding) -> bool:
+def _is_settling(evidence: Evidence, cause: ProbableCause) -> bool:
     """Whether the counts may still lack the other end's report, or be of a state that a change has since ended."""
     now = evidence.traffic.now
-    if finding.problem.code == "calls-failing" and now - finding.by < evidence.lag_s:
+    if cause.problem.code == "calls-failing" and now - cause.by < evidence.lag_s:
         return True
-    after = max(finding.by, now - evidence.window_s)
-    return any(map(finding.suspects, evidence.newest_changes(after)))
+    after = max(cause.by, now - evidence.window_s)
+    return any(map(cause.suspects, evidence.newest_changes(after)))
 
 
-def _began_with(evidence: Evidence, finding: Finding) -> Noted | None:
+def _began_with(evidence: Evidence, cause: ProbableCause) -> Noted | None:
     """The last suspected change before the failures. If a setting causes them, it may be of any age."""
-    if finding.suspects is nothing:
+    if cause.suspects is nothing:
         return None
-    earliest = (
-        0.0
-        if finding.is_configured or not finding.since
-        else finding.since - evidence.lag_s - finding.delay_s
-    )
-    if finding.is_counted and not (finding.is_configured or finding.since):
+    earliest = 0.0 if cause.is_configured or not cause.since else cause.since - evidence.lag_s - cause.delay_s
+    if cause.is_counted and not (cause.is_configured or cause.since):
         earliest = evidence.traffic.now - UNTIMED_S
-    latest = finding.by + evidence.lag_s if finding.by and not finding.is_counted else finding.by or math.inf
+    latest = cause.by + evidence.lag_s if cause.by and not cause.is_counted else cause.by or math.inf
     later = None
-    for noted in filter(finding.suspects, evidence.newest_changes(earliest)):
+    for noted in filter(cause.suspects, evidence.newest_changes(earliest)):
         if noted.time_s <= latest:
             return noted
         later = noted
     # A policy that causes failures may be younger than others on the same edge.
-    return later if finding.is_configured and later and KINDS[later.change.type].is_policy else None
+    return later if cause.is_configured and later and KINDS[later.change.type].is_policy else None
 
 
 def _worst(calls: list[FailingCall]) -> tuple[FailingCall, ...]:

@@ -1,4 +1,4 @@
-"""The problems that the log shows, as findings; which findings are effects of others; and silent proxies. Pure."""
+"""The problems that the log shows, as causes; which causes are effects of others; and silent proxies. Pure."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from cp.observability.diagnosis.evidence import (
     Call,
     Evidence,
-    Finding,
+    ProbableCause,
     Rates,
     Suspects,
     any_of,
@@ -88,7 +88,7 @@ _EFFECTS: Mapping[str, Sequence[str]] = {
 }
 
 
-def findings(evidence: Evidence, problems: Iterable[Diagnostic]) -> Iterator[Finding]:
+def probable_causes(evidence: Evidence, problems: Iterable[Diagnostic]) -> Iterator[ProbableCause]:
     """Yield the problems of the state, each with its service, its instances and the changes that can have begun it."""
     services = {
         (service.mesh, name): service.name
@@ -119,10 +119,12 @@ def findings(evidence: Evidence, problems: Iterable[Diagnostic]) -> Iterator[Fin
         elif problem.code in ("traffic-denied", "zone-not-trusted"):
             yield _of_mesh(evidence, problem)
         elif problem.code in _DOWN and proxy is not None and _has_just_left(evidence, proxy):
-            yield Finding(replace(problem, severity="error"), suspects, is_configured=True)  # if calls fail
+            yield ProbableCause(
+                replace(problem, severity="error"), suspects, is_configured=True
+            )  # if calls fail
         else:
             is_counted = problem.code == "no-egress" and _may_be_for_other_zones(evidence, problem)
-            yield Finding(problem, suspects, is_configured=True, is_counted=is_counted)
+            yield ProbableCause(problem, suspects, is_configured=True, is_counted=is_counted)
     yield from _ingresses_down(evidence)
     yield from _not_starting(evidence, services)
     yield from _unknown_names(evidence)
@@ -150,7 +152,7 @@ def _is_retired(evidence: Evidence, problem: Diagnostic) -> bool:
     )
 
 
-def _not_starting(evidence: Evidence, services: Mapping[tuple[str, str], str]) -> Iterator[Finding]:
+def _not_starting(evidence: Evidence, services: Mapping[tuple[str, str], str]) -> Iterator[ProbableCause]:
     """The connected proxies whose Envoy is still waiting for a part of its configuration."""
     for key, (resource, insight) in evidence.topology.sources.items():
         proxy = evidence.topology.proxies[key]
@@ -168,10 +170,10 @@ def _not_starting(evidence: Evidence, services: Mapping[tuple[str, str], str]) -
                 problem = diagnostic(
                     "proxy-not-starting", (*key, proxy.zone), message, "", service, (name_in_zone(resource),)
                 )
-                yield Finding(replace(problem, since=proxy.since), is_counted=False)
+                yield ProbableCause(replace(problem, since=proxy.since), is_counted=False)
 
 
-def _unknown_names(evidence: Evidence) -> Iterator[Finding]:
+def _unknown_names(evidence: Evidence) -> Iterator[ProbableCause]:
     """The services that keep looking up a name of the mesh that their proxies do not know."""
     for proxy in (each for each in evidence.topology.proxies.values() if each.unknown_name and each.caller):
         wanted = proxy.unknown_name.partition(".")[0]
@@ -190,9 +192,11 @@ def _unknown_names(evidence: Evidence) -> Iterator[Finding]:
             proxy.caller,
             (name_in_zone(evidence.resource(proxy)),),
         )
-        finding = Finding(problem, of_service(proxy.mesh, wanted, "left", "deleted"), True, is_counted=False)
-        finding.calls[Call(proxy.caller, proxy.mesh, wanted, proxy.mesh)] = Rates()
-        yield finding
+        cause = ProbableCause(
+            problem, of_service(proxy.mesh, wanted, "left", "deleted"), True, is_counted=False
+        )
+        cause.calls[Call(proxy.caller, proxy.mesh, wanted, proxy.mesh)] = Rates()
+        yield cause
 
 
 def _of_proxy(evidence: Evidence, code: str, proxy: ProxySummary) -> Suspects:
@@ -214,7 +218,7 @@ def _of_down(evidence: Evidence, proxies: Sequence[ProxySummary]) -> Suspects:
     )
 
 
-def _without_endpoints(evidence: Evidence, problem: Diagnostic) -> Finding:
+def _without_endpoints(evidence: Evidence, problem: Diagnostic) -> ProbableCause:
     service = next(
         (each for each in evidence.services(problem.mesh, problem.name) if each.zone == problem.zone), None
     )
@@ -231,7 +235,7 @@ def _without_endpoints(evidence: Evidence, problem: Diagnostic) -> Finding:
         of_service(problem.mesh, problem.name, "left"),
     )
     is_stopped = bool(instances) and all(_has_just_left(evidence, each) for each in instances)
-    return Finding(problem, suspects, is_configured=True, is_counted=is_stopped)
+    return ProbableCause(problem, suspects, is_configured=True, is_counted=is_stopped)
 
 
 def _has_just_left(evidence: Evidence, proxy: ProxySummary) -> bool:
@@ -254,7 +258,7 @@ def _since_s(proxy: ProxySummary) -> float:
     return 0.0
 
 
-def _of_mesh(evidence: Evidence, problem: Diagnostic) -> Finding:
+def _of_mesh(evidence: Evidence, problem: Diagnostic) -> ProbableCause:
     mesh = problem.mesh
     kinds = ("MeshTrafficPermission",) if problem.code == "traffic-denied" else ("MeshTrust", "MeshIdentity")
     is_used = any(
@@ -264,12 +268,12 @@ def _of_mesh(evidence: Evidence, problem: Diagnostic) -> Finding:
         of_resources(ResourceKey("Mesh", "", mesh)),
         lambda noted: noted.change.mesh == mesh and noted.change.type in kinds,
     )
-    return Finding(
+    return ProbableCause(
         problem if is_used else replace(problem, severity="warning"), suspects, True, is_counted=False
     )
 
 
-def _ingresses_down(evidence: Evidence) -> Iterator[Finding]:
+def _ingresses_down(evidence: Evidence) -> Iterator[ProbableCause]:
     """The zones of which no ingress is connected, for all meshes or for one.
 
     One that has frozen stays connected for most of a minute. It counts once it has ceased to report, if calls fail.
@@ -286,7 +290,7 @@ def _ingresses_down(evidence: Evidence) -> Iterator[Finding]:
             message = f"has no {lack}, so other zones cannot call its services"
             names = tuple(name_in_zone(each) for each in resources)
             problem = diagnostic("ingress-down", ("Zone", mesh, zone, zone), message, "", "", names)
-            yield Finding(
+            yield ProbableCause(
                 problem,
                 nothing if connected else _of_down(evidence, proxies),
                 True,
@@ -303,50 +307,50 @@ def _has_ceased(evidence: Evidence, proxy: ProxySummary) -> bool:
 # --- effects ---------------------------------------------------------------------------------------
 
 
-def fold(evidence: Evidence, findings: Sequence[Finding]) -> list[Finding]:
-    """Return the findings that are no direct effect of another. Each cause gets the calls of its effects."""
-    by_service: dict[tuple[str, str], list[Finding]] = defaultdict(list)
-    for finding in findings:
-        by_service[finding.problem.mesh, finding.problem.service].append(finding)
-    general = [each for each in findings if each.problem.code in _GENERAL]
-    covered = {key for each in findings for key in each.covers}
+def fold(evidence: Evidence, candidates: Sequence[ProbableCause]) -> list[ProbableCause]:
+    """Return the causes that are not a direct effect of another. Each gets the calls of its effects."""
+    by_service: dict[tuple[str, str], list[ProbableCause]] = defaultdict(list)
+    for candidate in candidates:
+        by_service[candidate.problem.mesh, candidate.problem.service].append(candidate)
+    general = [each for each in candidates if each.problem.code in _GENERAL]
+    covered = {key for each in candidates for key in each.covers}
     gone = {
-        (each.problem.mesh, each.problem.name) for each in findings if each.problem.code == "no-instances"
+        (each.problem.mesh, each.problem.name) for each in candidates if each.problem.code == "no-instances"
     }
     causes = {}
-    for effect in findings:
+    for effect in candidates:
         causes[id(effect)] = _direct_cause(evidence, effect, general, by_service)
-    for effect in findings:
+    for effect in candidates:
         if causes[id(effect)] is None and effect.problem.service:
             siblings = by_service[effect.problem.mesh, effect.problem.service]
             causes[id(effect)] = next((each for each in siblings if _is_side_effect(effect, each)), None)
     roots = []
-    for finding in findings:
-        problem, root = finding.problem, finding
+    for candidate in candidates:
+        problem, root = candidate.problem, candidate
         for _ in _EFFECTS:  # no chain is longer
             root = causes[id(root)] or root
         is_explained = (problem.type, problem.mesh, problem.name) in covered or (
             problem.mesh,
             problem.detail,
         ) in gone
-        if root is not finding:
-            root.absorb(finding)
+        if root is not candidate:
+            root.absorb(candidate)
             if problem.code == "removal-held" and _HELD not in root.problem.detail:
                 root.problem = replace(
                     root.problem, detail="; ".join(filter(None, (root.problem.detail, _HELD)))
                 )
         elif not (is_explained and problem.code in _ABOUT_REFERENCES):
-            roots.append(finding)
+            roots.append(candidate)
     return roots
 
 
 def _direct_cause(
     evidence: Evidence,
-    effect: Finding,
-    general: Sequence[Finding],
-    by_service: Mapping[tuple[str, str], Sequence[Finding]],
-) -> Finding | None:
-    """general: the findings of whole zones and meshes. by_service: all, by mesh and service, with a default."""
+    effect: ProbableCause,
+    general: Sequence[ProbableCause],
+    by_service: Mapping[tuple[str, str], Sequence[ProbableCause]],
+) -> ProbableCause | None:
+    """general: the causes of whole zones and meshes. by_service: all, by mesh and service, with a default."""
     problem = effect.problem
     related = list(by_service[problem.mesh, problem.service]) if problem.service else []
     if problem.code == "name-not-resolved":  # the name of a service goes with its last instance
@@ -384,9 +388,9 @@ def _members(evidence: Evidence, problem: Diagnostic) -> Iterator[str]:
                     yield service_name(candidate)
 
 
-def _is_side_effect(effect: Finding, cause: Finding) -> bool:
-    def is_secondary(finding: Finding) -> bool:
-        problem = finding.problem
+def _is_side_effect(effect: ProbableCause, cause: ProbableCause) -> bool:
+    def is_secondary(candidate: ProbableCause) -> bool:
+        problem = candidate.problem
         return problem.code in _SIDE_EFFECTS or (problem.code, problem.severity) == (
             "slow-application",
             "warning",

@@ -8,7 +8,7 @@ from functools import cached_property
 
 from cp.observability.diagnosis.evidence import (
     Evidence,
-    Finding,
+    ProbableCause,
     Setting,
     Suspects,
     named,
@@ -102,9 +102,11 @@ class Symptom:
         subject = "Service", self.target.mesh or self.source.mesh, self.name, self.zone
         return diagnostic(code, subject, message, detail, self.name, (instance,) if instance else ())
 
-    def by_policy(self, code: str, message: str, setting: Setting | None, kind: str) -> Finding:
-        """Return a finding that a policy causes. `{}` in the message stands for that policy."""
+    def by_policy(self, code: str, message: str, setting: Setting | None, kind: str) -> ProbableCause:
+        """Return a cause that lies in a policy. `{}` in the message stands for that policy."""
         problem = self.problem(code, message.format(named(setting.policy) if setting else f"a {kind}"))
         if setting is None:
-            return Finding(problem, self.evidence.of_policies([kind], self.servers or self.callers), True)
-        return Finding(problem, of_resources(setting.policy.key), is_configured=True)
+            return ProbableCause(
+                problem, self.evidence.of_policies([kind], self.servers or self.callers), True
+            )
+        return ProbableCause(problem, of_resources(setting.policy.key), is_configured=True)
