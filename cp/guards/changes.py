@@ -44,7 +44,7 @@ def content_of(view: View, key: ResourceKey) -> Content:
     return Content(key, to_document(stored) if stored else None)
 
 
-def guarded(view: View, keys: Iterable[ResourceKey]) -> tuple[Guarded, ...]:
+def digest_resources(view: View, keys: Iterable[ResourceKey]) -> tuple[Guarded, ...]:
     """Return resources with their present digests."""
     return tuple(Guarded(key, digest_of(stored) if (stored := view.get(*key)) else "") for key in keys)
 
@@ -113,7 +113,7 @@ def record(made: Plan, guard_id: str, guard: Guard) -> None:
         keys = [each.key for each in guard.resources]
         for key in keys:
             made.depend_on(key)
-        guard = replace(guard, written=0, resources=guarded(made.view, keys))
+        guard = replace(guard, written=0, resources=digest_resources(made.view, keys))
     made.put(GUARD.resource(guard, guard_id))
     if guard.state != "watching" and GUARD_PLAN.stored(made.base, guard_id) is not None:
         made.delete(GUARD_PLAN.key(guard_id))

@@ -179,11 +179,11 @@ class Guards:
         view, is_global = self._live.view, self._config.mode == "global"
         pause_s = min(limits.PAUSE_S, (guard.duration_s - watched.interval_s) / 2)
 
-        def judged() -> tuple[Verdict, str]:
+        def evaluate() -> tuple[Verdict, str]:
             period = Period(summary, end, window_s, view, watched, guard.canary)
             return period.verdict(guard.index, pause_s, is_global=is_global)
 
-        return await asyncio.to_thread(judged)
+        return await asyncio.to_thread(evaluate)
 
     def _waits_for_newer(
         self, view: View, guard: Guard, verdict: Verdict, waited_s: float, interval_s: float

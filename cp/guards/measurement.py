@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from cp.guards import limits
 from cp.guards.scope import is_within
-from cp.guards.verdict import ANY_CALLER, HARM, Counted, Verdict, baseline_of, in_order, judge
+from cp.guards.verdict import ANY_CALLER, HARM, Counted, Verdict, baseline_of, compare_calls, in_order
 from cp.guards.versions import version_of
 from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Query, Target, Values
 from cp.observability.traffic.failures import describe
@@ -113,7 +113,7 @@ class Period:
 
         Args:
             since_index: The log index of the change. A proxy that has disconnected since may still make calls.
-            pause_s: As in `judge`.
+            pause_s: As in `compare_calls`.
         """
         proxies = self._proxies(since_index)
         problems = self._problems(chain(*proxies.values()))
@@ -122,7 +122,7 @@ class Period:
             end: own for end, own in proxies.items() if not any(each.name in problems for each in own)
         }
         before = {call: sample for call, sample in self._plan.baseline if call.service != self._label}
-        whole = judge(before, self.calls, self._observed_s(before, counting), pause_s)
+        whole = compare_calls(before, self.calls, self._observed_s(before, counting), pause_s)
         if self._canary is None:
             return whole, gap
         # The stable version is the better measure while it has calls: both meet the same clients and dependencies.
@@ -130,7 +130,7 @@ class Period:
         stable |= {
             call: each.sample for call, each in self.stable.items() if each.sample.calls >= limits.CALLS_MIN
         }
-        versions = judge({call: stable[call] for call in self.new if call in stable}, self.new, {})
+        versions = compare_calls({call: stable[call] for call in self.new if call in stable}, self.new, {})
         harm = (each for each in whole.evidence if each.verdict in HARM)
         return in_order((*map(_unless_broken, versions.evidence), *harm)), gap
 

@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from cp.guards import limits
-from cp.guards.changes import all_guards, content_of, guarded, operations_for
+from cp.guards.changes import all_guards, content_of, digest_resources, operations_for
 from cp.problems import Problem
 from cp.write.checks import Allowed
 from cp.write.plan import Plan
@@ -69,7 +69,7 @@ def add_guard(made: Plan, guard_id: str, guard: Guard, watched: GuardPlan, allow
     for key in keys:
         made.depend_on(key)
     made.guard(Absent(Key(*GUARD.key(guard_id))))
-    made.put(GUARD.resource(replace(guard, resources=guarded(made.view, keys)), guard_id))
+    made.put(GUARD.resource(replace(guard, resources=digest_resources(made.view, keys)), guard_id))
     made.put(GUARD_PLAN.resource(watched, guard_id))
     ended = [each for each, other in others.items() if other.state != "watching"]
     for ended_id in ended[limits.ENDED_KEPT :]:

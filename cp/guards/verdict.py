@@ -84,7 +84,7 @@ def in_order(evidence: Iterable[Evidence]) -> Verdict:
     return Verdict(tuple(sorted(evidence, key=rank)))
 
 
-def judge(
+def compare_calls(
     before: Mapping[Call, Sample],
     after: Mapping[Call, Counted],
     observed_s: Mapping[Call, float],

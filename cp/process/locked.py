@@ -79,7 +79,7 @@ async def _serve_locked(worker: Worker, stack: contextlib.AsyncExitStack) -> Non
 
 
 def _locked_app(prefix: str, detail: str, registry: CollectorRegistry | None = None) -> web.Application:
-    async def answer(request: web.Request) -> web.Response:
+    async def respond(request: web.Request) -> web.Response:
         if request.path == f"{prefix}/healthy":  # a restart would not help, and would cost a vote
             return json_response({"status": "healthy"})
         if request.path == "/metrics" and registry is not None:
@@ -87,7 +87,7 @@ def _locked_app(prefix: str, detail: str, registry: CollectorRegistry | None = N
         return error_response(Problem(503, "Service Unavailable", detail).body(), 503)
 
     app = web.Application(middlewares=[timed])
-    app.router.add_route("*", "/{path:.*}", answer)
+    app.router.add_route("*", "/{path:.*}", respond)
     return app
 
 

@@ -72,7 +72,7 @@ from cp.write.writer import ResourceWriter
 from cp.zones.global_server import ZoneServer
 from cp.zones.queries.ended_calls import ZoneChecks
 from cp.zones.queries.sending import ENDED_CALLS, TAP, TRAFFIC, ZoneQueries
-from cp.zones.queries.traffic import GlobalTraffic, answer_global
+from cp.zones.queries.traffic import GlobalTraffic, respond_to_global
 from cp.zones.zone_side import Queries, ZoneSide
 from mesh.admission.effects import stored_without_effect
 from mesh.health.set_aside import EffectiveView
@@ -317,9 +317,9 @@ class Worker:
 
     def _link_with_global(self) -> None:
         queries: Queries = {
-            TRAFFIC: partial(answer_global, self.traffic),
-            ENDED_CALLS: ZoneChecks(self.config, self.live, self.traffic).answer,
-            TAP: self.taps.answer_global,
+            TRAFFIC: partial(respond_to_global, self.traffic),
+            ENDED_CALLS: ZoneChecks(self.config, self.live, self.traffic).respond,
+            TAP: self.taps.respond_to_global,
         }
         zone_side = ZoneSide(
             self.config, self.store, self.live, self.resources, self.context.instance, queries

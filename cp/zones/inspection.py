@@ -158,7 +158,7 @@ def _is_signed(reader: Reader, body: bytes, signature: str) -> bool:
 def routes(live: LiveView, side: GlobalSide) -> list[web.RouteDef]:
     """Return the route on the port for zones by which other replicas ask."""
 
-    async def answer(request: web.Request) -> web.Response:
+    async def respond(request: web.Request) -> web.Response:
         if _is_signed(live.view, b"", request.headers.get(PERMIT, "")):
             request = request.clone(client_max_size=QUERY_BYTES_MAX + 1)
         body = await request.read()
@@ -174,4 +174,4 @@ def routes(live: LiveView, side: GlobalSide) -> list[web.RouteDef]:
         except CannotInspect as error:
             return web.Response(status=502, text=f"zone {asked.zone}: {error}"[:1000])
 
-    return [web.post(PATH, answer)]
+    return [web.post(PATH, respond)]

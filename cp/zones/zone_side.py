@@ -330,7 +330,7 @@ class ProxyInspection:
     async def inspect(self, key: ResourceKey, aspect: str, query: Mapping[str, str]) -> bytes:
         """See kds.kuma.zone.proxy_responses.Inspect."""
         if key.kind.startswith(QUERY_PREFIX):
-            return await self._answer(key.kind.removeprefix(QUERY_PREFIX), key.name.encode())
+            return await self._respond(key.kind.removeprefix(QUERY_PREFIX), key.name.encode())
         view = self._live.view
         proxy = view.get(*key)
         if proxy is None:
@@ -352,7 +352,7 @@ class ProxyInspection:
         except Problem as problem:
             raise CannotInspect(problem.detail or problem.title) from problem
 
-    async def _answer(self, topic: str, query: bytes) -> bytes:
+    async def _respond(self, topic: str, query: bytes) -> bytes:
         if topic not in self._queries:
             raise CannotInspect(f"its release does not know the query {topic[:40]!r}; upgrade it")
         try:

@@ -153,16 +153,16 @@ class Cache:
                 if changes[name] is not None or response.type_url != CLUSTER or name not in known:
                     known[name] = changes[name]
 
-    def answer(self, response: Any) -> Any:
+    def build_ack(self, response: Any) -> Any:
         """Return the ACK of a response; a NACK if an application rejects one of its resources."""
-        answer, names = (
+        ack, names = (
             DeltaRequest(type_url=response.type_url, response_nonce=response.nonce),
             {each.name for each in response.resources},
         )
         for client in self.clients:
             if (watch := client.watches.get(response.type_url)) and watch.error and names & watch.names:
-                answer.error_detail.message = f"{client.agent}: {watch.error}"
-        return answer
+                ack.error_detail.message = f"{client.agent}: {watch.error}"
+        return ack
 
 
 def _marked(listener: Any, mark: str) -> Any:

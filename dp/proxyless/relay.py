@@ -144,22 +144,22 @@ class Relay:
 
     async def _follow(self, stream: Stream) -> None:
         self._cache.reconnect()
-        answers: list[Any] = []
+        acks: list[Any] = []
         nodes = [self._node]
 
         async def send() -> None:
-            requests = [*self._cache.subscriptions(), *answers]
-            answers.clear()
+            requests = [*self._cache.subscriptions(), *acks]
+            acks.clear()
             for request in requests:
                 if nodes:
                     request.node.CopyFrom(nodes.pop())
                 await stream.send_message(request.SerializeToString())
 
-        async def answer(response: Any, is_renewal: bool) -> None:
+        async def acknowledge(response: Any, is_renewal: bool) -> None:
             """The steps of a CA rotation wait for acknowledgements, so gRPC must have read the files by then."""
             await asyncio.sleep(2 * files.REFRESH_S if is_renewal else 0)
             await race(self._until(lambda: self._cache.is_settled(response.type_url)), timeout_s=ANSWER_S)
-            answers.append(self._cache.answer(response))
+            acks.append(self._cache.build_ack(response))
             self._notify()
 
         waiting: set[asyncio.Task[None]] = set()
@@ -169,7 +169,7 @@ class Relay:
                 response = DeltaResponse.FromString(message)
                 is_renewal = response.type_url == SECRET and bool(self._cache.resources[SECRET])
                 self._apply(response)
-                waiting.add(task := asyncio.create_task(answer(response, is_renewal)))
+                waiting.add(task := asyncio.create_task(acknowledge(response, is_renewal)))
                 task.add_done_callback(waiting.discard)
 
         try:

@@ -34,7 +34,7 @@ REPLICA_DAYS = 90
 BUNDLE_CERTIFICATES_MAX = 6
 
 
-class Authority(NamedTuple):
+class ClusterCa(NamedTuple):
     """ca, key: PEM."""
 
     ca: bytes
@@ -42,22 +42,22 @@ class Authority(NamedTuple):
     cluster_id: str
 
 
-def new_authority(key: bytes = b"") -> Authority:
+def new_cluster_ca(key: bytes = b"") -> ClusterCa:
     """Return the CA of a new cluster, with the key of an earlier one if there is one."""
     with tempfile.TemporaryDirectory() as name:
         directory, key_path = Path(name), Path(name) / "earlier.key"
         write_private(key_path, key, durable=False)
         create_ca(directory, key_path=key_path if key else None)
-        return read_authority(directory)
+        return read_cluster_ca(directory)
 
 
-def read_authority(directory: Path) -> Authority:
+def read_cluster_ca(directory: Path) -> ClusterCa:
     """Return the CA in a directory. Raises BadCertificate, OSError."""
     identity = cluster_id(directory / CA_CERT)
-    return Authority((directory / CA_CERT).read_bytes(), (directory / CA_KEY).read_bytes(), identity)
+    return ClusterCa((directory / CA_CERT).read_bytes(), (directory / CA_KEY).read_bytes(), identity)
 
 
-def save_authority(directory: Path, ca: bytes, key: bytes) -> None:
+def save_cluster_ca(directory: Path, ca: bytes, key: bytes) -> None:
     """Write a CA to a directory. Raises OSError."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     write_private(directory / CA_KEY, key)
@@ -66,7 +66,7 @@ def save_authority(directory: Path, ca: bytes, key: bytes) -> None:
 
 def renewed_ca(ca: bytes, key: bytes, now: datetime.datetime) -> bytes:
     """Return the bundle of the CA, with a further certificate if the newest is due."""
-    return ca + new_authority(key).ca if _is_due(x509.load_pem_x509_certificates(ca)[-1], now) else ca
+    return ca + new_cluster_ca(key).ca if _is_due(x509.load_pem_x509_certificates(ca)[-1], now) else ca
 
 
 def issue_own(directory: Path, name: str, hosts: Sequence[str]) -> None:

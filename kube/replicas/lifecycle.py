@@ -111,7 +111,7 @@ async def _keeps_data(pod: Pod, cluster_id: str) -> bool:
     elif record.recover_from == pod.name:
         log.warning("not recovering from this replica: %s all hold data", ", ".join(record.with_data()))
     if record.cluster_id == cluster_id:
-        certificates.save_authority(Path(raft.tls_dir), record.ca, record.key)
+        certificates.save_cluster_ca(Path(raft.tls_dir), record.ca, record.key)
     return True
 
 
@@ -145,21 +145,21 @@ def _join(pod: Pod, record: Record) -> None:
     members = [name for name, holds in record.replicas.items() if holds is Holds.MEMBER]
     addresses = {name: pod.address_of(name) for name in members}
     volume.prepare_to_join(Path(raft.data_dir), record.cluster_id, pod.name, addresses)
-    certificates.save_authority(Path(raft.tls_dir), record.ca, record.key)
+    certificates.save_cluster_ca(Path(raft.tls_dir), record.ca, record.key)
 
 
 async def _found(pod: Pod, record: Record) -> None:
     """The record is written first: if this replica then ends, its volume is still empty, and it founds another."""
     raft = pod.config.raft
     try:
-        record = record.founded(pod.name, *certificates.new_authority(record.key))
+        record = record.founded(pod.name, *certificates.new_cluster_ca(record.key))
     except BadCertificate as error:
         raise Unusable(
             f"Secret {pod.settings.secret}: ca.key is not a usable key; restore or delete it"
         ) from error
     await pod.write(record)
     log.info("no volume holds data; founding cluster %s", record.cluster_id)
-    certificates.save_authority(Path(raft.tls_dir), record.ca, record.key)
+    certificates.save_cluster_ca(Path(raft.tls_dir), record.ca, record.key)
     volume.found_cluster(Path(raft.data_dir), record.cluster_id, pod.name, len(record.former))
 
 

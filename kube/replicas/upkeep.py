@@ -50,7 +50,7 @@ async def _keep_record(context: Context, pod: Pod) -> None:
     """Repair a record that was deleted, or restored from a backup of etcd; renew the CA, and follow its renewal."""
     tls_dir = Path(pod.config.raft.tls_dir)
     record, status = await pod.read(), await context.get(EncryptedStore).status()
-    own, wanted = certificates.read_authority(tls_dir), record
+    own, wanted = certificates.read_cluster_ca(tls_dir), record
     if own.cluster_id in record.former:
         raise RetryLater(f"this replica's cluster was replaced by {record.cluster_id}; delete its pod")
     if record.cluster_id != own.cluster_id:
@@ -64,7 +64,7 @@ async def _keep_record(context: Context, pod: Pod) -> None:
         await pod.write(wanted)
         log.info("updated the Secret %s", pod.settings.secret)
     if wanted.ca != own.ca:
-        await asyncio.to_thread(certificates.save_authority, tls_dir, wanted.ca, wanted.key)
+        await asyncio.to_thread(certificates.save_cluster_ca, tls_dir, wanted.ca, wanted.key)
 
 
 async def _publish_ca(context: Context, pod: Pod) -> None:

@@ -1,7 +1,7 @@
 """Follows Kubernetes on the leader (ADR 107). Each step is a key of one controller, and none waits for a timer:
 
     watch ──> Source: translate (graph.py) ──> ResourceKey: write (copies.py) ──> Report: patch the status
-                                                 └── missing ──> Step.JUDGE (losses.py)
+                                                 └── missing ──> Step.LOSSES (losses.py)
 
 A new log first gets what users have written, and then the workloads, so that no proxy ever runs without its policies.
 """
@@ -53,7 +53,7 @@ class Step(enum.Enum):
     """The keys that concern all objects."""
 
     FIRST_COPY = "the first copy"
-    JUDGE = "missing objects"
+    LOSSES = "missing objects"
     MARK = f"the ConfigMap {POSITION}"
     RECORD = "the list of problems"
     EFFECTS = "the effects of policies"
@@ -100,7 +100,7 @@ class Follower:
                 yield from tuple(self._copies.refused)
                 yield Step.FIRST_COPY
             elif key == KUBERNETES_CONFIRMED.key():
-                yield Step.JUDGE
+                yield Step.LOSSES
 
     def reconcile(self, key: Key, view: View, now: float) -> Result | Awaitable[Result]:
         """Take one step."""
@@ -114,8 +114,8 @@ class Follower:
                 return self._report(key.source, view)
             case Step.FIRST_COPY:
                 return self._advance(view, now)
-            case Step.JUDGE:
-                return self._judge()
+            case Step.LOSSES:
+                return self._reconcile_losses()
             case Step.MARK:
                 return self._mark()
             case Step.EFFECTS:
@@ -153,7 +153,7 @@ class Follower:
     def _watch_changed(self, watch: Watch[Any]) -> None:
         self._invalidate(self._graph.dependents((watch,)))
         if watch is not EFFECTS:
-            self._enqueue(Step.FIRST_COPY, Step.JUDGE)
+            self._enqueue(Step.FIRST_COPY, Step.LOSSES)
             self._context.enqueue(Step.MARK, asyncio.get_running_loop().time() + MARK_AFTER_S)
 
     def _invalidate(self, dependents: Iterable[Dependent]) -> None:
@@ -206,7 +206,7 @@ class Follower:
     def _note_progress(self) -> None:
         if not self._graph.outdated:
             if self._copies.missing or self._losses.held:
-                self._context.enqueue(Step.JUDGE)
+                self._context.enqueue(Step.LOSSES)
             if not self._is_copied and not self._copies.unwritten:
                 self._context.enqueue(Step.FIRST_COPY)
 
@@ -236,10 +236,10 @@ class Follower:
                 return self._skips_at
         return _record_of(KUBERNETES_COPIED.resource("users" if stage is None else "all"), view)
 
-    async def _judge(self) -> None:
+    async def _reconcile_losses(self) -> None:
         held = self._losses.held
         try:
-            allowed = await self._losses.judge(self._cluster.api, self._context.live.view)
+            allowed = await self._losses.allow_deletions(self._cluster.api, self._context.live.view)
         except ApiFailure as failure:
             self._note_failure(str(Step.MARK), failure)
             raise

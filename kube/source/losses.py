@@ -63,7 +63,7 @@ class Losses:
         self._config, self._graph, self._copies, self._translators = config, graph, copies, translators
         self._marked = 0  # how many of the created copies the counter covers
 
-    async def judge(self, api: Api, view: View) -> list[ResourceKey]:
+    async def allow_deletions(self, api: Api, view: View) -> list[ResourceKey]:
         """Allow the deletions that are not in doubt, and return their keys. Raises ApiFailure."""
         if self._graph.outdated:
             return []

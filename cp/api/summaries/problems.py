@@ -22,7 +22,7 @@ from cp.api.resources.restoration import in_transition
 from cp.api.routing import route
 from cp.api.schemas import READ, TEXT, query
 from cp.api.summaries.expirations import Expiration, of_resources
-from cp.api.summaries.topology import diagnose_state, judged_at_ms, own_zone, topology_for
+from cp.api.summaries.topology import diagnose_state, evaluation_time_ms, own_zone, topology_for
 from cp.auth.rights import Right
 from cp.limits import DIAGNOSTICS_MAX
 from cp.observability.diagnosis.changes import Noted, changes_in
@@ -197,7 +197,7 @@ async def list_problems(request: web.Request, context: Context) -> Diagnosis:
     if caller and not service:
         raise bad_parameter("caller", "requires the parameter service")
     view = await view_for(request, context)
-    time_ms = judged_at_ms(request, context, view)
+    time_ms = evaluation_time_ms(request, context, view)
     if "at" in request.query:
         topology, expiring = await topology_for(context, view), list(of_resources(context, view))
         problems = await asyncio.to_thread(diagnose_state, context, view, topology, time_ms, expiring)

@@ -90,7 +90,7 @@ async def get_topology(request: web.Request, context: Context) -> Json:
     """All meshes, services and proxies with their state."""
     since = read_number("since", request.query["since"]) if "since" in request.query else None
     view = await view_for(request, context)
-    topology, time_ms = await topology_for(context, view), judged_at_ms(request, context, view)
+    topology, time_ms = await topology_for(context, view), evaluation_time_ms(request, context, view)
     history, proxies = context.live.history, topology.proxies
     if since is None or not history.base_index <= since <= view.index:
         since, keys = None, list(proxies)
@@ -120,8 +120,8 @@ def own_zone(context: Context) -> str:
     return "" if context.config.mode == "global" else context.config.multizone.zone.name
 
 
-def judged_at_ms(request: web.Request, context: Context, view: View) -> int:
-    """The time by which certificates are judged: that of a past state, or now."""
+def evaluation_time_ms(request: web.Request, context: Context, view: View) -> int:
+    """Return the time at which certificates are checked: that of a past state, or now."""
     history = context.live.history
     past = (history.time_ms_at(view.index) or history.oldest_time_ms) if "at" in request.query else None
     return past or time.time_ns() // 1_000_000

@@ -118,7 +118,7 @@ class Taps:
         ][:WARNINGS_MAX]
         return merged
 
-    async def answer_global(self, query: bytes) -> bytes:
+    async def respond_to_global(self, query: bytes) -> bytes:
         """Return the encoded Batch for an encoded Poll of Global. Raises msgspec.DecodeError."""
         poll = msgspec.json.decode(query, type=Poll)
         is_new = poll.id not in self._taps

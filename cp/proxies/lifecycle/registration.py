@@ -149,14 +149,14 @@ class Registrar:
         return registration
 
     def _probe(self, peer: Peer, registration: Registration) -> None:
-        def answered() -> None:
-            self._served.answered(registration)
+        def confirm_alive() -> None:
+            self._served.confirm_alive(registration)
             self._reconciling.wake()
 
         if (connection := self._connections.of(peer)) is None:
-            answered()  # it is still being admitted
+            confirm_alive()  # it is still being admitted
         else:
-            connection.stream.probe(answered)
+            connection.stream.probe(confirm_alive)
 
     def _end(self, peer: Peer) -> None:
         registration = self._registrations.pop(peer)

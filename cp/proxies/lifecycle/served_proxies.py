@@ -185,7 +185,7 @@ class ServedProxies:
         registration.listening = listening
         self.reconciler.enqueue(registration.proxy.key)
 
-    def answered(self, registration: Registration) -> None:
+    def confirm_alive(self, registration: Registration) -> None:
         """Record that the client of a superseded stream is still there."""
         registration.is_doubted = False
         self.reconciler.enqueue(registration.proxy.key)

@@ -176,7 +176,7 @@ class ZoneChecks:
         self._impacts = Impacts(live, config)
         self._running = 0
 
-    async def answer(self, query: bytes) -> bytes:
+    async def respond(self, query: bytes) -> bytes:
         """Return an encoded result. Raises CannotInspect or msgspec.DecodeError."""
         check, view = msgspec.json.decode(query, type=_Check), self._live.view
         # The copies of a write may have arrived before its check.

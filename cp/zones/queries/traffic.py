@@ -36,7 +36,7 @@ _NOISE = 0.25
 _LISTS = ("edges", "inbounds", "zoneProxies")
 
 
-async def answer_global(traffic: Traffic, query: bytes) -> bytes:
+async def respond_to_global(traffic: Traffic, query: bytes) -> bytes:
     """Return a zone's report. Raises CannotInspect or msgspec.DecodeError."""
     if traffic.unavailable:
         raise CannotInspect(traffic.unavailable)

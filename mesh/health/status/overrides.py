@@ -98,7 +98,7 @@ class Rivalry:
         """Return a contest for each element of a policy, and each destination of that element."""
         return [contest for element in _elements(policy) for contest in self._contests(element)]
 
-    def judge(
+    def add_effect(
         self, contests: Iterable[Contest], group: Group, effect: Effect, *, as_caller: bool = False
     ) -> bool:
         """Add what happens at a selected group to `effect`, and return whether a setting takes effect there.

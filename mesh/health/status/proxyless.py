@@ -49,11 +49,11 @@ def unsupported_workloads(reader: Reader) -> Iterator[Diagnostic]:
     """Yield the proxyless workloads whose calls fail, or are not protected, for another reason than a policy."""
     for mesh in MESH.list(reader):
         for workload in _workloads(reader, mesh.name):
-            for message in _obstacles(reader, mesh, workload):
+            for message in _diagnose_workload(reader, mesh, workload):
                 yield diagnostic("proxyless-unsupported", (*workload.key, workload.zone), message)
 
 
-def _obstacles(reader: Reader, mesh: Resource[Mesh], workload: Resource) -> Iterator[str]:
+def _diagnose_workload(reader: Reader, mesh: Resource[Mesh], workload: Resource) -> Iterator[str]:
     if refusal := mesh_refusal(mesh):
         yield f"cannot use mTLS with sidecars: {refusal}"
     identity = intended_identity(reader, workload)

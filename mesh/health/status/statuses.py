@@ -162,14 +162,14 @@ class Statuses:
             rivalry = self._rivalry(policy.mesh, policy.kind)
             contests = rivalry.contests(policy) if contests is None else contests
             selected.append(group)
-            if rivalry.judge(contests, group, effect):
+            if rivalry.add_effect(contests, group, effect):
                 affected.append(group)
             if not counts and affected:  # only what may yet be overridden everywhere is of interest
                 contests = [each for each in contests if each.rivals and not effect.has_won(each.element)]
                 if not contests:
                     break
         if selected and contests and not effect.won and not effect.lost:  # nobody calls its destinations yet
-            rivalry.judge(contests, selected[0], effect, as_caller=True)
+            rivalry.add_effect(contests, selected[0], effect, as_caller=True)
         findings = [] if item.meta.shadow else list(self._overridden(policy, effect))
         return sum(each.size for each in selected), sum(each.size for each in affected), findings
 

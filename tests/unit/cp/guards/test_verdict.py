@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from cp.guards.verdict import ANY_CALLER, Counted, baseline_of, compare, judge
+from cp.guards.verdict import ANY_CALLER, Counted, baseline_of, compare, compare_calls
 from cp.observability.traffic.edges import LATENCY_BOUNDS_MS, Values
 from mesh.records.guards import Call, Sample
 
@@ -64,22 +64,24 @@ def test_calls_that_fail_as_often_as_before_are_not_found_worse_by_chance() -> N
 
 def test_a_busy_call_does_not_hide_a_rare_one() -> None:
     before = {BACKEND: counted(90_000).sample, DB: counted(30).sample}
-    verdict = judge(before, {BACKEND: counted(90_000), DB: counted(8, 8)._replace(reason="a reason")}, {})
+    verdict = compare_calls(
+        before, {BACKEND: counted(90_000), DB: counted(8, 8)._replace(reason="a reason")}, {}
+    )
     assert verdict.is_harmful
     assert verdict.message == "calls from web to db: 100.0% of 8 failed, against 0.0% of 30 (a reason)"
 
 
 def test_no_calls_are_no_success() -> None:
     for after in ({}, {BACKEND: counted(4)}):
-        verdict = judge({}, after, {})
+        verdict = compare_calls({}, after, {})
         assert not verdict.is_harmless and not verdict.is_harmful
 
 
 def test_a_rare_call_is_named_but_does_not_prevent_success_unless_it_fails() -> None:
     before = {BACKEND: counted(900).sample, DB: counted(3).sample}
-    verdict = judge(before, {BACKEND: counted(900), DB: counted(2)}, {})
+    verdict = compare_calls(before, {BACKEND: counted(900), DB: counted(2)}, {})
     assert verdict.is_harmless and verdict.message.endswith("too few to tell: calls from web to db")
-    assert judge(before, {BACKEND: counted(900), DB: counted(2, 2)}, {}).is_doubtful
+    assert compare_calls(before, {BACKEND: counted(900), DB: counted(2, 2)}, {}).is_doubtful
 
 
 def test_calls_vanish_only_after_a_pause_in_which_their_caller_reported() -> None:
@@ -89,24 +91,24 @@ def test_calls_vanish_only_after_a_pause_in_which_their_caller_reported() -> Non
         after = {DB: counted(1_010 * seconds, seconds=seconds)}
         return {
             each.service: each.verdict
-            for each in judge(before, after, dict.fromkeys(before, seconds)).evidence
+            for each in compare_calls(before, after, dict.fromkeys(before, seconds)).evidence
         }
 
     assert findings(10) == {"backend": "doubtful", "db": "ok"}
     assert findings(50) == {"backend": "vanished", "db": "ok"}
-    assert not judge(before, {}, {}).is_harmful
+    assert not compare_calls(before, {}, {}).is_harmful
 
 
 def test_calls_that_a_route_moves_are_compared_with_their_former_destination() -> None:
     before, observed = {BACKEND: counted(600).sample}, {BACKEND: 60.0}
-    assert judge(before, {V2: counted(600)}, observed).is_harmless
-    assert judge(before, {V2: counted(600, 60)}, observed).evidence[0].verdict == "errors"
-    assert judge(before, {V2: counted(600, ms={300: 600})}, observed).evidence[0].verdict == "latency"
+    assert compare_calls(before, {V2: counted(600)}, observed).is_harmless
+    assert compare_calls(before, {V2: counted(600, 60)}, observed).evidence[0].verdict == "errors"
+    assert compare_calls(before, {V2: counted(600, ms={300: 600})}, observed).evidence[0].verdict == "latency"
 
 
 def test_callers_outside_the_mesh_count_at_the_destination() -> None:
     inbound = BACKEND._replace(caller=ANY_CALLER)
-    verdict = judge({inbound: counted(600).sample}, {inbound: counted(60, 30)}, {})
+    verdict = compare_calls({inbound: counted(600).sample}, {inbound: counted(60, 30)}, {})
     assert verdict.message.startswith("calls to backend: 50.0% of 60 failed")
 
 

@@ -74,10 +74,10 @@ def test_a_rejection_reaches_the_control_plane_until_a_later_version_is_accepted
     client = connected(cache := Cache(), "a")
     response = update(cache, a="1")
     received(cache, client, "invalid")
-    assert cache.answer(response).error_detail.message == "gRPC Go: invalid"
+    assert cache.build_ack(response).error_detail.message == "gRPC Go: invalid"
     response = update(cache, a="2")
     received(cache, client)
-    assert not cache.answer(response).HasField("error_detail")
+    assert not cache.build_ack(response).HasField("error_detail")
 
 
 def test_the_c_core_gets_routes_of_its_own() -> None:

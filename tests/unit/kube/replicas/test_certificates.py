@@ -31,7 +31,7 @@ def presented(server: ssl.SSLContext, ca: bytes) -> bytes | None:
 
 
 def serve(directory: Path, ca: bytes, key: bytes) -> ssl.SSLContext:
-    certificates.save_authority(directory, ca, key)
+    certificates.save_cluster_ca(directory, ca, key)
     certificates.issue_own(directory, "cp-0", [HOST])
     config = load_tree({"raft": {"nodeId": "cp-0", "tlsDir": str(directory), "dataDir": str(directory)}})
     return server_tls.server_context(config, config.dp_server)
@@ -42,13 +42,13 @@ def after(days: int) -> datetime.datetime:
 
 
 def test_clients_of_the_old_cluster_trust_the_new_one(tmp_path: Path) -> None:
-    old = certificates.new_authority()
-    new = certificates.new_authority(old.key)
+    old = certificates.new_cluster_ca()
+    new = certificates.new_cluster_ca(old.key)
     server = serve(tmp_path, new.ca, new.key)
     assert new.cluster_id != old.cluster_id
     assert presented(server, old.ca)
     with pytest.raises(ssl.SSLCertVerificationError):
-        presented(server, certificates.new_authority().ca)
+        presented(server, certificates.new_cluster_ca().ca)
 
 
 @pytest.mark.slow
@@ -56,7 +56,7 @@ def test_a_running_server_presents_the_renewed_certificate(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(server_tls, "RENEWAL_CHECK_S", 0)
-    ca, key, _ = certificates.new_authority()
+    ca, key, _ = certificates.new_cluster_ca()
     server = serve(tmp_path, ca, key)
     first = presented(server, ca)
     certificates.renew_own(tmp_path, "cp-0", [HOST], after(59))
@@ -74,21 +74,21 @@ def test_a_running_server_presents_the_renewed_certificate(
 
 def test_a_renewed_ca_outlives_its_first_certificate_and_keeps_the_cluster_id(tmp_path: Path) -> None:
     cluster_id = create_ca(tmp_path, days=0)
-    expired, key, _ = certificates.read_authority(tmp_path)
+    expired, key, _ = certificates.read_cluster_ca(tmp_path)
     renewed = certificates.renewed_ca(expired, key, after(1))
     server = serve(tmp_path, renewed, key)
     assert presented(server, renewed)
     with pytest.raises(ssl.SSLCertVerificationError, match="expired"):
         presented(server, expired)
-    assert certificates.read_authority(tmp_path).cluster_id == cluster_id
+    assert certificates.read_cluster_ca(tmp_path).cluster_id == cluster_id
     assert certificates.renewed_ca(renewed, key, after(2000)) == renewed
 
 
 def test_replicas_with_different_cas_do_not_fight_over_a_bundle() -> None:
-    first, second = (certificates.new_authority().ca for _ in range(2))
+    first, second = (certificates.new_cluster_ca().ca for _ in range(2))
     both = certificates.completed_bundle(certificates.completed_bundle(b"", first), second)
     assert both == second + first
     assert certificates.completed_bundle(both, first) == both
     for _ in range(10):
-        both = certificates.completed_bundle(both, certificates.new_authority().ca)
+        both = certificates.completed_bundle(both, certificates.new_cluster_ca().ca)
     assert both.count(b"BEGIN") == certificates.BUNDLE_CERTIFICATES_MAX
