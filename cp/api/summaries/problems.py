@@ -115,7 +115,7 @@ class Diagnostician:
         traffic, began = self._context.traffic, time.monotonic()
         is_large = traffic.collector.is_large()
         self._traffic = await traffic.summary(
-            Query(traffic.clock() - HOUR_S, window_s=self._window_s, finds_trouble=True)
+            Query(traffic.clock() - HOUR_S, window_s=self._window_s, finds_degraded=True)
         )
         if began >= self._usual_until:
             kept, self._usual = self._usual_of_unanswered(), {}

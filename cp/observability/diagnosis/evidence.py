@@ -119,7 +119,7 @@ class Evidence:
     Attributes:
         zone: Its own; "" on Global.
         traffic: The rates during the last `window_s`, of the edges that were seen in the last hour; at least of
-            the troubled ones.
+            the degraded ones.
         usual: The same during the last hour; it is only needed if `needs_usual_latency` says so.
         changes: The oldest first.
     """

@@ -256,8 +256,8 @@ class Query(msgspec.Struct, frozen=True):
     until which the newest report of each proxy then holds.
     series: asks for the time series of these edges instead, from step `first_step`.
     slot: the time of asking, in units of SHARED_S; 0 if the asker is of a build that does not ask again (ADR 94).
-    finds_trouble: asks only for `Part.troubled`.
-    troubled: asks only for the edges to these names, and those of `service`; without a service, for `Part.seen` too.
+    finds_degraded: asks only for `Part.degraded`.
+    degraded: asks only for the edges to these names, and those of `service`; without a service, for `Part.seen` too.
     """
 
     seen_after: float = 0.0
@@ -268,8 +268,9 @@ class Query(msgspec.Struct, frozen=True):
     series: tuple[Edge, ...] = ()
     first_step: int = 0
     slot: int = 0
-    finds_trouble: bool = False
-    troubled: frozenset[str] | None = None
+    # Replicas of other versions know the encoded names, here and in `Part`.
+    finds_degraded: bool = msgspec.field(default=False, name="finds_trouble")
+    degraded: frozenset[str] | None = msgspec.field(default=None, name="troubled")
 
     def is_of_service(self, source: Source, target: Target) -> bool:
         """Return whether an edge has the service at one of its ends; True if the query names none."""
@@ -287,7 +288,7 @@ class Part(msgspec.Struct):
     series: (rates, error rates) of each edge of the query; empty for all zeros.
     has_restarted: an earlier process of this worker knew traffic, and its counts are lost.
     reporting: the proxies that were heard lately; only if the query asks for rates.
-    troubled: if the query asks for them, the names of the destinations and inbounds of which some recent calls
+    degraded: if the query asks for them, the names of the destinations and inbounds of which some recent calls
     failed, were retried or were slow. seen: when each edge was last seen, by position in `targets`.
     """
 
@@ -301,7 +302,7 @@ class Part(msgspec.Struct):
     proxies: list[tuple[Source, int]] = []
     series: list[tuple[list[float], list[float]]] = []
     reporting: list[tuple[ProxyKey, Reporting]] = []
-    troubled: set[str] | None = None
+    degraded: set[str] | None = msgspec.field(default=None, name="troubled")
     seen: list[tuple[Source, dict[int, float]]] = []
 
     def edges(self) -> Iterator[tuple[Source, Target, Values]]:

@@ -5,7 +5,7 @@ worker of each replica also copies the calls of all others, so they outlive the 
 
 A large worker computes its responses in a thread, one at a time, and says "pending" until they are ready; the asker
 then asks again. So they neither block the event loop, nor have to fit into the time that the store allows a query.
-The diagnosis, and readers of one service, first ask which destinations are troubled, and then only for their rates.
+The diagnosis, and readers of one service, first ask which destinations are degraded, and then only for their rates.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from msgspec.structs import replace
 from cp.observability.traffic import limits
 from cp.observability.traffic.counting.collector import Collector
 from cp.observability.traffic.edges import Query, decode_part, encode_part
-from cp.observability.traffic.summary import Summary, summarise, troubled_in
+from cp.observability.traffic.summary import Summary, degraded_in, summarise
 from cp.runtime.background_tasks import BackgroundTasks
 from cp.runtime.settings.schema import Config
 from mesh.view import View
@@ -110,7 +110,7 @@ class Traffic:
         """Return the response for all workers of all replicas; those that do not answer are named in its warnings.
 
         within_s: unless all have answered by then, return only what this worker knows.
-        With `query.finds_trouble`, edges without a failure, a retry or a slow response may be missing.
+        With `query.finds_degraded`, edges without a failure, a retry or a slow response may be missing.
         In a large zone, readers share the present rates for SHARED_S, so they must not change the values of edges.
         """
         if self.unavailable:
@@ -129,13 +129,13 @@ class Traffic:
             return dataclasses.replace(shared.summary, warnings=[*shared.summary.warnings])
 
     async def _summarise(self, query: Query, within_s: float | None) -> Summary:
-        is_narrow = query.window_s is not None and (query.finds_trouble or query.service)
-        query = replace(query, finds_trouble=False)
+        is_narrow = query.window_s is not None and (query.finds_degraded or query.service)
+        query = replace(query, finds_degraded=False)
         async with self._asking:
             if self.of_zones is not None:
                 return await self.of_zones(query, within_s)
             if is_narrow and within_s is None and self.collector.is_large():
-                query = replace(query, troubled=await self.troubled(query))
+                query = replace(query, degraded=await self.degraded(query))
             began, warnings = self.clock(), []
             try:
                 async with asyncio.timeout(within_s):
@@ -152,11 +152,11 @@ class Traffic:
         summary.warnings += warnings
         return summary
 
-    async def troubled(self, query: Query) -> frozenset[str] | None:
-        """Return the names of the troubled destinations, which costs little; None unless all workers respond."""
+    async def degraded(self, query: Query) -> frozenset[str] | None:
+        """Return the names of the degraded destinations, which costs little; None unless all workers respond."""
         with contextlib.suppress(StoreError):
-            return troubled_in(
-                await self._ask_all(msgspec.msgpack.encode(replace(query, finds_trouble=True)))
+            return degraded_in(
+                await self._ask_all(msgspec.msgpack.encode(replace(query, finds_degraded=True)))
             )
         return None
 

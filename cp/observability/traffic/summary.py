@@ -37,7 +37,7 @@ class Summary:
     started: since when all workers count. restarted: when one last lost its counts.
     warnings: why edges may be missing, as sentences for users.
     zones, unknown_zones: at Global, whose Summary is the sum of these, and why each other zone is missing (ADR 103).
-    seen: if `edges` only has the troubled ones, when each of all was last seen. See `last_calls`.
+    seen: if `edges` only has the degraded ones, when each of all was last seen. See `last_calls`.
     """
 
     since: float
@@ -100,7 +100,7 @@ class Summary:
         return (each for each in self.outbounds() if each[0][1].kind not in (PASSTHROUGH, UNROUTED))
 
     def last_calls(self) -> dict[Target, dict[Source, float]]:
-        """Return when each service last called each other one, also if it is not among the troubled edges."""
+        """Return when each service last called each other one, also if it is not among the degraded edges."""
         seen = self.seen or _last_seen(self.edges)
         return {
             target: callers
@@ -175,17 +175,17 @@ def summarise(query: Query, answers: Mapping[str, Sequence[bytes]], now: float) 
     return summary
 
 
-def troubled_in(answers: Mapping[str, Sequence[bytes]]) -> frozenset[str] | None:
-    """Return the names that all workers have found troubled; None unless each of them has said so."""
+def degraded_in(answers: Mapping[str, Sequence[bytes]]) -> frozenset[str] | None:
+    """Return the names that all workers have found degraded; None unless each of them has said so."""
     names: set[str] = set()
     for encoded in answers.values():
         try:
             parts = [decode_part(data) for data in encoded]
         except ValueError:
             return None
-        if not parts or len(parts) < parts[0].workers or any(each.troubled is None for each in parts):
+        if not parts or len(parts) < parts[0].workers or any(each.degraded is None for each in parts):
             return None
-        names.update(*(each.troubled or () for each in parts))
+        names.update(*(each.degraded or () for each in parts))
     return frozenset(names)
 
 

@@ -52,12 +52,12 @@ class ProblemMetrics(Collector):
             await (self._rest() if began - outage_since >= WINDOW_S else asyncio.sleep(pause_s))
 
     async def _rest(self) -> None:
-        """Wait for OUTAGE_PAUSE_S, or until the troubled destinations are no longer the same."""
+        """Wait for OUTAGE_PAUSE_S, or until the degraded destinations are no longer the same."""
         traffic, query = self._context.traffic, Query(window_s=WINDOW_S)
-        troubled = await traffic.troubled(query)
+        degraded = await traffic.degraded(query)
         for _ in range(int(OUTAGE_PAUSE_S / PAUSE_MAX_S)):
             await asyncio.sleep(PAUSE_MAX_S)
-            if await traffic.troubled(query) != troubled:
+            if await traffic.degraded(query) != degraded:
                 return
 
     async def _diagnose(self) -> tuple[Sequence[Diagnostic], bool]:

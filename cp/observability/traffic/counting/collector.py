@@ -367,8 +367,8 @@ class Collector:
         # Once its next report is late, another worker may have got it.
         punctual = (each for each in current if now < each.due - limits.REPORT_LATE_S + limits.SPAN_GAP_S)
         newest = [each.sample for each in punctual if each.sample is not None]
-        if query.finds_trouble:
-            return Part(troubled=self._troubled(query, newest))
+        if query.finds_degraded:
+            return Part(degraded=self._degraded(query, newest))
         part = self.table.respond(query, newest, chain(*(each.active for each in current)), now)
         part.started = self._started
         sources = (each.source for each in current if each.source is not None)
@@ -383,14 +383,14 @@ class Collector:
             self._add_names(part)
         return part
 
-    def _troubled(self, query: Query, newest: Iterable[Sample]) -> set[str]:
-        """A caller may not notice what fails at an inbound, so all destinations that lead there are troubled, too."""
+    def _degraded(self, query: Query, newest: Iterable[Sample]) -> set[str]:
+        """A caller may not notice what fails at an inbound, so all destinations that lead there are degraded, too."""
         # Failures just before the window can be the cause of those in it.
         since = min([(query.at or self.clock()) - 2 * (query.window_s or 0), *(each.end for each in newest)])
         if since < self.clock() - limits.RECENT_S:
             since -= limits.STEP_S  # such counts are kept by whole minutes
         names, view, proxies = set(), self._view(), self._proxies()
-        for source, target in self.table.troubled(since):
+        for source, target in self.table.degraded(since):
             names.add(target.name)
             if target.kind == INBOUND:
                 served = self._names.served_by(_dataplanes(view, proxies.get(source, ())), target.port)

@@ -41,7 +41,7 @@ class Series:
         row: Of its edge in the table.
         failing: FAILURES or ATTEMPTS if it counts these, else "".
         total: As which outcome it counts in the totals of its edge; None if it does not.
-        notable: The least count that shows trouble, although nothing failed: a retry, a slow or a missing response.
+        notable: The least count that shows a problem, although nothing failed: a retry, a slow or a missing response.
     """
 
     __slots__ = ("__weakref__", "failing", "key", "notable", "row", "total")

@@ -122,7 +122,7 @@ class Table:
                 self._last_notable[row] = end
         self._counts.add(sample)
 
-    def troubled(self, since: float) -> Iterator[Edge]:
+    def degraded(self, since: float) -> Iterator[Edge]:
         """Yield the edges with a failure, a retry or a slow response in a report since a time."""
         for source, rows in self._rows.items():
             for target, row in rows.items():
@@ -189,7 +189,7 @@ class Table:
         for source, target, row in self._asked(query):
             values = by_row[row] = Values(self._first[row], self._last[row])
             rows.setdefault(source, []).append((positions.setdefault(target, len(positions)), values))
-        seen = self._seen(query, positions) if query.troubled is not None and not query.service else []
+        seen = self._seen(query, positions) if query.degraded is not None and not query.service else []
         if query.window_s is not None and by_row:
             end = query.at or now
             holding = () if query.at else newest
@@ -218,10 +218,10 @@ class Table:
         )
 
     def _asked(self, query: Query) -> Iterator[tuple[Source, Target, int]]:
-        troubled = None if query.troubled is None else query.troubled | {query.service}
+        degraded = None if query.degraded is None else query.degraded | {query.service}
         for source, rows in self._rows.items():
-            is_whole = troubled is None or source.name == query.service
-            for target in rows if is_whole else [each for each in rows if each.name in (troubled or ())]:
+            is_whole = degraded is None or source.name == query.service
+            for target in rows if is_whole else [each for each in rows if each.name in (degraded or ())]:
                 # The other ends of a service's calls explain them, whatever their names.
                 explains = query.window_s is not None and (
                     target.kind == INBOUND or source.kind in ZONE_PROXIES

@@ -191,7 +191,7 @@ async def test_trouble_at_one_worker_brings_the_rates_of_all_and_none_of_other_d
     count(workers[0], web=sent(API, 90, status=403), job=sent(NEXT, 30, ms=150))
     count(workers[3], **TROUBLES[trouble])
     whole = await workers[0].summary(Query(window_s=30))
-    found = await workers[0].summary(Query(window_s=30, finds_trouble=True))
+    found = await workers[0].summary(Query(window_s=30, finds_degraded=True))
     assert found.edges == {edge: values for edge, values in whole.edges.items() if edge[1].name == "api"}
     assert len(found.edges) == len(whole.edges) - 1
     assert (found.last_calls(), found.reporting) == (whole.last_calls(), whole.reporting)
@@ -207,9 +207,9 @@ async def test_trouble_at_one_worker_brings_the_rates_of_all_and_none_of_other_d
 async def test_all_rates_are_asked_for_unless_each_worker_has_named_its_trouble(cluster: Cluster) -> None:
     replicas, workers = cluster
     count(workers[0], web=sent(API, 30))
-    assert not (await workers[0].summary(Query(window_s=30, finds_trouble=True))).edges
+    assert not (await workers[0].summary(Query(window_s=30, finds_degraded=True))).edges
     replicas.running["n2"].queries.workers.pop()
-    assert (await workers[0].summary(Query(window_s=31, finds_trouble=True))).edges
+    assert (await workers[0].summary(Query(window_s=31, finds_degraded=True))).edges
 
 
 async def test_queries_leave_the_frames_of_forwarded_writes_alone(cluster: Cluster) -> None:

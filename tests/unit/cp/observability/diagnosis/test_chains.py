@@ -44,8 +44,8 @@ def blamed(
             if second % interval_s == position * interval_s // 3:
                 report, counted[name] = decode_report(encode_report(report_of(*counted[name]))), []
                 zone.collector.receive(NodeInfo(f"default.{name}"), interval_s, report)
-        troubled = zone.collector.respond(Query(START, window_s=WINDOW_S, finds_trouble=True)).troubled
-        traffic = zone.summary(WINDOW_S, troubled=frozenset(troubled or ()))
+        degraded = zone.collector.respond(Query(START, window_s=WINDOW_S, finds_degraded=True)).degraded
+        traffic = zone.summary(WINDOW_S, degraded=frozenset(degraded or ()))
         problems = diagnose(Evidence(zone.view, topology, "default", traffic, WINDOW_S, {}, []), [])
         yield {each.service for each in problems if each.calls and each.severity != "unknown"}
 

@@ -34,13 +34,13 @@ def test_the_diagnosis_rests_only_after_all_proxies_have_reported_a_wide_outage(
         await asyncio.sleep(1)
         return Problems(failing=failing if len(began) <= 5 else 0, calls=8_000)
 
-    async def troubled(_: object) -> bool:
+    async def degraded(_: object) -> bool:
         return asyncio.get_running_loop().time() > began[0] + changes_after_s
 
     async def publish() -> None:
         monkeypatch.setattr(problems, "time", SimpleNamespace(monotonic=asyncio.get_running_loop().time))
         context: Any = SimpleNamespace(config=Config(), state=lambda *_: SimpleNamespace(now=now))
-        context.traffic = SimpleNamespace(troubled=troubled)
+        context.traffic = SimpleNamespace(degraded=degraded)
         leadership: Any = SimpleNamespace(members={}, is_leader=True)
         metrics = problems.ProblemMetrics(context, leadership)
         assert not list(metrics.collect())
