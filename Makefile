@@ -201,7 +201,7 @@ largest: setup ## serve the largest valid resources of every kind, in all shapes
 	ALL_SHAPES=1 $(BIN)/pytest tests/integration/isolation/test_largest.py $(ARGS)
 
 .PHONY: outages
-outages: setup ## put a live control plane into trouble under traffic: [ARGS="load-balancer-away --keep"]
+outages: setup ## cause outages of a live control plane under traffic: [ARGS="load-balancer-away --keep"]
 	$(BIN)/python -m chaos.outages $(ARGS)
 
 .PHONY: crossings

@@ -78,7 +78,7 @@ class Traffic(Section, frozen=True):
 
     enabled: whether they report. report_interval: how often; 0s means 5s for the first 100 proxies, 15s up to 500, and
     28s for further ones. Both reach a proxy when its Envoy starts. reports_per_second: only for proxies that send load
-    reports, whose interval grows, up to 5m, so that a replica gets at most so many. metrics_edges: how many pairs of
+    reports, whose interval grows, up to 5m, so that a replica gets at most this many. metrics_edges: how many pairs of
     caller and destination each worker publishes to Prometheus.
     """
 

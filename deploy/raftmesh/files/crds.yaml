@@ -3101,7 +3101,7 @@ spec:
                                   description: of one call; by default 20ms.
                                   type: string
                                 limitOnServiceFail:
-                                  description: true answers with status 500 if the call fails.
+                                  description: if true, respond with status 500 when the call fails.
                                   type: boolean
               to:
                 type: array
@@ -3265,7 +3265,7 @@ spec:
                                   description: of one call; by default 20ms.
                                   type: string
                                 limitOnServiceFail:
-                                  description: true answers with status 500 if the call fails.
+                                  description: if true, respond with status 500 when the call fails.
                                   type: boolean
               rules:
                 type: array
@@ -3393,7 +3393,7 @@ spec:
                                   description: of one call; by default 20ms.
                                   type: string
                                 limitOnServiceFail:
-                                  description: true answers with status 500 if the call fails.
+                                  description: if true, respond with status 500 when the call fails.
                                   type: boolean
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -3604,7 +3604,7 @@ spec:
                               description: bytes in base64.
                               type: string
                             receive:
-                              description: blocks in base64 that the answer must contain.
+                              description: blocks in base64 that the response must contain.
                               type: array
                               items:
                                 type: string

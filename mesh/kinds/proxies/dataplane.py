@@ -27,7 +27,7 @@ class MetricsBackend(Model):
 
 
 class ProbeEndpoint(Model):
-    """One probe. inboundPort, inboundPath: where the application answers it. path: where the proxy offers it."""
+    """One probe. inboundPort, inboundPath: where the application serves it. path: where the proxy offers it."""
 
     inbound_port: UInt32 = 0
     inbound_path: str = ""

@@ -76,7 +76,7 @@ class RateLimitService(Model):
     """A server of Envoy's rate limit protocol, which proxies ask for each request.
 
     url: `http://host:port`, or `https://` for TLS. Without one, the limit is divided among the healthy instances.
-    timeout: of one call; by default 20ms. limitOnServiceFail: true answers with status 500 if the call fails.
+    timeout: of one call; by default 20ms. limitOnServiceFail: if true, respond with status 500 when the call fails.
     """
 
     url: Annotated[str, Meta(max_length=512)] | None = None

@@ -20,7 +20,7 @@ from mesh.resource import Resource
 class Tcp(Model):
     """Opens a connection; optionally sends and expects bytes (base64).
 
-    disabled: do not use this probe. send: bytes in base64. receive: blocks in base64 that the answer must contain.
+    disabled: do not use this probe. send: bytes in base64. receive: blocks in base64 that the response must contain.
     """
 
     disabled: bool | None = None

@@ -170,7 +170,7 @@ def rotate(
     output: str,
     connection: Connection,
 ) -> None:
-    """Replace a certificate authority while traffic goes on."""
+    """Replace a CA without interrupting traffic."""
 
     def begin(state: MeshState) -> Transition:
         certificate, key, current = map(_pem, (cert_file, key_file, current_cert_file))

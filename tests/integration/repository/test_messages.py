@@ -1,4 +1,4 @@
-"""Messages recommend this project's own command, and use the standard terms of the field."""
+"""Messages recommend this project's own command. They and the documentation use the standard terms of the field."""
 
 from __future__ import annotations
 
@@ -75,12 +75,20 @@ def texts() -> Iterator[tuple[str, str]]:
                 yield f"{path.relative_to(ROOT)}:{number}", line
 
 
+def documentation() -> Iterator[tuple[str, str]]:
+    """The location and text of each line of the documentation and the changelog. ADRs keep their original wording."""
+    for path in sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("changelog.d/*.md")]):
+        if not path.is_relative_to(ROOT / "docs/adr"):
+            for number, line in enumerate(path.read_text().splitlines(), 1):
+                yield f"{path.relative_to(ROOT)}:{number}", line
+
+
 @pytest.mark.slow
 def test_messages_use_standard_terms() -> None:
     banned = {re.compile(pattern, re.IGNORECASE): instead for pattern, instead in BANNED.items()}
     violations = [
         f"{location}: {match[0]!r}; write: {instead}"
-        for location, text in texts()
+        for location, text in (*texts(), *documentation())
         if " " in text and not location.startswith(_STORED)
         for pattern, instead in banned.items()
         if (match := pattern.search(text))
