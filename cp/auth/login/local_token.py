@@ -5,7 +5,7 @@ server with which it is connected for the path of that file. The response proves
 content, and that it is the other end of this very connection. So a client sends the token only to a server that has
 it already: not to a relay, and not to a program that took the port of a stopped replica.
 
-Only the standard library is imported, since every command uses this module (ADR 56).
+The request uses `http.client` instead of urllib3, because checking the proof needs both addresses of the socket.
 """
 
 from __future__ import annotations
