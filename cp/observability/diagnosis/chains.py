@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from cp.observability.diagnosis.evidence import Evidence, ProbableCause, Rates
-from cp.observability.traffic.edges import Edge, Values
+from cp.observability.traffic.edges import Edge, Source, Values
 from cp.observability.traffic.failures import Reason
 
 # A service's failures are put down to those of its own calls, if these are at least this share of them.
@@ -67,6 +67,16 @@ def fold_chains(evidence: Evidence, probable_causes: list[ProbableCause]) -> lis
     return roots
 
 
+def fails_for_it(evidence: Evidence, caller: Source, cancelled: float) -> bool:
+    """Return whether a service fails about as many requests as it cancels calls. cancelled: per second."""
+    failed, _ = _received(evidence).get((caller.mesh, caller.name), (0.0, 0.0))
+    return 0 < failed * EXPLAINED_SHARE <= cancelled <= failed / EXPLAINED_SHARE
+
+
+def _received(evidence: Evidence) -> dict[_Caller, tuple[float, float]]:
+    return evidence.once("received", lambda: _failures_by_caller(evidence.traffic.inbounds()))
+
+
 def _explains(cause: ProbableCause, rates: Rates, code: str, failed: float) -> bool:
     """Whether what happens to a service's own calls accounts for its `failed` calls per second."""
     if not rates.total:
@@ -79,7 +89,7 @@ def _explains(cause: ProbableCause, rates: Rates, code: str, failed: float) -> b
 def _passing_on(evidence: Evidence) -> dict[_Caller, bool]:
     """For each service whose inbounds count failures, whether those of its outbounds account for them."""
     sent, verdicts = _failures_by_caller(evidence.traffic.outbounds()), {}
-    for caller, (failed, failed_at) in _failures_by_caller(evidence.traffic.inbounds()).items():
+    for caller, (failed, failed_at) in _received(evidence).items():
         explaining, explaining_at = sent.get(caller, (0.0, 0.0))
         # A request ends after the call that it made, so the last one may be in a later report.
         in_flight = 1 / evidence.window_s if explaining_at < failed_at else 0.0

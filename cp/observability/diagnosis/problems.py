@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from cp.observability.diagnosis import state
 from cp.observability.diagnosis.causes import OF_DESTINATION, cause_of, client_errors, no_response
-from cp.observability.diagnosis.chains import PASSED_ON, fold_chains
+from cp.observability.diagnosis.chains import PASSED_ON, fails_for_it, fold_chains
 from cp.observability.diagnosis.changes import Noted
 from cp.observability.diagnosis.destinations import dead_ends
 from cp.observability.diagnosis.evidence import (
@@ -123,7 +123,7 @@ def _of_edge(
                 if any(each.reason == failure.reason for each, _ in own.failures)
             )
             failure = failure._replace(instance=min(names, default=""))
-        if only in ("", failure.reason) and not _is_usual(edge, failure, rates):
+        if only in ("", failure.reason) and not _is_usual(evidence, edge, failure, rates):
             cause = _cause(evidence, edge, values, failure)
             cause.calls[call] = rates
             cause.since, cause.by = values.errors_since, values.errors_by or values.last_error
@@ -154,12 +154,15 @@ def _is_out_of_step(evidence: Evidence, cause: ProbableCause, values: Values, in
     return cause.is_unconfirmed and (has_changed or has_left_window)
 
 
-def _is_usual(edge: Edge, failure: Failure, rates: Rates) -> bool:
+def _is_usual(evidence: Evidence, edge: Edge, failure: Failure, rates: Rates) -> bool:
     """Whether a healthy mesh has such failures, too. Anybody can send a gateway what is not HTTP/1.1."""
     if failure.reason == Reason.REQUEST_REJECTED:
         return edge[0].kind != "Service" and failure.status != HTTPStatus.FORBIDDEN
     return failure.reason == Reason.CANCELLED and (
-        edge[1].kind == INBOUND or rates.failed < rates.total * CANCELLED_SHARE
+        edge[1].kind == INBOUND
+        or (
+            rates.failed < rates.total * CANCELLED_SHARE and not fails_for_it(evidence, edge[0], rates.failed)
+        )
     )
 
 

@@ -129,6 +129,21 @@ def test_a_few_failures_further_on_do_not_excuse_a_service() -> None:
     assert {each.name for each in problems(call("ab") | call("bc", REFUSED, 1))} == {"b", "c"}
 
 
+@pytest.mark.parametrize(
+    ("failed", "expected"),
+    [
+        (0.2, "error application-errors b"),
+        (1.5, "error slow-application c"),
+        (9, "error application-errors b"),
+    ],
+)
+def test_a_few_cancelled_calls_count_if_their_caller_fails_as_often(failed: float, expected: str) -> None:
+    served = Values(0, NOW, 10, failed, last_error=NOW, failures=[(ERROR, failed)])
+    inbound = {(Source("default", "b"), Target(INBOUND, "default", "b")): served}
+    edges = call("ab", ERROR, failed) | inbound | call("bc", Failure(Reason.CANCELLED), 1.5)
+    assert brief(problems(edges)) == [expected]
+
+
 def test_failures_in_a_circle_do_not_excuse_each_other() -> None:
     assert {each.name for each in problems(call("ab") | call("ba"))} == {"a", "b"}
 
