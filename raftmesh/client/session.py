@@ -158,11 +158,12 @@ class Session:
         response = self._with_failover(request, receive, self._timeout_s if silence_s is None else silence_s)
         if isinstance(response, ApiResponse):
             raise self._error(response)
+        address = self._addresses[0]  # other requests may fail over while the body is read
         with contextlib.closing(response):
             try:
                 yield response.chunks()
             except RequestFailed as error:
-                raise Unreachable(f"{self._addresses[0]}: {error}") from None
+                raise Unreachable(f"{address}: {error}") from None
 
     def prefer_next_replica(self) -> None:
         """Send the next request to another replica first."""

@@ -68,7 +68,8 @@ def compare(client: Client, name: str, given: Input, declared: Declared, flags: 
         if ownership.owner_of(each) == name
     }
     stored = {**_stored(client, declared.keys() - owned.keys(), index), **owned}
-    changed = sorted(_changed(client, declared, stored), key=lambda key: key.kind != "Mesh")
+    unchanged, refused = _verify(client, declared, stored)
+    changed = sorted((key for key in declared if key not in unchanged), key=lambda key: key.kind != "Mesh")
     obsolete = [key for key in owned if key not in declared]
     deleted = [key for key in obsolete if key.kind not in CONTAINERS]
     events = _events(client, [*changed, *deleted], index)
@@ -88,7 +89,11 @@ def compare(client: Client, name: str, given: Input, declared: Declared, flags: 
     drift = {
         key: what
         for key in operations
-        if (what := ownership.drift_of(declared.get(key), stored.get(key), changes[key]))
+        if (
+            what := ownership.drift_of(
+                None if key in refused else declared.get(key), stored.get(key), changes[key]
+            )
+        )
     }
     return Difference(index, operations, drift, [key for key in obsolete if key.kind in CONTAINERS])
 
@@ -102,8 +107,9 @@ def _stored(client: Client, keys: Iterable[ResourceKey], index: int) -> Stored:
     return stored
 
 
-def _changed(client: Client, declared: Declared, stored: Stored) -> list[ResourceKey]:
-    """Return the declared resources that differ. Where the labels do not show that, the control plane compares."""
+def _verify(client: Client, declared: Declared, stored: Stored) -> tuple[set[ResourceKey], set[ResourceKey]]:
+    """Plan the documents whose labels show no change. Return those that are unchanged, and those that are refused."""
+    refused: set[ResourceKey] = set()
     unchanged = {
         key for key, document in declared.items() if ownership.has_same_labels(document, stored.get(key))
     }
@@ -117,9 +123,9 @@ def _changed(client: Client, declared: Declared, stored: Stored) -> list[Resourc
             if error.status != 400:
                 raise
             position = error.position or 0
-            unchanged.remove(batch[position][0])  # it may be valid together with the other changes
+            refused.add(batch[position][0])  # it may be valid together with the other changes
             pending += filter(None, (batch[:position], batch[position + 1 :]))
-    return [key for key in declared if key not in unchanged]
+    return unchanged - refused, refused
 
 
 def _events(client: Client, keys: Sequence[ResourceKey], index: int) -> Mapping[ResourceKey, list[Event]]:
