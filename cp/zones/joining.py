@@ -8,11 +8,13 @@ both sides are compared first, as documents of their APIs:
     missing     Global lacks it: it is copied there
     differing   Global has another one: the operator decides which of them counts
 
-Everything else stays where it is: the zone remains the origin of its policies, and Global gets copies of them.
+Everything else stays where it is: the zone remains the origin of its policies, and Global gets copies of them. Only
+what it kept when it left the same Global returns there (ADR 135).
 """
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
@@ -23,11 +25,12 @@ from mesh.admission import labels
 from mesh.admission.labels import ControlPlane
 from mesh.documents.codec import decode
 from mesh.documents.ownership import without_source
+from mesh.kinds.base import Kds
 from mesh.naming import hashed_name
 from mesh.records import CLUSTER_ID, LINK_POSITION, RETIRED_STATES
 from mesh.redaction import secret_references
 from mesh.registry import KINDS
-from mesh.resource import DISPLAY_NAME, ORIGIN
+from mesh.resource import DISPLAY_NAME, ENV, ORIGIN, ZONE
 from mesh.signing_secrets import TOKEN_KEY
 from mesh.view import View
 
@@ -39,6 +42,18 @@ KINDS_TO_COPY = tuple(
     if kind.in_federation and (not kind.writable_on_zone or kind.name == "Secret")
 )
 """The kinds that only Global decides about once the zone has joined, and the Secrets that belong to its meshes."""
+
+KINDS_TO_RETURN = tuple(
+    kind.name
+    for kind in KINDS.values()
+    if kind.writable_on_zone and kind.path and not kind.read_only and not kind.name.endswith("Secret")
+    if Kds.GLOBAL_TO_ZONES in kind.kds
+)
+"""The kinds that both sides may write. Not Secrets: a Global that was restored meanwhile would undo revocations."""
+
+KEPT_FROM = "raftmesh.io/kept-from"
+# The reasons of the writes in the history.
+JOINING, LEAVING = "the zone joins Global", "the zone has left Global"
 
 _RENAMED = tuple(name for name in KINDS_TO_COPY if KINDS[name].hashed_name)
 _KEYS = (TOKEN_KEY, "dataplane-token-revocations")
@@ -108,7 +123,7 @@ def compare(zone: Iterable[Document], global_: Iterable[Document], version: str 
 def kept_on_leaving(view: View, control_plane: ControlPlane) -> list[CopyChange]:
     """What changes in the log when a zone has left Global: its copies of Global's resources become its own, so that it
     can change them, and that another Global does not delete them. Copies from other zones stay what they are."""
-    changes = []
+    changes, mark = [], kept_from(CLUSTER_ID.get(view) or "")
     for stored in view.unordered():
         if RETIRED_STATES.matches(stored.key) or stored.key == LINK_POSITION.key(control_plane.zone):
             changes.append(
@@ -121,8 +136,32 @@ def kept_on_leaving(view: View, control_plane: ControlPlane) -> list[CopyChange]
             stored.name != CLUSTER_ID.name and not KINDS[stored.kind].read_only
         ):  # those are computed here, too
             own = {label: value for label, value in without_source(stored.labels).items() if label != ORIGIN}
+            if stored.kind in KINDS_TO_RETURN:
+                own |= mark
             new = replace(stored, labels=labels.compute_labels(replace(stored, labels=own), control_plane))
         changes.append(CopyChange(stored.key, new, stored.version))
+    return sorted(
+        changes, key=lambda each: CLUSTER_ID.matches(each.key)
+    )  # a repeated request still needs the id
+
+
+def kept_from(cluster: str) -> dict[str, str]:
+    """Return the label of what a zone has kept from the Global with this id."""
+    return {KEPT_FROM: hashlib.sha256(cluster.encode()).hexdigest()[:16]}
+
+
+def returned_on_joining(view: View, cluster: str) -> list[CopyChange]:
+    """What changes in the log before a zone joins the Global with this id again: what it has kept from there becomes a
+    copy again, which the link then updates or deletes."""
+    changes, mark = [], kept_from(cluster).items()
+    for stored in (each for kind in KINDS_TO_RETURN if cluster for each in view.list(kind)):
+        if stored.origin == "zone" and mark <= stored.labels.items():
+            sent = {
+                label: value for label, value in stored.labels.items() if label not in (KEPT_FROM, ZONE, ENV)
+            }
+            changes.append(
+                CopyChange(stored.key, replace(stored, labels=sent | {ORIGIN: "global"}), stored.version)
+            )
     return changes
 
 

@@ -9,12 +9,12 @@ import msgspec
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.requests.consistency import view_for
+from cp.api.requests.consistency import view_at, view_for
 from cp.api.resources.crud import origin_of
 from cp.api.routing import Json, route
 from cp.api.schemas import ref
 from cp.auth.rights import Right
-from cp.limits import WRITE_RACES_MAX
+from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX
 from cp.net.headers import INDEX_HEADER
 from cp.net.request_body import read_object
 from cp.net.responses import json_response
@@ -22,18 +22,20 @@ from cp.problems import Problem, not_valid
 from cp.runtime.settings.federation import TOKEN, addresses_of
 from cp.write.checks import control_plane_of
 from cp.write.operations import DeleteOp, Operation, PutOp
-from cp.zones.joining import kept_on_leaving, named_as_by_global
+from cp.zones.joining import JOINING, LEAVING, kept_on_leaving, named_as_by_global, returned_on_joining
 from cp.zones.link_target import RENEWED_TOKEN
 from kds.apply.batch import CopyChange, unit_of
 from kds.apply.writer import Destination
 from kds.channel import CannotConnect, GlobalAddress
 from kds.kuma.zone.identity import ZoneIdentity
 from kds.kuma.zone.link_check import check_link
-from kds.submission import submit_and_wait
+from kds.submission import guard_unchanged, submit_and_wait
 from mesh.errors import FieldError
 from mesh.records import GLOBAL_LINK
 from mesh.records.links import GlobalLink
 from mesh.resource import ResourceKey
+from mesh.view import View
+from raftstore.types import Absent, Guard, Key
 
 TITLE = "Could not join Global"
 
@@ -72,8 +74,12 @@ async def join_global(request: web.Request, context: Context) -> web.Response:
     await _check(context, link, token)
     record = GLOBAL_LINK.document(link)
     secret = {"type": "GlobalSecret", "name": TOKEN, "data": base64.b64encode(token.encode()).decode()}
-    actor = origin_of(request, context).actor
-    await _change(context, lambda: named_as_by_global(context.live.view), actor, "the zone joins Global")
+
+    def handed_over(view: View) -> list[CopyChange]:
+        return [*named_as_by_global(view), *returned_on_joining(view, link.cluster)]
+
+    unchanged = guard_unchanged(await _current_view(context), GLOBAL_LINK.key())
+    await _change(request, context, handed_over, JOINING, unchanged)
     return await _write(request, context, [PutOp(secret), PutOp(record)])
 
 
@@ -81,7 +87,7 @@ async def join_global(request: web.Request, context: Context) -> web.Response:
 async def leave_global(request: web.Request, context: Context) -> web.Response:
     """Leave Global, and keep all resources."""
     _require_no_setting(context)
-    view = await view_for(request, context)
+    view = await _current_view(context)
     keys = (
         GLOBAL_LINK.key(),
         *(ResourceKey("GlobalSecret", "", name) for name in (TOKEN, RENEWED_TOKEN)),
@@ -89,25 +95,44 @@ async def leave_global(request: web.Request, context: Context) -> web.Response:
     if operations := [DeleteOp(key) for key in keys if view.get(*key) is not None]:
         await _write(request, context, operations)
 
-    def kept() -> list[CopyChange]:
-        view = context.live.view
+    def kept(view: View) -> list[CopyChange]:
         return kept_on_leaving(view, control_plane_of(context.config, view))
 
-    await _change(context, kept, origin_of(request, context).actor, "the zone has left Global")
+    await _change(request, context, kept, LEAVING, Absent(Key(*GLOBAL_LINK.key())))
     return json_response({})
 
 
+async def _current_view(context: Context) -> View:
+    return await view_at(context, await context.store.read_index(timeout_s=INDEX_WAIT_S))
+
+
 async def _change(
-    context: Context, remaining: Callable[[], list[CopyChange]], actor: str, cause: str
+    request: web.Request,
+    context: Context,
+    remaining: Callable[[View], list[CopyChange]],
+    cause: str,
+    link: Guard,
 ) -> None:
-    """Write changes until none remain. Repeating the request continues this if it is interrupted."""
-    via = context.config.raft.node_id
+    """Write changes until none remain. Repeating the request continues this if it is interrupted. Raises Problem.
+
+    link: the state of the link for which they are meant. This replica may stall while the zone leaves and joins.
+    """
+    actor, via = origin_of(request, context).actor, context.config.raft.node_id
+    to = Destination(store=context.store, live=context.live, actor=actor, cause=cause, via=via, guards=[link])
     for _ in range(WRITE_RACES_MAX):
-        if not (changes := remaining()):
+        if not (changes := remaining(await _current_view(context))):
             return
-        to = Destination(store=context.store, live=context.live, actor=actor, cause=cause, via=via)
         for txn in to.transactions(map(unit_of, changes)):
-            await submit_and_wait(txn, context.store, context.live)
+            outcome = await submit_and_wait(txn, context.store, context.live)
+            if outcome.failed_guard == 0:
+                raise Problem(
+                    409, "Conflict", "another request has changed the link; see `raftmesh zone status`"
+                )
+            if not outcome.applied:
+                break
+    raise Problem(
+        409, "Conflict", f"write conflict: resources changed during all {WRITE_RACES_MAX} attempts; retry"
+    )
 
 
 async def _write(request: web.Request, context: Context, operations: Sequence[Operation]) -> web.Response:

@@ -19,15 +19,18 @@ from typing import NamedTuple
 
 from cp.proxies.lifecycle.presence import registered_version
 from cp.runtime.provenance import ACTOR
+from cp.zones.joining import JOINING, LEAVING
 from mesh.formats.label_selectors import EVERYTHING, Requirements
 from mesh.kinds.security.transition import RECORD
 from mesh.overview import insight_of
 from mesh.proxies.types import TYPE_OF_KIND
+from mesh.records import GLOBAL_LINK
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.types import Commit, Event, Op
 
+WAY_BACK = "use `raftmesh mesh migrate-identity` or `rotate-ca`, with --abort if it is still under way"
 _ONLY_BY_KIND = (*TYPE_OF_KIND, "Secret", "GlobalSecret")
 
 
@@ -102,6 +105,18 @@ def in_transition(commit: Commit) -> set[str]:
     deleted = {each.key.name for each in commit.events if each.op is Op.DELETE and each.key.kind == "Mesh"}
     keys = (each.key for each in commit.events)
     return {key.mesh for key in keys if (key.kind, key.name) == ("Secret", RECORD)} - deleted
+
+
+def why_not_undoable(commit: Commit) -> str:
+    """Return why a commit cannot simply be reverted, as a predicate with the remedy; "" if it can."""
+    if in_transition(commit):
+        return f"is a step of an identity migration or CA rotation; {WAY_BACK}"
+    if any(
+        each.cause in (JOINING, LEAVING) or GLOBAL_LINK.matches(ResourceKey(*each.key))
+        for each in commit.events
+    ):
+        return "is a step of joining or leaving Global; use `raftmesh zone leave` or `zone join`"
+    return ""
 
 
 def differs(one: Resource | None, other: Resource | None) -> bool:

@@ -16,7 +16,16 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.consistency import moment, read_number, view_at, view_for
 from cp.api.requests.kinds import allowed_for, sees_keys
-from cp.api.resources.restoration import Selection, by_users, differs, in_transition, to_restore, to_undo
+from cp.api.resources.restoration import (
+    WAY_BACK,
+    Selection,
+    by_users,
+    differs,
+    in_transition,
+    to_restore,
+    to_undo,
+    why_not_undoable,
+)
 from cp.api.routing import route
 from cp.api.schemas import ANYTHING, MOMENT, NUMBER, READ, SELECTION, TEXT, array, obj, query
 from cp.auth.rights import Right
@@ -35,7 +44,6 @@ from mesh.view import View
 TITLE = "Could not roll back"
 _SELECTING = ("to", "type", "name", "mesh", "labels")
 _OF_TRANSITIONS = ("Mesh", "MeshIdentity", "MeshTrust", "Secret")
-_WAY_BACK = "use `raftmesh mesh migrate-identity` or `rotate-ca`, with --abort if it is still under way"
 
 
 @route(
@@ -96,10 +104,8 @@ async def _undo(request: web.Request, context: Context, now: View) -> Found:
     entries = history.between(index - 1, min(index, now.index))
     if not entries:
         raise Problem(404, TITLE, f"the history has no commit with index {index}")
-    if in_transition(entries[0].commit):
-        raise Problem(
-            409, TITLE, f"commit {index} is a step of an identity migration or CA rotation; {_WAY_BACK}"
-        )
+    if reason := why_not_undoable(entries[0].commit):
+        raise Problem(409, TITLE, f"commit {index} {reason}")
     then = history.at(index - 1)
     keys = to_undo(then, now, entries[0].commit)
     later = [key for key in keys if differs(entries[0].view.get(*key), now.get(*key))]
@@ -131,7 +137,7 @@ async def _restore(request: web.Request, context: Context, now: View) -> Found:
     meshes = {key.mesh or key.name for key in keys if key.kind in _OF_TRANSITIONS}
     if meshes:
         meshes &= await asyncio.to_thread(lambda: {mesh for each in commits for mesh in in_transition(each)})
-    warning = f"has changed its identities or CAs since, so requests may fail; to go back, {_WAY_BACK}"
+    warning = f"has changed its identities or CAs since, so requests may fail; to go back, {WAY_BACK}"
     return then, keys, [f"mesh {mesh} {warning}" for mesh in sorted(meshes)]
 
 

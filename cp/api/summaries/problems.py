@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import may_see, may_see_proxies
-from cp.api.resources.restoration import in_transition
+from cp.api.resources.restoration import why_not_undoable
 from cp.api.routing import route
 from cp.api.schemas import READ, TEXT, query
 from cp.api.summaries.expirations import Expiration, of_resources
@@ -169,7 +169,7 @@ def _changes_in(commits: Iterable[tuple[View, Entry]]) -> list[Noted]:
     return [
         noted
         for before, entry in commits
-        for noted in changes_in(before, entry, is_undoable=not in_transition(entry.commit))
+        for noted in changes_in(before, entry, is_undoable=not why_not_undoable(entry.commit))
     ]
 
 

@@ -19,7 +19,7 @@ from cp.api.requests.kinds import may_see
 from cp.api.requests.parameters import flag
 from cp.api.resources.history import filter_of
 from cp.api.resources.lists import page_of
-from cp.api.resources.restoration import by_users, in_transition, is_automatic, transactions_of
+from cp.api.resources.restoration import by_users, is_automatic, transactions_of, why_not_undoable
 from cp.api.routing import Json, route
 from cp.api.schemas import (
     ANYTHING,
@@ -99,7 +99,7 @@ async def list_commits(request: web.Request, context: Context) -> Json:
             item |= _guard(view, transaction)
             # The control plane would write again what it wrote.
             is_by_user = item["actor"] != ACTOR and not item["actor"].startswith(OTHER_CLUSTERS)
-            items.append(item | {"undoable": is_by_user and not in_transition(commit)})
+            items.append(item | {"undoable": is_by_user and not why_not_undoable(commit)})
         scanned += len(commit.events) + 100 * len(listed)  # a listed commit costs as much as 100 events
         if scanned > HISTORY_SLICE:
             scanned = 0

@@ -21,7 +21,7 @@ from urllib.parse import urlsplit
 
 import click
 
-from cp.zones.joining import KINDS_TO_COPY, Comparison, compare, join_errors
+from cp.zones.joining import KINDS_TO_COPY, KINDS_TO_RETURN, Comparison, compare, join_errors, kept_from
 from mesh.registry import KINDS
 from mesh.signing_secrets import TOKEN_KEY
 from raftmesh.cli.command import command
@@ -37,6 +37,7 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import Progress, confirm_write, narration, pluralize, show
 from raftmesh.cli.parameters import DURATION, PATH, TABLE, flag, output_option, pass_flags, yes_option
 from raftmesh.cli.resources.export import read
+from raftmesh.cli.resources.prune import key_of
 from raftmesh.client.client import Client
 from raftmesh.client.contexts import ControlPlane, address_of
 
@@ -189,12 +190,25 @@ def _compared(flags: JoinFlags, sides: Sides) -> Comparison:
     comparison = compare(read(sides.zone, kinds), read(sides.global_, kinds), sides.version)
     for line in _lines(comparison):
         print(line)
+    for line in _returning(sides):
+        print(line)
     if comparison.differing and not flags.prefer:
         raise CommandError(
             "both sides have different resources with these names; repeat with --prefer global to keep those of "
             "Global, or with --prefer zone to replace them there, for all its zones"
         )
     return comparison
+
+
+def _returning(sides: Sides) -> Iterator[str]:
+    """Name what the zone kept when it left this Global."""
+    served = {each["name"] for each in served_kinds(sides.zone.call("GET", "/_resources").body) or ()}
+    labels, kinds = kept_from(sides.cluster), sorted(served.intersection(KINDS_TO_RETURN))
+    kept = [each for kind in kinds for each in sides.zone.list(kind, mesh=None, labels=labels)]
+    for document in kept:
+        yield f"replaced by the version of Global: {_named(*key_of(document))}"
+    if kept:
+        yield f"if Global has deleted some of these, they may stay until `raftmesh zone confirm {sides.name}`"
 
 
 def _lines(comparison: Comparison) -> Iterator[str]:

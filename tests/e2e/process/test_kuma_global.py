@@ -102,6 +102,36 @@ async def test_a_running_zone_joins_and_outlives_global(cluster: LocalMesh, api:
         assert traffic.tally.ok > 100
 
 
+@pytest.mark.skipif(not os.environ.get("KUMA_CP"), reason="needs KUMA_CP, the path of kuma-cp")
+async def test_a_zone_leaves_and_joins_again(cluster: LocalMesh, api: Api, tmp_path: Path) -> None:
+    replica, path = cluster.replicas[0].api, "/meshes/default/meshtimeouts"
+
+    async def has_copies(**wanted: str) -> bool:
+        return wanted == {
+            each["labels"]["kuma.io/display-name"]: each["labels"]["team"]
+            for each in (await api.get(replica, path))["items"]
+            if "team" in each["labels"]
+        }
+
+    async def is_offline() -> bool:
+        overview = await api.get(central, f"/zones+insights/{ZONE}")
+        return all(each.get("disconnectTime") for each in overview["zoneInsight"]["subscriptions"])
+
+    async with kuma_global(tmp_path, *free_ports(1)) as central:
+        await join(replica, central)
+        for name in ("changed", "deleted"):
+            await api.put(central, f"{path}/{name}", NEW_TIMEOUT | {"name": name, "labels": {"team": "a"}})
+        await until("the zone has both", lambda: has_copies(changed="a", deleted="a"))
+        await api.delete(replica, "/global-link")
+        spec = {"to": [{"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": "4s"}}]}
+        changed = NEW_TIMEOUT | {"name": "changed", "labels": {"team": "b"}, "spec": spec}
+        await api.put(central, f"{path}/changed", changed)
+        await api.delete(central, f"{path}/deleted")
+        await until("Global knows that the zone has left", is_offline, 60.0)
+        await join(replica, central)
+        await until("the zone follows Global", lambda: has_copies(changed="b"))
+
+
 async def test_a_zone_of_kuma_beside_it(api: Api, tmp_path: Path) -> None:
     """Under one Kuma global control plane, each zone knows the services of the other."""
     (port,) = free_ports(1)

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
+from typing import Any
 
 import pytest
 
 from chaos.memory.store import MemoryStore
+from mesh.records import LINK_STATUS
 from raftmesh.demo.scenario import until
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api, ApiFactory
+from tests.support.waiting import eventually
 
 KEYS = {
     "RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_DP_TOKEN_ENABLE_ISSUER": "true",
@@ -102,3 +106,53 @@ async def test_a_zone_joins_with_its_keys(make_api: ApiFactory, on_global: Api, 
 
     await until("what the zone has left is removed", is_forgotten)
     assert (await on_global.get("/meshes/shop")).status == 200
+
+
+def rate_limit(name: str, number: int) -> dict[str, Any]:
+    rule = {"default": {"local": {"http": {"requestRate": {"num": number, "interval": "1s"}}}}}
+    spec = {"targetRef": {"kind": "Dataplane"}, "rules": [rule]}
+    return {"type": "MeshRateLimit", "mesh": "shop", "name": name, "spec": spec}
+
+
+@pytest.mark.slow
+async def test_a_zone_leaves_and_joins_the_same_global_again(
+    make_api: ApiFactory, on_global: Api, cli: Cli, tmp_path: Path
+) -> None:
+    zone, path = await make_api(**KEYS, KUMA_MULTIZONE_ZONE_NAME="east"), "/meshes/shop/meshratelimits"
+    address = f"grpc://127.0.0.1:{on_global.worker.ports['multizone.global.kds.grpcPort']}"
+    join = ("zone", "join", on_global.base, "--address", address, "--yes")
+
+    def limits(api: Api) -> dict[str, tuple[str, int]]:
+        return {
+            each.display_name: (each.origin, each.spec.rules[0].default.local.http.request_rate.num)
+            for each in api.worker.live.view.list("MeshRateLimit")
+        }
+
+    async def is_not_undone() -> bool:
+        ran = await cli("undo", "--yes", api=zone)
+        return ran.status == 1 and "a step of joining or leaving Global" in ran.err
+
+    await on_global.mesh("shop")
+    for name in ("same", "changed", "deleted"):
+        assert (await on_global.put(f"{path}/{name}", rate_limit(name, 1))).status == 201
+    assert (await cli(*join, api=zone)).status == 0
+    await eventually(lambda: len(limits(zone)) == 3)
+    assert await is_not_undone()
+    assert (await cli("zone", "leave", api=zone)).status == 0
+    assert await is_not_undone()
+
+    (folder := tmp_path / "policies").mkdir()
+    (folder / "own.yaml").write_text(json.dumps(rate_limit("own", 3)))
+    assert (await cli("sync", str(folder), api=zone)).status == 0
+    await on_global.put(f"{path}/changed", rate_limit("changed", 2))
+    await on_global.delete(f"{path}/deleted")
+    await eventually(lambda: not on_global.worker.live.view.get("ZoneInsight", "", "east").spec.is_online)
+    ran = await cli(*join, api=zone)
+    assert "replaced by the version of Global: MeshRateLimit shop/changed-" in ran.out, ran.err
+    await eventually(lambda: LINK_STATUS.get(zone.worker.live.view, "east").held)
+    assert (await cli("zone", "confirm", "east", "--yes", api=zone)).status == 0
+    wanted = {"same": ("global", 1), "changed": ("global", 2), "own": ("zone", 3)}
+    await eventually(lambda: limits(zone) == limits(on_global) == wanted)
+
+    ran = await cli("sync", str(folder), "--check", api=zone)
+    assert "kuma.io/origin" in ran.err and "drift" not in ran.out

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -10,6 +11,7 @@ import pytest
 from chaos.memory.store import MemoryStore
 from cp.write.operations import DeleteOp, PutOp
 from cp.write.writer import Origin
+from cp.zones.joining import LEAVING
 from mesh.records import GLOBAL_LINK, LINK_STATUS
 from mesh.records.links import LinkStatus
 from raftmesh.demo.scenario import until
@@ -36,16 +38,17 @@ def timeout(name: str, **labels: str) -> dict[str, Any]:
 
 
 class LateStore(MemoryStore):
-    """Hands the transactions that write a resource named `late` to the test, which submits them when it likes."""
+    """Delays some transactions until `resumed` is set, and shows them to the test."""
 
-    def __init__(self, node_id: str) -> None:
-        super().__init__(node_id=node_id)
+    def __init__(self, is_late: Callable[[Txn], bool]) -> None:
+        super().__init__(node_id="cp-1")
+        self._is_late, self.resumed = is_late, asyncio.Event()
         self.delayed = asyncio.Queue[Txn]()
 
     async def submit(self, txn: Txn, **options: Any) -> Outcome:
-        if any(each.key.name.startswith("late") for each in txn.writes):
+        if self._is_late(txn):
             self.delayed.put_nowait(txn)
-            await asyncio.Event().wait()
+            await self.resumed.wait()
         return await super().submit(txn, **options)
 
 
@@ -189,7 +192,7 @@ async def test_a_running_zone_joins(make_api: ApiFactory) -> None:
 async def test_a_copy_that_is_under_way_when_the_zone_leaves_is_not_stored(
     make_api: ApiFactory, protocol: str
 ) -> None:
-    store = LateStore(node_id="cp-1")
+    store = LateStore(lambda txn: any(each.key.name.startswith("late") for each in txn.writes))
     zone = await make_api(store, **ENVIRON)
     async with local_global() as central:
         url, resources = central.url, central.resources
@@ -212,6 +215,22 @@ async def test_a_copy_that_is_under_way_when_the_zone_leaves_is_not_stored(
         assert (await zone.delete("/global-link")).status == 200
         assert names(zone) == {"early"}
         assert not any(each.origin == "global" for each in zone.worker.live.view)
+
+
+@pytest.mark.slow
+async def test_a_stalled_request_to_leave_does_not_go_on_after_the_next_join(make_api: ApiFactory) -> None:
+    store = LateStore(lambda txn: txn.cause == LEAVING)
+    zone = await make_api(store, **ENVIRON)
+    async with local_global() as central:
+        await central.put(MESH, timeout("a"))
+        await zone.put("/global-link", {"addresses": [central.url]})
+        await has(zone, "a")
+        leaving = asyncio.ensure_future(zone.delete("/global-link"))
+        await asyncio.wait_for(store.delayed.get(), 15.0)
+        assert (await zone.put("/global-link", {"addresses": [central.url]})).status == 200
+        store.resumed.set()
+        assert (await leaving).status == 409
+        assert [each.origin for each in zone.worker.live.view.list("MeshTimeout")] == ["global"]
 
 
 @pytest.mark.slow
