@@ -8,7 +8,7 @@ All changes are derived from the view, so a message can be reconciled again afte
 a part of its changes is written already. kds/apply/batch.py decides about each copy. Beyond that:
 
 - A copy whose Mesh does not exist waits for it, because kinds arrive in any order. It is not refused if the Mesh comes
-  from the same source.
+  from the same source. A copy whose name the zone uses is refused, and stored when the name is free.
 - What a complete list lacks is deleted when the source has listed all kinds (`settle`), unless kds/apply/deletions.py
   holds it. Then it is kept until the operator allows its deletion, or the source has sent everything again. A source
   that gets its resources back one by one would otherwise delete the rest as soon as a few are there. Later messages of
@@ -27,7 +27,7 @@ from kds.apply import retired
 from kds.apply.batch import Batch, CopyChange, MeshMissing, Unit, unit_of
 from kds.apply.deletions import DeletionGuard, follows_pods, meshes_in_use
 from kds.rules.held_changes import Age, LinkHold, name_of
-from kds.rules.incoming import IncomingRules
+from kds.rules.incoming import NAME_IN_USE, IncomingRules
 from mesh.records.links import NAMES_MAX, Held, Problem
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -104,7 +104,7 @@ class ReceivedCopies:
         """Return the kinds for which `retry` may have a result."""
         yield from sorted({key.kind for key in self._waiting} | self._lists.keys())
 
-    def awaits_mesh(self, key: ResourceKey) -> bool:
+    def is_waiting(self, key: ResourceKey) -> bool:
         """Return whether `retry` reconciles this copy again."""
         return key in self._waiting
 
@@ -150,10 +150,10 @@ class ReceivedCopies:
         for copy in copies:
             self._waiting.pop(copy.key, None)
             refusal = batch.receive(copy, age_of)
-            if isinstance(refusal, MeshMissing):
+            if isinstance(refusal, MeshMissing) or (refusal is not None and refusal.reason == NAME_IN_USE):
                 self._waiting[copy.key] = copy
             if refusal is not None:
-                is_late = copy.key in self._waiting and self._rules.sends_meshes
+                is_late = isinstance(refusal, MeshMissing) and self._rules.sends_meshes
                 (waiting if is_late else refused).append(Problem(*copy.key, refusal.reason))
         return refused, waiting
 

@@ -115,7 +115,7 @@ class CopyWriter:
     async def retry(self) -> None:
         """Write what had to wait for its Mesh or for the operator, if it can be written now."""
         for kind in list(self._copies.waiting()):
-            for key in [key for key in self.refused if key.kind == kind and self._copies.awaits_mesh(key)]:
+            for key in [key for key in self.refused if key.kind == kind and self._copies.is_waiting(key)]:
                 del self.refused[key]
             await self._write(kind, partial(self._copies.retry, kind=kind))
 

@@ -31,7 +31,7 @@ from kds.events.frames import Frame, Resume
 from kds.events.limits import PROBLEMS_MAX, UNWRITTEN_INDEXES_MAX, WRITE_BYTES_MAX, WRITES_MAX
 from kds.link_status import epoch_of, is_current, read_allowed, truncate_problem
 from kds.rules.held_changes import Age, LinkHold, zone_of
-from kds.rules.incoming import IncomingRules
+from kds.rules.incoming import NAME_IN_USE, IncomingRules
 from kds.rules.receiver import Refused
 from kds.submission import put_of
 from mesh.documents.codec import decode_value
@@ -88,7 +88,7 @@ class Receiver:
     index: all events up to it are applied. last: the index of the last one, which does not change while there are none.
     processed: the number of frames that left the queue.
     processed_bytes: the size of their messages, which is the sender's credit.
-    refused: the last events that could not be used, with the reason. refused_count: all of them.
+    refused: the last events that could not be used, with the reason. refused_count: all since the last comparison.
     """
 
     differences_type = Differences
@@ -117,7 +117,7 @@ class Receiver:
         self._allowed_version = 0  # of the record of that
         self._permitted = 0  # according to the last comparison that began
         self.hold = self.hold_type(from_global=not to_global)
-        self._over_budget = False  # since the last comparison began
+        self._has_deferred = False  # since the last comparison began
         self._last = 0  # the last event that was taken from the queue
         self.index = self.last = 0
         self.received = 0
@@ -147,7 +147,7 @@ class Receiver:
         self._is_outdated = bool(self._version) and not is_current(view, LINK_POSITION.key(self._zone))
         is_other = stored.cluster != "" and stored.releases != self._releases
         compare = (
-            is_other or self._is_outdated or stored.incomplete or stored.over_budget or bool(stored.held)
+            is_other or self._is_outdated or stored.incomplete or stored.has_deferred or bool(stored.held)
         )
         if stored.cluster != self._peer or compare:
             self._state = State.AWAITING_COMPARISON
@@ -178,7 +178,10 @@ class Receiver:
             return differences.next()
         if self._state is State.FOLLOWING and self._has_all_writes(view):
             self._passed_on, self._arrived = self._arrived, Allowed()
-            if self.held and self._confirmed(view).covers_any(self.held):
+            is_free = any(
+                reason == NAME_IN_USE and not view.get(*key) for key, reason in self.refused.items()
+            )
+            if is_free or (self.held and self._confirmed(view).covers_any(self.held)):
                 self._ask_for_comparison()
                 return []
         return None
@@ -325,7 +328,8 @@ class Receiver:
         return Age(is_new or is_of_current_zone, is_event, version)
 
     def _begin_comparison(self, frame: frames.Compare, view: View) -> None:
-        self._state, self._over_budget = State.COMPARING, False
+        self._state, self._has_deferred = State.COMPARING, False
+        self.refused, self.refused_count = {}, 0  # what still differs is sent again
         self._permitted = frame.permitted
         # A confirmation is for the differences from one log, not from that of another restore.
         self._allowed = Allowed() if frame.restored else self._confirmed(view)
@@ -346,7 +350,7 @@ class Receiver:
             after = msgspec.structs.replace(self._stored, incomplete=True)
             return self._divided(batch.units, after) if batch.units else []
         after = msgspec.structs.replace(
-            self._stored, over_budget=self._stored.over_budget or self._over_budget
+            self._stored, has_deferred=self._stored.has_deferred or self._has_deferred
         )
         if self._compared_index >= 0 or self._state is State.FOLLOWING:  # events may have settled differences
             self.hold.end()
@@ -384,7 +388,7 @@ class Receiver:
         held = self.hold.summary()
         behind = self.hold.is_behind and bool(held)
         after = Position(
-            self._peer, index, self._releases, again, held, self._over_budget, behind, self._permitted
+            self._peer, index, self._releases, again, held, self._has_deferred, behind, self._permitted
         )
         return self._divided([*batch.units, *used], after)
 
@@ -398,7 +402,7 @@ class Receiver:
         if not refusals:
             return
         self.refused_count += len(refusals)
-        self._over_budget |= any(each.reason.startswith(EXCEEDED) for each in refusals)
+        self._has_deferred |= any(each.reason.startswith((EXCEEDED, NAME_IN_USE)) for each in refusals)
         some = tuple(truncate_problem(*each.key, each.reason) for each in refusals[:PROBLEMS_MAX])
         newest = ((ResourceKey(*each[:3]), each[3]) for each in some)
         self.refused = dict([*self.refused.items(), *newest][-PROBLEMS_MAX:])

@@ -132,6 +132,8 @@ class Session:
         if self.holding is not None and self.holding.held and self.sender.has_more_current:
             self.sender.compare_again()
         events = self.sender.next(now) if self._has_credit() else None  # may need a response first
+        if events and isinstance(events[0], frames.Compare):
+            self.refused = {}  # what still differs is refused again
         responses = self.receiver.answers(self._live.view)
         if news := self._news(self.receiver):
             responses = [*(responses or ()), *news]

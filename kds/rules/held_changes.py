@@ -145,7 +145,7 @@ class LinkHold:
 
     def _kept(self, new: Resource, stored: Resource | None, reader: Reader, age: Age) -> Resource | None:
         if stored is not None and is_revocation_list(new):
-            return _with_revocations(new, stored)
+            return with_revocations(new, stored)
         if not age.is_new or self._builds_on_loss(new, stored, reader):
             return None
         if self.is_other and stored is not None and not zone_of(new):
@@ -226,8 +226,8 @@ def name_of(key: ResourceKey) -> str:
     return f"{key.mesh}/{key.name}" if key.mesh else key.name
 
 
-def _with_revocations(new: Resource, stored: Resource) -> Resource:
-    """The list with the entries of both (cp/auth/revocations.py)."""
+def with_revocations(new: Resource, stored: Resource) -> Resource:
+    """Return the list with the entries of both (cp/auth/revocations.py)."""
 
     def entries(secret: Resource[SecretSpec]) -> set[bytes]:
         return {each.strip() for each in secret.spec.value().replace(b"\n", b",").split(b",")} - {b""}

@@ -21,6 +21,7 @@ import msgspec
 
 from kds.budget import Budget
 from kds.link_status import permissions_of
+from kds.rules.held_changes import is_revocation_list, with_revocations
 from kds.rules.outgoing import may_travel
 from kds.rules.receiver import KINDS_REMOVED_IN_3_0, Refused
 from kds.rules.zone_fields import FIELDS, label_error, name_error, stamp_copy
@@ -35,6 +36,7 @@ from mesh.resource import Resource, ResourceKey
 
 MESH_FIELDS_3_0 = ("skip_creating_initial_policies",)
 """What a Mesh of Kuma 3.0 has."""
+NAME_IN_USE = "this zone has another resource of that name; delete it there to get the one of Global"
 _ZONE_TOKENS = "zone-token-"
 _TO_ZONES = Kds.GLOBAL_TO_ZONES | Kds.TO_OTHER_ZONES
 
@@ -100,9 +102,13 @@ class FromGlobal:
             copy = replace(copy, spec=self._with_line(copy.spec, stored))
         if stored is None or (CLUSTER_ID.matches(copy.key) and stored.origin != "global"):
             return copy  # also instead of the identity that the zone had before it joined
+        if not self.owns(stored) and is_revocation_list(copy):
+            # The zone's own list gets the entries of Global, and passes to Global if it has no others.
+            if (merged := with_revocations(copy, stored)) is not copy:
+                return None if merged is stored else replace(stored, spec=merged.spec)
         # An equal resource passes to Global when a zone joins, but never a service or ingress of this zone.
-        if not self.owns(stored) and (stored.spec != copy.spec or Kds.GLOBAL_TO_ZONES not in kind.kds):
-            return Refused(copy.key, "this zone has another resource of that name")
+        elif not self.owns(stored) and (stored.spec != copy.spec or Kds.GLOBAL_TO_ZONES not in kind.kds):
+            return Refused(copy.key, NAME_IN_USE)
         new = replace(copy, status=stored.status)
         return None if (new.labels, new.spec) == (stored.labels, stored.spec) else new
 

@@ -142,7 +142,7 @@ class Position(Struct, frozen=True, omit_defaults=True):
     releases: of the receiver and the sender. Another release may have other rules or more kinds, so the resources must
     be compared once.
     incomplete: a comparison has begun, and not all differences are written.
-    over_budget: events were refused for the zone's budget, so the next connection compares.
+    has_deferred: events were refused for the zone's budget or for a name in use, so the next connection compares.
     held: differences that wait for the operator. behind: the sender has not caught up (kds/rules/held_changes.py).
     permitted: in a zone, the index of Global's log that last changed the zone's permissions (kds/takeover.py).
     """
@@ -152,7 +152,7 @@ class Position(Struct, frozen=True, omit_defaults=True):
     releases: tuple[str, str] = ("", "")
     incomplete: bool = False
     held: tuple[Held, ...] = ()
-    over_budget: bool = False
+    has_deferred: bool = field(default=False, name="over_budget")
     behind: bool = False
     permitted: int = 0
 

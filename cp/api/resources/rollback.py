@@ -134,6 +134,17 @@ async def _restore(request: web.Request, context: Context, now: View) -> Found:
                 404, TITLE, f'there was no {kind} with name "{name}" at {to}, and there is none now'
             )
     keys = await asyncio.to_thread(to_restore, then, now, commits, selection)
+    for key in keys:
+        if (
+            (old := then.get(*key))
+            and (new := now.get(*key))
+            and {old.origin, new.origin} == {"global", "zone"}
+        ):
+            allowed_for(request, context)(KINDS[key.kind], key)
+            reason = (
+                f"{key.kind} {key.name} has changed its origin since, as when a zone joins or leaves Global"
+            )
+            raise Problem(409, TITLE, f"{reason}; choose a later time, or select other resources")
     meshes = {key.mesh or key.name for key in keys if key.kind in _OF_TRANSITIONS}
     if meshes:
         meshes &= await asyncio.to_thread(lambda: {mesh for each in commits for mesh in in_transition(each)})

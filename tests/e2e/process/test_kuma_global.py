@@ -115,7 +115,7 @@ async def test_a_zone_leaves_and_joins_again(cluster: LocalMesh, api: Api, tmp_p
 
     async def is_offline() -> bool:
         overview = await api.get(central, f"/zones+insights/{ZONE}")
-        return all(each.get("disconnectTime") for each in overview["zoneInsight"]["subscriptions"])
+        return all(each.get("disconnectTime") for each in overview["zoneInsight"].get("subscriptions", [{}]))
 
     async with kuma_global(tmp_path, *free_ports(1)) as central:
         await join(replica, central)

@@ -138,8 +138,10 @@ async def test_a_zone_leaves_and_joins_the_same_global_again(
     assert (await cli(*join, api=zone)).status == 0
     await eventually(lambda: len(limits(zone)) == 3)
     assert await is_not_undone()
+    joined = str(zone.worker.live.index)
     assert (await cli("zone", "leave", api=zone)).status == 0
     assert await is_not_undone()
+    assert "joins or leaves Global" in (await cli("rollback", "--all", "--to", joined, api=zone)).err
 
     (folder := tmp_path / "policies").mkdir()
     (folder / "own.yaml").write_text(json.dumps(rate_limit("own", 3)))

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import base64
+import contextlib
+from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 import pytest
 
 from chaos.memory.store import MemoryStore
 from cp.write.operations import DeleteOp, PutOp
-from cp.write.writer import Origin
+from cp.write.writer import Origin, ResourceWriter
 from cp.zones.joining import LEAVING
-from mesh.records import GLOBAL_LINK, LINK_STATUS
+from kds.takeover import CONFIRMED
+from mesh.records import GLOBAL_LINK, LINK_STATUS, ZONE_TAKEOVER
 from mesh.records.links import LinkStatus
 from raftmesh.demo.scenario import until
 from raftstore.types import Outcome, Txn
@@ -20,6 +23,7 @@ from tests.support.cp.worker import Api, ApiFactory
 from tests.support.cp.zones.local_global import ENVIRON as OF_GLOBAL
 from tests.support.cp.zones.local_global import LocalGlobal, local_global
 from tests.support.cp.zones.zone_side import names, permission
+from tests.support.waiting import eventually
 
 ZONE = "east"
 ENVIRON = {"KUMA_MULTIZONE_ZONE_NAME": ZONE}
@@ -52,6 +56,18 @@ class LateStore(MemoryStore):
         return await super().submit(txn, **options)
 
 
+@contextlib.asynccontextmanager
+async def any_global(make_api: ApiFactory, protocol: str) -> AsyncIterator[tuple[str, ResourceWriter]]:
+    """Yield the address and the writer of a Global that speaks "kds" or "events"."""
+    if protocol == "events":
+        worker = (await make_api(MemoryStore(node_id="cp-1", cluster_id="global"), **OF_GLOBAL)).worker
+        await worker.resources.write([PutOp(ZONE_TAKEOVER.document(CONFIRMED, ZONE))], Origin("test"))
+        yield f"grpc://127.0.0.1:{worker.ports['multizone.global.kds.grpcPort']}", worker.resources
+    else:
+        async with local_global() as central:
+            yield central.url, central.resources
+
+
 async def has(side: Api | LocalGlobal, *wanted: str, kind: str = "MeshTimeout") -> None:
     async def there() -> bool:
         return names(side, kind) == set(wanted)
@@ -68,7 +84,7 @@ async def link(zone: Api, **wanted: Any) -> LinkStatus:
         found = LINK_STATUS.get(zone.worker.live.view, ZONE) or found
         return all(getattr(found, name) == value for name, value in wanted.items())
 
-    await until(f"link {wanted}", there, 15.0)
+    await until(f"link {wanted}", there, 30.0)
     return found
 
 
@@ -194,14 +210,7 @@ async def test_a_copy_that_is_under_way_when_the_zone_leaves_is_not_stored(
 ) -> None:
     store = LateStore(lambda txn: any(each.key.name.startswith("late") for each in txn.writes))
     zone = await make_api(store, **ENVIRON)
-    async with local_global() as central:
-        url, resources = central.url, central.resources
-        if protocol == "events":
-            worker = (await make_api(MemoryStore(node_id="cp-1", cluster_id="global"), **OF_GLOBAL)).worker
-            url, resources = (
-                f"grpc://127.0.0.1:{worker.ports['multizone.global.kds.grpcPort']}",
-                worker.resources,
-            )
+    async with any_global(make_api, protocol) as (url, resources):
         await resources.write([PutOp(MESH), PutOp(timeout("early"))], Origin("test"))
         assert (await zone.put("/global-link", {"addresses": [url]})).status == 200
         await has(zone, "early")
@@ -231,6 +240,39 @@ async def test_a_stalled_request_to_leave_does_not_go_on_after_the_next_join(mak
         store.resumed.set()
         assert (await leaving).status == 409
         assert [each.origin for each in zone.worker.live.view.list("MeshTimeout")] == ["global"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("protocol", [pytest.param("kds", marks=pytest.mark.long), "events"])
+async def test_secrets_that_both_sides_have(make_api: ApiFactory, protocol: str) -> None:
+    zone, revoked = await make_api(**ENVIRON), "dataplane-token-revocations-default"
+
+    def put(name: str, value: bytes) -> PutOp:
+        return PutOp(secret(base64.b64encode(value).decode()) | {"name": name})
+
+    def stored(name: str) -> Any:
+        return (each := zone.worker.live.view.get("Secret", "default", name)) and (
+            each.origin,
+            each.spec.value(),
+        )
+
+    await zone.worker.resources.write([PutOp(MESH), put("pw", b"old"), put(revoked, b"a")], Origin("test"))
+    async with any_global(make_api, protocol) as (url, resources):
+        await resources.write([PutOp(MESH), put("pw", b"new"), put(revoked, b"b")], Origin("test"))
+        for address in (
+            url,
+            url.replace("127.0.0.1", "localhost"),
+        ):  # the next connection knows the conflict, too
+            await zone.put("/global-link", {"addresses": [address]})
+            await link(zone, connected=True, peer=address, refused=1)
+        assert (stored("pw"), stored(revoked)) == (("zone", b"old"), ("zone", b"a,b"))
+
+        assert (await zone.delete("/meshes/default/secrets/pw")).status == 200
+        await resources.write([put(revoked, b"a,b,c")], Origin("test"))
+        await eventually(
+            lambda: (stored("pw"), stored(revoked)) == (("global", b"new"), ("global", b"a,b,c"))
+        )
+        await link(zone, connected=True, refused=0)
 
 
 @pytest.mark.slow

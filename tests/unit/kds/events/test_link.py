@@ -176,7 +176,7 @@ async def test_what_exceeded_the_budget_arrives_when_it_is_raised() -> None:
             if limit == 1:
                 await eventually(lambda: read(one.live.view, "east")[0].cluster)
                 await zone.write(dataplane("a"), dataplane("b"))
-                await eventually(lambda: read(one.live.view, "east")[0].over_budget)
+                await eventually(lambda: read(one.live.view, "east")[0].has_deferred)
             await eventually(lambda limit=limit: one.live.view.count("Dataplane") == limit)
             running.cancel()
             await asyncio.gather(running, return_exceptions=True)
