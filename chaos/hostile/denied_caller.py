@@ -18,6 +18,7 @@ from chaos.hostile.rig import HOST, WITH_PARENT, Replica, Rig
 from chaos.hostile.shop import SERVICE, Json
 from chaos.trials import RigFailed, path_of, until
 from dp.ports import free_ports
+from mesh.tasks.concurrency import run_all
 from raftmesh.demo.processes import Process, python
 
 MARKER = b"reached"
@@ -38,12 +39,8 @@ async def attack(rig: Rig) -> str:
     application = await asyncio.start_server(_echo, HOST)
     async with application, rig.replica("cp") as replica:
         port = application.sockets[0].getsockname()[1]
-        try:
-            async with asyncio.TaskGroup() as group:
-                tasks = [group.create_task(_in_mesh(rig, replica, mesh, port)) for mesh in IDENTITIES]
-        except* FailsClosed as failed:
-            raise failed.exceptions[0] from None
-    return f"{sum(task.result() for task in tasks)} denials were refused or enforced"
+        await run_all(*(_in_mesh(rig, replica, mesh, port) for mesh in IDENTITIES))
+    return f"{len(IDENTITIES) * (len(SOURCES) + 1)} denials were refused or enforced"
 
 
 async def _echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -51,7 +48,7 @@ async def _echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
         writer.write(await reader.read(len(MARKER)))
 
 
-async def _in_mesh(rig: Rig, replica: Replica, mesh: str, application: int) -> int:
+async def _in_mesh(rig: Rig, replica: Replica, mesh: str, application: int) -> None:
     has_mtls, has_identity = IDENTITIES[mesh]
     inbound, other, outbound = free_ports(3)
     settings = {**shop.MESH_SETTINGS["shop" if has_mtls else "ids"], "type": "Mesh", "name": mesh}
@@ -93,7 +90,6 @@ async def _in_mesh(rig: Rig, replica: Replica, mesh: str, application: int) -> i
                     ) from None
             await replica.ask("DELETE", path_of(denial))
             await until(f"the caller reaches the application in the mesh {mesh}", reaches)
-    return len(SOURCES) + 1
 
 
 def _permission(mesh: str, name: str, source: Json, action: str) -> Json:
