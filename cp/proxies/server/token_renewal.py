@@ -107,6 +107,8 @@ class TokenRenewal:
 
     def _renewed(self, token: str, now_s: float) -> Renewal:
         keys, verifier, is_issuer = self._type_of(token)
+        if "Groups" in unverified_claims(token):  # it does not tell which type of token the proxy needs
+            raise InvalidToken("this is a user token, which no proxy can use")
         return renew(self._live.view, keys, token, now_s, verifier, is_issuer=is_issuer)
 
     def _type_of(self, token: str) -> tuple[Keys, Verifier, bool]:

@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+import jwt
 import pytest
 
 from cp.auth.proxy_claims import check_names
@@ -94,6 +95,11 @@ async def test_a_machine_gets_a_token_for_its_own_dataplane_and_nothing_else(pla
     assert (await plane.enroll(token, dataplane("web-2"), "b"))[0] == 401
     with pytest.raises(InvalidToken):  # for a control plane that knows only Kuma's claims
         check_names(unverified_claims(join), "default", "web-2")
+
+
+async def test_a_proxy_with_a_user_token_is_not_told_to_get_a_zone_token(plane: Plane) -> None:
+    token = jwt.encode({"Name": "alice", "Groups": ["team"]}, "k" * 32)
+    assert await plane.post("/tokens/renewal", token) == (401, "this is a user token, which no proxy can use")
 
 
 async def test_a_refusal_costs_no_use(plane: Plane) -> None:
