@@ -20,7 +20,7 @@ from typing import NamedTuple
 from cp.proxies.lifecycle.presence import registered_version
 from cp.runtime.provenance import ACTOR
 from cp.zones.joining import JOINING, LEAVING
-from mesh.formats.label_selectors import EVERYTHING, Requirements
+from mesh.documents.label_selectors import EVERYTHING, Requirements
 from mesh.kinds.security.transition import RECORD
 from mesh.overview import insight_of
 from mesh.proxies.types import TYPE_OF_KIND

@@ -33,8 +33,8 @@ from cp.limits import TRANSACTION_DOCUMENTS_MAX
 from cp.net.responses import json_response
 from cp.problems import Problem, bad_parameter
 from mesh.documents.codec import to_document
+from mesh.documents.label_selectors import EVERYTHING, parse_selector
 from mesh.documents.ownership import is_from_kubernetes, where_to_change
-from mesh.formats.label_selectors import EVERYTHING, parse_selector
 from mesh.records.record import RECORD_KIND
 from mesh.redaction import redact_resource
 from mesh.registry import KINDS

@@ -11,7 +11,7 @@ from typing import Any
 import click
 import orjson
 
-from mesh.formats.label_selectors import EVERYTHING, Requirements
+from mesh.documents.label_selectors import EVERYTHING, Requirements
 from mesh.registry import KINDS, Kind
 from mesh.resource import ResourceKey
 from raftmesh.cli.command import SelectingCommand, command

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 
 import click
 
+from mesh.documents.label_selectors import FORMS, Requirements, parse_selector
 from mesh.documents.ownership import SOURCE_KIND
-from mesh.formats.label_selectors import FORMS, Requirements, parse_selector
 from mesh.naming import HASHED_NAME_CHARS_MAX
 from mesh.registry import KINDS, Kind
 from mesh.resource import DISPLAY_NAME, ORIGIN, ZONE, Resource, ResourceKey

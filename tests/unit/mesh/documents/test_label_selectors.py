@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mesh.formats.label_selectors import parse_selector
+from mesh.documents.label_selectors import parse_selector
 
 LABELS = {"none": {}, "one": {"a": "1"}, "two": {"a": "2", "kuma.io/b": ""}}
 
