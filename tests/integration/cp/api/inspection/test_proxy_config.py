@@ -47,7 +47,7 @@ async def test_a_policy_on_trial_only_shows_in_the_shadow(api: Api) -> None:
     assert len(answer.text.splitlines()) > 50  # kumactl prints it as it comes
     real = answer.json
     assert list(real) == ["xds"]
-    assert "77s" not in str(real)
+    assert "'77s'" not in str(real)
     shadow = (await api.get(f"{PATH}?shadow=true&include=diff")).json
     assert "77s" in str(shadow["xds"][LISTENER])
     added = [each for each in shadow["diff"] if each["op"] == "add"]

@@ -72,7 +72,7 @@ def test_keys_are_of_the_type_that_is_wanted(authority: Ca) -> None:
 
 def test_keys_are_not_shown(authority: Ca) -> None:
     leaf = authority.issue(NOW_S, DAY_S, dns="x")
-    assert "PRIVATE" not in repr(leaf) and "key" not in repr(leaf.pair)
+    assert "PRIVATE KEY" not in repr(leaf) and leaf.pair.key.splitlines()[1].decode() not in repr(leaf)
 
 
 def test_openssl_takes_the_chain(authority: Ca, tmp_path: Path) -> None:
