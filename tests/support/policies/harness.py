@@ -344,7 +344,7 @@ class World:
             async with self.session.request(
                 method, f"http://{HOST}:{port}{path}", headers=named, allow_redirects=False
             ) as response:
-                text = await response.text()
+                text = await response.text(errors="replace")  # a compressed body is left as it is
                 took_s = time.monotonic() - began
                 return Reply(response.status, text, response.headers, took_s)
         except (aiohttp.ClientError, TimeoutError) as error:
