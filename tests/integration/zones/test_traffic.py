@@ -16,6 +16,7 @@ from mesh.proxies.silence import SILENT
 from raftmesh.demo.scenario import until
 from tests.support.policies.fixtures import show_logs
 from tests.support.policies.harness import DEADLINE_S, HOST, MESH, Seen
+from tests.support.waiting import eventually
 from tests.support.zones.harness import OWN, TwoZones, Zone
 from tests.support.zones.traffic import ALLOWED, BACKEND, PERMISSION, SETTINGS, WEB, answers
 
@@ -69,8 +70,10 @@ async def fail_over(west: Zone) -> None:
     async with west.load(port) as found:
         await west.kill("backend")
         await answers(west, port, {"east"})
+        await eventually(lambda: found["east"], "the load reaches east")
         await west.revive("backend")
         await answers(west, port, {"west"})
+        await eventually(lambda: found["west"], "the load reaches west")
     assert found.keys() == {"east", "west"}, found
 
 
