@@ -17,7 +17,8 @@ import sys
 from collections.abc import Sequence
 from functools import partial
 
-from chaos.outages import kit, trial
+from chaos.harness import kit
+from chaos.outages import trial
 from chaos.trials import conduct
 
 SCENARIO_S = 900.0

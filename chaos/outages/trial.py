@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import importlib
 import pkgutil
-import shlex
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from chaos.guarantees import Violation
+from chaos.harness.isolation import isolated
+from chaos.harness.kit import Unavailable
 from chaos.outages import scenarios
-from chaos.outages.kit import Unavailable
 from chaos.outages.rig import Rig
 from chaos.processes.namespaces import Network
 from chaos.trials import Outcome, Patches, RigFailed, apply, at_start, outcomes_of, why_not
@@ -54,29 +54,6 @@ def declared() -> dict[str, Scenario]:
     for module in pkgutil.iter_modules(scenarios.__path__):
         importlib.import_module(f"{scenarios.__name__}.{module.name}")
     return _DECLARED
-
-
-def isolated(command: Sequence[str], *, all_users: bool = False) -> list[str]:
-    """The command that runs `command` with networks and processes of its own. It needs no root, unless it must be able
-    to become other users (`all_users`)."""
-    steps = [
-        "PATH=$PATH:/usr/sbin:/sbin",
-        "mount -t tmpfs tmpfs /run",
-        "ip link set lo up",
-        shlex.join(command),
-    ]
-    spaces = [*([] if all_users else ["--map-root-user"]), "--net", "--pid", "--mount-proc", "--kill-child"]
-    # The shell stays as the first process, which collects orphans.
-    return [
-        "setpriv",
-        "--pdeathsig",
-        "KILL",
-        "unshare",
-        *spaces,
-        "sh",
-        "-c",
-        " && ".join(steps) + "; exit $?",
-    ]
 
 
 def unsupported() -> str:

@@ -19,7 +19,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from functools import partial
 
-from chaos.outages.trial import isolated
+from chaos.harness.isolation import isolated
 from chaos.trials import conduct, outcomes_of
 from tests.crossings import covering
 from tests.crossings.builds import BROKEN

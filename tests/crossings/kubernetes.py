@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from chaos.commands import CommandFailed
-from chaos.outages.clusters import KDS_PORT, Cluster
-from chaos.outages.machines import Machine
-from chaos.outages.proxies import BORDER_PORT
+from chaos.harness.clusters import KDS_PORT, Cluster
+from chaos.harness.machines import Machine
+from chaos.harness.proxies import BORDER_PORT
 from chaos.processes.namespaces import entered
 from chaos.trials import until
 from dp.options import POD_WORK_DIR

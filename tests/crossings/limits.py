@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from chaos.outages.rig import STRICT_MTLS
+from chaos.harness.mesh import STRICT_MTLS
 from tests.crossings.behaviours import rules as of_kinds
 from tests.crossings.dimensions import By, Line, Loading, OtherZone, Policy, Proxy, Written
 from tests.crossings.dimensions import Destination as To

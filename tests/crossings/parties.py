@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import re
 import socket
 from collections.abc import AsyncIterator, Sequence
@@ -12,20 +11,17 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from chaos.commands import run
-from chaos.outages import proxies
-from chaos.outages.clusters import PROXY_PORT, START_S
-from chaos.outages.machines import THIS_BUILD, Machine
+from chaos.harness import proxies
+from chaos.harness.clusters import PROXY_PORT, START_S
+from chaos.harness.machines import Machine
 from dp.dns.message import A, wire
 from dp.envoy.admin import admin_address
 from dp.http.client import Address, request_async
 from dp.workdir import BOOTSTRAP
 from tests.crossings.services import SERVICE, Target
-from tests.support.process.hosts import PROXY_UID, as_user
 
 BEHIND_NAT = "192.168.0.2"  # the address that a machine behind NAT believes it has
-CONNECT_S = 5.0
 LOGS, WORK = "logs", "work"  # in the directory of a machine
-REDIRECTION = {"redirectPortInbound": 15006, "redirectPortOutbound": 15001}
 
 
 @dataclass(eq=False)
@@ -86,15 +82,6 @@ async def _on(machine: Machine, *commands: str) -> None:
     await run(*machine.network.inside(machine.number, ["sh", "-ec", "; ".join(commands)]))
 
 
-async def redirect(machine: Machine) -> None:
-    """Redirect the machine's traffic and DNS as users' scripts do: the runner gets no flag for it."""
-    await _on(machine, f"ip route add default via {machine.network.client_address}")
-    options = ("--redirect-all-dns-traffic", f"--kuma-dp-user={PROXY_UID}", "--ip-family-mode=ipv4")
-    await run(*machine.command("install", "transparent-proxy", *options))
-    os.chown(machine.directory, PROXY_UID, PROXY_UID)
-    machine.program = [*as_user(PROXY_UID), *THIS_BUILD]
-
-
 async def hide_behind_nat(machine: Machine) -> None:
     """Give the machine an address that no other can reach. What is sent to its public address is forwarded there."""
     forward = f"-d {machine.address} -p tcp -j DNAT --to-destination {BEHIND_NAT}"
@@ -124,18 +111,6 @@ async def refusing(machine: Machine, *, every: int) -> AsyncIterator[None]:
         yield
     finally:
         await _on(machine, f"iptables -w -D {rule}")
-
-
-async def connect(machine: Machine, address: str, port: int) -> socket.socket:
-    """A connected, non-blocking socket of the machine. Raises OSError."""
-    connection = machine.new_socket()
-    try:
-        async with asyncio.timeout(CONNECT_S):
-            await asyncio.get_running_loop().sock_connect(connection, (address, port))
-    except BaseException:
-        connection.close()
-        raise
-    return connection
 
 
 async def resolve(machine: Machine, name: str) -> str:

@@ -14,8 +14,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
-from chaos.outages.proxies import INBOUND_PORTS
-from chaos.outages.rig import Rig
+from chaos.harness.mesh import MeshHarness
+from chaos.harness.proxies import INBOUND_PORTS
 from chaos.processes.namespaces import Network
 from chaos.trials import RigFailed, path_of
 from tests.crossings import parties
@@ -213,7 +213,7 @@ async def _call_from_pod(scene: Scene) -> None:
     host = f"{role}.svc.{EAST}.mesh.local"
 
     async def connect() -> socket.socket:
-        return await parties.connect(pod.machine, await parties.resolve(pod.machine, host), INBOUND_PORTS[0])
+        return await pod.machine.connect(await parties.resolve(pod.machine, host), INBOUND_PORTS[0])
 
     async def observe(_: Target) -> str:
         response = await clients.send(Protocol.HTTP, connect, host)
@@ -260,7 +260,7 @@ async def play(plan: Plan, directory: Path) -> str:
     """Carry a plan out in this process, and return its report. Raises Violated, and RigFailed."""
     began = time.monotonic()
     async with Network(0) as network:
-        rig = Rig(directory, network, Violated, {})
+        rig = MeshHarness(directory, network)
         run = Run(Site(rig, plan.build), plan)
         try:
             async with contextlib.aclosing(run.site):

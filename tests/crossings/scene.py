@@ -177,7 +177,7 @@ class Scene:
         from outside. Raises OSError."""
         target, machine = target or self.target, self.caller.machine
         if self.case.path is Path.BUILTIN_GATEWAY:
-            return await parties.connect(self.stranger, machine.address, target.outbound_port)
+            return await self.stranger.connect(machine.address, target.outbound_port)
         if not self.caller.is_redirected:
             return await self.connect_to("127.0.0.1", target.outbound_port)
         name, port = target.dialed
@@ -185,7 +185,7 @@ class Scene:
 
     async def connect_to(self, address: str, port: int) -> socket.socket:
         """A connection from the caller's machine. Raises OSError."""
-        return await parties.connect(self.caller.machine, address, port)
+        return await self.caller.machine.connect(address, port)
 
 
 def _dataplane(party: Party, by: By) -> Json:

@@ -11,10 +11,10 @@ from typing import Any, TypeVar
 
 import yaml
 
-from chaos.outages.clusters import PROXY_PORT, Cluster, Replica
-from chaos.outages.machines import Machine
-from chaos.outages.proxies import Proxy
-from chaos.outages.rig import STRICT_MTLS, Rig
+from chaos.harness.clusters import Cluster, Replica
+from chaos.harness.machines import Machine
+from chaos.harness.mesh import STRICT_MTLS, MeshHarness
+from chaos.harness.proxies import Proxy
 from chaos.trials import at_start, path_of, until
 from tests.crossings import builds, parties
 from tests.crossings.dimensions import Line
@@ -59,7 +59,7 @@ class Site:
     top: Cluster
     stranger: Machine
 
-    def __init__(self, rig: Rig, build: str) -> None:
+    def __init__(self, rig: MeshHarness, build: str) -> None:
         self.rig, self.numbers = rig, itertools.count(1)
         self._once, self._exits = Once(), contextlib.AsyncExitStack()
         self.creating = asyncio.Lock()  # keys are generated for each mesh; many at once outlast a request
@@ -132,14 +132,7 @@ class Site:
 
     async def machine(self, zone: str, name: str) -> Proxy:
         """The machine for a proxy of a zone. It still needs a document and a token."""
-        cluster, proxy = await self.zone(zone), await self.rig.machine(Proxy, name)
-        proxy.options = [
-            f"--cp-address=https://{cluster.replicas[0].address}:{PROXY_PORT}",
-            f"--ca-cert-file={cluster.ca_path}",
-            "--concurrency=1",
-            "--drain-time=3s",
-        ]
-        return proxy
+        return await self.rig.proxy_machine(await self.zone(zone), name)
 
     async def _start(self, zone: str, proxy: Proxy) -> None:
         if zone in _LINES:

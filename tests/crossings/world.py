@@ -16,14 +16,14 @@ import socket
 from collections.abc import Sequence
 
 from chaos.commands import CommandFailed
-from chaos.outages import proxies
-from chaos.outages.clusters import START_S
-from chaos.outages.proxies import APPLICATION_PORT, BORDER_PORT, INBOUND_PORTS
-from chaos.outages.rig import STRICT_MTLS
+from chaos.harness import proxies
+from chaos.harness.clusters import START_S
+from chaos.harness.mesh import STRICT_MTLS
+from chaos.harness.proxies import APPLICATION_PORT, BORDER_PORT, INBOUND_PORTS, REDIRECTION
 from chaos.trials import until
 from tests.crossings import parties
 from tests.crossings.dimensions import Case, Destination, Identity, Line, Loading, OtherZone, Path, Proxy
-from tests.crossings.parties import BEHIND_NAT, REDIRECTION, Party
+from tests.crossings.parties import BEHIND_NAT, Party
 from tests.crossings.services import (
     EAST,
     KUBERNETES_ZONES,
@@ -221,7 +221,7 @@ class World:
             await parties.hide_behind_nat(machine)
             networking = {"address": BEHIND_NAT, "advertisedAddress": machine.address}
         elif style in ("b", "d") and kind != "builtin":
-            await parties.redirect(machine)
+            await machine.redirect()
         elif style == "k":
             machine.kuma_dp = program("KUMA_DP", self.line)
         # kuma-dp 3.0 would remove the tags from its Dataplane.

@@ -16,10 +16,11 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 
-from chaos.outages.clusters import POLL_S, Cluster, Replica
+from chaos.harness.clusters import POLL_S, Cluster, Replica
+from chaos.harness.mesh import permission
+from chaos.harness.proxies import Proxy, get
 from chaos.outages.promises import TenantsAreApart
-from chaos.outages.proxies import Proxy, get
-from chaos.outages.rig import Rig, permission
+from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
 from chaos.trials import RigFailed, apply, path_of, until
 from cp.isolation.limits import STALL_S, TRIAL_STALL_S

@@ -10,12 +10,13 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from chaos.outages.clusters import Cluster
-from chaos.outages.kit import Unavailable
+from chaos.harness.clusters import Cluster
+from chaos.harness.kit import Unavailable
+from chaos.harness.mesh import MESH
+from chaos.harness.proxies import BORDER_PORT, INBOUND_PORTS, READINESS_PORT, Proxy, get
+from chaos.harness.traffic import Traffic
 from chaos.outages.promises import SilenceIsNotDeath
-from chaos.outages.proxies import BORDER_PORT, INBOUND_PORTS, READINESS_PORT, Proxy, get
-from chaos.outages.rig import MESH, Rig
-from chaos.outages.traffic import Traffic
+from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
 from chaos.trials import until
 from dp.envoy.process import find_envoy

@@ -9,10 +9,11 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from chaos.outages.clusters import Cluster, Replica
+from chaos.harness.clusters import Cluster, Replica
+from chaos.harness.mesh import MESH, STRICT_MTLS
+from chaos.harness.proxies import Proxy
 from chaos.outages.promises import SilenceIsNotDeath
-from chaos.outages.proxies import Proxy
-from chaos.outages.rig import MESH, STRICT_MTLS, Rig
+from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
 from chaos.trials import Patches, until
 

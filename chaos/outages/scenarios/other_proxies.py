@@ -8,10 +8,11 @@ from collections.abc import Mapping
 from typing import Any
 
 from chaos.commands import run
-from chaos.outages.clusters import Cluster
+from chaos.harness.clusters import Cluster
+from chaos.harness.mesh import MESH
+from chaos.harness.proxies import BORDER_PORT, FIRST_OUTBOUND_PORT, INBOUND_PORTS, TCP, Proxy
 from chaos.outages.promises import SilenceIsNotDeath
-from chaos.outages.proxies import BORDER_PORT, FIRST_OUTBOUND_PORT, INBOUND_PORTS, TCP, Proxy
-from chaos.outages.rig import MESH, Rig
+from chaos.outages.rig import Rig
 from chaos.outages.scenarios.coming_and_going import gets_connections
 from chaos.outages.scenarios.silence import DATAPLANES, KILLED_S, all_serve, cost_of, fall_silent
 from chaos.outages.trial import scenario

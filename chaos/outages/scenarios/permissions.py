@@ -7,11 +7,12 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from chaos.outages.clusters import Cluster
+from chaos.harness.clusters import Cluster
+from chaos.harness.mesh import MESH, permission
+from chaos.harness.proxies import Proxy
+from chaos.harness.traffic import request
 from chaos.outages.promises import TenantsAreApart
-from chaos.outages.proxies import Proxy
-from chaos.outages.rig import MESH, Rig, permission
-from chaos.outages.traffic import request
+from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
 from chaos.trials import RigFailed, path_of, until
 

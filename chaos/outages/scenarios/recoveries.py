@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 
 from chaos.commands import CommandFailed, run
+from chaos.harness.mesh import MESH, permission
+from chaos.harness.proxies import Proxy
 from chaos.outages.promises import NeverBackwards
-from chaos.outages.proxies import Proxy
-from chaos.outages.rig import MESH, Rig, permission
+from chaos.outages.rig import Rig
 from chaos.outages.scenarios.restores import NARROWED, held, is_released, is_served, watch_until
 from chaos.outages.scenarios.zones import two_zones
 from chaos.outages.trial import scenario

@@ -10,11 +10,12 @@ import os
 import time
 from collections.abc import Awaitable, Callable
 
-from chaos.outages.clusters import POLL_S, Cluster
+from chaos.harness.clusters import POLL_S, Cluster
+from chaos.harness.mesh import MESH, STRICT_MTLS, permission
+from chaos.harness.proxies import Proxy
+from chaos.harness.traffic import request
 from chaos.outages.promises import NeverBackwards
-from chaos.outages.proxies import Proxy
-from chaos.outages.rig import MESH, STRICT_MTLS, Rig, permission
-from chaos.outages.traffic import request
+from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
 from chaos.trials import until
 

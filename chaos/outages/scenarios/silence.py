@@ -8,11 +8,11 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
-from chaos.outages.clusters import Cluster
+from chaos.harness.clusters import Cluster
+from chaos.harness.proxies import Proxy
+from chaos.harness.traffic import TIMEOUT_S, Traffic
 from chaos.outages.promises import SilenceIsNotDeath
-from chaos.outages.proxies import Proxy
 from chaos.outages.rig import Rig
-from chaos.outages.traffic import TIMEOUT_S, Traffic
 from chaos.outages.trial import scenario
 from chaos.trials import Patches, until
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 
-from chaos.outages import kit
+from chaos.harness import kit
+from chaos.harness.mesh import MESH, STRICT_MTLS
 from chaos.outages.promises import ClocksDoNoHarm, StepsAreAcknowledged
-from chaos.outages.rig import MESH, STRICT_MTLS, Rig
+from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
 from chaos.trials import Patches, until
 

@@ -10,12 +10,13 @@ from functools import partial
 from typing import Any
 
 from chaos.commands import CommandFailed, run
-from chaos.outages import kit
-from chaos.outages.clusters import POLL_S, START_S, Cluster, Replica
-from chaos.outages.machines import THIS_BUILD
+from chaos.harness import kit
+from chaos.harness.clusters import POLL_S, START_S, Cluster, Replica
+from chaos.harness.machines import THIS_BUILD
+from chaos.harness.mesh import MESH, permission
+from chaos.harness.proxies import INBOUND_PORTS, Proxy
 from chaos.outages.promises import VersionsAgree
-from chaos.outages.proxies import INBOUND_PORTS, Proxy
-from chaos.outages.rig import MESH, Rig, permission
+from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
 from chaos.trials import Patches, until
 from cp.pki.encryption.master_keys import new_master_key

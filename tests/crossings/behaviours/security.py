@@ -5,7 +5,6 @@ from __future__ import annotations
 import shutil
 from functools import partial
 
-from tests.crossings import parties
 from tests.crossings.behaviours.judge import (
     SERVED,
     SOMEBODY_ELSE,
@@ -82,7 +81,7 @@ async def tls(scene: Scene) -> None:
     protocol = scene.case.protocol
 
     async def observe(target: Target) -> str:
-        connect = partial(parties.connect, scene.stranger, scene.server.machine.address, target.inbound_port)
+        connect = partial(scene.stranger.connect, scene.server.machine.address, target.inbound_port)
         # In strict mode, a client that waits for a greeting and a server that waits for TLS would wait for each other.
         eager = Protocol.TCP if protocol is Protocol.SERVER_FIRST else protocol
         response = await send(eager, connect, target.host, call := Call())

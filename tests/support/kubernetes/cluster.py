@@ -17,7 +17,7 @@ from urllib.parse import quote
 import aiohttp
 
 from chaos.commands import CommandFailed, missing, run
-from chaos.outages.machines import Machine
+from chaos.harness.machines import Machine
 from chaos.trials import RigFailed, until
 from tests.support.kubernetes.pods import Json, Pod, is_ready, session_in
 

@@ -19,11 +19,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from chaos.harness.machines import PROXY_UID, as_user
 from dp.transparent_proxy import record
 
 CLONE_NEWNET = 0x40000000
 SWITCH, SWITCH_V6 = "10.78.0.1", "fd78::1"
-PROXY_UID = 5678
 OTHER_UID = 65534
 FILES = Path("/etc/netns")
 # What systemd does with sockets that a service gave it to keep.
@@ -42,13 +42,6 @@ def run(*command: str) -> str:
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
     assert done.returncode == 0, f"{' '.join(command)}: {done.stderr or done.stdout}"
     return done.stdout
-
-
-def as_user(uid: int) -> list[str]:
-    """The words before a command of that user. The proxy's user may read the interpreter, wherever it is installed."""
-    rights = ["--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"]
-    user = [f"--reuid={uid}", f"--regid={uid}", "--clear-groups"]
-    return ["setpriv", *user, *(rights if uid == PROXY_UID else [])]
 
 
 @dataclass(frozen=True, slots=True)

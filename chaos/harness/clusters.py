@@ -14,7 +14,7 @@ from typing import Any
 import yaml
 
 from chaos.commands import run
-from chaos.outages.machines import THIS_BUILD, Machine
+from chaos.harness.machines import THIS_BUILD, Machine
 from chaos.processes.namespaces import RAFT_PORT
 from chaos.trials import RigFailed, merged, path_of, until
 from cp.auth.tokens import new_key, public_pem, sign, user_claims

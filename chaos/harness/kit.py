@@ -10,11 +10,12 @@ import os
 import shutil
 import sys
 import tempfile
+import tomllib
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from chaos.commands import CommandFailed, cli_module, run
-from chaos.outages.machines import Machine
+from chaos.harness.machines import Machine
 from chaos.processes import preload
 from chaos.processes.clocks import AHEAD_S, WallClock
 
@@ -53,13 +54,14 @@ async def own_clock(machine: Machine) -> WallClock:
     return clock
 
 
-async def former_build() -> list[str]:
-    """The former build as a Machine's `program`; it runs with the dependencies of this one. Raises Unavailable."""
+async def former_build(commit: str = FORMER) -> list[str]:
+    """The build of a commit as a Machine's `program`; it runs with the dependencies of this one. Raises Unavailable."""
 
     async def extract(draft: Path) -> None:
-        await run("git", "-C", str(ROOT), "archive", f"--prefix={FORMER}/", f"--output={draft}/tar", FORMER)
+        await run("git", "-C", str(ROOT), "archive", f"--prefix={commit}/", f"--output={draft}/tar", commit)
         await run("tar", "-xf", f"{draft}/tar", "-C", str(draft))
-        (draft / FORMER / "raftmesh-0.1.0.dist-info").mkdir()  # from which it reads its release
+        version = tomllib.loads((draft / commit / "pyproject.toml").read_text())["project"]["version"]
+        (draft / commit / f"raftmesh-{version}.dist-info").mkdir()  # from which it reads its release
 
-    tree = await _made(FORMER, extract)
+    tree = await _made(commit, extract)
     return ["env", f"--chdir={tree}", f"PYTHONPATH={tree}", sys.executable, "-m", cli_module(tree)]

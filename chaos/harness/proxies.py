@@ -11,8 +11,9 @@ from typing import Any
 
 import yaml
 
-from chaos.outages.clusters import START_S
-from chaos.outages.machines import Machine
+from chaos.commands import run
+from chaos.harness.clusters import START_S
+from chaos.harness.machines import PROXY_UID, Machine, as_user
 from chaos.trials import RigFailed, until
 from dp.envoy.process import find_envoy
 
@@ -26,6 +27,7 @@ INBOUND_PORTS, APPLICATION_PORT, FIRST_OUTBOUND_PORT, BORDER_PORT, READINESS_POR
     10002,
     9902,
 )
+REDIRECTION = {"redirectPortInbound": 15006, "redirectPortOutbound": 15001}
 
 
 def dataplane(
@@ -87,6 +89,15 @@ class Proxy(Machine):
     kuma_dp = ""  # the program of Kuma's runner, to run instead of `dp run`; it takes one control plane
     registers_itself = True  # otherwise its Dataplane must be written beforehand
     _application: asyncio.Server | None = None
+
+    async def redirect(self, *options: str, default_route: bool = True) -> None:
+        """Install transparent proxying, with more `options`. The Dataplane must declare REDIRECTION."""
+        if default_route:
+            await self.run("ip", "route", "add", "default", "via", self.network.client_address)
+        common = ("--redirect-all-dns-traffic", f"--kuma-dp-user={PROXY_UID}", "--ip-family-mode=ipv4")
+        await run(*self.command("install", "transparent-proxy", *common, *options))
+        os.chown(self.directory, PROXY_UID, PROXY_UID)
+        self.program = [*as_user(PROXY_UID), *self.program]
 
     async def start(self, *, wait: bool = True) -> None:
         """Start application and proxy; with `wait`, until the proxy is ready. Raises RigFailed."""

@@ -8,8 +8,8 @@ import time
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from chaos.outages.machines import Machine
-from chaos.outages.proxies import get
+from chaos.harness.machines import Machine
+from chaos.harness.proxies import get
 from chaos.trials import DEADLINE_S, RigFailed, until
 
 PAUSE_S = 0.125

@@ -1,4 +1,4 @@
-"""Machines: each has a network namespace with the default ports, a directory, and one process."""
+"""Machines: each has a network namespace with the default ports, a directory, a raftmesh process, and applications."""
 
 from __future__ import annotations
 
@@ -8,17 +8,26 @@ import os
 import signal
 import socket
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 
+from chaos.commands import COMMAND_S, run
 from chaos.fault_proxy import FaultProxy
-from chaos.processes.namespaces import Network
+from chaos.processes.namespaces import DEVICE, Network
 from chaos.trials import until
 from raftmesh.demo.processes import Process
 
 # Before the arguments of `raftmesh`.
 THIS_BUILD = (sys.executable, "-P", "-m", "raftmesh.cli")
 CONNECT_S = 1.0
+PROXY_UID = 5678
+
+
+def as_user(uid: int) -> list[str]:
+    """Return the prefix that runs a command as a user. The proxy's user may read the interpreter, wherever it is."""
+    rights = ["--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"]
+    user = [f"--reuid={uid}", f"--regid={uid}", "--clear-groups"]
+    return ["setpriv", *user, *(rights if uid == PROXY_UID else [])]
 
 
 class Machine:
@@ -35,6 +44,7 @@ class Machine:
         self.environ = {**environ, "TMPDIR": str(self.directory)}
         self.process = Process(name, [], directory / f"{name}.log")
         self.virtual_ips: dict[int, str] = {}  # by port, if its requests are redirected
+        self.applications: dict[str, Process] = {}
         self._is_unplugged = False
 
     def command(self, *arguments: str) -> list[str]:
@@ -48,6 +58,43 @@ class Machine:
             made = socket.socket(type=kind)
         made.setblocking(False)
         return made
+
+    async def connect(self, address: str, port: int, timeout_s: float = 5.0) -> socket.socket:
+        """Return a connected, non-blocking socket of this machine. Raises OSError."""
+        connection = self.new_socket()
+        try:
+            async with asyncio.timeout(timeout_s):
+                await asyncio.get_running_loop().sock_connect(connection, (address, port))
+        except BaseException:
+            connection.close()
+            raise
+        return connection
+
+    async def run(self, *command: str, check: bool = True, timeout_s: float = COMMAND_S) -> str:
+        """Run a command on this machine, and return its standard output. Raises CommandFailed."""
+        return await run(*self.network.inside(self.number, command), check=check, timeout_s=timeout_s)
+
+    async def spawn(self, name: str, *command: str) -> Process:
+        """Start an application in the background. It has its own log file, and ends with the machine."""
+        process = Process(name, self.network.inside(self.number, command), self.directory / f"{name}.log")
+        self.applications[name] = process
+        await process.start()
+        return process
+
+    @contextlib.asynccontextmanager
+    async def dropping(self, port: int) -> AsyncIterator[None]:
+        """In the block, drop all packets between other machines and one TCP port of this machine."""
+        # With these priorities, the chains see the ports that are on the wire, not those of a redirection.
+        table = f"ip dropping{port}"
+        rules = f"""table {table} {{
+            chain inward {{ type filter hook prerouting priority -400; iif {DEVICE} tcp dport {port} drop; }}
+            chain outward {{ type filter hook postrouting priority 400; oif {DEVICE} tcp sport {port} drop; }}
+        }}"""
+        await self.run("nft", rules)
+        try:
+            yield
+        finally:
+            await self.run("nft", f"delete table {table}")
 
     def log(self) -> str:
         """All that its process has logged, over all starts."""
@@ -89,7 +136,8 @@ class Machine:
             return not self.pids()
 
         await until(f"the processes of {self.name} have ended", are_gone)
-        await self.process.kill()
+        for process in (self.process, *self.applications.values()):
+            await process.kill()
 
     async def die(self) -> None:
         """Lose power: nothing is closed, and no packet is answered until the next start."""

@@ -1,0 +1,29 @@
+"""Runs a test in private network, mount and process namespaces."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+
+
+def isolated(command: Sequence[str], *, all_users: bool = False) -> list[str]:
+    """The command that runs `command` with networks and processes of its own. It needs no root, unless it must be able
+    to become other users (`all_users`)."""
+    steps = [
+        "PATH=$PATH:/usr/sbin:/sbin",
+        "mount -t tmpfs tmpfs /run",
+        "ip link set lo up",
+        shlex.join(command),
+    ]
+    spaces = [*([] if all_users else ["--map-root-user"]), "--net", "--pid", "--mount-proc", "--kill-child"]
+    # The shell stays as the first process, which collects orphans.
+    return [
+        "setpriv",
+        "--pdeathsig",
+        "KILL",
+        "unshare",
+        *spaces,
+        "sh",
+        "-c",
+        " && ".join(steps) + "; exit $?",
+    ]

@@ -1,0 +1,218 @@
+"""The harness: control planes, proxies and traffic on machines in a private network."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Any, TypeVar
+
+from chaos.harness.clusters import KDS_PORT, POLL_S, PROXY_PORT, START_S, Cluster, Replica
+from chaos.harness.machines import THIS_BUILD, LoadBalancer, Machine
+from chaos.harness.proxies import Proxy, border, dataplane
+from chaos.harness.traffic import Traffic, request
+from chaos.processes.namespaces import Network
+from chaos.trials import RigFailed, merged, until
+from raftstore.net.certificates import create_ca
+
+M = TypeVar("M", bound=Machine)
+
+MESH = "default"
+STRICT_MTLS = {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}
+IN_A_ROW = 8  # requests that must succeed before traffic counts
+
+
+def permission(name: str, actions: Mapping[str, str], mesh: str = MESH) -> dict[str, Any]:
+    """A MeshTrafficPermission for all services. actions: by the calling service, or "*" for all."""
+    entries = [
+        {
+            "targetRef": {"kind": "Mesh"}
+            if each == "*"
+            else {"kind": "MeshSubset", "tags": {"kuma.io/service": each}},
+            "default": {"action": action},
+        }
+        for each, action in actions.items()
+    ]
+    spec = {"targetRef": {"kind": "Mesh"}, "from": entries}
+    return {"type": "MeshTrafficPermission", "mesh": mesh, "name": name, "spec": spec}
+
+
+class MeshHarness:
+    """Starts real processes on the machines of a network, and ends them all in `close`.
+
+    Args:
+        directory: Holds the files and logs of all machines.
+        network: The network to which machines are added.
+        environ: Variables for `raftmesh` on all machines, for example to run a deliberately broken build.
+        build: The command that runs `raftmesh` on all machines.
+    """
+
+    def __init__(
+        self,
+        directory: Path,
+        network: Network,
+        environ: Mapping[str, str] | None = None,
+        build: Sequence[str] = THIS_BUILD,
+    ) -> None:
+        self.directory = directory
+        self.network = network
+        self._environ = environ or {}
+        self._build = build
+        self._traffic: list[Traffic] = []
+        self._exits = contextlib.AsyncExitStack()
+        create_ca(directory / "ca")
+
+    async def close(self) -> None:
+        await self._exits.aclose()
+
+    async def machine(self, kind: type[M], name: str) -> M:
+        """A new machine, on which nothing runs yet."""
+        machine = kind(name, self.network, await self.network.add(), self.directory, self._environ)
+        machine.program = self._build
+        self._exits.push_async_callback(machine.kill)
+        return machine
+
+    # --- control planes ---------------------------------------------------------------------------
+
+    async def cluster(
+        self,
+        name: str = "cp",
+        size: int = 3,
+        settings: Mapping[str, Any] | None = None,
+        *,
+        start: bool = True,
+    ) -> Cluster:
+        """Replicas NAME-1 and so on, without a mesh. settings: `{"mode": "global"}` makes them a Global."""
+        replicas = [await self.machine(Replica, f"{name}-{n + 1}") for n in range(size)]
+        settings = merged({"defaults": {"skipMeshCreation": True}}, settings or {})
+        cluster = Cluster(name, replicas, self.directory, settings)
+        await self._exits.enter_async_context(cluster.client)
+        if start:
+            await cluster.start()
+        return cluster
+
+    async def zone(
+        self,
+        name: str,
+        global_: Cluster,
+        size: int = 1,
+        settings: Mapping[str, Any] | None = None,
+        *,
+        zone: str = "",
+        start: bool = True,
+    ) -> Cluster:
+        """A cluster that connects to Global with a token, under its own name or as `zone`."""
+        token = self.directory / f"{name}.token"
+        token.write_text(await _token(global_, "zone", zone=zone or name, scope=["cp"]))
+        address = ",".join(f"grpcs://{each.address}:{KDS_PORT}" for each in global_.replicas)
+        kds = {"rootCaFile": str(global_.ca_path), "auth": {"tokenPath": str(token)}}
+        link = {"multizone": {"zone": {"name": zone or name, "globalAddress": address, "kds": kds}}}
+        cluster = await self.cluster(name, size, merged(link, settings or {}), start=start)
+        cluster.issuer = global_
+        return cluster
+
+    async def mesh(self, cluster: Cluster, name: str = MESH, **fields: Any) -> None:
+        """Create a mesh with strict mTLS, the permission "allow-all", and no retries. fields: of the Mesh."""
+        mesh = {
+            "type": "Mesh",
+            "name": name,
+            "mtls": STRICT_MTLS,
+            "skipCreatingInitialPolicies": ["MeshRetry"],
+        }
+        await cluster.put({**mesh, **fields}, permission("allow-all", {"*": "Allow"}, name))
+        if await cluster.names(f"/meshes/{name}/meshretries"):
+            raise RigFailed(f"the mesh {name} has a MeshRetry, which would hide failures")
+
+    async def load_balancer(self, cluster: Cluster) -> LoadBalancer:
+        """A load balancer before the cluster's port for proxies; there can be one."""
+        balancer = LoadBalancer(self.network.client_address, PROXY_PORT, cluster.replicas)
+        await balancer.open()
+        self._exits.push_async_callback(balancer.close)
+        return balancer
+
+    # --- proxies and traffic ----------------------------------------------------------------------
+
+    async def proxy_machine(
+        self, cluster: Cluster, name: str, via: Sequence[Replica | LoadBalancer] = ()
+    ) -> Proxy:
+        """Return a machine for a proxy of the cluster. It needs a document and a token before it can start."""
+        proxy = await self.machine(Proxy, name)
+        proxy.options = [
+            f"--cp-address=https://{server.address}:{PROXY_PORT}" for server in via or cluster.replicas
+        ]
+        proxy.options += [f"--ca-cert-file={cluster.ca_path}", "--concurrency=1", "--drain-time=3s"]
+        return proxy
+
+    async def proxy(
+        self,
+        cluster: Cluster,
+        name: str,
+        *,
+        calls: Sequence[str] = (),
+        via: Sequence[Replica | LoadBalancer] = (),
+        mesh: str = MESH,
+        tags: Mapping[str, str] | None = None,
+        start: bool = True,
+    ) -> Proxy:
+        """A ready proxy. "backend-2" is an instance of "backend"; "ingress-…" and "egress-…" are zone proxies.
+
+        via: its control planes, in the order in which it tries them; by default all replicas.
+        """
+        proxy = await self.proxy_machine(cluster, name, via)
+        service = name.partition("-")[0]
+        if service in ("ingress", "egress"):
+            proxy.document = border(service, name, proxy.address)
+            proxy.options.append(f"--proxy-type={service}")
+            zone = cluster.replicas[0].settings.get("multizone", {}).get("zone", {}).get("name", "default")
+            proxy.token = await _token(cluster.issuer, "zone", zone=zone, scope=[service])
+        else:
+            proxy.document = dataplane(name, proxy.address, mesh, service, calls, tags or {})
+            proxy.token = await self.token_for(cluster, proxy.document)
+        if start:
+            await proxy.start()
+        return proxy
+
+    async def token_for(self, cluster: Cluster, document: Mapping[str, Any]) -> str:
+        """A token with which a proxy may register this Dataplane."""
+        return await _token(cluster.issuer, "dataplane", mesh=document["mesh"], dataplane=document)
+
+    async def traffic(
+        self, caller: Proxy, service: str, *instances: Proxy, ports: Sequence[int] = ()
+    ) -> Traffic:
+        """Requests until the scenario ends, of which none may fail. They begin once all `instances` are reached.
+
+        ports: by default those of the caller's outbounds with the tag of the service.
+        """
+        ports, streak = ports or caller.ports_of(service), list[str]()
+
+        async def flows() -> bool:
+            for port in ports:
+                streak.append((await request(caller, port)).served_by)
+            if not all(streak):
+                streak.clear()
+            return len(streak) >= IN_A_ROW * len(ports) and {each.name for each in instances} <= set(streak)
+
+        await until(f"{caller.name} reaches {service}", flows, START_S, 0.1)
+        self._traffic.append(Traffic(f"{caller.name} to {service}", caller, ports))
+        return self._traffic[-1]
+
+    # --- faults -----------------------------------------------------------------------------------
+
+    @contextlib.asynccontextmanager
+    async def cut(self, these: Iterable[Machine], those: Iterable[Machine]) -> AsyncIterator[None]:
+        """In the block, all packets between these and those are dropped."""
+        sides = [each.number for each in these], [each.number for each in those]
+        for direction in (sides, sides[::-1]):
+            await self.network.cut(*direction)
+        yield
+        for direction in (sides, sides[::-1]):
+            await self.network.mend(*direction)
+
+
+async def _token(issuer: Cluster, kind: str, **fields: Any) -> str:
+    async def signed() -> str:
+        with contextlib.suppress(RigFailed):  # the signing key is created a moment after its cluster or mesh
+            return str(await issuer.call("POST", f"/tokens/{kind}", {"validFor": "720h", **fields}))
+        return ""
+
+    return await until(f"{issuer.name} signs a {kind} token", signed, poll_s=POLL_S)
