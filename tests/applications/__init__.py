@@ -1,0 +1,15 @@
+"""The differential suite: real software must behave in the mesh as it does without it (ADR 143).
+
+    python -m tests.applications [PATTERN ...] [--path transparent] [--build COMMIT] [--keep]
+
+Each scenario runs without a mesh, and then on every path through a new mesh with strict mTLS and the default policies.
+What the client saw and what the server executed must be equal, unless the scenario declares the difference.
+docs/reference/differences.md is generated from these declarations.
+
+    model.py         paths, scenarios and differences
+    servers.py       how each server is started; programs/ has the applications that they run
+    deployment.py    the machines and resources of one path
+    call.py          the client's side of one scenario
+    scenarios/       the scenarios, by subject
+    envoy_limits.py  Envoy's default limits and timeouts, each with its scenario or a reason
+"""

@@ -1,0 +1,248 @@
+"""The machines and resources of one path: a client, a host with all servers, and the mesh between them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any, TypeVar
+
+from chaos.harness.clusters import Cluster
+from chaos.harness.machines import Machine
+from chaos.harness.mesh import MESH, STRICT_MTLS, MeshHarness, permission
+from chaos.harness.proxies import REDIRECTION, Proxy
+from chaos.trials import until
+from tests.applications.model import ROUTED, TO_SIDECAR, Path
+from tests.applications.servers import NGINX, START_S, Server
+from tests.support.mesh.gateways import mesh_gateway
+
+Json = dict[str, Any]
+M = TypeVar("M", bound=Machine)
+
+SERVICE = "kuma.io/service"
+GATEWAY = "edge"
+# Without transparent proxying, a sidecar cannot listen on the port of its application.
+_INBOUND_OFFSET = 10_000
+# Shows that the path works. It has a service of its own, so that an on-demand client has not yet loaded the others.
+_CANARY = NGINX.dedicated("canary")
+
+
+class Deployment:
+    """One path, with control planes of its own.
+
+    Attributes:
+        cluster: The client's control plane; not set on the direct path.
+        server_cluster: The control plane of the servers, which is another one across zones.
+        client: The machine on which clients run.
+        host: The machine on which all `servers` run.
+    """
+
+    cluster: Cluster
+    server_cluster: Cluster
+    client: Machine
+    host: Machine
+
+    def __init__(self, harness: MeshHarness, path: Path, servers: Sequence[Server]) -> None:
+        self.harness = harness
+        self.path = path
+        self.servers = [_CANARY, *servers]
+        self._gateway: Machine | None = None
+        self._machines: list[Machine] = []
+
+    async def start(self) -> None:
+        """Start everything, and wait until the client reaches the host. Raises RigFailed and CommandFailed."""
+        if self.path is not Path.DIRECT:
+            await self._start_control_planes()
+        self.host = await self.add_host("host", self.servers)
+        await asyncio.gather(*(server.start(self.host) for server in self.servers))
+        if self.path is not Path.DIRECT:
+            await self.write(*self._resources())
+        self.client = await self._start_client()
+        await self.until_reachable(_CANARY)
+
+    async def close(self) -> None:
+        for machine in self._machines:
+            await machine.kill()
+
+    def hostname(self, server: Server) -> str:
+        """Return the name or address that a client dials. The port is always the server's own."""
+        if self._gateway is not None:
+            return self._gateway.address
+        match self.path:
+            case Path.OUTBOUNDS:
+                return "127.0.0.1"
+            case Path.TRANSPARENT | Path.ON_DEMAND:
+                return f"{server.name}.svc.mesh.local"
+            case Path.ZONES:
+                return f"{server.name}.svc.west.mesh.local"
+            case Path.EXTERNAL | Path.EGRESS:
+                return f"{server.name}.extsvc.mesh.local"
+        return self.host.address
+
+    def wire_port(self, server: Server) -> int:
+        """Return the port at which a server's traffic enters its host."""
+        return server.port + _INBOUND_OFFSET if self.path is Path.OUTBOUNDS else server.port
+
+    async def until_reachable(self, server: Server) -> None:
+        """Wait until an HTTP server answers the client. Raises RigFailed."""
+        url = f"http://{self.hostname(server)}:{server.port}/ok"
+
+        async def answers() -> bool:
+            return await self.client.run("curl", "--silent", "--max-time", "10", url, check=False) == "ok"
+
+        await until(f"{self.client.name} reaches {url}", answers, START_S, 0.5)
+
+    async def write(self, *documents: Json) -> None:
+        """Write resources; across zones, on Global."""
+        await self.cluster.issuer.put(*documents)
+
+    # --- machines ---------------------------------------------------------------------------------
+
+    async def add_host(self, name: str, servers: Sequence[Server]) -> Machine:
+        """Return a new machine for servers, with a ready sidecar if the path has one. The servers are not started."""
+        if self.path not in TO_SIDECAR:
+            return await self.add_machine(name)
+        proxy = await self.add_proxy(name, self.server_cluster)
+        networking: Json = {"inbound": [self._inbound(server) for server in servers]}
+        if self.path is not Path.OUTBOUNDS:
+            networking |= await self._redirect(proxy)
+        await self.start_proxy(proxy, self.server_cluster, networking)
+        return proxy
+
+    async def add_machine(self, name: str) -> Machine:
+        """Return a new machine without a proxy."""
+        return self._own(await self.harness.machine(Machine, f"{self.path}-{name}"))
+
+    async def add_proxy(self, name: str, cluster: Cluster) -> Proxy:
+        """Return a new machine whose proxy `start_proxy` will start."""
+        return self._own(await self.harness.proxy_machine(cluster, f"{self.path}-{name}"))
+
+    async def start_proxy(self, proxy: Proxy, cluster: Cluster, networking: Json) -> None:
+        """Start a proxy with this `networking` in its Dataplane, and wait until it is ready."""
+        proxy.document = {
+            "type": "Dataplane",
+            "mesh": MESH,
+            "name": proxy.name,
+            "networking": {"address": proxy.address, **networking},
+        }
+        proxy.token = await self.harness.token_for(cluster, proxy.document)
+        await proxy.start()
+
+    def _own(self, machine: M) -> M:
+        self._machines.append(machine)
+        return machine
+
+    async def _redirect(self, proxy: Proxy) -> Json:
+        await proxy.redirect()
+        loading = "OnDemand" if self.path is Path.ON_DEMAND else "All"
+        return {"transparentProxying": {**REDIRECTION, "loading": loading}}
+
+    def _inbound(self, server: Server) -> Json:
+        tags = {SERVICE: server.name, "kuma.io/protocol": server.protocol}
+        inbound = {"name": server.name, "port": self.wire_port(server), "tags": tags, **server.inbound}
+        if self.path is Path.OUTBOUNDS:
+            inbound |= {"serviceAddress": "127.0.0.1", "servicePort": server.port}
+        return inbound
+
+    async def _start_control_planes(self) -> None:
+        harness = self.harness
+        if self.path is Path.ZONES:
+            global_ = await harness.cluster("global", 1, {"mode": "global"})
+            zones = await asyncio.gather(harness.zone("east", global_), harness.zone("west", global_))
+            self.cluster, self.server_cluster = zones
+        else:
+            self.cluster = self.server_cluster = await harness.cluster(f"{self.path}-cp", 1)
+        for cluster in {self.cluster, self.server_cluster, self.cluster.issuer}:
+            self._machines += cluster.replicas
+        mesh = {"type": "Mesh", "name": MESH, "mtls": STRICT_MTLS, "meshServices": {"mode": "Exclusive"}}
+        mesh["routing"] = {"zoneEgress": self.path is Path.EGRESS}
+        await self.write(mesh, permission("allow-all", {"*": "Allow"}))
+        if self.path is Path.ZONES:
+            self._own(await harness.proxy(self.server_cluster, "ingress-west"))
+        if self.path is Path.EGRESS:
+            self._own(await harness.proxy(self.cluster, "egress-zone"))
+
+    async def _start_client(self) -> Machine:
+        if self.path is Path.GATEWAY:
+            self._gateway = gateway = await self.add_proxy(GATEWAY, self.cluster)
+            await self.start_proxy(
+                gateway, self.cluster, {"gateway": {"type": "BUILTIN", "tags": {SERVICE: GATEWAY}}}
+            )
+        if self.path in (Path.DIRECT, Path.GATEWAY):
+            return await self.add_machine("client")
+        proxy = await self.add_proxy("client", self.cluster)
+        networking: Json = {"inbound": [{"port": 6000, "servicePort": 6001, "tags": {SERVICE: "client"}}]}
+        if self.path is Path.OUTBOUNDS:
+            networking["outbound"] = [
+                {"port": server.port, "backendRef": self._backend_ref(server)} for server in self.servers
+            ]
+        else:
+            networking |= await self._redirect(proxy)
+        await self.start_proxy(proxy, self.cluster, networking)
+        return proxy
+
+    # --- resources --------------------------------------------------------------------------------
+
+    def _resources(self) -> list[Json]:
+        resources = []
+        if self.path is Path.GATEWAY:
+            resources.append(mesh_gateway(MESH, GATEWAY, [_listener(server) for server in self.servers]))
+            resources += [self._gateway_route(server) for server in self.servers]
+        elif self.path in (Path.EXTERNAL, Path.EGRESS):
+            resources += [self._external_service(server) for server in self.servers]
+        elif self.path is Path.MATCHED:
+            resources.append(self._passthrough())
+        if self.path in ROUTED:
+            resources += [self._policy(kind, server) for server in self.servers for kind in server.policies]
+        return resources
+
+    def _backend_ref(self, server: Server) -> Json:
+        return {"kind": "MeshService", "name": server.name, "port": self.wire_port(server)}
+
+    def _gateway_route(self, server: Server) -> Json:
+        rule: Json = {"default": {"backendRefs": [self._backend_ref(server)]}}
+        if server.protocol != "tcp":
+            rule["matches"] = [{"path": {"type": "PathPrefix", "value": "/"}}]
+        spec = {"targetRef": listener_ref(server), "to": [{"targetRef": {"kind": "Mesh"}, "rules": [rule]}]}
+        return resource("MeshTCPRoute" if server.protocol == "tcp" else "MeshHTTPRoute", server.name, spec)
+
+    def _external_service(self, server: Server) -> Json:
+        spec = {
+            "match": {"type": "HostnameGenerator", "port": server.port, "protocol": server.protocol},
+            "endpoints": [{"address": self.host.address, "port": server.port}],
+        }
+        labels = {"raftmesh.io/direct": "true"} if self.path is Path.EXTERNAL else {}
+        return resource("MeshExternalService", server.name, spec) | {"labels": labels}
+
+    def _passthrough(self) -> Json:
+        matches = [
+            {"type": "IP", "value": self.host.address, "port": server.port, "protocol": server.protocol}
+            for server in self.servers
+        ]
+        return resource(
+            "MeshPassthrough", "servers", {"default": {"passthroughMode": "Matched", "appendMatch": matches}}
+        )
+
+    def _policy(self, kind: str, server: Server) -> Json:
+        callers: Json = {"kind": "Mesh"}
+        service_kind = "MeshService" if self.path in TO_SIDECAR else "MeshExternalService"
+        destination: Json = {"kind": service_kind, "labels": {"kuma.io/display-name": server.name}}
+        if self.path is Path.GATEWAY:
+            callers = listener_ref(server)
+            destination = {"kind": "Mesh"}
+        spec = {"targetRef": callers, "to": [{"targetRef": destination, "default": server.policies[kind]}]}
+        return resource(kind, server.name, spec)
+
+
+def resource(kind: str, name: str, spec: Json) -> Json:
+    """Return a resource of the suite's mesh."""
+    return {"type": kind, "mesh": MESH, "name": name, "spec": spec}
+
+
+def listener_ref(server: Server) -> Json:
+    """Return the reference to the gateway listener that leads to a server."""
+    return {"kind": "MeshGateway", "name": GATEWAY, "tags": {"listener": server.name}}
+
+
+def _listener(server: Server) -> Json:
+    protocol = "TCP" if server.protocol == "tcp" else "HTTP"
+    return {"port": server.port, "protocol": protocol, "tags": {"listener": server.name}}

@@ -1,0 +1,72 @@
+"""A grpcio client for grpc_server.py: grpc_client.py TARGET FUNCTION [KEY=VALUE ...]. The pairs are sent as metadata."""
+
+import queue
+import sys
+import time
+
+import grpc
+
+target, function, *pairs = sys.argv[1:]
+metadata = [tuple(pair.split("=")) for pair in pairs]
+count = int(dict(metadata).get("count", 0))
+channel = grpc.insecure_channel(target)
+unary_method = channel.unary_unary("/suite.Calls/Unary")
+download_method = channel.unary_stream("/suite.Calls/Download")
+chat_method = channel.stream_stream("/suite.Calls/Chat")
+
+
+def slowly():
+    for _ in range(count):
+        yield b"m"
+        time.sleep(1)
+
+
+def unary():
+    return unary_method(b"ok", metadata=metadata).decode()
+
+
+def features():
+    message = bytes(range(256)) * 12_000
+    binary = ("echo-bin", b"\0\xff")
+    response, call = unary_method.with_call(
+        message, metadata=[*metadata, binary], timeout=100, compression=grpc.Compression.Gzip
+    )
+    trailers = dict(call.trailing_metadata())
+    return f"intact: {response == message and binary in trailers.items()}, deadline: {trailers['deadline']}"
+
+
+def deadline():
+    grpc.channel_ready_future(channel).result()
+    call = unary_method.future(b"ok", metadata=metadata, timeout=30)
+    return call.code().name
+
+
+def download():
+    return f"{len(list(download_method(b'm', metadata=metadata)))} messages"
+
+
+def upload():
+    return f"{len(channel.stream_unary('/suite.Calls/Upload')(slowly(), metadata=metadata))} messages"
+
+
+def chat():
+    return f"{len(list(chat_method(slowly(), metadata=metadata)))} messages"
+
+
+def cancel():
+    """Cancel streams one after the other, each after its first message, while another stream stays open."""
+    outbox = queue.Queue()
+    bystander = chat_method(iter(outbox.get, None), metadata=metadata)
+    for _ in range(count):
+        call = download_method(b"m", metadata=metadata)
+        next(call)
+        call.cancel()
+    outbox.put(b"still open")
+    outbox.put(None)
+    return b"".join(bystander).decode()
+
+
+try:
+    print(globals()[function]())
+except grpc.RpcError as error:
+    print(f"{error.code().name}: {error.details()}")

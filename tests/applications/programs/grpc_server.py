@@ -1,0 +1,60 @@
+"""A grpcio server with the four kinds of call: grpc_server.py PORT. Metadata says how it is to behave."""
+
+import asyncio
+import sys
+
+import grpc
+
+
+async def begin(context):
+    wanted = dict(context.invocation_metadata())
+    print(f"executed {wanted['id']}")
+    context.add_done_callback(lambda _: print(f"closed {wanted['id']}"))
+    await asyncio.sleep(float(wanted.get("after", 0)))
+    trailers = [
+        ("deadline", str(context.time_remaining() is not None)),
+        ("echo-bin", wanted.get("echo-bin", b"")),
+    ]
+    if "status" in wanted:
+        await context.abort(grpc.StatusCode[wanted["status"]], "100% refused", tuple(trailers))
+    context.set_trailing_metadata(trailers)
+    return wanted
+
+
+async def unary(request, context):
+    await begin(context)
+    return request
+
+
+async def download(request, context):
+    wanted = await begin(context)
+    for _ in range(int(wanted["count"])):
+        yield request
+        await asyncio.sleep(1)
+
+
+async def upload(requests, context):
+    await begin(context)
+    return b"".join([request async for request in requests])
+
+
+async def chat(requests, context):
+    await begin(context)
+    async for request in requests:
+        yield request
+
+
+async def main():
+    methods = {
+        "Unary": grpc.unary_unary_rpc_method_handler(unary),
+        "Download": grpc.unary_stream_rpc_method_handler(download),
+        "Upload": grpc.stream_unary_rpc_method_handler(upload),
+        "Chat": grpc.stream_stream_rpc_method_handler(chat),
+    }
+    server = grpc.aio.server(handlers=[grpc.method_handlers_generic_handler("suite.Calls", methods)])
+    server.add_insecure_port(f"0.0.0.0:{sys.argv[1]}")
+    await server.start()
+    await server.wait_for_termination()
+
+
+asyncio.run(main())

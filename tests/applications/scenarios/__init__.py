@@ -1,0 +1,1 @@
+"""The scenarios, by subject. Every module in this package is loaded."""
