@@ -8,6 +8,7 @@ import contextlib
 import json
 import logging
 import os
+import socket
 import ssl
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -47,6 +48,8 @@ FEATURES = (
 # The runner renews its token, and Envoy's next stream has the new one.
 RENEWAL_FEATURE = "feature-token-renewal"
 DNS_FEATURE = "feature-embedded-dns"
+RTO_MAX_FEATURE = "feature-tcp-rto-max"
+_TCP_RTO_MAX_MS = 44
 OPA_FEATURE = "feature-opa-agent"
 NAMES_ON_DEMAND_FEATURE = "feature-names-on-demand"
 # The address of the control planes is that of a load balancer, such as a Service of Kubernetes.
@@ -143,6 +146,8 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
         request["dataplaneConfig"] = redirection_of(options)
     if options.cache_dir is not None or can_read_token(envoy_version):
         request["features"].append(RENEWAL_FEATURE)
+    if can_cap_rto():
+        request["features"].append(RTO_MAX_FEATURE)
     if options.in_pod:
         request["features"].append(BALANCED_FEATURE)
     if options.otel:
@@ -403,3 +408,13 @@ def _decoded(content: bytes) -> Bootstrap:
         return Bootstrap(config, address, applications, None if networking is None else dict(networking))
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise BootstrapRefused(f"bootstrap: the control plane sent an invalid response: {error}") from None
+
+
+def can_cap_rto() -> bool:
+    """Return whether the kernel has TCP_RTO_MAX_MS. Envoy fails a connection with an unknown socket option."""
+    with socket.socket() as probe:
+        try:
+            probe.setsockopt(socket.IPPROTO_TCP, _TCP_RTO_MAX_MS, 2000)
+        except OSError:
+            return False
+    return True

@@ -181,6 +181,19 @@ def add_stats_scope(files: dict[str, FileDescriptorProto]) -> None:
     files |= {file.name: file, logger.name: logger}
 
 
+def add_listener_keepalive(files: dict[str, FileDescriptorProto]) -> None:
+    """The field `tcp_keepalive` of a listener, as in Envoy 1.40."""
+    messages = files["envoy/config/listener/v3/listener.proto"].message_type
+    (listener,) = [message for message in messages if message.name == "Listener"]
+    listener.field.add(
+        name="tcp_keepalive",
+        number=37,
+        label=FieldDescriptorProto.LABEL_OPTIONAL,
+        type=FieldDescriptorProto.TYPE_MESSAGE,
+        type_name=".envoy.config.core.v3.TcpKeepalive",
+    )
+
+
 def main() -> None:
     target = Path(sys.argv[1]) / "xds" / "descriptors.bin"
     files = closure(v3_modules(Path(sysconfig.get_paths()["purelib"])))
@@ -188,6 +201,7 @@ def main() -> None:
         strip_file(file)
     add_newer_fields(files)
     add_stats_scope(files)
+    add_listener_keepalive(files)
     broker = kafka_broker()
     files[broker.name] = broker
     pool = descriptor_pool.DescriptorPool()

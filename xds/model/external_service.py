@@ -24,3 +24,4 @@ class External:
     configs: KindConfigs = ()
     client_tags: Pairs = ()
     log_dirs: tuple[str, ...] = ()
+    caps_rto: bool = False  # see Client

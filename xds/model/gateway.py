@@ -46,6 +46,7 @@ class GatewayListener:
     security: tls.Security | None = None
     counting: Counting = Counting.NONE
     hosts: tuple[GatewayHost, ...] = ()
+    caps_rto: bool = False  # see Client
 
     @property
     def leads_somewhere(self) -> bool:

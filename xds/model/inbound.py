@@ -36,6 +36,7 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
     kafka: bool = False
     counting: Counting = Counting.NONE
     share: Share | None = None
+    caps_rto: bool = False  # see Client
 
     @property
     def callers_mesh(self) -> str:

@@ -36,6 +36,7 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
     remote: bool = False
     log_dirs: tuple[str, ...] = ()
     checked: bool = False
+    caps_rto: bool = False  # see Client
 
 
 class Outbound(msgspec.Struct, frozen=True, cache_hash=True):

@@ -75,6 +75,7 @@ class Passthrough:
     source: TelemetrySource | None = None
     counting: Counting = Counting.NONE
     holding: Holding | None = None
+    caps_rto: bool = False  # see Client
 
     @property
     def name(self) -> str:

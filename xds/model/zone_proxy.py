@@ -43,3 +43,4 @@ class ZoneListener:
     proxy: KindConfigs = ()
     source: TelemetrySource | None = None
     counting: Counting = Counting.NONE
+    caps_rto: bool = False  # see Client

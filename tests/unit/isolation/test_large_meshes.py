@@ -67,7 +67,7 @@ def test_the_plan_of_an_egress_is_started_again_less_often_as_it_grows(
     networking = {"address": "192.0.2.2", "port": 1, "advertisedAddress": "192.0.2.2", "advertisedPort": 1}
     ingress = {"type": "ZoneIngress", "name": "ingress", "zone": "west", "labels": {"kuma.io/zone": "west"}}
     view = view_of([mesh("large"), ingress | {"networking": networking, "availableServices": services}])
-    engine, query = Engine(view, Breakers()), remote_exits.query("large", "east", False)
+    engine, query = Engine(view, Breakers()), remote_exits.query("large", "east", False, False)
     engine.watch(query)
     while not engine.prepare(query):
         pass

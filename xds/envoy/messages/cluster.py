@@ -28,6 +28,7 @@ from xds.types import CHECKED, VARIANT_MARK, Encoded
 CLUSTER = "envoy.config.cluster.v3.Cluster"
 HTTP_OPTIONS = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 CONNECT_TIMEOUT_S = 5
+UNLIMITED = 2**31 - 1
 GRPC_IDLE_NS = 7200 * 1_000_000_000
 """After how long an unused connection to a gRPC application is closed."""
 # A client finds a silent endpoint dead within the timeout, and one that dies later within two checks: 8 s.
@@ -167,6 +168,12 @@ def thresholds(draft: Draft) -> Draft:
     """Return the default circuit-breaker thresholds of a cluster, to be edited."""
     first: Draft = draft["circuit_breakers"]["thresholds"][0]
     return first
+
+
+def remove_default_limits(draft: Draft) -> None:
+    """Lift each circuit breaker of a cluster that is not set. Envoy's defaults are 1,024, and 3 for retries."""
+    for name in ("max_connections", "max_pending_requests", "max_requests", "max_retries"):
+        thresholds(draft).setdefault(name, wrap_value(UNLIMITED))
 
 
 def set_common_http(draft: Draft, **durations_ns: int | None) -> None:

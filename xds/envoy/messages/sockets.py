@@ -13,6 +13,33 @@ TLS = "envoy.extensions.transport_sockets.tls.v3."
 SOCKET = "envoy.transport_sockets.tls"
 ALPN_MESH, ALPN_H2 = "kuma", "h2"
 SPIRE_CLUSTER = "system_identity_sds-spire-agent"
+_VERSIONS = {
+    "TLSAuto": "TLS_AUTO",
+    "TLS10": "TLSv1_0",
+    "TLS11": "TLSv1_1",
+    "TLS12": "TLSv1_2",
+    "TLS13": "TLSv1_3",
+}
+
+
+def version_range(minimum: str, maximum: str) -> Draft:
+    """Return the TlsParameters for a range of versions as resources name them, such as "TLS12" and "TLSAuto"."""
+    return {
+        "tls_minimum_protocol_version": _VERSIONS[minimum],
+        "tls_maximum_protocol_version": _VERSIONS[maximum],
+    }
+
+
+def offer_tls_1_3(socket: Draft) -> None:
+    """Let a cluster without a maximum version use TLS 1.3. As a client, Envoy's automatic maximum is TLS 1.2."""
+    context = common_context(socket)
+    parameters = context.get("tls_params", {})
+    if parameters.get("tls_maximum_protocol_version", "TLS_AUTO") != "TLS_AUTO":
+        return
+    # TLS 1.3 would ignore a list of cipher suites, and has no renegotiation.
+    needs_tls_1_2 = "cipher_suites" in parameters or socket["typed_config"].get("allow_renegotiation")
+    if not needs_tls_1_2 or parameters.get("tls_minimum_protocol_version") == "TLSv1_3":
+        context["tls_params"] = parameters | {"tls_maximum_protocol_version": "TLSv1_3"}
 
 
 def upstream_socket(tls: UpstreamTls) -> Draft:

@@ -75,6 +75,7 @@ def profile_of(
         log_dirs=client.log_dirs,
         kafka=client.kafka_filter,
         counting=client.counting,
+        caps_rto=client.caps_rto,
         lean_stats=client.lean_stats,
         direct=services_open_to(ctx, facts.mesh, facts.services),
         tls_config=policies.tls[0] if facts.inbounds else (),

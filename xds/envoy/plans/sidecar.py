@@ -191,6 +191,7 @@ def _inbounds(
             unified=client.unified,
             transparent=facts.transparent is not None,
             reuse_port=client.reuse_port,
+            caps_rto=client.caps_rto,
             security=security,
             proxy=proxy,
             source=source,
@@ -235,15 +236,22 @@ def _transparent(
             source=source if of_mesh else None,
             counting=client.counting,
             holding=holding,
+            caps_rto=client.caps_rto,
         )
         yield from _passthrough(value, reachable=allowed.everything)
         if proxying.inbound_port:
             value = Passthrough(
-                "inbound", ip_version, proxying.inbound_port, client.unified, client.reuse_port, *plain
+                "inbound",
+                ip_version,
+                proxying.inbound_port,
+                client.unified,
+                client.reuse_port,
+                *plain,
+                caps_rto=client.caps_rto,
             )
             yield from _passthrough(value)
     for name, http2 in allowed.clusters():
-        yield Item(CLUSTER, name, transparent_proxy.matched_cluster.query(name, http2))
+        yield Item(CLUSTER, name, transparent_proxy.matched_cluster.query(name, http2, client.caps_rto))
     if (client.strict_inbound_ports or plain.closed) and proxying.inbound_port:
         name = naming.NO_DESTINATION_INBOUND
         yield Item(CLUSTER, name, transparent_proxy.no_destination_cluster.query())
@@ -290,7 +298,9 @@ def _passthrough(value: Passthrough, *, reachable: bool = True) -> Iterator[Item
     """The listener and, unless no destination is allowed, its cluster."""
     yield Item(LISTENER, value.name, transparent_proxy.passthrough_listener.query(value))
     if reachable:
-        query = transparent_proxy.passthrough_cluster.query(value.direction, value.ip_version, value.unified)
+        query = transparent_proxy.passthrough_cluster.query(
+            value.direction, value.ip_version, value.unified, value.caps_rto
+        )
         yield Item(CLUSTER, value.name, query)
 
 

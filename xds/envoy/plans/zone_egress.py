@@ -75,7 +75,7 @@ def egress_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPlan
         identities.append(Identity(mesh_resource.name, name, *secrets, (EGRESS_SERVICE,), ()))
         for of_mesh, found_items in (
             external_exits(ctx, mesh_resource.name, zone, client, security),
-            remote_exits(ctx, mesh_resource.name, zone, client.unified),
+            remote_exits(ctx, mesh_resource.name, zone, client.unified, client.caps_rto),
         ):
             chains.extend(of_mesh)
             items.extend(found_items)
@@ -87,7 +87,7 @@ def egress_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPlan
 
 
 @derivation
-def remote_exits(ctx: Context, mesh: str, zone: str, unified: bool) -> Exits:
+def remote_exits(ctx: Context, mesh: str, zone: str, unified: bool, caps_rto: bool) -> Exits:
     """The filter chains and clusters for the destinations of a mesh in other zones. unified: as in `mesh_chains`."""
     chains: list[Chain] = []
     items: dict[str, tuple[Item, Item]] = {}
@@ -95,7 +95,7 @@ def remote_exits(ctx: Context, mesh: str, zone: str, unified: bool) -> Exits:
         name = f"{mesh}:{tagged_cluster_name(dict(tags))}"
         chains.append(Chain(naming.sni_of_tags(dict(tags), mesh), name))
         query = remote_service_assignment.query(name, mesh, tags, zone)
-        items[name] = passed_items(ctx, name, query)
+        items[name] = passed_items(ctx, name, query, caps_rto)
     # Hashed server names have no zone. The oldest service keeps its name, so that no zone takes it from another.
     for kind, stored in sorted(destinations(ctx, mesh), key=lambda each: _created_ms(ctx, mesh, *each)):
         facts = destination(ctx, kind, mesh, stored) if kind != "MeshExternalService" else None
@@ -106,7 +106,7 @@ def remote_exits(ctx: Context, mesh: str, zone: str, unified: bool) -> Exits:
             known = (tls.hashed_sni(facts, port), *tls.readable_snis(facts, port))
             chains += [Chain(sni, name) for sni in known]
             query = remote_assignment.query(name, kind, mesh, stored, port.number, zone)
-            items[name] = passed_items(ctx, name, query)
+            items[name] = passed_items(ctx, name, query, caps_rto)
     return tuple(chains), tuple(item for both in items.values() for item in both)
 
 
@@ -174,7 +174,7 @@ def _external(
             sni = (tls.readable_sni if is_readable else tls.hashed_sni)(facts, port)
             if facts.zone not in ("", zone):  # only an egress of that zone may connect to it
                 query = ingress_assignment.query(name, mesh, facts.zone)
-                items = passed_items(ctx, name, query)
+                items = passed_items(ctx, name, query, client.caps_rto)
                 yield Chain(sni, name), items
                 continue
             value = External(
@@ -183,6 +183,7 @@ def _external(
                 service=stored,
                 protocol=port.protocol,
                 ipv6=client.ipv6,
+                caps_rto=client.caps_rto,
                 system_ca=client.system_ca_path,
                 log_dirs=client.log_dirs,
                 configs=policy_config.only(

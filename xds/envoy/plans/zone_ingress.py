@@ -43,7 +43,7 @@ def ingress_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPla
     chains: list[Chain] = []
     items: list[Item] = []
     for mesh_resource in MESH.list(ctx, ""):
-        of_mesh, clusters = mesh_chains(ctx, mesh_resource.name, zone, client.unified)
+        of_mesh, clusters = mesh_chains(ctx, mesh_resource.name, zone, client.unified, client.caps_rto)
         chains.extend(of_mesh)
         items.extend(clusters)
     return ProxyPlan((*own_items(ctx, resource, zone, client, chains), *items), ())
@@ -66,6 +66,7 @@ def own_items(
         proxy_name=proxy.name,
         zone=zone,
         reuse_port=client.reuse_port,
+        caps_rto=client.caps_rto,
         chains=tuple(sorted(chains, key=lambda chain: chain.sni)),
         counting=client.counting,
     )
@@ -76,7 +77,7 @@ def own_items(
 
 @derivation
 def mesh_chains(
-    ctx: Context, mesh: str, zone: str, unified: bool
+    ctx: Context, mesh: str, zone: str, unified: bool, caps_rto: bool
 ) -> tuple[tuple[Chain, ...], tuple[Item, ...]]:
     """The filter chains and clusters for the destinations of one mesh. unified: whether names follow that scheme."""
     chains: list[Chain] = []
@@ -85,7 +86,7 @@ def mesh_chains(
         name = f"{mesh}:{tagged_cluster_name(dict(tags))}"
         chains.append(Chain(naming.sni_of_tags(dict(tags), mesh), name))
         query = assignments.service_assignment.query(name, mesh, tags, ClientLocality(zone))
-        items[name] = passed_items(ctx, name, query)
+        items[name] = passed_items(ctx, name, query, caps_rto)
     for kind, stored in destinations(ctx, mesh):
         facts = destination(ctx, kind, mesh, stored)
         if facts is None or not _is_reached_here(facts, zone):
@@ -97,7 +98,7 @@ def mesh_chains(
             query = assignments.assignment.query(name, kind, mesh, stored, port.number, ClientLocality(zone))
             if kind == "MeshExternalService":
                 query = assignments.egress_assignment.query(name, mesh, stored, zone)
-            items[name] = passed_items(ctx, name, query)
+            items[name] = passed_items(ctx, name, query, caps_rto)
     return tuple(chains), tuple(item for both in items.values() for item in both)
 
 

@@ -4,20 +4,12 @@ from __future__ import annotations
 
 from mesh.kinds.security.meshtls import KIND, PolicyConfig
 from xds.envoy.draft import Draft
-from xds.envoy.messages.sockets import common_context
+from xds.envoy.messages.sockets import common_context, version_range
 from xds.envoy.policies import hooks
 from xds.model.external_service import External
 from xds.model.inbound import Inbound
 from xds.model.inputs.policy_config import KindConfigs, config_of
 from xds.model.outbound import Backend
-
-_VERSIONS = {
-    "TLSAuto": "TLS_AUTO",
-    "TLS10": "TLSv1_0",
-    "TLS11": "TLSv1_1",
-    "TLS12": "TLSv1_2",
-    "TLS13": "TLSv1_3",
-}
 
 
 def permissive(inbound: Inbound) -> bool:
@@ -59,8 +51,7 @@ def _parameters(config: PolicyConfig | None) -> Draft:
     if config is None:
         return draft
     if config.tls_version is not None:
-        draft["tls_minimum_protocol_version"] = _VERSIONS[config.tls_version.min]
-        draft["tls_maximum_protocol_version"] = _VERSIONS[config.tls_version.max]
+        draft |= version_range(config.tls_version.min, config.tls_version.max)
     if config.tls_ciphers:
         draft["cipher_suites"] = list(config.tls_ciphers)
     return draft

@@ -26,10 +26,12 @@ _FACTS = (
     "<%REQ(:scheme)%> <%REQ(content-length)%> <%REQ(x-forwarded-for)%>"
 )
 # The check must never be a gRPC request: Envoy gives each refusal or failure of such a request the status 200, which
-# means that it is allowed. So the content type travels in a header of its own.
+# means that it is allowed. So the content type travels in a header of its own. So does `Upgrade`, because the
+# check of a WebSocket handshake must not be a handshake itself.
 _CHECK_HEADERS = {
     _FACTS_HEADER: _FACTS,
     "x-raftmesh-opa-type": "<%REQ(content-type)%>",
+    "x-raftmesh-opa-upgrade": "<%REQ(upgrade)%>",
     "content-type": "application/octet-stream",
 }
 
@@ -40,6 +42,9 @@ def edit_listener(draft: Draft, listener: Inbound | GatewayListener) -> None:
         for manager in hcm.managers(draft):
             fields = _authorization(config.auth_config or AuthConfig())
             hcm.insert_http_filter(manager, named_extension(FILTER, EXT_AUTHZ, fields))
+            if "with_request_body" in fields:
+                # The check waits for the body, so a client must not wait for the application's 100 Continue.
+                manager["proxy_100_continue"] = False
 
 
 hooks.INBOUND_LISTENER.register(KIND)(edit_listener)
@@ -53,8 +58,15 @@ def _authorization(auth: AuthConfig) -> Draft:
         "stat_prefix": "opa",
         "http_service": {"server_uri": server, "authorization_request": {"headers_to_add": headers}},
         "allowed_headers": {"patterns": [{"safe_regex": {"regex": ".*"}}]},
-        # They would set the timeouts and retries of the check.
-        "disallowed_headers": {"patterns": [{"prefix": "x-envoy-"}]},
+        # They would set the timeouts and retries of the check, or change its protocol.
+        "disallowed_headers": {
+            "patterns": [
+                {"prefix": "x-envoy-"},
+                {"exact": "upgrade"},
+                {"exact": "connection"},
+                {"exact": "expect"},
+            ]
+        },
         "failure_mode_allow": auth.on_agent_failure == "Allow",
         "status_on_error": {"code": auth.status_on_error or 403},
     }

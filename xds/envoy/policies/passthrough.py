@@ -13,9 +13,10 @@ from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
 from mesh.kinds.traffic.meshpassthrough import KIND
-from xds.envoy.draft import Draft, named_extension, wrap_value
-from xds.envoy.messages import hcm
+from xds.envoy.draft import Draft, named_extension, seconds, wrap_value
+from xds.envoy.messages import hcm, transparency
 from xds.envoy.policies import hooks
+from xds.model.inputs.facts import HTTP2_PROTOCOLS
 from xds.model.inputs.policy_config import KindConfigs, config_of
 from xds.model.transparent_proxy import HTTP_PROTOCOLS, SPEAKS_FIRST, Match, Passthrough
 
@@ -39,11 +40,12 @@ class Allowed(NamedTuple):
     everything: bool
     matches: tuple[Match, ...] = ()
 
-    def clusters(self) -> Iterator[tuple[str, bool]]:
-        """Yield the clusters of the destinations, and whether each uses HTTP/2."""
-        http2 = {match.cluster for match in self.matches if match.protocol in ("http2", "grpc")}
+    def clusters(self) -> Iterator[tuple[str, bool | None]]:
+        """Yield the clusters of the destinations, and whether each uses HTTP/2; None if it carries no requests."""
+        http = {match.cluster for match in self.matches if match.protocol in HTTP_PROTOCOLS}
+        http2 = {match.cluster for match in self.matches if match.protocol in HTTP2_PROTOCOLS}
         for name in dict.fromkeys(match.cluster for match in self.matches):
-            yield name, name in http2
+            yield name, name in http2 if name in http else None
 
 
 def allowed_of(configs: KindConfigs, mesh_open: bool) -> Allowed:
@@ -147,7 +149,7 @@ def _chains_by_address(matches: Iterable[Match]) -> Iterator[Draft]:
 def _condition(match: Match) -> Draft:
     draft: Draft = {"transport_protocol": "tls" if match.protocol == "tls" else "raw_buffer"}
     if match.protocol in HTTP_PROTOCOLS:
-        draft["application_protocols"] = ["http/1.1", "h2c"]
+        draft["application_protocols"] = ["http/1.1", "h2c", "http/1.0"]
     if match.port:
         draft["destination_port"] = wrap_value(match.port)
     return draft
@@ -182,7 +184,11 @@ def _manager(name: str, hosts: list[Draft]) -> Draft:
 
 
 def _host(match: Match, domains: list[str]) -> Draft:
-    route = {"match": {"prefix": "/"}, "route": {"cluster": match.cluster}}
+    # No MeshTimeout applies here, so none could lift Envoy's default of 15 s.
+    action: Draft = {"cluster": match.cluster, "timeout": seconds(0)}
+    if match.protocol in HTTP2_PROTOCOLS:
+        transparency.retry_refused_streams(action)
+    route = {"match": {"prefix": "/"}, "route": action}
     return {"name": match.value, "domains": domains, "routes": [route]}
 
 

@@ -46,7 +46,21 @@ def patch_resource(type_url: str, origin: str, resource: Json, config: PolicyCon
         if result is None:
             return None
         resource = result
+    _drop_replaced_upgrades(resource)
     return resource
+
+
+def _drop_replaced_upgrades(listener: Json) -> None:
+    """Keep only the last config of each upgrade type, because Envoy rejects a listener with two.
+
+    Merging appends to lists, and many patches enable WebSocket, which listeners have by default.
+    """
+    for chain in listener.get("filterChains", ()):
+        for network_filter in chain.get("filters", ()):
+            manager = network_filter.get("typedConfig", {})
+            if upgrades := manager.get("upgradeConfigs"):
+                by_type = {upgrade.get("upgradeType", "").lower(): upgrade for upgrade in upgrades}
+                manager["upgradeConfigs"] = list(by_type.values())
 
 
 def _patched(type_url: str, origin: str, resource: Json, change: Modification) -> Json | None:

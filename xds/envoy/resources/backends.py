@@ -108,6 +108,7 @@ class Profile(msgspec.Struct, frozen=True, cache_hash=True):
     lean_stats: bool = False
     log_dirs: tuple[str, ...] = ()
     direct: tuple[str, ...] = ()
+    caps_rto: bool = False  # see Client
 
 
 def cluster_name(facts: Destination, port: DestinationPort, profile: Profile) -> str:
@@ -227,6 +228,7 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
         buffer_limit_bytes=_buffer_bytes(profile),
         configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
         log_dirs=profile.log_dirs,
+        caps_rto=profile.caps_rto,
         tls_config=profile.tls_config,
         client_tags=_client_tags(profile, policies, port.protocol),
         remote=kind == "MeshMultiZoneService" or facts.zone not in ("", profile.zone),
@@ -329,6 +331,7 @@ def _direct_items(
         system_ca=profile.system_ca,
         configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
         log_dirs=profile.log_dirs,
+        caps_rto=profile.caps_rto,
         client_tags=_client_tags(profile, policies, port.protocol),
     )
     return external_items(ctx, external)
@@ -369,6 +372,7 @@ def service_backend_items(ctx: Context, profile: Profile, name: str, tags: Pairs
         buffer_limit_bytes=_buffer_bytes(profile),
         configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
         log_dirs=profile.log_dirs,
+        caps_rto=profile.caps_rto,
         tls_config=profile.tls_config,
         client_tags=_client_tags(profile, policies, protocol),
         remote=bool(other_zones(ctx, profile.zone)),

@@ -82,6 +82,7 @@ def _items(
             naming.sni_of_tags({SERVICE_TAG: target.service}, target.mesh),
         ),
         configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
+        caps_rto=profile.caps_rto,
         log_dirs=profile.log_dirs,
         tls_config=profile.tls_config,
     )

@@ -13,7 +13,7 @@ from mesh.resource import SERVICE_TAG
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, serialized, wrap_value
-from xds.envoy.messages import cluster, hcm, traffic_stats
+from xds.envoy.messages import cluster, hcm, traffic_stats, transparency
 from xds.envoy.messages.sockets import member_socket
 from xds.envoy.policies import accesslog
 from xds.envoy.resources.backends import Item
@@ -92,6 +92,7 @@ def direct_listener(
     draft = hcm.listener(name, address, port, "OUTBOUND") | {"bind_to_port": wrap_value(False)}
     draft["filter_chains"] = [{"filters": [hcm.tcp_proxy(name, CLUSTER_NAME)]}]
     accesslog.edit_direct(draft, name, logged, source)
+    transparency.complete_listener(draft, transparency.FROM_APPLICATION)
     traffic_stats.count_traffic(draft, counting, traffic_stats.PASSTHROUGH)
     return encode(LISTENER, name, serialized(hcm.LISTENER, draft))
 
@@ -102,4 +103,5 @@ def direct_cluster(ctx: Context, security: Security | None) -> Encoded:
     draft: Draft = cluster.passthrough(CLUSTER_NAME)
     if security is not None:
         draft["transport_socket"] = member_socket(security)
+    transparency.complete_cluster(draft)
     return encode(CLUSTER, CLUSTER_NAME, serialized(cluster.CLUSTER, draft))

@@ -26,15 +26,15 @@ from mesh.resource import ORIGIN, ZONE_TAG
 from xds.encode import LB_METADATA, SOCKET_METADATA, encode, endpoint_rest, socket_endpoint_frame
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, Fields, named_extension, serialized, socket_address, wrap_value
-from xds.envoy.messages import cluster
+from xds.envoy.messages import cluster, transparency
 from xds.envoy.messages.secrets import certificate_secret
-from xds.envoy.messages.sockets import SOCKET, TLS, sds
+from xds.envoy.messages.sockets import SOCKET, TLS, sds, version_range
 from xds.envoy.policies import hooks
 from xds.model.external_service import External
 from xds.model.identity.spiffe import spiffe_ids_of
 from xds.model.inputs.dataplanes import dataplane_facts
 from xds.model.inputs.endpoints import Endpoint
-from xds.model.inputs.facts import Pairs, destination, mesh_facts
+from xds.model.inputs.facts import Pairs, destination, is_http, mesh_facts
 from xds.model.inputs.other_zones import ingress_endpoints, open_egresses, silent_egresses, zone_egresses
 from xds.model.inputs.secret_material import secret_value, without_private_keys
 from xds.types import CLUSTER, Encoded
@@ -42,13 +42,6 @@ from xds.types import CLUSTER, Encoded
 log = logging.getLogger(__name__)
 
 SYSTEM_CAS = "/etc/ssl/certs/ca-certificates.crt"
-_VERSIONS = {
-    "TLSAuto": "TLS_AUTO",
-    "TLS10": "TLSv1_0",
-    "TLS11": "TLSv1_1",
-    "TLS12": "TLSv1_2",
-    "TLS13": "TLSv1_3",
-}
 
 
 # --- the egress of a zone ------------------------------------------------------------------------
@@ -149,12 +142,15 @@ def external_cluster(ctx: Context, external: External) -> Encoded | None:
         "cluster_name": external.name,
         "endpoints": list(_priorities(endpoints, facts.labels)),
     }
-    if external.protocol in ("http", "http2", "grpc"):
+    if is_http(external.protocol):
         cluster.set_http_version(draft, http2=external.protocol != "http")
     if resource.spec.tls is not None and resource.spec.tls.enabled:
         first = endpoints[0].address if endpoints else ""
         draft["transport_socket"] = _socket(ctx, external, resource.spec.tls, first)
     hooks.CLUSTER.apply(draft, external)
+    transparency.complete_cluster(draft, caps_rto=external.caps_rto)
+    if is_http(external.protocol):
+        transparency.complete_server_pool(draft, transparency.TO_OUTSIDE)
     return encode(CLUSTER, external.name, serialized(cluster.CLUSTER, draft))
 
 
@@ -236,10 +232,7 @@ def _priorities(endpoints: Any, labels: Pairs) -> Iterator[Draft]:
 def _socket(ctx: Context, external: External, tls: Tls, first_address: str) -> Draft:
     context: Draft = {}
     if tls.version is not None:
-        context["tls_params"] = {
-            "tls_minimum_protocol_version": _VERSIONS[tls.version.min],
-            "tls_maximum_protocol_version": _VERSIONS[tls.version.max],
-        }
+        context["tls_params"] = version_range(tls.version.min, tls.version.max)
     if external.protocol in ("http2", "grpc"):
         context["alpn_protocols"] = ["h2"]
     server_name = (tls.verification.server_name if tls.verification else None) or first_address

@@ -9,7 +9,7 @@ from mesh.resource import SERVICE_TAG
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, copy_draft, seconds, serialized, wrap_value
-from xds.envoy.messages import cluster, hcm, traffic_stats
+from xds.envoy.messages import cluster, hcm, traffic_stats, transparency
 from xds.envoy.messages.sockets import ALPN_H2, ALPN_MESH, downstream_socket, offer_h2
 from xds.envoy.policies import callers, hooks, meshtls
 from xds.model.inbound import Inbound
@@ -51,6 +51,9 @@ def _cluster_body(ctx: Context, inbound: Inbound) -> Encoded:
         transparent=inbound.transparent,
     )
     hooks.INBOUND_CLUSTER.apply(draft, inbound)
+    transparency.complete_cluster(draft)
+    if is_http(facts.protocol):
+        transparency.complete_application_pool(draft)
     return encode(CLUSTER, inbound.cluster_name, serialized(cluster.CLUSTER, draft))
 
 
@@ -87,6 +90,8 @@ def _listener_body(ctx: Context, inbound: Inbound) -> bytes:
     if inbound.asks_server_names:
         hcm.add_tls_inspector(draft)
     hooks.INBOUND_LISTENER.apply(draft, inbound)
+    transparency.complete_last_hop(draft)
+    transparency.detect_dead_clients(draft, caps_rto=inbound.caps_rto)
     callers.note_callers(hcm.managers(draft), inbound.rules)
     traffic_stats.count_traffic(draft, inbound.counting, traffic_stats.INBOUND, str(inbound.facts.port))
     return serialized(hcm.LISTENER, draft)
@@ -117,7 +122,7 @@ def _filter(inbound: Inbound) -> Draft:
     facts = inbound.facts
     if not is_http(facts.protocol):
         return hcm.tcp_proxy(inbound.cluster_name, inbound.cluster_name, TCP_IDLE_S)
-    route = {
+    route: Draft = {
         "match": {"prefix": "/"},
         "route": {
             "cluster": inbound.cluster_name,
@@ -125,6 +130,8 @@ def _filter(inbound: Inbound) -> Draft:
             "idle_timeout": seconds(ROUTE_IDLE_S),
         },
     }
+    if facts.protocol in HTTP2_PROTOCOLS:
+        transparency.retry_refused_streams(route["route"])
     host = contextual("inbound", facts.section) if inbound.unified or not facts.service else facts.service
     routes = hcm.route_config(inbound.route_name, host, [route])
     routes["request_headers_to_remove"] = ["x-kuma-tags"]

@@ -26,7 +26,6 @@ from xds.types import CLUSTER, LISTENER, Encoded
 WAY_BACK = "system_on_demand_return"
 _SOCKETS = "envoy.extensions.transport_sockets"
 _PROXY_PROTOCOL = "envoy.extensions.filters.listener.proxy_protocol.v3.ProxyProtocol"
-_UNLIMITED = wrap_value(2**32 - 1)
 
 
 @derivation
@@ -85,7 +84,7 @@ def way_back(ctx: Context, socket: str) -> Encoded:
 def answer(ctx: Context, name: str, socket: str, listeners: tuple[str, ...]) -> Encoded:
     """Return the cluster that answers a question. listeners: those that its connections need."""
     plain = named_extension("envoy.transport_sockets.raw_buffer", f"{_SOCKETS}.raw_buffer.v3.RawBuffer")
-    limits = dict.fromkeys(("max_connections", "max_pending_requests"), _UNLIMITED)
+    limits = dict.fromkeys(("max_connections", "max_pending_requests"), wrap_value(cluster.UNLIMITED))
     draft: Draft = cluster.static(name, socket, 0) | {
         "alt_stat_name": questions.STATS,  # all share one set of statistics
         "circuit_breakers": {"thresholds": [limits]},

@@ -9,7 +9,7 @@ end
 local NOT_OF_CLIENT = {
   ["x-raftmesh-opa"] = true, ["x-envoy-internal"] = true, ["x-envoy-expected-rq-timeout-ms"] = true,
   ["x-forwarded-for"] = true, ["content-length"] = true, [":scheme"] = true,
-  ["x-raftmesh-opa-type"] = true, ["content-type"] = true,
+  ["x-raftmesh-opa-type"] = true, ["content-type"] = true, ["x-raftmesh-opa-upgrade"] = true,
 }
 
 -- Everything from the request passes through here.
@@ -101,6 +101,7 @@ local function input_of(handle)
   end
   local headers = { [":scheme"] = scheme, ["content-length"] = present(length), ["x-forwarded-for"] = present(forwarded) }
   headers["content-type"] = present(handle:headers():get("x-raftmesh-opa-type"):sub(2, -2))
+  headers["upgrade"] = present((handle:headers():get("x-raftmesh-opa-upgrade") or "<>"):sub(2, -2))
   for name, value in pairs(handle:headers()) do
     if not NOT_OF_CLIENT[name] then
       headers[name] = headers[name] and headers[name] .. "," .. value or value

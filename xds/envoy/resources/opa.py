@@ -24,7 +24,7 @@ from mesh.kinds.security.meshopa import AGENT_FEATURE, KIND, AuthConfig, Request
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import ADS, Draft, named_extension, serialized, wrap_value
-from xds.envoy.messages import cluster, hcm
+from xds.envoy.messages import cluster, hcm, transparency
 from xds.envoy.policies.opa import ADAPTER, TIMEOUT
 from xds.envoy.resources.backends import Item
 from xds.model.inputs.client import Client
@@ -38,7 +38,7 @@ DOCUMENT = "system_opa_document"
 DOCUMENT_BYTES_MAX = 512 << 10
 MODULES_MAX = 4 * meshopa.MODULES_MAX
 # The limit of requests in flight is that of the listeners: an overflow here would count as a failure of the agent.
-_UNLIMITED = wrap_value(2**31 - 1)
+
 _LUA = "envoy.extensions.filters.http.lua.v3.Lua"
 _INJECTOR = "envoy.extensions.filters.http.credential_injector.v3.CredentialInjector"
 _GENERIC = "envoy.extensions.http.injected_credentials.generic.v3.Generic"
@@ -82,8 +82,7 @@ def local_cluster(ctx: Context, name: str, socket: str) -> Encoded:
     draft = cluster.static(name, socket, 0)
     if not socket:
         draft["load_assignment"]["endpoints"] = []
-    limits = ("max_connections", "max_pending_requests", "max_requests", "max_retries")
-    draft["circuit_breakers"] = {"thresholds": [dict.fromkeys(limits, _UNLIMITED)]}
+    cluster.remove_default_limits(draft)
     cluster.set_http_version(draft, http2=name == ADAPTER)
     return encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
 
@@ -102,7 +101,7 @@ def adapter_listener(ctx: Context, socket: str, auth: AuthConfig) -> Encoded:
         "generate_request_id": wrap_value(False),
         "forward_client_cert_details": "ALWAYS_FORWARD_ONLY",
         "max_request_headers_kb": wrap_value(256),
-        "common_http_protocol_options": {"max_headers_count": wrap_value(1000)},
+        "common_http_protocol_options": {"max_headers_count": wrap_value(2 * transparency.HEADERS_COUNT_MAX)},
     }
     hcm.insert_http_filter(manager["typed_config"], _lua(settings + _SCRIPT))
     draft = {

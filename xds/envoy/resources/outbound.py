@@ -11,20 +11,15 @@ from typing import NamedTuple
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, seconds, serialized, wrap_value
-from xds.envoy.messages import cluster, hcm, lean_stats, traffic_stats
+from xds.envoy.messages import cluster, hcm, lean_stats, traffic_stats, transparency
 from xds.envoy.messages.routes import route_drafts
 from xds.envoy.messages.sockets import offer_h2
 from xds.envoy.policies import hooks
-from xds.model.inputs.facts import HTTP2_PROTOCOLS
+from xds.model.inputs.facts import HTTP2_PROTOCOLS, is_http
 from xds.model.outbound import Backend, Outbound
 from xds.types import CLUSTER, LISTENER, ROUTE, Encoded
 
 TCP_IDLE_S = 3600
-# As for the clients of gateways: what may be sent before it is acknowledged.
-HTTP2_WINDOWS = {
-    "initial_connection_window_size": wrap_value(1_048_576),
-    "initial_stream_window_size": wrap_value(65_536),
-}
 
 
 @derivation
@@ -35,13 +30,29 @@ def backend_cluster(ctx: Context, backend: Backend) -> Encoded:
         offer_h2(draft["transport_socket"])
     if backend.buffer_limit_bytes:
         draft["per_connection_buffer_limit_bytes"] = wrap_value(backend.buffer_limit_bytes)
-        if backend.http2:
-            cluster.http_options(draft)["explicit_http_config"]["http2_protocol_options"] |= HTTP2_WINDOWS
     hooks.CLUSTER.apply(draft, backend)
+    transparency.complete_cluster(draft, caps_rto=backend.caps_rto)
+    if is_http(backend.protocol):
+        transparency.complete_proxy_pool(draft, _flow_control(backend), pings=not _may_be_proxyless(backend))
+    elif backend.http2 is None:
+        # A gateway may route requests to a TCP port, whose sidecar passes the connections on to the application.
+        transparency.complete_server_pool(draft, transparency.AT_GATEWAY)
     if backend.tls is not None and backend.tls.sni_by_zone:
         cluster.set_sni_by_zone(draft, backend.tls.sni_by_zone)
     plain = encode(CLUSTER, backend.name, serialized(cluster.CLUSTER, draft))
     return cluster.with_checks(plain) if backend.checked else plain
+
+
+def _flow_control(backend: Backend) -> transparency.FlowControl:
+    """A stream carries one window in each round trip, so the way to another zone needs a larger one."""
+    if backend.buffer_limit_bytes:
+        return transparency.TO_SAME_ZONE if backend.remote else transparency.AT_GATEWAY
+    return transparency.TO_OTHER_ZONE if backend.remote else transparency.TO_SAME_ZONE
+
+
+def _may_be_proxyless(backend: Backend) -> bool:
+    """Whether an endpoint may be a gRPC server without a sidecar."""
+    return backend.protocol in HTTP2_PROTOCOLS and (backend.tls is None or backend.tls.offers_h2)
 
 
 class _Parts(NamedTuple):
@@ -71,6 +82,7 @@ def _parts(ctx: Context, outbound: Outbound) -> _Parts:
         hcm.set_tags(draft, outbound.tags)
     draft["filter_chains"] = [{"filters": _filters(outbound)}]
     hooks.OUTBOUND_LISTENER.apply(draft, outbound)
+    transparency.complete_listener(draft, transparency.FROM_APPLICATION)
     addressed = outbound.route_config if outbound.resource else outbound.service
     traffic_stats.count_traffic(draft, outbound.counting, traffic_stats.OUTBOUND, addressed)
     if outbound.lean_stats and not outbound.kafka:  # that filter exists for its statistics

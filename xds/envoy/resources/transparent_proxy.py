@@ -11,7 +11,7 @@ from mesh import naming
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, serialized, wrap_value
-from xds.envoy.messages import cluster, hcm, holding, traffic_stats
+from xds.envoy.messages import cluster, hcm, holding, traffic_stats, transparency
 from xds.envoy.policies import hooks
 from xds.model.loading import listed_addresses
 from xds.model.transparent_proxy import Passthrough
@@ -29,8 +29,10 @@ def passthrough_listener(ctx: Context, passthrough: Passthrough) -> Encoded:
     draft["use_original_dst"] = wrap_value(True)
     if inbound:
         draft["enable_reuse_port"] = wrap_value(passthrough.reuse_port)
+        transparency.detect_dead_clients(draft, caps_rto=passthrough.caps_rto)
     draft["filter_chains"] = _chains(passthrough)
     hooks.PASSTHROUGH.apply(draft, passthrough)
+    transparency.complete_listener(draft, transparency.FROM_APPLICATION)
     if (held := passthrough.holding) is not None:
         is_ipv6 = passthrough.ip_version == 6
         listed = [each for each in listed_addresses(ctx, *held) if (":" in each) == is_ipv6]
@@ -56,19 +58,24 @@ def _chains(passthrough: Passthrough) -> list[Draft]:
 
 
 @derivation
-def passthrough_cluster(ctx: Context, direction: str, ip_version: int, unified: bool) -> Encoded:
+def passthrough_cluster(
+    ctx: Context, direction: str, ip_version: int, unified: bool, caps_rto: bool
+) -> Encoded:
     """Return the cluster that forwards traffic to its original destination."""
     name = naming.passthrough_name(direction, ip_version, unified=unified)
     draft = cluster.passthrough(name, inbound_ip_version=ip_version if direction == "inbound" else 0)
+    transparency.complete_cluster(draft, caps_rto=caps_rto)
     return encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
 
 
 @derivation
-def matched_cluster(ctx: Context, name: str, http2: bool) -> Encoded:
+def matched_cluster(ctx: Context, name: str, http2: bool | None, caps_rto: bool) -> Encoded:
     """Return the cluster of an allowed destination outside the mesh."""
     draft = cluster.passthrough(name)
-    if http2:
-        cluster.set_http_version(draft, http2=True)
+    transparency.complete_cluster(draft, caps_rto=caps_rto)
+    if http2 is not None:
+        cluster.set_http_version(draft, http2=http2)
+        transparency.complete_server_pool(draft, transparency.TO_OUTSIDE)
     return encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
 
 

@@ -17,7 +17,7 @@ from mesh.work import spend
 from xds.encode import encode
 from xds.engine import Context, Query, derivation
 from xds.envoy.draft import ADS, Draft, named_extension, seconds, serialized, wrap_value
-from xds.envoy.messages import cluster, hcm, traffic_stats
+from xds.envoy.messages import cluster, hcm, traffic_stats, transparency
 from xds.envoy.messages.sockets import downstream_socket
 from xds.envoy.policies import callers, hooks
 from xds.envoy.resources import assignments
@@ -28,7 +28,14 @@ from xds.model.identity.permissions import permissions_by_sni
 from xds.model.inputs import policy_config
 from xds.model.inputs.client import Client
 from xds.model.inputs.dataplanes import DataplaneFacts, ListenerFacts
-from xds.model.inputs.facts import Destination, DestinationPort, destination, destinations, is_http
+from xds.model.inputs.facts import (
+    HTTP2_PROTOCOLS,
+    Destination,
+    DestinationPort,
+    destination,
+    destinations,
+    is_http,
+)
 from xds.model.inputs.localities import ClientLocality
 from xds.model.inputs.policy_config import KindConfigs, Matched
 from xds.model.telemetry import TelemetrySource
@@ -50,6 +57,8 @@ def zone_listener(ctx: Context, value: ZoneListener) -> Encoded:
     # It also refuses two with one server name, which services of different zones may have. The first one gets it.
     chains = (next(same) for _, same in groupby(value.chains, key=lambda chain: chain.sni))
     draft["filter_chains"] = [_chain(value, chain) for chain in chains] or [_nothing(value)]
+    transparency.complete_last_hop(draft)
+    transparency.detect_dead_clients(draft, caps_rto=value.caps_rto)
     traffic_stats.count_traffic(draft, value.counting, traffic_stats.ZONE, str(value.port))
     return encode(LISTENER, value.name, serialized(hcm.LISTENER, draft))
 
@@ -81,23 +90,26 @@ def _filter(chain: Chain) -> Draft:
     if not is_http(chain.protocol):
         return hcm.tcp_proxy(chain.cluster, chain.cluster)
     action = {"cluster": chain.cluster, "timeout": seconds(0), "auto_host_rewrite": wrap_value(True)}
+    if chain.protocol in HTTP2_PROTOCOLS:
+        transparency.retry_refused_streams(action)
     routes = hcm.route_config(chain.cluster, chain.cluster, [{"match": {"prefix": "/"}, "route": action}])
     return hcm.http_manager(chain.cluster, routes)
 
 
 @derivation
-def passed_cluster(ctx: Context, name: str, checked: bool) -> Encoded:
+def passed_cluster(ctx: Context, name: str, checked: bool, caps_rto: bool) -> Encoded:
     """Return a cluster for proxies of the zone. The bytes are already encrypted."""
     draft = cluster.base(name, "EDS") | {"eds_cluster_config": {"eds_config": ADS}}
+    transparency.complete_cluster(draft, caps_rto=caps_rto)
     plain = encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
     return cluster.with_checks(plain) if checked else plain
 
 
-def passed_items(ctx: Context, name: str, assignment: Query) -> tuple[Item, Item]:
+def passed_items(ctx: Context, name: str, assignment: Query, caps_rto: bool) -> tuple[Item, Item]:
     """Return a cluster to which a zone proxy forwards bytes, and its assignment."""
     spend(_WORK_PER_DESTINATION)
     assigned = assignments.name_of(ctx, assignment)
-    return Item(CLUSTER, name, passed_cluster.query(name, assigned != name)), Item(
+    return Item(CLUSTER, name, passed_cluster.query(name, assigned != name, caps_rto)), Item(
         ENDPOINT, assigned, assignment
     )
 
@@ -117,7 +129,7 @@ def zone_proxy_items(
     """Yield the listeners, clusters and assignments for a Dataplane's ingress and egress listeners."""
     for listener in facts.listeners:
         if listener.kind == "ZoneIngress":
-            chains, items = _ingress(ctx, facts, security, matched, listener)
+            chains, items = _ingress(ctx, facts, client, security, matched, listener)
         else:
             chains, items = _egress(ctx, facts, client, security, matched, listener)
         value = ZoneListener(
@@ -128,6 +140,7 @@ def zone_proxy_items(
             proxy_name=facts.name,
             zone=facts.zone or client.zone,
             reuse_port=client.reuse_port,
+            caps_rto=client.caps_rto,
             chains=tuple(sorted(chains, key=lambda chain: chain.sni)),
             proxy=proxy,
             source=source,
@@ -149,6 +162,7 @@ def _ports(ctx: Context, mesh: str, *kinds: str) -> Iterator[tuple[Destination, 
 def _ingress(
     ctx: Context,
     facts: DataplaneFacts,
+    client: Client,
     security: tls.Security | None,
     matched: Matched,
     listener: ListenerFacts,
@@ -171,7 +185,7 @@ def _ingress(
         query = assignments.assignment.query(
             name, target.kind, target.mesh, target.name, port.number, ClientLocality(facts.zone)
         )
-        items += passed_items(ctx, name, query)
+        items += passed_items(ctx, name, query, client.caps_rto)
     return chains, items
 
 
@@ -203,6 +217,7 @@ def _egress(
             service=target.name,
             protocol=port.protocol,
             ipv6=client.ipv6,
+            caps_rto=client.caps_rto,
             system_ca=client.system_ca_path,
             log_dirs=client.log_dirs,
             configs=policy_config.only(

@@ -188,5 +188,10 @@ class Client:
         return "feature-reuse-port" in self.features
 
     @property
+    def caps_rto(self) -> bool:
+        """Whether its kernel can cap the TCP retransmission timeout of a socket (TCP_RTO_MAX_MS, Linux 6.15)."""
+        return "feature-tcp-rto-max" in self.features
+
+    @property
     def strict_inbound_ports(self) -> bool:
         return "feature-strict-inbound-ports" in self.features

@@ -21,13 +21,12 @@ from xds.envoy.draft import (
     serialized,
     wrap_value,
 )
-from xds.envoy.messages import hcm, routes, traffic_stats
+from xds.envoy.messages import hcm, routes, traffic_stats, transparency
 from xds.envoy.messages.sockets import ALPN_MESH, downstream_socket, server_socket
 from xds.envoy.policies import hooks
 from xds.envoy.policies.faultinjection import TAGS_HEADER, tags_header
 from xds.envoy.resources.backends import GATEWAY_BUFFER_BYTES
 from xds.envoy.resources.gateway.hostnames import ANY_HOST
-from xds.envoy.resources.outbound import HTTP2_WINDOWS
 from xds.model.gateway import GatewayHost, GatewayListener
 from xds.model.inputs.facts import Pairs
 from xds.model.inputs.policy_config import KindConfigs
@@ -157,6 +156,8 @@ def gateway_listener(ctx: Context, value: GatewayListener) -> Encoded:
         hcm.add_tls_inspector(draft)
     draft["filter_chains"] = list(_chains(value))
     hooks.GATEWAY_LISTENER.apply(draft, value)
+    transparency.complete_listener(draft, transparency.AT_GATEWAY)
+    transparency.detect_dead_clients(draft, caps_rto=value.caps_rto)
     traffic_stats.count_traffic(draft, value.counting, traffic_stats.OUTBOUND)
     return encode(LISTENER, value.name, serialized(hcm.LISTENER, draft))
 
@@ -219,16 +220,10 @@ def _manager(name: str, route_config: str, filters: list[Draft]) -> Draft:
             "idle_timeout": seconds(IDLE_S),
             "headers_with_underscores_action": "REJECT_REQUEST",
         },
-        "http2_protocol_options": {
-            "allow_connect": True,
-            **HTTP2_WINDOWS,
-            "max_concurrent_streams": wrap_value(100),
-        },
         "merge_slashes": True,
         "normalize_path": wrap_value(True),
         "path_with_escaped_slashes_action": "UNESCAPE_AND_REDIRECT",
         "request_headers_timeout": duration_ns(REQUEST_HEADERS_NS),
-        "server_name": "Kuma Gateway",
         "stream_idle_timeout": seconds(STREAM_IDLE_S),
         "use_remote_address": wrap_value(True),
     }

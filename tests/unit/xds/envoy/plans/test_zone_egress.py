@@ -11,6 +11,7 @@ from tests.support.xds.envoy.envoy_check import validate
 from tests.support.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, node, policy, rendered, view_of
 from tests.support.xds.model.other_zones import ADDRESS, far_service, ingress
 from xds.config_source import NodeInfo
+from xds.envoy.messages.cluster import UNLIMITED
 from xds.envoy.messages.secrets import ca_secret, certificate_secret
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.model.identity.provider import Identity
@@ -215,7 +216,7 @@ SOME = {"kind": "MeshSubset", "tags": {"team": "a"}}
     [
         ([breaker(7)], 7),
         ([breaker(7), breaker(9, targetRef=SOME)], 7),
-        ([breaker(9, targetRef=SOME)], None),
+        ([breaker(9, targetRef=SOME)], UNLIMITED),
     ],
 )
 def test_policies_for_anybody_hold_for_what_leaves(

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.xds.envoy.policies.sidecar import HTTP_APP, HTTP_CLUSTER, Sidecar, rules, to
+from xds.envoy.messages.cluster import UNLIMITED
 
 LIMITS = {"maxConnections": 1, "maxPendingRequests": 2, "maxRetries": 3, "maxRequests": 4}
 DETECTION = {
@@ -23,7 +24,7 @@ def test_limits_are_added_to_the_thresholds() -> None:
     sidecar = Sidecar(to("MeshCircuitBreaker", {"connectionLimits": LIMITS}))
     (found,) = sidecar.cluster(HTTP_CLUSTER)["circuitBreakers"]["thresholds"]
     assert found == {"trackRemaining": True, **LIMITS}
-    assert sidecar.cluster(HTTP_APP)["circuitBreakers"]["thresholds"] == [{"trackRemaining": True}]
+    assert sidecar.cluster(HTTP_APP)["circuitBreakers"]["thresholds"][0]["maxConnections"] == UNLIMITED
 
 
 def test_limits_of_the_application() -> None:

@@ -40,7 +40,7 @@ def common(sidecar: Sidecar, cluster: str) -> dict[str, str]:
     found: dict[str, str] = sidecar.cluster(cluster)["typedExtensionProtocolOptions"][OPTIONS][
         "commonHttpProtocolOptions"
     ]
-    return found
+    return {name: value for name, value in found.items() if "Headers" not in name}
 
 
 def test_defaults() -> None:

@@ -132,7 +132,8 @@ def test_a_rule_for_a_server_name_needs_the_tls_inspector(match: Json, expected:
 def test_streams_of_grpc_are_not_limited() -> None:
     cluster = config({"protocol": "grpc"})[CLUSTER]["localhost:80"]
     common = cluster["typedExtensionProtocolOptions"][HTTP2_OPTIONS]["commonHttpProtocolOptions"]
-    assert common == {"idleTimeout": "7200s"}
+    assert common["idleTimeout"] == "7200s"
+    assert not {"maxStreamDuration", "maxConnectionDuration"} & common.keys()
 
 
 def test_redirected_traffic_reaches_the_application_from_an_address_of_its_own() -> None:

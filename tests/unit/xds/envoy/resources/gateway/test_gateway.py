@@ -23,6 +23,7 @@ from tests.support.xds.envoy.worlds import (
     view_of,
 )
 from xds.engine import Engine
+from xds.envoy.messages.cluster import UNLIMITED
 from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.envoy.resources.gateway.certificates import Certificate, certificate_name
@@ -334,7 +335,7 @@ def test_policies_of_a_listener_are_for_its_clusters_alone() -> None:
     assert limits == {
         listener_cluster(part="a"): 7,
         listener_cluster(part="b"): 8,
-        listener_cluster(part="c"): None,
+        listener_cluster(part="c"): UNLIMITED,
     }
 
 

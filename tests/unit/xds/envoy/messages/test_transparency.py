@@ -1,0 +1,138 @@
+"""The settings that every listener and cluster for application traffic has. tests/applications shows their effect."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.xds.envoy.policies.sidecar import (
+    HTTP_APP,
+    HTTP_CLUSTER,
+    HTTP_IN,
+    HTTP_OUT,
+    TCP_APP,
+    TCP_CLUSTER,
+    Sidecar,
+    rules,
+)
+from tests.support.xds.envoy.worlds import policy
+from xds.envoy.messages import transparency
+from xds.envoy.messages.cluster import HTTP_OPTIONS, UNLIMITED
+
+INBOUND_PASSTHROUGH, OUTBOUND_PASSTHROUGH = "inbound:passthrough:ipv4", "outbound:passthrough:ipv4"
+FLOW_CONTROLS = [
+    name for name, value in vars(transparency).items() if isinstance(value, transparency.FlowControl)
+]
+
+
+def pool(sidecar: Sidecar, cluster: str) -> Any:
+    return sidecar.cluster(cluster)["typedExtensionProtocolOptions"][HTTP_OPTIONS]
+
+
+@pytest.mark.parametrize("name", FLOW_CONTROLS)
+def test_windows_are_within_the_range_of_http2(name: str) -> None:
+    options = getattr(transparency, name).options()
+    assert options["initial_connection_window_size"]["value"] < 2**31
+
+
+def test_no_stream_can_use_up_the_window_of_its_connection() -> None:
+    sidecar = Sidecar()
+    ends = (
+        sidecar.manager(HTTP_OUT),
+        pool(sidecar, HTTP_CLUSTER)["explicitHttpConfig"],
+        sidecar.manager(HTTP_IN),
+    )
+    for end in ends:
+        options = end["http2ProtocolOptions"]
+        assert options["initialStreamWindowSize"] <= 1 << 20
+        assert (
+            options["initialConnectionWindowSize"]
+            >= options["maxConcurrentStreams"] * options["initialStreamWindowSize"]
+        )
+
+
+@pytest.mark.parametrize("listener", [HTTP_IN, HTTP_OUT])
+def test_valid_http_passes_and_ambiguous_http_does_not(listener: str) -> None:
+    manager = Sidecar().manager(listener)
+    assert manager["upgradeConfigs"] == [{"upgradeType": "websocket"}]  # without filters of its own
+    http1 = manager["httpProtocolOptions"]
+    assert http1["acceptHttp10"] and http1["allowCustomMethods"] and http1["enableTrailers"]
+    assert not http1.get("allowChunkedLength")
+
+
+@pytest.mark.parametrize("cluster", [HTTP_APP, TCP_APP, HTTP_CLUSTER, TCP_CLUSTER, OUTBOUND_PASSTHROUGH])
+def test_a_cluster_has_keepalive_and_no_hidden_limit(cluster: str) -> None:
+    config = Sidecar().cluster(cluster)
+    (limits,) = config["circuitBreakers"]["thresholds"]
+    assert {
+        limits[name] for name in ("maxConnections", "maxPendingRequests", "maxRequests", "maxRetries")
+    } == {UNLIMITED}
+    keepalive = config["upstreamConnectionOptions"]["tcpKeepalive"]
+    assert keepalive["keepaliveTime"] + keepalive["keepaliveInterval"] * keepalive["keepaliveProbes"] <= 30
+
+
+def test_passthrough_has_no_idle_timeout() -> None:
+    assert Sidecar().manager(OUTBOUND_PASSTHROUGH)["idleTimeout"] == "0s"
+
+
+@pytest.mark.parametrize(
+    ("features", "expected"),
+    [
+        ([], set()),
+        (["feature-reuse-port"], {"tcpKeepalive"}),
+        (["feature-reuse-port", "feature-tcp-rto-max"], {"tcpKeepalive", "socketOptions"}),
+    ],
+)
+def test_a_proxy_gets_only_the_socket_options_that_it_can_set(
+    features: list[str], expected: set[str]
+) -> None:
+    sidecar = Sidecar(features=features)
+    assert sidecar.listener(INBOUND_PASSTHROUGH).keys() & {"tcpKeepalive", "socketOptions"} == expected
+    assert ("upstreamBindConfig" in sidecar.cluster(TCP_CLUSTER)) == ("socketOptions" in expected)
+
+
+@pytest.mark.parametrize(("written", "expected"), [("0s", "0.500s"), ("2h", "0.500s"), ("100ms", "0.100s")])
+def test_unused_connections_to_the_application_are_closed_before_it_does(written: str, expected: str) -> None:
+    sidecar = Sidecar(rules("MeshTimeout", {"idleTimeout": written}))
+    assert pool(sidecar, HTTP_APP)["commonHttpProtocolOptions"]["idleTimeout"] == expected
+
+
+def test_an_application_cannot_mark_its_response_as_retriable() -> None:
+    assert Sidecar().manager(HTTP_IN)["routeConfig"]["responseHeadersToRemove"] == ["x-raftmesh-retriable"]
+
+
+CIPHERS = {"tlsCiphers": ["ECDHE-ECDSA-AES128-GCM-SHA256"]}
+
+
+@pytest.mark.parametrize(
+    ("config", "maximum"),
+    [
+        ({"mode": "Strict"}, "TLSv1_3"),  # the minimum may be set for the server alone
+        ({"tlsVersion": {"min": "TLS13"}}, "TLSv1_3"),
+        ({"tlsVersion": {"min": "TLS13"}, **CIPHERS}, "TLSv1_3"),
+        ({"tlsVersion": {"max": "TLS12"}}, "TLSv1_2"),
+        (CIPHERS, None),
+    ],
+)
+def test_a_client_offers_tls_1_3_unless_a_policy_needs_less(
+    config: dict[str, Any], maximum: str | None
+) -> None:
+    socket = Sidecar(rules("MeshTLS", config)).cluster(TCP_CLUSTER)["transportSocket"]
+    assert socket["typedConfig"]["commonTlsContext"]["tlsParams"].get("tlsMaximumProtocolVersion") == maximum
+
+
+@pytest.mark.envoy
+def test_a_patch_for_websocket_replaces_the_default(tmp_path: Path) -> None:
+    name = "envoy.filters.network.http_connection_manager"
+    value = f"""
+        name: {name}
+        typedConfig:
+          '@type': type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
+          upgradeConfigs: [{{upgradeType: WebSocket, enabled: false}}]
+    """
+    change = {"networkFilter": {"operation": "Patch", "match": {"name": name}, "value": value}}
+    sidecar = Sidecar(policy("MeshProxyPatch", "websocket", default={"appendModifications": [change]}))
+    assert sidecar.manager(HTTP_IN)["upgradeConfigs"] == [{"upgradeType": "WebSocket", "enabled": False}]
+    sidecar.validate(tmp_path)

@@ -1,0 +1,222 @@
+"""The settings with which applications behave behind a proxy as they do without one (ADR 144).
+
+Envoy's defaults suit an edge proxy: they refuse uncommon HTTP, limit connections, and end silent ones. Every listener
+and cluster that carries application traffic is completed here, after its policies have been applied, so a value that a
+policy has set takes precedence.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from mesh.naming import RETRIABLE_HEADER
+from xds.envoy.draft import Draft, duration_ns, seconds, wrap_value
+from xds.envoy.messages import cluster, hcm, sockets
+
+KIB = 1024
+MIB = 1024 * KIB
+
+# A peer that does not answer for 25 s is dead.
+TCP_KEEPALIVE = {
+    "keepalive_time": wrap_value(10),
+    "keepalive_interval": wrap_value(5),
+    "keepalive_probes": wrap_value(3),
+}
+HTTP2_KEEPALIVE = {"interval": seconds(10), "timeout": seconds(20)}
+# TCP keepalive pauses while data is unacknowledged. With TCP_RTO_MAX_MS at 2 s, Linux gives up retransmitting after
+# about 27 s instead of 15 minutes. TCP_USER_TIMEOUT would also close the connection of a peer that only stops reading.
+RTO_MAX = {"level": 6, "name": 44, "int_value": 2000}
+
+# HTTP/2 libraries close the whole connection for a larger header field, and other callers share that connection.
+HEADERS_KB_MAX = 64
+HEADERS_COUNT_MAX = 2000
+
+POOL_IDLE_S = 3600
+APPLICATION_POOL_IDLE_NS = 500_000_000
+"""HTTP/1.1 servers close idle connections without notice, some after one second, and a request that is sent at that
+moment is lost. So the proxy closes them first."""
+
+SAFE_METHODS = "GET|HEAD|OPTIONS"
+
+
+class FlowControl(NamedTuple):
+    """The HTTP/2 flow control of one end of a connection.
+
+    Attributes:
+        stream_window: The bytes that one stream may receive in each round trip, and buffers while it is paused.
+        streams: The number of concurrent streams on a connection. A cluster opens more connections beyond it.
+    """
+
+    stream_window: int
+    streams: int
+
+    def options(self) -> Draft:
+        """Return Http2ProtocolOptions in which paused streams cannot use up the window of their connection."""
+        return {
+            "initial_stream_window_size": wrap_value(self.stream_window),
+            "initial_connection_window_size": wrap_value(self.stream_window * self.streams),
+            "max_concurrent_streams": wrap_value(self.streams),
+        }
+
+
+# An application may send all its calls on one connection, so listeners allow as many streams as the largest
+# connection window (2 GiB) permits.
+FROM_APPLICATION = FlowControl(256 * KIB, 8191)
+FROM_MESH = FlowControl(MIB, 2047)
+# The clients of a gateway are not trusted, so little is buffered for them.
+AT_GATEWAY = FlowControl(64 * KIB, 1024)
+TO_SAME_ZONE = FlowControl(MIB, 1024)
+TO_OTHER_ZONE = FlowControl(4 * MIB, 511)
+# A server's limit is unknown until it has sent its settings. RFC 9113 recommends that it allows at least 100 streams.
+TO_APPLICATION = FlowControl(MIB, 100)
+TO_OUTSIDE = FlowControl(4 * MIB, 100)
+
+
+# --- listeners -----------------------------------------------------------------------------------
+
+
+def complete_listener(draft: Draft, flow_control: FlowControl) -> None:
+    """Let a listener accept all valid HTTP, and disable the timeouts that Envoy would apply unasked."""
+    for proxy in hcm.tcp_proxies(draft):
+        proxy.setdefault("idle_timeout", seconds(0))
+    for manager in hcm.managers(draft):
+        _accept_valid_http(manager, flow_control)
+        manager.setdefault("stream_idle_timeout", seconds(0))
+        manager["common_http_protocol_options"].setdefault("idle_timeout", seconds(0))
+
+
+def _accept_valid_http(manager: Draft, flow_control: FlowControl) -> None:
+    manager["http_protocol_options"] = {
+        "accept_http_10": True,
+        # HTTP/2 between proxies requires a host. This name is reserved, so it selects no virtual host.
+        "default_host_for_http_10": "unknown.invalid",
+        "allow_custom_methods": True,
+        "enable_trailers": True,
+        # Envoy refuses a request that offers an unknown upgrade, although a server may simply ignore the offer. RE2
+        # cannot negate a word, and WebSocket is the only registered upgrade that begins with this letter.
+        "ignore_http_11_upgrade": [{"safe_regex": {"regex": "[^wW].*"}}],
+    }
+    manager["http2_protocol_options"] = flow_control.options() | {"allow_connect": True}
+    # Without filters of its own, the handshake passes those of all requests, including authorization.
+    manager["upgrade_configs"] = [{"upgrade_type": "websocket"}]
+    manager.setdefault("proxy_100_continue", True)
+    manager["server_header_transformation"] = "PASS_THROUGH"
+    manager["max_request_headers_kb"] = wrap_value(HEADERS_KB_MAX)
+    common = manager.setdefault("common_http_protocol_options", {})
+    common["max_headers_count"] = wrap_value(HEADERS_COUNT_MAX)
+
+
+def complete_last_hop(draft: Draft) -> None:
+    """Complete a listener that receives traffic from other proxies, and delivers it to a server."""
+    complete_listener(draft, FROM_MESH)
+    for manager in hcm.managers(draft):
+        manager["http2_protocol_options"] |= {
+            "connection_keepalive": HTTP2_KEEPALIVE,
+            # The connection carries all requests of the calling proxy, so an invalid one must not close it.
+            "override_stream_error_on_invalid_http_message": wrap_value(True),
+        }
+        _mark_retriable_failures(manager)
+
+
+def _mark_retriable_failures(manager: Draft) -> None:
+    """Tell the calling proxy which failures it can retry without harm. Only the last hop knows that."""
+    not_delivered = {"response_flag_filter": {"flags": ["UF"]}}
+    connection_lost = {"response_flag_filter": {"flags": ["UC", "UR"]}}
+    method = {"name": ":method", "string_match": {"safe_regex": {"regex": SAFE_METHODS}}}
+    safe_to_repeat = {"and_filter": {"filters": [connection_lost, {"header_filter": {"header": method}}]}}
+    mapper = {
+        "filter": {"or_filter": {"filters": [not_delivered, safe_to_repeat]}},
+        "headers_to_add": [{"header": {"key": RETRIABLE_HEADER, "value": "true"}}],
+    }
+    manager["local_reply_config"] = {"mappers": [mapper]}
+    # An application that relays the response of another service has executed its own request.
+    manager["route_config"]["response_headers_to_remove"] = [RETRIABLE_HEADER]
+
+
+def retry_refused_streams(action: Draft) -> None:
+    """Let a route resend the streams that an HTTP/2 server refuses unprocessed, as HTTP/2 clients do.
+
+    Servers refuse them whenever they retire a connection, for example nginx after 1,000 requests.
+    """
+    action["retry_policy"] = {"retry_on": "refused-stream", "num_retries": wrap_value(3)}
+
+
+def detect_dead_clients(draft: Draft, *, caps_rto: bool) -> None:
+    """Let a listener that accepts connections from other hosts close those of dead clients."""
+    if draft.get("bind_to_port") == wrap_value(False):
+        return  # the listener for redirected traffic owns the socket
+    if draft["enable_reuse_port"] == wrap_value(False):
+        return  # a running Envoy would reject the changed socket options, and with them every later update
+    draft["tcp_keepalive"] = TCP_KEEPALIVE
+    if caps_rto:
+        draft["socket_options"] = [RTO_MAX]
+
+
+# --- clusters ------------------------------------------------------------------------------------
+
+
+def complete_cluster(draft: Draft, *, caps_rto: bool = False) -> None:
+    """Remove the limits that no policy has set from a cluster, and let it close connections to dead servers."""
+    cluster.remove_default_limits(draft)
+    if "transport_socket" in draft:
+        sockets.offer_tls_1_3(draft["transport_socket"])
+    if _has_unix_socket(draft):
+        return  # TCP options would fail each connection
+    draft["upstream_connection_options"] = {"tcp_keepalive": TCP_KEEPALIVE}
+    if caps_rto:
+        draft.setdefault("upstream_bind_config", {})["socket_options"] = [RTO_MAX]
+
+
+def _has_unix_socket(draft: Draft) -> bool:
+    localities = draft.get("load_assignment", {}).get("endpoints", ())
+    endpoints = (endpoint for locality in localities for endpoint in locality["lb_endpoints"])
+    return any("pipe" in endpoint["endpoint"]["address"] for endpoint in endpoints)
+
+
+def complete_proxy_pool(draft: Draft, flow_control: FlowControl, *, pings: bool) -> None:
+    """Complete the HTTP options of a cluster whose endpoints are in the mesh.
+
+    Args:
+        pings: Whether to send HTTP/2 pings. A gRPC server closes the connection of a client that sends them so often.
+    """
+    _complete_pool(draft, flow_control, seconds(POOL_IDLE_S))
+    if pings and (http2 := _http2_options(draft)) is not None:
+        http2["connection_keepalive"] = HTTP2_KEEPALIVE
+
+
+def complete_server_pool(draft: Draft, flow_control: FlowControl) -> None:
+    """Complete the HTTP options of a cluster whose requests go to a server without passing another HTTP proxy."""
+    # HTTP/2 servers announce the end of a connection.
+    is_http2 = _http2_options(draft) is not None
+    idle_timeout = seconds(POOL_IDLE_S) if is_http2 else duration_ns(APPLICATION_POOL_IDLE_NS)
+    _complete_pool(draft, flow_control, idle_timeout)
+
+
+def complete_application_pool(draft: Draft) -> None:
+    """Complete the HTTP options of the cluster behind an inbound."""
+    complete_server_pool(draft, TO_APPLICATION)
+    if _http2_options(draft) is None:
+        # A local connection is cheap. A longer `idleTimeout` is meant for TCP ports, and would only lose requests.
+        idle = cluster.http_options(draft)["common_http_protocol_options"]["idle_timeout"]
+        if idle["seconds"] or idle["nanos"] > APPLICATION_POOL_IDLE_NS:
+            cluster.set_common_http(draft, idle_timeout=APPLICATION_POOL_IDLE_NS)
+
+
+def _complete_pool(draft: Draft, flow_control: FlowControl, idle_timeout: Draft) -> None:
+    options = cluster.http_options(draft)
+    if (http2 := _http2_options(draft)) is not None:
+        http2 |= flow_control.options()
+        http2["override_stream_error_on_invalid_http_message"] = wrap_value(True)
+    else:
+        options["explicit_http_config"] = {"http_protocol_options": {"enable_trailers": True}}
+    common = options.setdefault("common_http_protocol_options", {})
+    common["max_headers_count"] = wrap_value(HEADERS_COUNT_MAX)
+    common["max_response_headers_kb"] = wrap_value(HEADERS_KB_MAX)
+    # `idleTimeout: 0s` keeps the connections of applications open. An unused one in a pool belongs to none of them.
+    if common.get("idle_timeout") in (None, duration_ns(0)):
+        common["idle_timeout"] = idle_timeout
+
+
+def _http2_options(draft: Draft) -> Draft | None:
+    protocols: Draft = cluster.http_options(draft).get("explicit_http_config", {})
+    return protocols.get("http2_protocol_options")
