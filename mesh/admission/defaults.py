@@ -12,10 +12,14 @@ from mesh.admission.labels import Mode
 from mesh.documents.codec import DEFAULT_MESH, decode
 from mesh.kinds.mesh import Mesh, MeshServicesMode
 from mesh.kinds.security.accessrole import AccessKind
+from mesh.naming import RETRIABLE_HEADER
 from mesh.records import ADMINISTRATORS_BOUND
 from mesh.resource import Resource
 
 ALL_POLICIES = "*"
+NO_TIMEOUT = "0s"
+RESPONSE_TIMEOUT = "1m"
+"""How long a new mesh waits for response headers, unless a user sets a request timeout."""
 
 
 def default_mesh(name: str = DEFAULT_MESH, mode: MeshServicesMode = "Disabled") -> Resource:
@@ -45,59 +49,74 @@ def is_default_policy(kind: str, mesh: str, name: str) -> bool:
     return any((kind, name) == (own, f"{prefix}-{mesh}") for own, prefix, _ in _POLICIES)
 
 
-def _proxies(kind: str) -> dict[str, Any]:
+def all_proxies(kind: str) -> dict[str, Any]:
+    """Return the targetRef for all proxies of a type, "Sidecar" or "Gateway"."""
     return {"kind": "Mesh", "proxyTypes": [kind]}
 
 
-def _all(config: Mapping[str, Any]) -> list[dict[str, Any]]:
+def for_mesh(config: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Return a `to` or `from` list with one config for the whole mesh."""
     return [{"targetRef": {"kind": "Mesh"}, "default": config}]
 
 
+# The reference for these values is the same application without a mesh (ADR 145). Keepalive finds dead peers, so silent
+# connections need no timeout, and a request timeout would also end a response that is flowing.
+_OUTBOUND_TIMEOUTS = {
+    "connectionTimeout": "5s",
+    "idleTimeout": NO_TIMEOUT,
+    "http": {"requestTimeout": NO_TIMEOUT, "streamIdleTimeout": "24h"},
+}
 _TIMEOUTS = {
-    "targetRef": _proxies("Sidecar"),
-    "to": _all(
-        {
-            "connectionTimeout": "5s",
-            "idleTimeout": "1h",
-            "http": {"requestTimeout": "15s", "streamIdleTimeout": "30m"},
-        }
-    ),
-    "from": _all(
+    "targetRef": all_proxies("Sidecar"),
+    "to": for_mesh(_OUTBOUND_TIMEOUTS),
+    # The server's end has no limits, which would undercut those that a user raises for its callers.
+    "from": for_mesh(
         {
             "connectionTimeout": "10s",
-            "idleTimeout": "2h",
-            "http": {"requestTimeout": "0s", "streamIdleTimeout": "1h", "maxStreamDuration": "0s"},
+            "idleTimeout": NO_TIMEOUT,
+            "http": {
+                "requestTimeout": NO_TIMEOUT,
+                "streamIdleTimeout": NO_TIMEOUT,
+                "maxStreamDuration": NO_TIMEOUT,
+            },
         }
     ),
 }
 _GATEWAY_TIMEOUTS = {
-    "targetRef": _proxies("Gateway"),
-    "to": _all({"idleTimeout": "1h", "http": {"streamIdleTimeout": "5s"}}),
-    "from": _all(
-        {"idleTimeout": "5m", "http": {"streamIdleTimeout": "5s", "requestHeadersTimeout": "500ms"}}
+    "targetRef": all_proxies("Gateway"),
+    "to": for_mesh(_OUTBOUND_TIMEOUTS),
+    "from": for_mesh(
+        {"idleTimeout": "24h", "http": {"streamIdleTimeout": "24h", "requestHeadersTimeout": "30s"}}
     ),
 }
-_CIRCUIT_BREAKER = {
-    "targetRef": {"kind": "Mesh"},
-    "to": _all(
-        {
-            "connectionLimits": {
-                "maxConnections": 1024,
-                "maxPendingRequests": 1024,
-                "maxRetries": 3,
-                "maxRequests": 1024,
-            }
-        }
-    ),
+# These limits are named, because the proxies of a Kuma zone would otherwise have Envoy's limit of 1,024.
+_LIMITS = {
+    "connectionLimits": {
+        "maxConnections": 1_000_000,
+        "maxPendingRequests": 1_000_000,
+        "maxRetries": 1024,
+        "maxRequests": 1_000_000,
+    }
 }
-_BACK_OFF = {
-    "numRetries": 5,
-    "perTryTimeout": "16s",
-    "backOff": {"baseInterval": "25ms", "maxInterval": "250ms"},
-}
+_CIRCUIT_BREAKER = {"targetRef": {"kind": "Mesh"}, "to": for_mesh(_LIMITS)}
+# It has no `grpc` section, whose conditions are all statuses that the application may have sent.
 _RETRY = {
     "targetRef": {"kind": "Mesh"},
-    "to": _all({"tcp": {"maxConnectAttempt": 5}, "http": _BACK_OFF, "grpc": _BACK_OFF}),
+    "to": for_mesh(
+        {
+            "tcp": {"maxConnectAttempt": 5},
+            "http": {
+                "numRetries": 2,
+                # It ends with the response headers, and none of the conditions retries it.
+                "perTryTimeout": RESPONSE_TIMEOUT,
+                "backOff": {"baseInterval": "25ms", "maxInterval": "250ms"},
+                "retryOn": ["ConnectFailure", "RefusedStream"],
+                "retriableResponseHeaders": [{"name": RETRIABLE_HEADER, "type": "Present"}],
+                "hostSelection": [{"predicate": "OmitPreviousHosts"}],
+                "hostSelectionMaxAttempts": 5,
+            },
+        }
+    ),
 }
 _POLICIES: tuple[tuple[str, str, dict[str, Any]], ...] = (
     ("MeshTimeout", "mesh-timeout-all", _TIMEOUTS),

@@ -9,6 +9,7 @@ from mesh.policy.inspection.telemetry_backends import KINDS
 from tests.conformance.cases import Action, Case, read_case
 from tests.conformance.score import Score, differences
 from tests.conformance.seam import Answer, Seam, resource_of, zero_times
+from tests.conformance.transparency import comparable_config
 
 
 async def replay(seam: Seam, cases: dict[str, Path], score: Score) -> None:
@@ -36,6 +37,8 @@ def _differing(answer: Answer, action: Action) -> list[str]:
     if answer.status != action.status:
         return [f"got {answer.status}, wanted {action.status}: {answer.text[:300]}"]
     wanted = json.loads(zero_times(action.golden.read_text()))
+    if isinstance(wanted, dict) and "xds" in wanted:
+        got, wanted = comparable_config(got), comparable_config(wanted)
     found = json.loads(answer.text)
     if isinstance(found, dict) and found.get("type") in KINDS and wanted.get("status") == {}:
         found["status"] = {}  # the cases were recorded before Kuma's controller wrote the conditions

@@ -59,7 +59,7 @@ def test_answers(tmp_path: Path) -> None:
         "PATIENCE": "30",
     }
     done = subprocess.run(
-        [sys.executable, str(script("answers/run.py")), str(cases)],
+        [sys.executable, "-m", "tests.conformance.answers", str(script("answers/run.py")), str(cases)],
         env=os.environ | environ | {"TMPDIR": str(tmp_path)},
         cwd=tmp_path,
         stdout=subprocess.PIPE,

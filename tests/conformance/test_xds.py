@@ -10,7 +10,6 @@ import asyncio
 import base64
 import json
 import time
-from collections import defaultdict
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
@@ -27,8 +26,9 @@ from cp.write import provisioning
 from mesh.registry import KINDS
 from tests.conformance.cases import legacy_kind, read_documents
 from tests.conformance.policy_cases import suite_folder
-from tests.conformance.score import Score, differences
+from tests.conformance.score import Score, sets_sorted
 from tests.conformance.seam import Seam, running
+from tests.conformance.transparency import changed_fields, undeclared
 from tests.conformance.xds import Case, cases
 from tests.conformance.xds_differences import stricter
 from tests.conformance.xds_normal import normal_diff, normal_xds
@@ -190,10 +190,8 @@ async def faults(seam: Seam, mesh: str, proxy: str, wanted: Json) -> list[str]:
     if answer.status != 200:
         return [f"{answer.status} {answer.text}"]
     got = json.loads(answer.text)
-    found = list(differences(normal_xds(got["xds"]), normal_xds(wanted["xds"])))
-    by_path: dict[str, list[list[Json]]] = defaultdict(lambda: [[], []])
-    for side, operations in enumerate((normal_diff(got["diff"]), normal_diff(wanted["diff"] or []))):
-        for operation in operations:
-            by_path[operation["path"]][side].append(operation)
-    found += [f"  diff {path}: got {one}, wanted {two}" for path, (one, two) in by_path.items() if one != two]
+    found = list(undeclared(sets_sorted(normal_xds(got["xds"])), sets_sorted(normal_xds(wanted["xds"]))))
+    ours, kumas = (changed_fields(normal_diff(side["diff"] or [])) for side in (got, wanted))
+    found += [f"  diff: unexpected {change}" for change in ours - kumas]
+    found += [f"  diff: missing {change}" for change in kumas - ours]
     return found

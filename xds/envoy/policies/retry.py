@@ -4,14 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from msgspec.structs import replace
+
 from mesh.formats.durations import parse_ns
 from mesh.kinds.policy_structs import HeaderMatch
 from mesh.kinds.traffic.meshretry import KIND, BackOff, Grpc, Http, PolicyConfig, RateLimitedBackOff
+from mesh.naming import RETRIABLE_HEADER
 from xds.envoy.draft import Draft, Fields, duration, duration_ns, named_extension, seconds, wrap_value
 from xds.envoy.messages import hcm
 from xds.envoy.messages.routes import header_matcher
 from xds.envoy.policies import hooks
 from xds.model.gateway import GatewayListener
+from xds.model.inputs.initial_timeouts import is_chosen
 from xds.model.inputs.policy_config import config_of
 from xds.model.outbound import Outbound
 from xds.model.routes import Route
@@ -66,9 +70,45 @@ def edit_route(draft: Draft, route: Route, outbound: Outbound) -> None:
     action = draft.get("route")
     if config is None or action is None:
         return
-    retry = config.grpc if outbound.protocol == "grpc" else config.http
-    if retry is not None and retry.num_retries != 0:
+    retry = _for_grpc(config) if outbound.protocol == "grpc" else config.http
+    if retry is None:
+        return
+    if isinstance(retry, Http) and _initial_timeout_yields(route, outbound):
+        retry = replace(retry, per_try_timeout=None)
+    if retry.num_retries != 0:
         action["retry_policy"] = _grpc(retry) if isinstance(retry, Grpc) else _http(retry)
+    elif isinstance(retry, Http) and retry.per_try_timeout is not None and not _has_timeout(action):
+        # The only try keeps its timeout, or a request that hangs would not end.
+        action["retry_policy"] = {"per_try_timeout": duration(retry.per_try_timeout)}
+
+
+def _has_timeout(action: Draft) -> bool:
+    return "timeout" not in action or any(action["timeout"].values())
+
+
+def _initial_timeout_yields(route: Route, outbound: Outbound) -> bool:
+    """Whether a user has set the request timeout, and the per-try timeout is still that of the initial MeshRetry."""
+    configs = dict((*outbound.configs, *route.configs))
+    return is_chosen(configs.get("MeshTimeout", "")) and not is_chosen(configs[KIND.name])
+
+
+def _for_grpc(config: PolicyConfig) -> Grpc | Http | None:
+    """The `grpc` section, or else the retries of undelivered requests, which only the `http` section can express."""
+    http = config.http
+    if config.grpc is not None or http is None:
+        return config.grpc
+    marked = tuple(
+        header for header in http.retriable_response_headers or () if header.name == RETRIABLE_HEADER
+    )
+    if not marked:
+        return None
+    # gRPC calls have deadlines, and a stream may rightly wait long for its first message.
+    return replace(
+        http,
+        retry_on=("ConnectFailure", "RefusedStream"),
+        retriable_response_headers=marked,
+        per_try_timeout=None,
+    )
 
 
 def _common(config: Http | Grpc) -> Draft:

@@ -32,6 +32,7 @@ from mesh.proxies.host_addresses import at_ips
 from mesh.registry import POLICY_KINDS, ROUTE_KINDS, PolicyKind
 from mesh.resource import SERVICE_TAG, ConfigT
 from xds.engine import Context, derivation
+from xds.model.inputs.initial_timeouts import flag_timeouts
 from xds.model.inputs.otel_backends import resolve_backends
 
 Names = tuple[str, ...]
@@ -146,7 +147,7 @@ def match_all(ctx: Context, proxy: Proxy, shadow: bool) -> Matched:
 def policy_of(ctx: Context, kind: str, mesh: str, name: str) -> Item | None:
     """Return one policy."""
     resource = ctx.get(kind, mesh, name)
-    return None if resource is None else resolve_backends(ctx, item_of(resource))
+    return None if resource is None else flag_timeouts(resolve_backends(ctx, item_of(resource)))
 
 
 def _items(ctx: Context, kind: str, mesh: str, names: Names) -> list[Item]:

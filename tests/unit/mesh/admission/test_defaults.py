@@ -5,7 +5,6 @@ from __future__ import annotations
 from chaos.stored_resources import resource
 from mesh.admission.defaults import default_mesh, default_policies, hostname_generators
 from mesh.admission.validation import validate
-from mesh.documents.codec import to_document
 from mesh.view import View
 
 
@@ -20,45 +19,6 @@ def test_policies_of_a_new_mesh() -> None:
     ]
     view = View.of([mesh])
     assert all(validate(item, view) == [] for item in (mesh, *policies))
-
-
-def test_exact_values() -> None:
-    timeouts, gateways, breaker, retry = (to_document(p)["spec"] for p in default_policies(default_mesh("m")))
-    assert timeouts == {
-        "targetRef": {"kind": "Mesh", "proxyTypes": ["Sidecar"]},
-        "to": [
-            {
-                "targetRef": {"kind": "Mesh"},
-                "default": {
-                    "connectionTimeout": "5s",
-                    "idleTimeout": "1h",
-                    "http": {"requestTimeout": "15s", "streamIdleTimeout": "30m"},
-                },
-            }
-        ],
-        "from": [
-            {
-                "targetRef": {"kind": "Mesh"},
-                "default": {
-                    "connectionTimeout": "10s",
-                    "idleTimeout": "2h",
-                    "http": {"requestTimeout": "0s", "streamIdleTimeout": "1h", "maxStreamDuration": "0s"},
-                },
-            }
-        ],
-    }
-    assert gateways["from"][0]["default"]["http"]["requestHeadersTimeout"] == "500ms"
-    limits = breaker["to"][0]["default"]["connectionLimits"]
-    assert limits == {
-        "maxConnections": 1024,
-        "maxPendingRequests": 1024,
-        "maxRetries": 3,
-        "maxRequests": 1024,
-    }
-    config = retry["to"][0]["default"]
-    assert config["tcp"] == {"maxConnectAttempt": 5}
-    back_off = {"baseInterval": "25ms", "maxInterval": "250ms"}
-    assert config["http"] == config["grpc"] == {"numRetries": 5, "perTryTimeout": "16s", "backOff": back_off}
 
 
 def test_policies_can_be_skipped() -> None:

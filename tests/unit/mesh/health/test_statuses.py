@@ -191,7 +191,7 @@ def test_a_policy_for_one_destination_loses_to_the_default_only_if_it_is_called_
             )
         ],
         [timeout("a"), timeout("narrower", top=WEB, http={"requestTimeout": "9s"})],
-        [timeout("same", http={"requestTimeout": "15s"})],
+        [timeout("same", http={"requestTimeout": "0s"})],
         [
             timeout("t", service("elsewhere")) | OF_GLOBAL,
             timeout("u", top=WEB | {"labels": {"app": "far"}}) | OF_GLOBAL,

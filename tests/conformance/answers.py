@@ -1,0 +1,50 @@
+"""Runs the script of the suite `answers` with the declared differences. Arguments: SCRIPT CASES.
+
+A mesh gets Kuma's initial policies instead of ours, as a migrated mesh has them.
+"""
+
+from __future__ import annotations
+
+import importlib
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from mesh.admission.kuma_defaults import kuma_default_policies
+from tests.conformance.transparency import without_declared
+
+Json = dict[str, Any]
+
+
+def with_kuma_policies(documents: list[Json]) -> Iterator[Json]:
+    """Yield the documents, with the policies that Kuma creates after each Mesh."""
+    for document in documents:
+        skipped = document.get("skipCreatingInitialPolicies") or []
+        yield document
+        if document["type"] == "Mesh" and "*" not in skipped:
+            yield from (
+                policy for policy in kuma_default_policies(document["name"]) if policy["type"] not in skipped
+            )
+
+
+def main(script: Path, cases: str) -> None:
+    sys.path.insert(0, str(script.parent))
+    replay: Any = importlib.import_module(script.stem)
+    compare = replay.differences
+
+    class Migrated(replay.Running):
+        def apply(self) -> None:
+            self.documents = list(with_kuma_policies(self.documents))
+            super().apply()
+
+    def undeclared(wanted: Any, got: Any, path: str) -> Iterator[str]:
+        return compare(without_declared(wanted, path), without_declared(got, path), path)
+
+    replay.Running = Migrated
+    replay.differences = undeclared
+    replay.main(cases)
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]), sys.argv[2])

@@ -1,0 +1,84 @@
+"""The routes of a new mesh: what is retried, and how the initial response timeout yields to a user's."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from mesh.admission.defaults import default_mesh, default_policies
+from mesh.documents.codec import to_document
+from tests.support.xds.envoy.policies.sidecar import (
+    GRPC_OUT,
+    HTTP_IN,
+    HTTP_OUT,
+    TCP_IN,
+    TCP_OUT,
+    Sidecar,
+    prefix,
+    route,
+    to,
+)
+
+Json = dict[str, Any]
+API = {"kind": "MeshService", "name": "api"}
+HARMLESS = "connect-failure,refused-stream,retriable-headers"
+
+
+def new_mesh(*policies: Json) -> Sidecar:
+    initial = map(to_document, default_policies(default_mesh()))
+    return Sidecar(*{(policy["type"], policy["name"]): policy for policy in (*initial, *policies)}.values())
+
+
+def timeout(value: str, target: Json = API, **fields: Any) -> Json:
+    return to("MeshTimeout", {"http": {"requestTimeout": value}}, target, **fields)
+
+
+def test_only_harmless_failures_are_retried() -> None:
+    sidecar = new_mesh()
+    http, grpc = (sidecar.routes(name)[0]["route"]["retryPolicy"] for name in (HTTP_OUT, GRPC_OUT))
+    assert http["retryOn"] == grpc["retryOn"] == HARMLESS
+    assert "perTryTimeout" not in grpc
+
+
+def test_neither_end_limits_a_response_or_a_silent_connection() -> None:
+    sidecar = new_mesh()
+    assert {sidecar.routes(name)[0]["route"]["timeout"] for name in (HTTP_OUT, GRPC_OUT, HTTP_IN)} == {"0s"}
+    assert {sidecar.manager(name)["idleTimeout"] for name in (TCP_OUT, TCP_IN)} == {"0s"}
+
+
+@pytest.mark.parametrize(
+    ("policies", "per_try_timeout"),
+    [
+        ([], "60s"),
+        ([to("MeshTimeout", {"idleTimeout": "8h"}, API)], "60s"),
+        ([to("MeshRetry", {"http": {"numRetries": 0}}, API)], "60s"),
+        ([timeout("5m")], None),
+        ([timeout("0s")], None),
+        ([timeout("5m", {"kind": "Mesh"}, name="mesh-timeout-all-default")], None),
+        ([timeout("5m"), to("MeshRetry", {"http": {"retryOn": ["5xx"]}}, API)], None),
+        ([timeout("5m"), to("MeshRetry", {"http": {"perTryTimeout": "1m"}}, API)], "60s"),
+        (
+            [
+                timeout("5m"),
+                to("MeshRetry", {"http": {"perTryTimeout": "2s"}}, name="mesh-retry-all-default"),
+            ],
+            "2s",
+        ),
+    ],
+)
+def test_the_initial_timeout_yields_to_that_of_a_user(
+    policies: list[Json], per_try_timeout: str | None
+) -> None:
+    assert (
+        new_mesh(*policies).routes(HTTP_OUT)[0]["route"]["retryPolicy"].get("perTryTimeout")
+        == per_try_timeout
+    )
+
+
+def test_it_yields_only_on_the_route_that_has_a_timeout() -> None:
+    sidecar = new_mesh(
+        route("reports", prefix("/reports")), timeout("0s", {"kind": "MeshHTTPRoute", "name": "reports"})
+    )
+    timeouts = [entry["route"]["retryPolicy"].get("perTryTimeout") for entry in sidecar.routes(HTTP_OUT)]
+    assert timeouts == [None, None, "60s"]

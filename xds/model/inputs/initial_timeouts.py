@@ -1,0 +1,52 @@
+"""Tells the timeouts of a mesh's initial policies from those that a user has chosen (ADR 145).
+
+The initial MeshRetry limits the wait for a response with `perTryTimeout`, which must not undercut a user's
+`requestTimeout`. A merged config does not say where its values come from, so a flag is merged along with both.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import lru_cache
+from typing import Any
+
+import msgspec
+
+from mesh.admission.defaults import NO_TIMEOUT, RESPONSE_TIMEOUT, is_default_policy
+from mesh.formats.durations import parse_ns
+from mesh.policy.values import Item, elements
+
+_INITIAL_VALUES = {
+    "MeshTimeout": ("requestTimeout", NO_TIMEOUT),
+    "MeshRetry": ("perTryTimeout", RESPONSE_TIMEOUT),
+}
+_FLAG = "isChosen"
+
+
+def flag_timeouts(policy: Item) -> Item:
+    """Return the policy with the flag in each `to` element that sets one of the two timeouts."""
+    if policy.meta.kind not in _INITIAL_VALUES or not elements(policy, "to"):
+        return policy
+    return replace(
+        policy, spec={**policy.spec, "to": [_flagged(policy, to) for to in elements(policy, "to")]}
+    )
+
+
+def _flagged(policy: Item, element: Any) -> Any:
+    meta = policy.meta
+    field, initial_value = _INITIAL_VALUES[meta.kind]
+    config = element.get("default") or {}
+    value = (config.get("http") or {}).get(field)
+    if value is None:
+        return element
+    # A user who edits an initial policy has chosen its value, too.
+    is_initial = is_default_policy(meta.kind, meta.mesh, meta.display_name) and parse_ns(value) == parse_ns(
+        initial_value
+    )
+    return {**element, "default": {**config, _FLAG: not is_initial}}
+
+
+@lru_cache(maxsize=256)
+def is_chosen(config: str) -> bool:
+    """Return whether a user has chosen the timeout in a merged MeshTimeout or MeshRetry config (JSON; "" for none)."""
+    return bool(config and msgspec.json.decode(config).get(_FLAG))
