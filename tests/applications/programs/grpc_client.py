@@ -1,4 +1,4 @@
-"""A grpcio client for grpc_server.py: grpc_client.py TARGET FUNCTION [KEY=VALUE ...]. The pairs are sent as metadata."""
+"""A grpcio client for grpc_server.py: grpc_client.py TARGET FUNCTION [KEY=VALUE ...]. The pairs are metadata."""
 
 import queue
 import sys

@@ -3,13 +3,15 @@ const crypto = require("node:crypto");
 const http = require("node:http");
 const http2 = require("node:http2");
 const { Readable } = require("node:stream");
+const { finished } = require("node:stream/promises");
 const { setTimeout: sleep } = require("node:timers/promises");
 const { WebSocketServer } = require("ws");
 
 const waiting = new Map();
 
 const handlers = {
-  async ok(_request, response, query) {
+  async ok(request, response, query) {
+    await finished(request.resume());
     await sleep(1000 * (query.after ?? 0));
     response.statusCode = Number(query.status ?? 200);
     response.end("ok");
@@ -69,6 +71,9 @@ const handlers = {
     response.addTrailers({ checksum: "1234" });
     response.end();
   },
+  push(request, response) {
+    response.end(request.stream.pushAllowed ? "push allowed" : "push disabled");
+  },
   hints(_request, response) {
     response.writeEarlyHints({ link: "</style.css>; rel=preload; as=style" });
     response.end("ok");
@@ -99,7 +104,7 @@ async function serve(request, response) {
 }
 
 function http1Server() {
-  const server = http.createServer({ maxHeaderSize: 1 << 20 }, serve);
+  const server = http.createServer({ maxHeaderSize: 1 << 20, keepAlive: true, keepAliveInitialDelay: 5000 }, serve);
   server.on("checkContinue", (request, response) => {
     if (request.url.startsWith("/moved")) return response.writeHead(307, { Location: "/ok" }).end();
     response.writeContinue();

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import time
 from urllib.parse import parse_qsl
 
 
@@ -16,6 +17,7 @@ def wsgi(environ, start_response):
     query = executed(environ["QUERY_STRING"])
     if environ["PATH_INFO"] == "/exit":
         os._exit(1)
+    time.sleep(float(query.get("after", 0)))
     start_response(f"{query.get('status', 200)} Done", [("Content-Length", "2")])
     return [b"ok"]
 

@@ -1,0 +1,77 @@
+"""HTTP/2: multiplexing, flow control, trailers, and the end of connections."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import re
+
+from tests.applications.call import Call
+from tests.applications.model import HTTP_AWARE, Difference, Observation, scenario
+from tests.applications.servers import NODE, NODE_HTTP2, Server, nginx
+
+
+async def _h2load(call: Call, url: str, requests: int, at_once: int, *options: str) -> str:
+    report = await call.run("h2load", f"-n{requests}", f"-m{at_once}", *options, url)
+    return re.findall(r"\d+ 2xx", report)[0]
+
+
+@scenario(NODE_HTTP2, saw="1000 2xx", executed=1000)
+async def many_streams(call: Call) -> str:
+    """1,000 requests are open on one connection."""
+    return await _h2load(call, call.url("/barrier", count=1000), 1000, 1000)
+
+
+@scenario(
+    Server("retiring", "http2", nginx("listen $PORT http2; keepalive_requests 50; return 200 ok;")),
+    saw="400 2xx",
+)
+async def server_retires_connections(call: Call) -> str:
+    """A server sends GOAWAY after 50 requests, while more POST requests are under way."""
+    return await _h2load(call, call.url("/"), 400, 2, "-c10", "-H:method: POST")
+
+
+@scenario(NODE_HTTP2, saw="in the request: True, in the response: True")
+async def trailers(call: Call) -> str:
+    """Requests and responses have trailers, padding and CONTINUATION frames."""
+    upload = ("--data=/etc/resolv.conf", "--trailer=checksum: 1234", "--padding=100", "--continuation")
+    echoed = await call.run("nghttp", *upload, call.url("/echo"))
+    frames = await call.run("nghttp", "--verbose", call.url("/trailers"))
+    arrived = json.loads(echoed)["trailers"]
+    return f"in the request: {'checksum' in arrived}, in the response: {'checksum: 1234' in frames}"
+
+
+@scenario(
+    NODE_HTTP2,
+    saw="push allowed",
+    differences=[
+        Difference(
+            HTTP_AWARE,
+            Observation("push disabled"),
+            "Envoy does not support server push, and tells servers so, as browsers do.",
+            "Send `103 Early Hints`.",
+        )
+    ],
+)
+async def server_push(call: Call) -> str:
+    """A server wants to push a resource."""
+    return await call.run("nghttp", call.url("/push"))
+
+
+@scenario(NODE.dedicated("downloads"), saw="200, and the server was slowed down")
+async def paused_downloads(call: Call) -> str:
+    """Clients pause three downloads. That must slow the server down, and must not delay another request."""
+    async with contextlib.AsyncExitStack() as downloads:
+        for _ in range(3):
+            reader, writer = await downloads.enter_async_context(call.connection())
+            writer.write(
+                f"GET {call.target('/download', megabytes=60)} HTTP/1.1\r\nHost: app\r\n\r\n".encode()
+            )
+            await reader.readline()
+        produced = -1
+        while produced != call.logged("produced"):
+            produced = call.logged("produced")
+            await asyncio.sleep(5)
+        status = await call.curl("--max-time", "40", call.url("/ok"))
+    return f"{status}, and the server was {'slowed down' if produced < 3 * 60 else 'not slowed down'}"
