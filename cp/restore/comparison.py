@@ -10,6 +10,7 @@ import hashlib
 from collections.abc import Collection, Set
 from typing import Any, NamedTuple
 
+from cp.proxies.lifecycle.node_identity import is_proxyless_node
 from cp.restore.witnesses import Address
 from mesh.kinds.observability.insights import HeldChanges
 from mesh.naming import admin_name
@@ -52,14 +53,23 @@ def differences(session: Session, snapshot: Snapshot, certificates: Collection[s
     for type_url in _WORDS:
         changes = session.differences(type_url)
         if changes is None:  # its request may be on the way
-            changes = {
-                name: "added" for name in snapshot.get(type_url, ()) if _is_needed(type_url, name, snapshot)
-            }
+            changes = dict.fromkeys(_expected(session, type_url, snapshot), "added")
         for name, change in sorted(changes.items()):
             is_own = type_url == SECRET and name in certificates
             if not is_own and (type_url, name) not in _ADMIN:
                 result.append(Difference(type_url, name, change))
     return result
+
+
+def _expected(session: Session, type_url: str, snapshot: Snapshot) -> list[str]:
+    """The resources that a proxy may still ask for, of a type to which it has not subscribed."""
+    names = snapshot.get(type_url, ())
+    node = session.status.node
+    if node is None or not is_proxyless_node(node):
+        return [name for name in names if _is_needed(type_url, name, snapshot)]
+    # A proxyless runner subscribes only to the types that its application uses, and to secrets after all others.
+    has_presented_all = session.differences(SECRET) is not None
+    return [] if has_presented_all else list(names)
 
 
 def _is_needed(type_url: str, name: str, snapshot: Snapshot) -> bool:

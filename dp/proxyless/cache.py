@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from dp.proxyless.messages import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, DeltaRequest, Listener, Response
-from mesh.proxies.types import FOR_CORE, SERVER_LISTENER
+from mesh.proxies.types import EPOCH_CLUSTER, FOR_CORE, SERVER_LISTENER
 
 # In the order of sending. Secrets are not among them: applications get those as files.
 TYPES: Final = (CLUSTER, ENDPOINT, LISTENER, ROUTE)
@@ -61,6 +61,8 @@ class Cache:
         self.clients: set[Client] = set()
         self.resources: dict[str, dict[str, Any]] = {each: {} for each in (*TYPES, SECRET)}
         self._wanted: dict[str, set[str]] = {each: set() for each in TYPES}
+        self._wanted[CLUSTER].add(EPOCH_CLUSTER)
+        self._removed_clusters: set[str] = set()  # those that stay in `resources`
         self._subscribed: dict[str, set[str]] = {}
 
     # --- applications ---
@@ -87,6 +89,8 @@ class Cache:
         watch.names, watch.sent = names, {name: watch.sent[name] for name in names & watch.sent.keys()}
         wanted = self._wanted[type_url] | names
         self._wanted[type_url] = wanted if len(wanted) <= NAMES_MAX else in_use
+        self._wanted[CLUSTER].add(EPOCH_CLUSTER)
+        self._removed_clusters &= self._wanted[CLUSTER]
         for name in self.resources[type_url].keys() - self._wanted[type_url]:
             del self.resources[type_url][name]
 
@@ -127,23 +131,37 @@ class Cache:
         self._subscribed = {}
 
     def subscriptions(self) -> Iterator[Any]:
-        """Yield the requests by which the control plane learns what is wanted now. The first is for all secrets."""
-        for type_url, wanted in {SECRET: {"*"}, **self._wanted}.items():
+        """Yield the requests by which the control plane learns what is wanted now.
+
+        A restored control plane relies on their order (ADR 138). The first is for clusters, and shows the epoch. The
+        last is for all secrets, and shows that the runner has presented everything that it has.
+        """
+        for type_url, wanted in {**self._wanted, SECRET: {"*"}}.items():
             before = self._subscribed.get(type_url)
             if wanted == (before or set()):
                 continue
             self._subscribed[type_url] = set(wanted)
-            known = self.resources[type_url].items() if before is None else ()
             yield DeltaRequest(
                 type_url=type_url,
                 resource_names_subscribe=sorted(wanted - (before or set())),
                 resource_names_unsubscribe=sorted((before or set()) - wanted),
-                initial_resource_versions={name: each.version for name, each in known if each is not None},
+                initial_resource_versions=self._versions(type_url) if before is None else {},
             )
+
+    def _versions(self, type_url: str) -> dict[str, str]:
+        """The versions to present on a new stream. A removed cluster would count as a difference after a restore."""
+        removed = self._removed_clusters if type_url == CLUSTER else ()
+        known = self.resources[type_url].items()
+        return {
+            name: resource.version for name, resource in known if resource is not None and name not in removed
+        }
 
     def update(self, response: Any) -> None:
         """Record a response of the control plane."""
         changes = dict.fromkeys(response.removed_resources) | {each.name: each for each in response.resources}
+        if response.type_url == CLUSTER:
+            self._removed_clusters.update(response.removed_resources)
+            self._removed_clusters.difference_update(resource.name for resource in response.resources)
         if response.type_url == SECRET:
             self.resources[SECRET] |= changes
         elif (wanted := self._wanted.get(response.type_url)) is not None:

@@ -41,7 +41,7 @@ class Relay:
     """node: of the workload, as the control plane is to see it. directory: for the certificate files.
 
     Attributes:
-        has_started: A control plane has responded.
+        has_started: A control plane has sent the secrets, or said that there are none.
         refusal: Why the control planes refuse the workload; "" if they do not.
     """
 
@@ -182,9 +182,10 @@ class Relay:
         if response.type_url == SECRET:
             files.write_secrets(self._directory, response.resources)
         self._cache.update(response)
-        if not self.has_started:
+        if response.type_url == SECRET and not self.has_started:
+            self.has_started = True
             log.info("proxyless: ready; set GRPC_XDS_BOOTSTRAP=%s", self._directory / files.BOOTSTRAP)
-        self.has_started, self.refusal = True, ""
+        self.refusal = ""
         self._notify()
 
     async def _report(self, stream: Stream) -> None:

@@ -34,3 +34,5 @@ FOR_CORE = "#c-core"
 # In the bootstrap of gRPC: the certificate provider, and the name of the listener of a server at an address.
 CERTIFICATE_PROVIDER = "mesh"
 SERVER_LISTENER = "grpc/server?xds.resource.listening_address=%s"
+# The restore epoch travels in the version of a cluster. Such a runner always asks for this one, also if nobody dials.
+EPOCH_CLUSTER = "raftmesh:epoch"

@@ -78,6 +78,12 @@ def _first_known(*policies: tuple[str, Draft]) -> Draft:
 
 
 @derivation
+def empty_cluster(ctx: Context, name: str) -> Encoded:
+    """Return a cluster that has only a name. It is for the runner, and no route leads to it."""
+    return encode(CLUSTER, name, proto.serialize(proto.msg("envoy.config.cluster.v3.Cluster")(name=name)))
+
+
+@derivation
 def no_endpoints(ctx: Context, name: str) -> Encoded:
     """Return an assignment with which all calls fail at once."""
     return empty_assignment(name)

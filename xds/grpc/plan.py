@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from mesh import naming
 from mesh.kinds.proxies.pods import is_of_service
 from mesh.policy.proxyless import unfollowed
-from mesh.proxies.types import FOR_CORE
+from mesh.proxies.types import EPOCH_CLUSTER, FOR_CORE
 from mesh.registry import POLICY_KINDS
 from mesh.resource import SERVICE_TAG, namespace_in
 from xds.engine import Context, Query, derivation
@@ -50,15 +50,16 @@ def proxyless_plan(
     ctx: Context, facts: DataplaneFacts, settings: MeshFacts, sets: ProxySets, client: Client
 ) -> tuple[tuple[Item, ...], tuple[Query, ...], tuple[Identity, ...]]:
     """Return the items, groups and identities of a ProxyPlan."""
+    items = [Item(CLUSTER, EPOCH_CLUSTER, cluster.empty_cluster.query(EPOCH_CLUSTER))]
     spiffe = spiffe_of(ctx, facts.mesh, facts.name, client.zone)
     if spiffe is not None and spiffe.spire_timeout:  # nothing would write its certificate
-        return (), (), ()
+        return tuple(items), (), ()
     security = security_of(ctx, facts.mesh, spiffe, False)
     if security is not None:
         security = dataclasses.replace(security, identity_secret=naming.identity_secret_name(facts.mesh))
     # A server cannot accept both. While mTLS is switched on or off, it changes together with its clients.
     in_use = None if settings.sends_plain and spiffe is None else security
-    items = list(_servers(ctx, facts, sets, in_use, client.zone))
+    items += _servers(ctx, facts, sets, in_use, client.zone)
     own = identities(facts, Client(), security, spiffe)
     if security is not None and security.ca_secret == naming.TRUST_BUNDLE_SECRET:
         # The runner has one file for the certificate and one for the CAs, so each always has the same name.

@@ -381,7 +381,9 @@ class Session(ABC):
     def _keep_marked(self) -> None:
         """Have a cluster sent again if none has the epoch in its version, or will have after the next response."""
         clusters, resources = self._subscriptions.get(CLUSTER), self._resources(CLUSTER)
-        if not self._epoch or clusters is None or not clusters.started or self._marked in resources:
+        if not self._epoch or clusters is None or not clusters.started:
+            return
+        if self._marked in resources and clusters.wants(self._marked):
             return
         self._marked = min(filter(clusters.wants, resources), default="")
         clusters.follow([self._marked] if self._marked else ())

@@ -12,16 +12,20 @@ from cp.proxies.lifecycle.applied_steps import is_past
 from cp.restore.epoch import epoch_of, new_epoch
 from cp.restore.hold import Facts, NewProxy, RunningProxy
 from cp.restore.witnesses import Witnesses
+from dp.proxyless.cache import Cache, Client
+from dp.proxyless.messages import DeltaResponse, Request
 from mesh.kinds.observability.insights import HeldChanges
 from mesh.proxies.mtls_rollout import OFF, PERMISSIVE, STRICT
-from mesh.resource import ResourceKey
+from mesh.proxies.types import PROXYLESS_FEATURE
+from mesh.resource import PROXYLESS, ResourceKey
 from mesh.view import View
 from raftstore.limits import RESTORE_EPOCH_GAP
-from tests.support.xds.envoy.worlds import Json, dataplane, mesh, node, policy, view_of
+from tests.support.xds.envoy.worlds import MTLS, Json, dataplane, mesh, mesh_service, node, policy, view_of
 from tests.support.xds.model.silent_endpoints import silent
 from xds.encode import encode
 from xds.envoy.messages.secrets import ca_secret, certificate_secret
 from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.grpc.server import listener_name
 from xds.proto import msg, serialize
 from xds.protocol.delta import DeltaSession
 from xds.protocol.effects import Send
@@ -278,3 +282,83 @@ def test_each_restore_of_one_backup_begins_another_epoch() -> None:
     first, second = map(view_of, made)
     assert epoch_of(first).id != epoch_of(second).id and not list(new_epoch(first))
     assert not epoch_of(restored(first)).id and list(new_epoch(restored(first)))
+
+
+# --- proxyless workloads ---
+
+
+def proxyless(action: str, ca: bytes = b"current", service: str = "cart") -> Snapshot:
+    """The configuration of a gRPC server with this action for all callers. It could dial one service."""
+    labels = {"labels": {PROXYLESS: "true"}}
+    callers = [{"targetRef": {"kind": "Mesh"}, "default": {"action": action}}]
+    documents = [
+        mesh(mtls=MTLS, meshServices={"mode": "Exclusive"}) | labels,
+        dataplane("web", 8080, tags={"kuma.io/protocol": "grpc"}) | labels,
+        mesh_service(service, 9000, "grpc"),
+        policy("MeshTrafficPermission", "all", from_=callers),
+    ]
+    name = "mesh_ca:secret:default"
+    return {**derived(documents), SECRET: {name: encode(SECRET, name, ca)}}
+
+
+def first_requests(runner: Cache) -> list[bytes]:
+    runner.reconnect()
+    requests = list(runner.subscriptions())
+    requests[0].node.id = "default.web"
+    requests[0].node.metadata.update({"features": [PROXYLESS_FEATURE]})
+    return [request.SerializeToString() for request in requests]
+
+
+def runner_after(snapshot: Snapshot) -> Cache:
+    """The runner of a server that was sent this configuration in the epoch "old"."""
+    runner = Cache()
+    runner.request(Client(), Request(type_url=LISTENER, resource_names=[listener_name("0.0.0.0", 8080)]))
+    send_to(runner, snapshot)
+    return runner
+
+
+def send_to(runner: Cache, snapshot: Snapshot) -> None:
+    session = DeltaSession()
+    session.set_epoch("old")
+    session.note(snapshot, ())
+    requests = first_requests(runner)
+    now = 0.0
+    while requests:
+        now += 60.0  # removals wait for types to which the runner never subscribes
+        for effect in session.receive(requests.pop(0), now):
+            if isinstance(effect, Send):
+                response = DeltaResponse.FromString(effect.data)
+                runner.update(response)
+                requests.append(runner.build_ack(response).SerializeToString())
+
+
+def held_changes(runner: Cache, backup: Snapshot) -> str:
+    """The changes that a restored control plane holds. It must not release the runner before its last request."""
+    session = DeltaSession()
+    session.note(backup, ())
+    hold = RunningProxy(WEB, session)
+    *earlier, last = first_requests(runner)
+    for request in earlier:
+        session.record(request, 0.0)
+        assert set(session.presented_epochs) == {"old"}
+        assert hold.evaluate(backup, (), facts([])) is not None
+    session.record(last, 0.0)
+    held = hold.evaluate(backup, (), facts([]))
+    return "; ".join(held.changes) if held else ""
+
+
+def test_a_proxyless_server_that_dials_nobody_keeps_its_denial_and_its_ca() -> None:
+    runner = runner_after(proxyless("Deny"))
+    assert "listener 'grpc/server" in held_changes(runner, proxyless("Allow"))
+    assert "the trusted CA" in held_changes(runner, proxyless("Deny", b"retired"))
+    assert not held_changes(runner, proxyless("Deny"))
+
+
+def test_a_removed_cluster_that_a_proxyless_runner_keeps_is_no_difference() -> None:
+    before = proxyless("Deny")
+    after = proxyless("Deny", service="stock")
+    runner = runner_after(before)
+    runner.request(Client(), Request(type_url=CLUSTER, resource_names=before[CLUSTER]))
+    send_to(runner, before)
+    send_to(runner, after)
+    assert not held_changes(runner, after)

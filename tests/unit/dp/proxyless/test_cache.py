@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from dp.proxyless.cache import NAMES_MAX, Cache, Client
-from dp.proxyless.messages import LISTENER, ROUTE, SECRET, DeltaResponse, Request, Response
-from mesh.proxies.types import SERVER_LISTENER
+from dp.proxyless.messages import CLUSTER, LISTENER, ROUTE, SECRET, DeltaResponse, Request, Response
+from mesh.proxies.types import EPOCH_CLUSTER, SERVER_LISTENER
 
 NODE = "gRPC Node Pure JS"
 
@@ -46,7 +46,8 @@ def subscribed(cache: Cache) -> dict[str, list[str]]:
 def test_streams_share_one_subscription_and_each_gets_its_own_names() -> None:
     cache = Cache()
     first, second = connected(cache, "a"), connected(cache, "a", "b")
-    assert subscribed(cache) == {SECRET: ["*"], LISTENER: ["a", "b"]} and not subscribed(cache)
+    assert subscribed(cache) == {CLUSTER: [EPOCH_CLUSTER], LISTENER: ["a", "b"], SECRET: ["*"]}
+    assert not subscribed(cache)
     update(cache, a="1", b="1")
     assert (received(cache, first), received(cache, second)) == ([[b"a1"]], [[b"a1", b"b1"]])
     update(cache, ("b",))
@@ -67,7 +68,7 @@ def test_an_application_restarts_without_a_control_plane_and_the_next_one_learns
     update(cache, a="1")
     assert received(cache, connected(cache, "a")) == [[b"a1"]]
     cache.reconnect()
-    assert [dict(each.initial_resource_versions) for each in cache.subscriptions()] == [{}, {"a": "1"}]
+    assert [dict(each.initial_resource_versions) for each in cache.subscriptions()] == [{}, {"a": "1"}, {}]
 
 
 def test_a_rejection_reaches_the_control_plane_until_a_later_version_is_accepted() -> None:
