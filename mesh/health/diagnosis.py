@@ -14,6 +14,7 @@ from mesh.health.proxies import ProxySummary
 from mesh.health.service_ports import problems_of
 from mesh.health.services import ServiceSummary
 from mesh.health.topology import Topology
+from mesh.kinds.observability.insights import DUPLICATE_VALID_S
 from mesh.kinds.security.meshidentity import MeshTrust
 from mesh.kinds.security.transition import transition_of
 from mesh.kinds.services.meshservice import MESH_SERVICE
@@ -155,6 +156,12 @@ def _of_proxy(proxy: ProxySummary, now_s: float) -> Iterator[Diagnostic]:
     elif proxy.unready_ports and not proxy.rejections:
         ports = ", ".join(map(str, proxy.unready_ports))
         yield diagnostic("inbound-not-ready", subject, f"is not ready on port {ports}")
+    duplicate = proxy.duplicate
+    if duplicate is not None and duplicate.refused and duplicate.age_s(now_s) <= DUPLICATE_VALID_S:
+        message = (
+            f"runs at {proxy.address}, and a second machine at {duplicate.address} was refused under its name"
+        )
+        yield diagnostic("proxy-duplicated", subject, message)
     if proxy.cache_error:
         yield diagnostic(
             "cache-not-written", subject, "has a runner that cannot write its cache", proxy.cache_error

@@ -347,6 +347,11 @@ CODES: dict[str, tuple[Severity, str]] = {
         "warning",
         "start their runners with --access-log-dir, or add the directory to the setting defaults.accessLogDirs",
     ),
+    "proxy-duplicated": (
+        "warning",
+        "stop the second machine, or give it its own name and token, because it takes over when the first one stops; "
+        "if you do not know it, the token was stolen: revoke it",
+    ),
     "cache-not-written": (
         "warning",
         "free some space or correct the permissions of its --cache-dir; until then it would start with an outdated "

@@ -12,6 +12,7 @@ from msgspec import Struct
 from mesh.kinds.observability.insights import (
     DiscoverySubscription,
     DiscoverySubscriptionStatus,
+    DuplicateProxy,
     MtlsInsight,
     RejectedResource,
     Version,
@@ -38,6 +39,7 @@ class ProxySummary(Struct, frozen=True, rename="camel", kw_only=True):
     cache_error: why its runner cannot write its cache. redirection_error: why redirected traffic of its host fails.
     unknown_name: a name of the mesh that its application keeps looking up in vain.
     opa_error: why its OPA does not decide as the policies say.
+    duplicate: another machine that has claimed its name.
     """
 
     type: str
@@ -64,6 +66,7 @@ class ProxySummary(Struct, frozen=True, rename="camel", kw_only=True):
     redirection_error: str = ""
     unknown_name: str = ""
     opa_error: str = ""
+    duplicate: DuplicateProxy | None = None
 
     def serves(self, service: str) -> bool:
         """Return whether it is connected, and ready for traffic to one of its services."""
@@ -97,6 +100,7 @@ def summarise(proxy: Resource, insight: Resource | None, own_zone: str) -> Proxy
         redirection_error=stream.redirection_error if is_connected else "",
         unknown_name=stream.unknown_name if is_connected else "",
         opa_error=stream.opa_error if is_connected else "",
+        duplicate=stream.duplicate if is_connected else None,
         **of_kind,
     )
 

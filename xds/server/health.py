@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from dataclasses import replace
 from typing import Any, Protocol
 
 from mesh.tasks.concurrency import race
@@ -49,7 +50,7 @@ class HealthSource(Protocol):
     """Decides which checks each proxy runs."""
 
     def connect(self, node: NodeInfo, on_change: Callable[[], None]) -> HealthHandle:
-        """Start a stream. on_change: called when `specifier()` may have changed."""
+        """Start a stream. on_change: called when `specifier()` may have changed. Raises StreamRefused."""
 
 
 class NoChecks:
@@ -132,7 +133,7 @@ class HealthStreams:
             admitted = AdmittedHeaders(headers)
             on_admitted(node.id)
             self._quota.admit(stream, node.id)
-            handle = self._source.connect(node, stream.wake)
+            handle = self._source.connect(replace(node, address=address), stream.wake)
             try:
                 with self._watch_token(node, headers, stream.end):
                     await self._converse(

@@ -6,8 +6,9 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
+from cp.proxies.lifecycle.duplicates import duplicate_address, duplicate_refusal
 from cp.proxies.lifecycle.inbound_health import ENVOY_START_S, Check, InboundHealth
-from cp.proxies.lifecycle.node_identity import key_of, run_id_in
+from cp.proxies.lifecycle.node_identity import NodeIdentity, proxy_of, run_id_in
 from cp.proxies.lifecycle.presence import insight_key, newest
 from cp.runtime.reconciliation.driver import ReconcilerDriver
 from cp.runtime.settings.proxies import Hds
@@ -55,13 +56,24 @@ class HealthChecks:
 
     def connect(self, node: NodeInfo, on_change: Callable[[], None]) -> HealthHandle:
         """See xds.server.health.HealthSource."""
-        key = key_of(node)
-        self.health.ended(key)
-        stream = self._streams[key] = _Checked(self, key, node, on_change)
+        proxy = proxy_of(node)
+        # The results of a clone say nothing about the registered machine.
+        if address := duplicate_address(proxy, self.live.view):
+            raise duplicate_refusal(proxy, address)
+        self.health.ended(proxy.key)
+        stream = self._streams[proxy.key] = _Checked(self, proxy, node, on_change)
         return stream
 
     def report(self, stream: _Checked, statuses: Statuses) -> None:
-        """Record results, unless the proxy has a newer stream."""
+        """Record results, unless the proxy has a newer stream, or is now on another machine."""
+        if duplicate_address(stream.proxy, self.live.view):
+            return
+        current = self._streams.get(stream.key)
+        if current is None or duplicate_address(current.proxy, self.live.view):
+            # The stream that superseded this one has ended, or its machine has lost the name.
+            self.health.ended(stream.key)
+            self._streams[stream.key] = stream
+            stream.restart()
         if self._streams.get(stream.key) is stream:
             last = newest(self.live.view.get(*insight_key(stream.key)))
             now = asyncio.get_running_loop().time()
@@ -87,15 +99,22 @@ class _Checked:
     """One stream of a proxy."""
 
     def __init__(
-        self, owner: HealthChecks, key: ResourceKey, node: NodeInfo, on_change: Callable[[], None]
+        self, owner: HealthChecks, proxy: NodeIdentity, node: NodeInfo, on_change: Callable[[], None]
     ) -> None:
-        self.key = key
+        self.proxy = proxy
+        self.key = proxy.key
         self.on_change = on_change
         self._owner = owner
         self._client = client_of(node)
         self._says_goodbye = bool(run_id_in(node))
         self._made_of: Any = None
         self._specifier: bytes | None = None
+
+    def restart(self) -> None:
+        """Begin the checks again, after another stream has run them."""
+        self._made_of = None
+        self._specifier = None
+        self.on_change()
 
     def specifier(self) -> bytes | None:
         """See xds.server.health.HealthHandle. The checks of a deleted Dataplane go on: it may be written again."""

@@ -103,6 +103,7 @@ def continue_subscription(
             redirection_error=last.redirection_error,
             unknown_name=last.unknown_name,
             opa_error=last.opa_error,
+            duplicate=last.duplicate,
         )
     # An Envoy that starts beside one that serves must not take that one's traffic away.
     is_served = last is not None and not last.disconnect_time and not last.state

@@ -29,6 +29,7 @@ class NodeIdentity:
     document: the resource that it sent, if any. version, metadata: recorded in its insight, and so is
     credential, if it needed a token. run_id: see dp/reports.py; "" for other runners. may_listen: it has a
     configuration already, or is no Envoy, so that its acknowledgements say nothing about listeners.
+    source_address: the IP address from which it connects; "" if that is unknown.
     """
 
     kind: str
@@ -40,6 +41,7 @@ class NodeIdentity:
     credential: Credential | None = None
     run_id: str = ""
     may_listen: bool = True
+    source_address: str = ""
 
     @property
     def key(self) -> ResourceKey:
@@ -81,7 +83,9 @@ def proxy_of(node: NodeInfo) -> NodeIdentity:
             raise StreamRefused("INVALID_ARGUMENT", "dataplane.resource: must be a JSON object")
     version = _version(node.metadata.get("version"))
     recorded, may_listen = _recorded(node, document), node.resumed or not node.version
-    return NodeIdentity(kind, mesh, name, document, version, recorded, None, run_id_in(node), may_listen)
+    return NodeIdentity(
+        kind, mesh, name, document, version, recorded, None, run_id_in(node), may_listen, node.address
+    )
 
 
 def is_proxyless_node(node: NodeInfo) -> bool:

@@ -139,9 +139,12 @@ class Registrar:
             connect_time=wall_time(),
             version=proxy.version,
             run_id=proxy.run_id,
+            source_address=proxy.source_address,
         )
         registration = Registration(proxy, stream, self._loop.time(), self._live.index)
         registration.probe = lambda: self._probe(peer, registration)
+        # Not at once: the end of a stream changes the state that is being reconciled.
+        registration.on_refused = lambda refused: self._loop.call_soon(self._close, peer, refused)
         self._budget.take(registration, self._live.view)
         self._registrations[peer] = registration
         self._served.begin(registration)
@@ -157,6 +160,11 @@ class Registrar:
             confirm_alive()  # it is still being admitted
         else:
             connection.stream.probe(confirm_alive)
+
+    def _close(self, peer: Peer, refused: StreamRefused) -> None:
+        """End a stream that has been admitted. One that still waits is refused by `register`."""
+        if (connection := self._connections.of(peer)) is not None:
+            connection.stream.end(refused.code, refused.detail)
 
     def _end(self, peer: Peer) -> None:
         registration = self._registrations.pop(peer)

@@ -13,6 +13,8 @@ whose newest subscription is open exactly as long as a stream is. What has to be
 This module does not remove proxies whose streams have ended (cp/proxies/lifecycle/departures.py); it only records the
 end. So if a proxy moves or reconnects, the worker that serves it now is responsible for its records.
 
+A stream from a second machine is recorded only if the first does not answer (cp/proxies/lifecycle/duplicates.py).
+
 It also closes the *stale* streams, which an earlier process of this slot left open, once their proxies had time to
 reconnect. Those proxies are silent from then on.
 """
@@ -28,6 +30,15 @@ from msgspec.structs import replace
 
 from cp.pki.certificates.ca_backends import enabled_backend
 from cp.problems import Problem
+from cp.proxies.lifecycle.duplicates import (
+    ANSWER_S,
+    Step,
+    displaced_by,
+    duplicate_address,
+    duplicate_refusal,
+    next_step,
+    was_displaced,
+)
 from cp.proxies.lifecycle.listening import Listening, continue_subscription, with_listening
 from cp.proxies.lifecycle.node_identity import NodeIdentity
 from cp.proxies.lifecycle.presence import (
@@ -39,6 +50,7 @@ from cp.proxies.lifecycle.presence import (
     insight_key,
     is_open,
     newest,
+    newest_replaced,
     proxy_key,
     reconnect_s,
     record_certificate,
@@ -56,6 +68,7 @@ from mesh.kinds.observability.insights import (
     DataplaneInsight,
     DiscoverySubscription,
     DiscoverySubscriptionStatus,
+    DuplicateProxy,
     MtlsInsight,
 )
 from mesh.kinds.security.meshidentity import MESH_TRUST
@@ -103,6 +116,9 @@ class Registration:
     on_reconciled: called when `is_admitted` may have changed.
     superseded_by: the id of a stream that the log has after this one. is_doubted: the client has not answered since;
     `probe` asks it to.
+    waits_until: for a duplicate, the time until which the registered proxy may answer.
+    refused: why the stream must end; `on_refused` is called with it.
+    probed_for: the duplicate because of which the client was last probed. answered_for: the same, once it has answered.
     """
 
     proxy: NodeIdentity
@@ -118,6 +134,22 @@ class Registration:
     superseded_by: str = ""
     is_doubted: bool = False
     probe: Callable[[], None] = lambda: None
+    waits_until: float | None = None
+    refused: StreamRefused | None = None
+    on_refused: Callable[[StreamRefused], object] = lambda refused: None
+    probed_for: DuplicateProxy | None = None
+    answered_for: DuplicateProxy | None = None
+
+    def is_eligible(self, now: float) -> bool:
+        """Return whether the stream may be recorded as that of its proxy."""
+        is_waiting = self.waits_until is not None and now < self.waits_until
+        return not (self.is_doubted or self.refused or is_waiting)
+
+    def refuse(self, refused: StreamRefused) -> None:
+        """End the stream, whether it is open or waits for admission."""
+        self.refused = refused
+        self.on_refused(refused)
+        self.on_reconciled()
 
 
 @dataclass(slots=True)
@@ -168,7 +200,9 @@ class ServedProxies:
         key, stream = registration.proxy.key, registration.stream.id
         streams = self._streams.get(key)
         if streams is not None and streams.open.pop(stream, None) is not None:
-            streams.ended[stream] = status
+            # A refused duplicate has no subscription to close, and its attempts must not accumulate here.
+            if registration.recorded or registration.refused is None:
+                streams.ended[stream] = status
             self.reconciler.enqueue(key, now + GATHER_S)
 
     def report(self, registration: Registration, report: Report) -> None:
@@ -186,7 +220,10 @@ class ServedProxies:
         self.reconciler.enqueue(registration.proxy.key)
 
     def confirm_alive(self, registration: Registration) -> None:
-        """Record that the client of a superseded stream is still there."""
+        """Record that the client of a probed stream is still there."""
+        if registration.answered_for != registration.probed_for:
+            registration.answered_for = registration.probed_for
+            self.reconciler.reset_backoff(registration.proxy.key)  # a duplicate waits for the answer
         registration.is_doubted = False
         self.reconciler.enqueue(registration.proxy.key)
 
@@ -207,6 +244,7 @@ class ServedProxies:
         if streams is not None:
             if last is not None and last.id in streams.open:
                 streams.open[last.id].recorded = True
+                _probe_for_duplicate(streams.open[last.id], last.duplicate)
             if last is not None:
                 _probe_superseded(streams, last)
             self.reconciler.enqueue(proxy)
@@ -220,11 +258,14 @@ class ServedProxies:
 
         A known proxy is served even while the store cannot be written.
         """
+        if registration.refused is not None:
+            raise registration.refused
         if registration.problem is not None:
             raise StreamRefused("INVALID_ARGUMENT", refusal(registration.problem))
         proxy = registration.proxy
         is_known = view.get(*proxy.key) is not None
-        if is_known and (proxy.document is None or registration.current or self.reconciler.is_blocked):
+        is_settled = registration.current or (proxy.document is None and not duplicate_address(proxy, view))
+        if is_known and (is_settled or self.reconciler.is_blocked):
             return True
         if now < registration.begun_at + ADMISSION_S:
             return False
@@ -243,7 +284,7 @@ class ServedProxies:
 
     def _planned(self, registration: Registration, view: View) -> DataplaneWrite | None:
         """The write of the Dataplane that the proxy sent; None if it is done, or not possible."""
-        if registration.recorded or registration.problem is not None or registration.proxy.document is None:
+        if registration.problem is not None or registration.proxy.document is None:
             return None
         if self._was_rewritten(registration, view):
             return None
@@ -266,7 +307,62 @@ class ServedProxies:
         """Return what the log lacks for one proxy."""
         insight = view.get(*insight_key(key))
         streams = self._streams.get(key)
-        if streams is not None and not all(each.is_doubted for each in streams.open.values()):
+        deadlines = []
+        for registration in streams.open.values() if streams is not None else ():
+            result = self._check_duplicate(registration, insight, view, now)
+            if isinstance(result, Writes):
+                return result
+            if result is not None:
+                deadlines.append(result)
+        missing = self._missing(key, insight, view, now)
+        if isinstance(missing, Writes):
+            return missing
+        if missing is not None:
+            deadlines.append(missing)
+        return min(deadlines, default=None)
+
+    def _check_duplicate(
+        self, registration: Registration, insight: Resource | None, view: View, now: float
+    ) -> Result:
+        """Take the next step for a stream if another machine claims the same name."""
+        last = newest(insight)
+        if insight is None or last is None or registration.refused is not None:
+            return None
+        if last.id == registration.stream.id:
+            if last.duplicate is not None and last.duplicate == registration.answered_for:
+                return _duplicate_writes(insight, replace(last.duplicate, refused=True))
+            return None
+        address = duplicate_address(registration.proxy, view)
+        if not registration.recorded:
+            return self._admit_duplicate(registration, address, insight, now)
+        if address or was_displaced(registration.proxy, insight):
+            # It must not follow the configuration of the other machine. Its next stream shows which of them stays.
+            registration.refuse(
+                StreamRefused("UNAVAILABLE", "another machine has registered under this name; reconnect")
+            )
+        return None
+
+    def _admit_duplicate(
+        self, registration: Registration, address: str, insight: Resource, now: float
+    ) -> Result:
+        """Take the next step for a new stream. `address` is that of its machine if it is a duplicate."""
+        step = next_step(registration.proxy, insight, self._wall_time()) if address else Step.ADMIT
+        if step is Step.WAIT:
+            if registration.waits_until is None:
+                registration.waits_until = now + ANSWER_S
+            return registration.waits_until if now < registration.waits_until else None
+        registration.waits_until = None
+        if step in (Step.ASK, Step.REFRESH):
+            duplicate = DuplicateProxy(address, self._wall_time(), refused=step is Step.REFRESH)
+            return _duplicate_writes(insight, duplicate)
+        if step is Step.REFUSE:
+            registration.refuse(duplicate_refusal(registration.proxy, address))
+        return None
+
+    def _missing(self, key: ResourceKey, insight: Resource | None, view: View, now: float) -> Result:
+        """The missing records of a proxy, apart from those about duplicates."""
+        streams = self._streams.get(key)
+        if streams is not None and any(stream.is_eligible(now) for stream in streams.open.values()):
             presence = self._present(streams, insight, view, now)
             for registration in streams.open.values():
                 registration.on_reconciled()
@@ -278,9 +374,13 @@ class ServedProxies:
 
     def _present(self, streams: _Streams, insight: Resource | None, view: View, now: float) -> Result:
         """The missing records of a proxy with an open stream."""
-        registration = next(each for each in reversed(streams.open.values()) if not each.is_doubted)
+        registration = next(stream for stream in reversed(streams.open.values()) if stream.is_eligible(now))
         proxy, last = registration.proxy, newest(insight)
-        planned, stored = self._planned(registration, view), view.get(*proxy.key)
+        stored = view.get(*proxy.key)
+        # The stream that superseded this one has ended, and may have left a different Dataplane behind.
+        is_newest_again = bool(registration.superseded_by) and not self._is_served(last, streams)
+        must_register = not registration.recorded or (is_newest_again and stored is not None)
+        planned = self._planned(registration, view) if must_register else None
         registration.current = stored is not None and planned is None
         if planned is not None:
             version: int | None = THIS_VERSION
@@ -293,7 +393,7 @@ class ServedProxies:
         old = insight.spec if insight is not None else KINDS[INSIGHT_OF_KIND[proxy.kind]].spec_type()
         spec = kept = replace(old, registered_version=version)
         if not registration.recorded or not self._is_served(last, streams):
-            spec = self._connected(spec, registration)
+            spec = self._connected(spec, registration, view)
         spec = _with_report(_with_listening(spec, registration), registration, view)
         if spec is kept:
             return None
@@ -311,12 +411,17 @@ class ServedProxies:
             return False
         return last.id in streams.open or not self._slot.has_served(last)
 
-    def _connected(self, spec: Insight, registration: Registration) -> Insight:
+    def _connected(self, spec: Insight, registration: Registration, view: View) -> Insight:
         """The insight with the stream as the newest: it has begun, or was closed in the log by mistake."""
         status = registration.report.status if registration.report else DiscoverySubscriptionStatus()
         last = spec.subscriptions[-1] if spec.subscriptions else None
         stream = continue_subscription(registration.stream, last, may_listen=registration.proxy.may_listen)
-        spec = record_connect(spec, replace(stream, status=status), self._wall_time())
+        if duplicate_address(registration.proxy, view):
+            stream = replace(
+                stream, duplicate=None
+            )  # without run ids, it would inherit the record about itself
+        stream = replace(stream, status=status, displaced=displaced_by(registration.proxy, view))
+        spec = record_connect(spec, stream, self._wall_time())
         return replace(spec, metadata=registration.proxy.recorded)
 
     def _absent(self, key: ResourceKey, insight: Resource | None, view: View, now: float) -> Result:
@@ -343,6 +448,19 @@ def _probe_superseded(streams: _Streams, last: DiscoverySubscription) -> None:
         elif registration.recorded and registration.superseded_by != last.id:
             registration.superseded_by, registration.is_doubted = last.id, True
             registration.probe()
+
+
+def _probe_for_duplicate(registration: Registration, duplicate: DuplicateProxy | None) -> None:
+    """Probe the newest stream once for each duplicate that waits for its answer."""
+    if duplicate is not None and not duplicate.refused and duplicate != registration.probed_for:
+        registration.probed_for = duplicate
+        registration.probe()
+
+
+def _duplicate_writes(insight: Resource, duplicate: DuplicateProxy) -> Writes:
+    """The write that records a duplicate in the newest subscription."""
+    write, guard = newest_replaced(insight, replace(insight.spec.subscriptions[-1], duplicate=duplicate))
+    return Writes((write,), (guard,), "second machines claimed the names of proxies")
 
 
 def disconnect_writes(

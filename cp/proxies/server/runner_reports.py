@@ -26,7 +26,7 @@ from cp.proxies.server.bootstrap_request import BootstrapError
 from cp.runtime.provenance import ACTOR, request_id
 from cp.runtime.view.live import LiveView
 from dp.reports import PATH, run_id_of
-from mesh.kinds.observability.insights import DiscoverySubscription
+from mesh.kinds.observability.insights import DUPLICATE_VALID_S, DiscoverySubscription
 from mesh.resource import ResourceKey
 from raftstore.errors import StoreError
 from raftstore.port import Store
@@ -104,9 +104,7 @@ class RunnerReports:
             insight = self._live.view.get(*key)
             last = newest(insight)
             if insight is None or last is None or last.run_id != run_id_of(report.secret):
-                raise BootstrapError(
-                    409, "the proxy's newest recorded stream is not that of this runner's Envoy"
-                )
+                raise BootstrapError(409, _conflict(last))
             state = "goodbye" if report.goodbye else last.state
             wanted = replace(
                 last,
@@ -124,3 +122,11 @@ class RunnerReports:
             write, guard = newest_replaced(insight, wanted)
             index = (await self._store.submit(Txn((write,), (guard,), ACTOR, request_id(), cause))).index
         raise TimeoutError
+
+
+def _conflict(last: DiscoverySubscription | None) -> str:
+    """Why a report does not count. The runner logs it, whereas Envoy's log of a refused stream is off by default."""
+    duplicate = last.duplicate if last is not None else None
+    if duplicate is not None and duplicate.refused and duplicate.age_s(time.time()) <= DUPLICATE_VALID_S:
+        return "its name is in use by another machine; give this machine its own name and token, or stop the other proxy"
+    return "the proxy's newest recorded stream is not that of this runner's Envoy"

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import math
+from datetime import datetime
 from typing import Any, Literal
 
 from msgspec import field
 
 from mesh.kinds.base import Kds, Kind, Model, StringInt, UInt32
+
+# A duplicate that has not tried to connect for this long is taken to be gone.
+DUPLICATE_VALID_S = 180.0
 
 # --- proxies -----------------------------------------------------------------------------
 
@@ -81,6 +86,32 @@ class Version(Model):
     dependencies: dict[str, str] | None = None
 
 
+class DuplicateProxy(Model):
+    """Another machine that connects under the name of a connected proxy.
+
+    address: the address of that machine. time: a recent attempt to connect.
+    refused: the connected proxy has answered a ping, so it keeps its place.
+    """
+
+    address: str = ""
+    time: str = ""
+    refused: bool = False
+
+    def age_s(self, now_s: float) -> float:
+        """Return the seconds between the attempt and a Unix time; infinity if the attempt's time is invalid."""
+        try:
+            return abs(now_s - datetime.fromisoformat(self.time).timestamp())
+        except ValueError:  # the insights of other zones are not validated
+            return math.inf
+
+
+class DisplacedRun(Model):
+    """The address and run id of a proxy that another machine replaced while it was unreachable."""
+
+    address: str = ""
+    run_id: str = ""
+
+
 class DiscoverySubscription(Model):
     """One connection of a proxy to one instance of the control plane.
 
@@ -91,6 +122,8 @@ class DiscoverySubscription(Model):
     that runner cannot write its cache. redirectionError: why redirected traffic of its host fails.
     unknownName: a name of the mesh that its application keeps looking up, and that does not exist.
     opaError: why its OPA does not decide as the policies say.
+    sourceAddress: the IP address from which it connected. duplicate: another machine that claims its name.
+    displaced: the run on another machine that gets its place back if it returns.
     """
 
     id: str = ""
@@ -109,6 +142,9 @@ class DiscoverySubscription(Model):
     redirection_error: str = ""
     unknown_name: str = ""
     opa_error: str = ""
+    source_address: str = ""
+    duplicate: DuplicateProxy | None = None
+    displaced: DisplacedRun | None = None
 
 
 class MtlsInsight(Model):

@@ -190,10 +190,12 @@ class Client:
     def __init__(self, replica: Replica, node: NodeInfo) -> None:
         self.node = node
         self.ended: tuple[str, str] | None = None
+        self.answers_pings = True
         self._replica = replica
         self.stream = open_stream(
             self, EmptySource(), admit_all(register=replica.registrar.register), {}, [replica.connections]
         )
+        self.stream.peer.address = node.address
         replica.streams.add(self.stream)
         request = ParseDict(
             {"node": {"id": node.id, "metadata": dict(node.metadata)}, "typeUrl": CLUSTER},
@@ -207,6 +209,10 @@ class Client:
 
     def send(self, *messages: bytes) -> None:
         """It has nothing to say to what it is sent."""
+
+    def probe(self, on_answer: Callable[[], None]) -> None:
+        if self.answers_pings:
+            on_answer()
 
     def accept(self) -> None:
         """Have the log told that the proxy accepted what it was sent."""

@@ -485,6 +485,17 @@ def test_a_mistyped_name_of_the_mesh_is_one_problem_of_its_caller() -> None:
     assert problem.detail == "bakend.mesh; did you mean backend?"
 
 
+def test_a_refused_duplicate_is_a_problem_until_it_stops_trying() -> None:
+    def problems_after(age_s: float) -> list[Diagnostic]:
+        duplicate = {"address": "10.9.9.9", "time": rfc3339(int(NOW - age_s) * 1000), "refused": True}
+        return problems({}, insight("a-1", duplicate=duplicate))
+
+    (problem,) = problems_after(10)
+    assert problem.code == "proxy-duplicated"
+    assert "a second machine at 10.9.9.9" in problem.message
+    assert not problems_after(600)
+
+
 def on_global(edges: dict[Edge, Values], *documents: Json, frozen: str = "") -> list[Diagnostic]:
     """The problems of `a` in east, and of `b` behind an ingress in west. frozen: has ceased to report."""
     ingress = {"type": "ZoneIngress", "name": "door", "networking": {"address": "10.0.0.9", "port": 1}}

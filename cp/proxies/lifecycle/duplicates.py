@@ -1,0 +1,131 @@
+"""Decides which of two machines is the proxy when both connect under its name (ADR 139). Pure.
+
+A *duplicate* is a stream from another machine than the registered one. That may be a clone, a thief of the token, or the
+proxy itself after a move. The two streams may be at different replicas, so their workers talk through the insight:
+
+1. The duplicate's worker records it in the newest subscription, and waits.
+2. The worker of that subscription pings its client, and marks the duplicate as refused when the client answers.
+3. Without an answer, the duplicate is registered. The run that it has *displaced* gets its place back if it returns.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from datetime import datetime
+from enum import Enum, auto
+
+from cp.proxies.lifecycle.node_identity import NodeIdentity
+from cp.proxies.lifecycle.presence import belongs_to_proxy, insight_key, is_open, newest
+from mesh.kinds.observability.insights import DUPLICATE_VALID_S, DisplacedRun
+from mesh.kinds.proxies.pods import is_pod
+from mesh.proxies.local_addresses import is_loopback
+from mesh.proxies.serving import said_goodbye
+from mesh.resource import Resource
+from mesh.view import View
+from xds.config_source import StreamRefused
+
+# The time in which the registered proxy must answer. It is below the timeout of an admission.
+ANSWER_S = 3.0
+# A refused duplicate retries every few seconds. Only one attempt in this time is written to the log.
+REFRESH_S = 60.0
+ADDRESS_CHARS_MAX = 253
+
+
+class Step(Enum):
+    """The next step for a duplicate."""
+
+    ADMIT = auto()
+    ASK = auto()  # record it, so that the registered proxy is pinged
+    WAIT = auto()
+    REFRESH = auto()  # record that it is still being refused
+    REFUSE = auto()
+
+
+def duplicate_address(proxy: NodeIdentity, view: View) -> str:
+    """Return the address of a stream's machine if it is not the registered machine; otherwise ""."""
+    stored = view.get(*proxy.key)
+    insight = view.get(*insight_key(proxy.key))
+    last = newest(insight)
+    # Kubernetes decides which pod has a name, and the token of a former pod is refused.
+    if stored is None or last is None or stored.spec.networking is None or is_pod(stored):
+        return ""
+    sent = _sent_address(proxy)
+    if sent and sent != registered_address(stored) and belongs_to_proxy(stored, insight):
+        return sent
+    if proxy.run_id and proxy.run_id == last.run_id:
+        return ""
+    # With a fixed address in the resource, only the connection shows the machine, and not behind NAT or a load balancer.
+    is_direct = last.source_address == stored.spec.networking.address
+    source = proxy.source_address
+    if is_direct and source and source != last.source_address and not is_loopback(source):
+        return source
+    return ""
+
+
+def next_step(proxy: NodeIdentity, insight: Resource, wall_time: str) -> Step:
+    """Return the next step for a duplicate of the proxy with this insight."""
+    last = insight.spec.subscriptions[-1]
+    if last.silent or said_goodbye(insight) or was_displaced(proxy, insight):
+        return Step.ADMIT
+    now_s = datetime.fromisoformat(wall_time).timestamp()
+    known = last.duplicate
+    if known is None or known.age_s(now_s) > DUPLICATE_VALID_S:
+        return Step.ASK if is_open(last) else Step.ADMIT
+    if not known.refused:
+        return Step.WAIT if is_open(last) else Step.ADMIT
+    # This also holds between two streams of the registered proxy, or a clone could win the race at each failover.
+    return Step.REFRESH if known.age_s(now_s) > REFRESH_S else Step.REFUSE
+
+
+def displaced_by(proxy: NodeIdentity, view: View) -> DisplacedRun | None:
+    """Return the run that loses its place when this stream is recorded, and may claim it back."""
+    stored = view.get(*proxy.key)
+    insight = view.get(*insight_key(proxy.key))
+    last = newest(insight)
+    # A run that takes its place back leaves no claim to the other one, or they would take turns for ever.
+    if stored is None or last is None or was_displaced(proxy, insight):
+        return None
+    if said_goodbye(insight) or not duplicate_address(proxy, view):
+        return last.displaced
+    return DisplacedRun(registered_address(stored), last.run_id)
+
+
+def was_displaced(proxy: NodeIdentity, insight: Resource | None) -> bool:
+    """Return whether a stream is from the run that lost its place while it was unreachable."""
+    last = newest(insight)
+    if last is None or last.displaced is None:
+        return False
+    # kuma-dp has no run id, but an Envoy with a configuration is not a new one.
+    is_same_run = proxy.run_id == last.displaced.run_id and bool(proxy.run_id or proxy.may_listen)
+    return is_same_run and last.displaced.address == (_sent_address(proxy) or proxy.source_address)
+
+
+def duplicate_refusal(proxy: NodeIdentity, address: str) -> StreamRefused:
+    """Return the error for a duplicate at an address."""
+    return StreamRefused(
+        "FAILED_PRECONDITION",
+        f"{proxy.kind} {proxy.name!r}: is in use by another machine than this one at {address}; give this machine its "
+        "own name and token, or stop the other proxy",
+    )
+
+
+def registered_address(stored: Resource) -> str:
+    """Return the address of a stored proxy, with its advertised address if it has one."""
+    networking = stored.spec.networking
+    return _joined(networking.address, getattr(networking, "advertised_address", ""))
+
+
+def _sent_address(proxy: NodeIdentity) -> str:
+    """The same for the resource that a proxy sent, which has not been validated yet."""
+    networking = (proxy.document or {}).get("networking")
+    if not isinstance(networking, Mapping):
+        return ""
+    advertised = networking.get("advertisedAddress") or networking.get("advertised_address")
+    return _joined(networking.get("address"), None if proxy.kind == "ZoneEgress" else advertised)
+
+
+def _joined(*addresses: object) -> str:
+    """The distinct addresses as one printable text."""
+    texts = dict.fromkeys(str(address)[:ADDRESS_CHARS_MAX] for address in addresses if address)
+    return re.sub("[^ -~]", "?", ", advertised as ".join(texts))
