@@ -1,6 +1,6 @@
 """Decides which of two machines is the proxy when both connect under its name (ADR 139). Pure.
 
-A *duplicate* is a stream from another machine than the registered one. That may be a clone, a thief of the token, or the
+A *duplicate* is a stream from another machine than the registered one. That may be a clone, a token thief, or the
 proxy itself after a move. The two streams may be at different replicas, so their workers talk through the insight:
 
 1. The duplicate's worker records it in the newest subscription, and waits.
@@ -55,7 +55,7 @@ def duplicate_address(proxy: NodeIdentity, view: View) -> str:
         return sent
     if proxy.run_id and proxy.run_id == last.run_id:
         return ""
-    # With a fixed address in the resource, only the connection shows the machine, and not behind NAT or a load balancer.
+    # If the resource has a fixed address, only the connection shows the machine. NAT or a load balancer hides it.
     is_direct = last.source_address == stored.spec.networking.address
     source = proxy.source_address
     if is_direct and source and source != last.source_address and not is_loopback(source):

@@ -128,5 +128,5 @@ def _conflict(last: DiscoverySubscription | None) -> str:
     """Why a report does not count. The runner logs it, whereas Envoy's log of a refused stream is off by default."""
     duplicate = last.duplicate if last is not None else None
     if duplicate is not None and duplicate.refused and duplicate.age_s(time.time()) <= DUPLICATE_VALID_S:
-        return "its name is in use by another machine; give this machine its own name and token, or stop the other proxy"
+        return "its name is in use by another machine; give this one its own name and token, or stop the other proxy"
     return "the proxy's newest recorded stream is not that of this runner's Envoy"
