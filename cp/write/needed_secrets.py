@@ -7,6 +7,7 @@ replicas counts as a GlobalSecret. The functions are the hooks of the phase AUTH
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import islice
 from typing import NamedTuple
 
 import msgspec
@@ -14,8 +15,8 @@ import msgspec
 from cp.auth.roles import Edit
 from cp.runtime.settings.data_source_files import named_files
 from cp.runtime.settings.schema import Config
-from mesh.formats.log_formats import READS_HOST
 from mesh.kinds.security.meshidentity import sources_on_replicas
+from mesh.policy.command_operators import restricted_in_spec
 from mesh.redaction import secret_references
 from mesh.resource import Resource, ResourceKey
 
@@ -47,8 +48,16 @@ def of_any_spec(edit: Edit, config: Config) -> Iterator[Needed]:
         return
     for field, name in secret_references(edit.after):
         yield Needed(_secret(edit.after, name), f'{field} refers to the Secret "{name}"')
-    if reader := READS_HOST.search(msgspec.json.encode(edit.after.spec).decode()):
-        yield Needed(_secret(edit.after), f"{reader[0]}…)% reads from the hosts of proxies; remove it")
+    encoded = msgspec.json.encode(edit.after.spec)
+    if b"%" not in encoded:
+        return  # most specs need not be searched
+    # One operator is enough, since all need the same right.
+    for field, operator in islice(restricted_in_spec(msgspec.json.decode(encoded), "spec"), 1):
+        reason = (
+            f"{field}: {operator:.80} is not an allowed command operator, and others may read from the hosts of "
+            "proxies; remove it, or write %% for a percent sign"
+        )
+        yield Needed(_secret(edit.after), reason)
 
 
 def of_telemetry_backend(edit: Edit, config: Config) -> Iterator[Needed]:

@@ -25,6 +25,17 @@ STOP_GRACE_S = 1.5  # short, because Envoy has no state that could be lost
 STANDARD_INPUT = Path("/dev/fd/0")
 ENVOY_LOG_LEVELS = ("trace", "debug", "info", "warning", "warn", "error", "critical", "off")
 
+# These configure the runner and its OPA, and may hold tokens or passwords. Envoy needs none of them.
+_RUNNER_VARIABLES = (
+    "KUMA_",
+    "RAFTMESH_",
+    "OTEL_EXPORTER_",
+    "OPA_",
+    "HTTP_PROXY",
+    "HTTPS_PROXY",
+    "ALL_PROXY",
+    "GRPC_PROXY",
+)
 _VERSION = re.compile(r"version:\s+[0-9a-f]+/([0-9][^/]*)/")
 
 
@@ -89,6 +100,13 @@ def command_line(path: str, config: Path, options: Options) -> list[str]:
     return [*command, "--concurrency", str(options.concurrency)]
 
 
+def _environment() -> dict[str, str]:
+    """Return the environment without the runner's credentials, since log formats and headers can read it (ADR 136)."""
+    return {
+        name: value for name, value in os.environ.items() if not name.upper().startswith(_RUNNER_VARIABLES)
+    }
+
+
 @cache
 def dying_with_parent() -> Callable[[], None]:
     """Return what a child calls before exec: an Envoy whose runner was killed must not continue unsupervised."""
@@ -121,6 +139,7 @@ class Envoy:
             process = await asyncio.create_subprocess_exec(
                 *command,
                 stdin=subprocess.PIPE if str(STANDARD_INPUT) in command else subprocess.DEVNULL,
+                env=_environment(),
                 stdout=stdout,
                 stderr=stderr,
                 preexec_fn=None if outlives_runner else dying_with_parent(),

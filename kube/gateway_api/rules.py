@@ -12,6 +12,7 @@ from kube.api.objects import Json
 from kube.gateway_api.objects import BackendRef, Rule
 from mesh.formats.durations import parse_ns
 from mesh.kinds.policy_checks import FAILING_BACKEND
+from mesh.policy.command_operators import restricted_in_text
 
 Resolve = Callable[[BackendRef], Json | None]
 """Returns the backendRef of a MeshHTTPRoute for a reference; None if that is invalid."""
@@ -121,13 +122,23 @@ def _header_modifier(config: Json) -> Json:
     """Values are literal; in those of MeshHTTPRoute, a percent sign begins a variable of Envoy."""
     modifier: Json = {
         field: [
-            each | {"value": each["value"].replace("%", "%%")}
+            each | {"value": _literal(each["value"])}
             for each in _first_of_each(config.get(field) or (), str.lower)
         ]
         for field in ("set", "add")
     }
     modifier["remove"] = list(dict.fromkeys(name.lower() for name in config.get("remove") or ()))
     return {field: items for field, items in modifier.items() if items}
+
+
+def _literal(value: str) -> str:
+    """Escape a header value. Raises Unsupported."""
+    # The value reaches the proxies of other namespaces, so escaping must not be the only barrier (ADR 136).
+    for operator in restricted_in_text(value):
+        raise Unsupported(
+            f"filters: a header value resembles Envoy's command operator {operator:.80}; change it"
+        )
+    return value.replace("%", "%%")
 
 
 def _mirror(config: Json, resolve: Resolve) -> Json:

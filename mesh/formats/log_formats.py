@@ -1,13 +1,10 @@
-"""What a log may touch on the host of a proxy: the operators of its format, and its file (ADR 61)."""
+"""The files to which a proxy may write logs (ADR 61)."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-# Envoy's command operators that read a variable, a file or a secret. They also work in the values of headers.
-READS_HOST = re.compile(r"%(?:ENVIRONMENT|FILE_CONTENT|SECRET)\(")
 STREAMS = ("/dev/stdout", "/dev/stderr", "/dev/null")
 # The key in the metadata of a node for the directory that its runner names.
 LOG_DIR = "accessLogDir"

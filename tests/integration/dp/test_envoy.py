@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from dp.envoy.admin import Admin, admin_address
-from dp.envoy.process import Envoy, command_line, envoy_version, find_envoy
+from dp.envoy.process import STANDARD_INPUT, Envoy, command_line, envoy_version, find_envoy
 from dp.errors import BadInput, EnvoyFailed
 from dp.http.client import Address
 from dp.options import Options
@@ -128,3 +128,25 @@ async def test_an_envoy_that_cannot_live_is_given_up(tmp_path: Path, monkeypatch
 async def test_a_missing_binary_is_an_error_with_its_reason() -> None:
     with pytest.raises(EnvoyFailed, match="No such file"):
         await Envoy.start(["/nowhere/envoy"])
+
+
+@pytest.mark.envoy
+async def test_envoy_does_not_inherit_credentials(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in (
+        "KUMA_DATAPLANE_RUNTIME_TOKEN",
+        "RAFTMESH_CP_TOKEN",
+        "OTEL_EXPORTER_OTLP_HEADERS",
+        "https_proxy",
+    ):
+        monkeypatch.setenv(name, "planted-credential")
+    monkeypatch.setenv("REGION", "east")
+    envoy = await Envoy.start(command_line(find_envoy(""), STANDARD_INPUT, OPTIONS))
+    try:
+        async with asyncio.timeout(60):
+            # The file is empty until the kernel has loaded the program.
+            while not (environment := await asyncio.to_thread(Path(f"/proc/{envoy.pid}/environ").read_text)):
+                await asyncio.sleep(0)
+    finally:
+        await envoy.stop()
+    assert [entry for entry in environment.split("\0") if "planted-credential" in entry] == []
+    assert "REGION=east" in environment

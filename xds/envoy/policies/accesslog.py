@@ -10,9 +10,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from mesh.formats.log_formats import READS_HOST, may_write_log
+from mesh.formats.log_formats import may_write_log
 from mesh.kinds.base import required
 from mesh.kinds.observability.meshaccesslog import KIND, Backend, Format, OpenTelemetryBackend
+from mesh.policy.command_operators import restricted_in_format
 from xds.envoy.draft import Draft, Fields, named_extension
 from xds.envoy.messages import hcm
 from xds.envoy.messages.collectors import any_value, http_service, otel_collector
@@ -299,8 +300,10 @@ def fill_placeholders(text: str, values: Values) -> str:
     result = text
     for placeholder, value in values.items():
         result = result.replace(placeholder, value)
-    # The right to such an operator is checked when the format is written, so the values must not complete one.
-    return text if READS_HOST.search(result) and not READS_HOST.search(text) else result
+    # The right to a restricted operator is checked when the format is written, so values must not complete one.
+    completed = set(restricted_in_format(result)) - set(restricted_in_format(text))
+    completed.discard("%")  # a stray percent sign reads nothing, and Kuma produces the same text
+    return text if completed else result
 
 
 def source_attributes(source: TelemetrySource) -> list[Draft]:

@@ -129,6 +129,10 @@ FILTERS = [
         "requestMirror": {"backendRef": to("next"), "fraction": {"numerator": 1, "denominator": 8}},
     },
 ]
+WITH_OPERATOR = {
+    "type": "RequestHeaderModifier",
+    "requestHeaderModifier": {"set": [{"name": "a", "value": "%UNKNOWN(a)%"}]},
+}
 MATCH = {
     "method": "GET",
     "headers": [{"name": "X-A", "value": "1"}, {"name": "x-a", "value": "2"}],
@@ -208,6 +212,7 @@ def test_resolved_refs(backend: Json, grants: list[Json], reason: str) -> None:
         (route("r", parents=[parent("db")]), "UnsupportedValue", "set appProtocol"),
         (route("r", parents=[parent("headless")]), "UnsupportedValue", "is headless"),
         (route("r", rule("/", filters=[{"type": "ExtensionRef"}])), "UnsupportedValue", "rules[0].filters: "),
+        (route("r", rule("/", filters=[WITH_OPERATOR])), "UnsupportedValue", "command operator"),
         (route("r", rule("/", retry={})), "UnsupportedValue", "use a MeshRetry"),
         (
             route("r", rule("/", to("web", filters=FILTERS), to("next"))),

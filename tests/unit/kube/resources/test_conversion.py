@@ -137,7 +137,7 @@ PATCH = {"cluster": {"operation": "Add", "value": "name: a\nconnectTimeout: soon
             "Invalid",
             "value",
         ),
-        (logging("shop", service("web")), {}, "Refused", "reads from the hosts of proxies"),
+        (logging("shop", service("web")), {}, "Refused", "read from the hosts of proxies"),
         (logging("shop", ALL), {}, "Accepted", ""),
         (logging(SYSTEM, service("web")), {}, "Accepted", ""),
         (timeout(SYSTEM, ALL, labels={"kuma.io/zone": "default"}), CONNECTED, "Accepted", ""),
@@ -310,3 +310,49 @@ def test_the_author_is_the_user_or_else_the_newest_manager_of_the_content() -> N
         == "al"
     )
     assert author_of({"metadata": {}}) == ""
+
+
+def policies_with_format(text: str) -> list[Json]:
+    """Return a producer policy for each field that Envoy reads as a format."""
+    headers = [{"name": "a", "value": text}]
+    filters = [
+        {"type": "RequestHeaderModifier", "requestHeaderModifier": {"set": headers}},
+        {"type": "ResponseHeaderModifier", "responseHeaderModifier": {"add": headers}},
+    ]
+    pairs = [{"key": "a", "value": text}]
+    backends = [
+        {"type": "File", "file": {"path": "/dev/stdout", "format": {"type": "Plain", "plain": text}}},
+        {"type": "Tcp", "tcp": {"address": "logs:5000", "format": {"type": "Json", "json": pairs}}},
+        {"type": "OpenTelemetry", "openTelemetry": {"endpoint": "logs:4317", "attributes": pairs}},
+        {"type": "OpenTelemetry", "openTelemetry": {"endpoint": "logs:4317", "body": {"a": [text]}}},
+    ]
+    # Percent-encoding outside a format is no operator.
+    matches = [{"path": {"type": "Exact", "value": "/caf%C3%A9"}}]
+    entries: list[tuple[str, Json]] = [
+        ("MeshHealthCheck", {"default": {"http": {"requestHeadersToAdd": {"add": headers}}}})
+    ]
+    for modifier in filters:
+        entries.append(
+            ("MeshHTTPRoute", {"rules": [{"matches": matches, "default": {"filters": [modifier]}}]})
+        )
+    for backend in backends:
+        entries.append(("MeshAccessLog", {"default": {"backends": [backend]}}))
+    return [custom(kind, "a", "shop", to=[{"targetRef": service("web"), **entry}]) for kind, entry in entries]
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ("%REQ(X-A?:PATH):10%%PROTOCOL% 100%%", "Accepted"),
+        ("%START_TIME(%Y%m%dT%H:%M:%E3S%z)%", "Accepted"),
+        ("%COALESCE({})%", "Refused"),
+        ("%CEL(request.path)%", "Refused"),
+        ("%PROTOCOL%%HOSTNAME%", "Refused"),
+        ("%NO_SUCH_OPERATOR%", "Refused"),
+        ("%REQ(a,%UNKNOWN(b)%", "Refused"),
+        ("100%", "Refused"),
+    ],
+)
+def test_a_producer_may_use_only_the_allowed_command_operators(text: str, reason: str) -> None:
+    for policy in policies_with_format(text):
+        assert admitted(policy).reason == reason, policy
