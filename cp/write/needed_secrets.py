@@ -17,6 +17,7 @@ from cp.runtime.settings.data_source_files import named_files
 from cp.runtime.settings.schema import Config
 from mesh.kinds.security.meshidentity import sources_on_replicas
 from mesh.policy.command_operators import restricted_in_spec
+from mesh.proxies.local_addresses import is_local
 from mesh.redaction import secret_references
 from mesh.resource import Resource, ResourceKey
 
@@ -83,13 +84,22 @@ def of_mesh(edit: Edit, config: Config) -> Iterator[Needed]:
 
 
 def of_external_service(edit: Edit, config: Config) -> Iterator[Needed]:
-    """Return what is needed for the usual port of Envoy's admin interface, which can show the proxy's token.
-
-    The address does not matter, since it may be a name for loopback. A ZoneEgress serves all meshes.
-    """
+    """Return what is needed for an endpoint on the host of a ZoneEgress, which serves all meshes."""
+    if edit.after is None:
+        return
     port = config.bootstrap_server.params.admin_port
-    if edit.after is not None and any(each.port == port for each in edit.after.spec.endpoints or ()):
-        yield Needed(_OF_REPLICAS, f"port {port} may be the admin interface of an egress; use another port")
+    for position, endpoint in enumerate(edit.after.spec.endpoints or ()):
+        if is_local(endpoint.address):
+            reason = (
+                f"spec.endpoints[{position}].address is local to the host of the egress; "
+                "use another address, or ask an administrator"
+            )
+            yield Needed(_OF_REPLICAS, reason)
+        # Any name may resolve to loopback, and the admin interface can show the proxy's token.
+        if endpoint.port == port:
+            yield Needed(
+                _OF_REPLICAS, f"port {port} may be the admin interface of an egress; use another port"
+            )
 
 
 def _secret(resource: Resource, name: str = "") -> ResourceKey:

@@ -21,6 +21,10 @@ _BROADCAST = ipaddress.ip_address("255.255.255.255")
 _EMBEDDING = tuple(map(ipaddress.ip_network, ("::/96", "::ffff:0:0/96", "64:ff9b::/96")))
 # Resolvers read names that end with a number as IPv4 addresses in other notations.
 _NUMERIC = re.compile(r"[0-9]+|0x[0-9a-f]*")
+# The other names that Linux distributions give to loopback in /etc/hosts.
+_LOOPBACK_ALIAS = re.compile(
+    r"(localhost[46]?(\.localdomain[46]?)?|ipv?6-(localhost|loopback))\.?", re.IGNORECASE
+)
 _UNSPECIFIED = ("0.0.0.0", "::")
 
 
@@ -29,7 +33,8 @@ def is_local(address: str) -> bool:
     notation that could hide one."""
     ip = _parsed(address)
     if ip is None:
-        return is_localhost(address) or bool(_NUMERIC.fullmatch(_last_label(address)))
+        is_loopback_name = is_localhost(address) or bool(_LOOPBACK_ALIAS.fullmatch(address))
+        return is_loopback_name or bool(_NUMERIC.fullmatch(_last_label(address)))
     return ip.is_loopback or ip.is_link_local or ip.is_multicast or ip in _THIS_NETWORK or ip == _BROADCAST
 
 

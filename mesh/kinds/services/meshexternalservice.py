@@ -146,10 +146,9 @@ def validate(resource: Resource[MeshExternalService], reader: Reader) -> Errors:
         yield FieldError("name", f"must not be longer than {SERVICE_NAME_CHARS_MAX} characters")
     if service.tls is not None and service.tls.verification is not None:
         yield from _bytes("spec.tls.verification", service.tls.verification)
-    if service.extension is not None:  # it defines what endpoints and TLS mean
-        if not service.extension.type:
-            yield FieldError("spec.extension.type", "must not be empty")
-        return
+    if service.extension is not None and not service.extension.type:
+        yield FieldError("spec.extension.type", "must not be empty")
+    # Unlike in Kuma, proxies use the endpoints and the TLS settings even if there is an extension.
     for position, endpoint in enumerate(service.endpoints or ()):
         if not checks.is_ip(endpoint.address) and not checks.is_dns_name(endpoint.address):
             yield FieldError(

@@ -134,6 +134,14 @@ def external_cluster(ctx: Context, external: External) -> Encoded | None:
         )
         return None
     endpoints = resource.spec.endpoints or ()
+    # Validation refuses these, but an earlier release or a Kuma Global may have stored one.
+    if any("/" in endpoint.address for endpoint in endpoints):
+        log.warning(
+            "MeshExternalService %s in mesh %s is not sent to proxies: an endpoint is a Unix socket",
+            external.service,
+            external.mesh,
+        )
+        return None
     static = all(_is_address(endpoint.address) for endpoint in endpoints)
     draft = cluster.base(external.name, "STATIC" if static else "STRICT_DNS")
     if not static and not external.ipv6:
@@ -197,8 +205,6 @@ def _missing_secret(ctx: Context, mesh: str, verification: Verification | None) 
 
 
 def _is_address(address: str) -> bool:
-    if address.startswith(("/", "unix://")):
-        return True
     try:
         ipaddress.ip_address(address)
     except ValueError:

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from mesh.documents.codec import decode
 from tests.support.xds.envoy.envoy_check import validate
 from tests.support.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, node, policy, rendered, view_of
 from tests.support.xds.model.other_zones import ADDRESS, far_service, ingress
@@ -231,3 +232,10 @@ def test_policies_for_anybody_hold_for_what_leaves(
 @pytest.mark.envoy
 def test_envoy_accepts(tmp_path: Path) -> None:
     validate(config(*FAR, EXTERNAL)[0], tmp_path)
+
+
+def test_a_stored_unix_socket_is_not_sent_to_the_egress() -> None:
+    spec = EXTERNAL["spec"] | {"endpoints": [{"address": "unix:///run/planted.sock", "port": 1}]}
+    stored: Any = decode(EXTERNAL | {"spec": spec})  # without validation, which refuses it
+    resources, _ = config(stored)
+    assert "planted.sock" not in str(resources)
