@@ -67,10 +67,14 @@ def write_bundle(
     modules: Sequence[Module],
     directory: Path,
     *,
-    is_part: bool = False,
+    check_only: bool = False,
     timeout_s: float = COMPILE_S,
 ) -> None:
-    """Write and compile a bundle in a new directory. is_part: other policies may define functions that it calls.
+    """Write and compile a bundle in a new directory.
+
+    Args:
+        check_only: A replica checks one policy, and will not run the bundle. Other policies may define functions that
+            it calls, and OPA must use neither the network nor other files (ADR 136).
 
     Raises:
         RegoError: OPA refuses a module.
@@ -83,6 +87,8 @@ def write_bundle(
         file = directory / f"{index}.rego"
         file.write_text(module.rego, encoding="utf-8")
         versions[f"/{file.name}"], package = _parse(opa, module, file, deadline)
+        if check_only:
+            file.write_text(_without_annotations(module.rego), encoding="utf-8")
         packages.append(package)
         names[file.name] = module.name
     deciding = {package for package, module in zip(packages, modules, strict=True) if module.decides}
@@ -94,10 +100,11 @@ def write_bundle(
     _finish(
         directory, _DECISION.format(package=PACKAGE, conditions="\n".join(conditions)), packages, versions
     )
-    for error in _run(opa, ["check", "--max-errors=-1", "--bundle", str(directory)], deadline).get(
-        "errors", ()
-    ):
-        if not (is_part and error["message"].startswith("undefined function data.")):
+    arguments = ["check", "--format=json", "--max-errors=-1", "--bundle", str(directory)]
+    if check_only:
+        arguments += ["--capabilities", str(_write_offline_capabilities(opa, directory, deadline))]
+    for error in _run(opa, arguments, deadline).get("errors", ()):
+        if not (check_only and error["message"].startswith("undefined function data.")):
             name = names.get(Path(error.get("location", {}).get("file", "")).name)
             if name is None:
                 reason = f"`allow` must be true or false, and `deny` no function ({error['message']})"
@@ -114,7 +121,23 @@ def write_denial(directory: Path) -> None:
 def check_modules(opa: str, modules: Sequence[Module], timeout_s: float) -> None:
     """Compile the modules of one policy. Raises as `write_bundle`."""
     with tempfile.TemporaryDirectory(prefix="raftmesh-rego-") as parent:
-        write_bundle(opa, modules, Path(parent, "bundle"), is_part=True, timeout_s=timeout_s)
+        write_bundle(opa, modules, Path(parent, "bundle"), check_only=True, timeout_s=timeout_s)
+
+
+def _without_annotations(rego: str) -> str:
+    """Turn annotations into plain comments, because the compiler loads the schemas that they refer to.
+
+    The marker is renamed wherever it occurs. That needs no parser, and strings and identifiers stay valid.
+    """
+    return rego.replace("METADATA", "_METADATA")
+
+
+def _write_offline_capabilities(opa: str, directory: Path, deadline: float) -> Path:
+    """Write the capabilities of this OPA without network access, and return the file."""
+    capabilities = _run(opa, ["capabilities", "--current"], deadline)
+    file = directory / "capabilities.json"
+    file.write_text(json.dumps(capabilities | {"allow_net": []}))
+    return file
 
 
 def _finish(
@@ -132,7 +155,7 @@ def _parse(opa: str, module: Module, file: Path, deadline: float) -> tuple[int, 
     """The version of a module's syntax, and its package. The old one comes first: it has more built-in functions."""
     errors = []
     for version, flags in enumerate((["--v0-compatible"], [])):
-        parsed = _run(opa, ["parse", *flags, str(file)], deadline)
+        parsed = _run(opa, ["parse", "--format=json", *flags, str(file)], deadline)
         if "package" in parsed:
             package = tuple(str(term["value"]) for term in parsed["package"]["path"][1:])
             if package[0] == PACKAGE:
@@ -149,7 +172,7 @@ def _describe(error: dict[str, Any]) -> str:
 
 def _run(opa: str, arguments: Sequence[str], deadline: float) -> dict[str, Any]:
     """OPA's output, which has "errors" if it failed."""
-    command, timeout_s = [opa, *arguments, "--format=json"], max(deadline - time.monotonic(), 0.001)
+    command, timeout_s = [opa, *arguments], max(deadline - time.monotonic(), 0.001)
     try:
         done = subprocess.run(command, capture_output=True, timeout=timeout_s, check=False, env={})
         output: dict[str, Any] = json.loads(done.stdout or done.stderr or "{}")
