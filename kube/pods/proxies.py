@@ -162,6 +162,10 @@ class _Derivation:
         networking = replace(networking, transparent_proxying=proxying)
         return Dataplane(networking, annotations.metrics(), annotations.virtual_probes(pod.probes))
 
+    def _identity_tags(self, service: str) -> dict[str, str]:
+        """Return the tags that permissions rely on, for an inbound or a gateway."""
+        return {SERVICE_TAG: service, K8S_NAMESPACE: self._pod.namespace, ZONE_TAG: self._zone}
+
     # --- inbounds ----------------------------------------------------------------------------------
 
     def _without_own_ports(
@@ -220,8 +224,7 @@ class _Derivation:
         protocol: str = "tcp",
         name: str = "",
     ) -> Inbound:
-        own = {SERVICE_TAG: service, K8S_NAMESPACE: self._pod.namespace, ZONE_TAG: self._zone}
-        tags = {**tags, **self._of_node, **own, PROTOCOL_TAG: protocol}
+        tags = {**tags, **self._of_node, **self._identity_tags(service), PROTOCOL_TAG: protocol}
         health = Health(ready=state == "Ready")
         return Inbound(port=port, tags=tags, health=health, state=state, name=name, protocol=protocol)
 
@@ -256,7 +259,7 @@ class _Derivation:
         if not is_own and pod.namespace != self._context.config.system_namespace:
             example = service_tag("NAME", pod.namespace)
             raise _Refused(f"annotation kuma.io/tags: {SERVICE_TAG} must have the form {example}")
-        return chosen(asked) | {SERVICE_TAG: service, ZONE_TAG: self._zone}
+        return chosen(asked) | self._identity_tags(service)
 
     def _listeners(self, mesh: Mesh, inbounds: list[_Served]) -> tuple[Listener, ...]:
         pod = self._pod

@@ -157,7 +157,7 @@ def _certificates(view: View, meshes: Collection[str]) -> dict[tuple[str, Source
                 (valid_id(each, proxy, proxy.zone) for each in identities if each.spec.provider), ""
             )
             identity = Identity(
-                proxy.mesh, proxy.name, "", "", facts.services, facts.tags, spiffe_id=spiffe_id
+                proxy.mesh, proxy.name, "", "", facts.services, facts.certificate_tags, spiffe_id=spiffe_id
             )
             found.setdefault((proxy.zone, source), set()).add(tuple(identity.uris))
     return found

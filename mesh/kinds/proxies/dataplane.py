@@ -12,6 +12,7 @@ from mesh.kinds.base import Kds, Kind, Model, Tags, UInt32
 from mesh.kinds.checks import Errors
 from mesh.kinds.mesh import Mesh, TagRule
 from mesh.kinds.proxies.dataplane_networking import Networking, validate_networking
+from mesh.kinds.proxies.pods import is_pod, namespace_tag
 from mesh.reader import Reader
 from mesh.resource import PROXYLESS, SERVICE_TAG, Resource, is_proxyless
 
@@ -93,7 +94,7 @@ def validate(resource: Resource[Dataplane], reader: Reader) -> Errors:
         yield from _needing_envoy(dataplane, networking)
     mesh = reader.get("Mesh", "", resource.mesh)
     if mesh is not None:
-        yield from _membership(resource.mesh, mesh.spec, dataplane.tag_sets)
+        yield from _membership(resource.mesh, mesh.spec, _membership_tags(resource, networking))
 
 
 def _needing_envoy(dataplane: Dataplane, networking: Networking) -> Errors:
@@ -143,6 +144,15 @@ def _url_path(where: str, text: str) -> Errors:
         urls.parse_request(text)
     except ValueError:
         yield FieldError(where, "should be a valid URL Path")
+
+
+def _membership_tags(resource: Resource[Dataplane], networking: Networking) -> Iterable[Tags]:
+    """Return the tag sets that the constraints of a mesh apply to."""
+    if not is_pod(resource):
+        return resource.spec.tag_sets
+    # A pod gets a certificate even if its inbounds have no tags, or are all ignored.
+    tag_sets = resource.spec.tag_sets or [inbound.tags or {} for inbound in networking.inbound]
+    return [{**tags, **namespace_tag(resource.labels)} for tags in tag_sets]
 
 
 def _membership(mesh_name: str, mesh: Mesh, tag_sets: Iterable[Tags]) -> Iterator[FieldError]:

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 
 from mesh.resource import (
     ENV,
+    K8S_NAMESPACE,
     MANAGED_BY,
     ORIGIN,
     SERVICE_TAG,
@@ -37,6 +38,11 @@ _SERVICE_TAG = re.compile(r"(?P<name>.+)_(?P<namespace>.+)_svc(?:_(?P<port>[0-9]
 def is_pod(proxy: Resource) -> bool:
     """Return whether a proxy is that of a pod, with which it comes and goes."""
     return POD_UID in proxy.labels
+
+
+def namespace_tag(labels: Mapping[str, str]) -> dict[str, str]:
+    """Return the tag that identifies a pod with these labels even if no inbound has it; nothing for a machine."""
+    return {K8S_NAMESPACE: namespace_in(labels)} if POD_UID in labels else {}
 
 
 def name_in_zone(proxy: Resource) -> str:

@@ -35,7 +35,7 @@ def identities(
         return (Identity(*own, "", (), (), spiffe.name, spiffe.spiffe_id, bool(spiffe.spire_timeout)),)
     # Also while the trust bundle is used in its place: the certificate stays the same then.
     ca_secret = naming.ca_secret_name(facts.mesh, unified=client.unified)
-    return (Identity(*own, ca_secret, facts.services, facts.tags),)
+    return (Identity(*own, ca_secret, facts.services, facts.certificate_tags),)
 
 
 def identity_items(

@@ -14,7 +14,7 @@ from mesh.kinds.proxies.dataplane_networking import (
     Outbound,
     TransparentProxying,
 )
-from mesh.kinds.proxies.pods import POD_UID, workload_service
+from mesh.kinds.proxies.pods import POD_UID, namespace_tag, workload_service
 from mesh.naming import kri_of
 from mesh.proxies.host_addresses import at_ips
 from mesh.proxies.identity import caller_name, zone_of_proxy
@@ -158,6 +158,11 @@ class DataplaneFacts:
         return tuple(
             sorted({pair for found in self.inbounds for pair in found.tags} | set(self.gateway_tags))
         )
+
+    @property
+    def certificate_tags(self) -> Pairs:
+        """The tags in its certificate. A pod's namespace is always among them, or it would escape a Deny of that."""
+        return tuple(sorted({*self.tags, *namespace_tag(dict(self.labels)).items()}))
 
 
 @derivation

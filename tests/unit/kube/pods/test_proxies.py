@@ -6,11 +6,13 @@ from typing import Any
 
 import pytest
 
+from cp.observability.traffic.names import Names
 from kube.pods.annotations import annotation_errors
 from mesh.proxies.identity import services_of, spiffe_id
 from tests.support.kubernetes.derived import Json, Zone, namespace, node, pod, service, zone_of
 from tests.support.mesh.health.documents import NOON, insight
 from tests.support.xds.envoy.worlds import mesh, resource
+from xds.model.inputs.dataplanes import dataplane_facts
 
 EXCLUSIVE = mesh(meshServices={"mode": "Exclusive"})
 SETTINGS = "RAFTMESH_RUNTIME_KUBERNETES_"
@@ -245,7 +247,12 @@ def test_a_builtin_gateway_has_a_service_of_its_namespace(asked: str, is_admitte
     tags = f'{{"kuma.io/service": "{asked}", "team": "a"}}'
     found = zone(pod(annotations={"kuma.io/gateway": "builtin", "kuma.io/tags": tags}))
     if is_admitted:
-        wanted = {"kuma.io/service": asked, "kuma.io/zone": "east", "team": "a"}
+        wanted = {
+            "kuma.io/service": asked,
+            "kuma.io/zone": "east",
+            "k8s.kuma.io/namespace": "shop",
+            "team": "a",
+        }
         assert networking(found)["gateway"] == {"type": "BUILTIN", "tags": wanted}
     else:
         assert found.names("Dataplane") == [] and found.reasons("web-1") == ["NoProxy"]
@@ -303,3 +310,24 @@ def test_labelled_services_make_a_zone_proxy_of_one_mesh() -> None:
         zone(pod(), *services, **{f"{SETTINGS}ZONE_PROXY_NAMESPACES": "border"}),
     ):
         assert "listeners" not in networking(refused) and refused.reasons("egress") == ["InvalidZoneProxy"]
+
+
+@pytest.mark.parametrize(
+    ("annotations", "settings"),
+    [
+        ({}, {}),
+        ({"kuma.io/gateway": "builtin"}, {}),
+        ({"kuma.io/gateway": "builtin", "kuma.io/tags": '{"k8s.kuma.io/namespace": "bank"}'}, {}),
+        ({"kuma.io/gateway": "enabled"}, {}),
+        ({}, {f"{SETTINGS}INBOUND_TAGS_DISABLED": "true"}),
+        ({}, {f"{SETTINGS}INJECTOR_IGNORED_SERVICE_SELECTOR_LABELS": "track"}),
+    ],
+)
+def test_no_pod_hides_its_namespace(annotations: Json, settings: Json) -> None:
+    tag = "k8s.kuma.io/namespace"
+    objects = pod(annotations=annotations), service(selector={"app": "web", "track": "other"})
+    restricted = EXCLUSIVE | {"constraints": {"dataplaneProxy": {"restrictions": [{"tags": {tag: "shop"}}]}}}
+    assert zone(*objects, of=restricted, **settings).names("Dataplane") == []
+    facts = dataplane_facts.fn(Names(zone(*objects, **settings).view, "east"), "default", "web-1.shop")
+    assert facts is not None
+    assert [value for name, value in facts.certificate_tags if name == tag] == ["shop"]
