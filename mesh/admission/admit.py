@@ -17,7 +17,7 @@ from mesh.admission.backend_settings import with_backend_settings
 from mesh.admission.effects import selecting_by_tags, without_effect
 from mesh.admission.inbound_state import states_without_effect, with_probed_states
 from mesh.admission.labels import ControlPlane
-from mesh.admission.validation import validate, warnings
+from mesh.admission.validation import outbound_namespace_errors, validate, warnings
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid
 from mesh.kinds.mesh import MESH, Mesh
@@ -94,6 +94,7 @@ def admit_document(
         errors += kuma_lines.validation_errors(document, resource, previous)
     elif not own and KINDS[resource.kind].is_policy and not KINDS[resource.kind].in_kumactl:
         errors += kuma_lines.unknown(document)  # without a misspelled condition, it would allow more
+    errors += outbound_namespace_errors(document, decoded)
     step: Step = "document" if errors else "resource"
     if previous is not None and not errors and not is_labelled:
         errors = labels.immutability(previous.labels, resource.labels)

@@ -7,10 +7,12 @@ Kuma reports them: name and mesh first.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from itertools import chain, islice
+from typing import Any
 
 from mesh import signing_secrets
+from mesh.documents.codec import unknown_fields
 from mesh.errors import FieldError
 from mesh.formats.dns_names import is_1123_subdomain, label_1035_errors
 from mesh.kinds.mesh import MESH
@@ -20,7 +22,7 @@ from mesh.kinds.security.accessrole import ACCESS_ROLE, AccessRole
 from mesh.limits import ERRORS_MAX, NAME_CHARS_MAX
 from mesh.reader import NoResources, Reader
 from mesh.registry import KINDS
-from mesh.resource import Resource
+from mesh.resource import K8S_NAMESPACE, Resource
 
 _NOT_A_NAME = (
     "invalid characters. A lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, "
@@ -47,6 +49,18 @@ def validate(resource: Resource, reader: Reader | None = None) -> list[FieldErro
     if reader is not None and kind.scope == "mesh" and MESH.get(reader, "", resource.mesh) is None:
         reported.append(FieldError("mesh", f"mesh of name {resource.mesh} is not found"))
     return reported
+
+
+def outbound_namespace_errors(document: Mapping[str, Any], resource: Resource) -> Iterator[FieldError]:
+    """Refuse a `namespace` in an outbound. Decoding drops it, and the name alone means another service."""
+    networking = resource.spec.networking if DATAPLANE.owns(resource) else None
+    if networking is None or not any(outbound.backend_ref for outbound in networking.outbound):
+        return
+    # The document that a proxy sends may lack its type.
+    for path in unknown_fields({**document, "type": resource.kind}):
+        if path.endswith(".backendRef.namespace"):
+            reason = f"unknown field; write the name as NAME.NAMESPACE, or use labels with {K8S_NAMESPACE}"
+            yield FieldError(path, reason)
 
 
 def validate_delete(resource: Resource, reader: Reader) -> list[FieldError]:

@@ -87,8 +87,8 @@ def describe_ref(ref: TargetRef) -> str:
 def resolve_outbound(reader: Reader, proxy: Meta, ref: TargetRef) -> list[ResourceKey]:
     """Return the resources to which a reference in a Dataplane refers, best first.
 
-    A name refers to the resource of the proxy's zone; if there is none, to the oldest one of Global and other zones,
-    preferably in the namespace of the reference.
+    A name refers to the resource of the proxy's zone; if there is none, to the oldest one of Global and other zones.
+    It never refers to a resource in the namespace of another tenant (ADR 137).
     """
     kind, name, namespace = ref["kind"], ref.get("name") or "", ref.get("namespace") or ""
     if name and not namespace and reader.get(kind, proxy.mesh, name) is not None:
@@ -96,18 +96,23 @@ def resolve_outbound(reader: Reader, proxy: Meta, ref: TargetRef) -> list[Resour
     keys = [ResourceKey(*each.meta.key) for each in resolve_backend(reader, proxy, ref, proxy.zone)]
     if keys or ref.get("labels"):
         return keys
-    copies = [
-        each for key in reader.lookup("by_display_name", kind, proxy.mesh, name) if (each := reader.get(*key))
-    ]
-    copies.sort(
-        key=lambda each: (
-            bool(namespace) and each.namespace != namespace,
-            each.name != name,
-            each.created_ms,
-            each.name,
-        )
+    namesakes = filter(
+        None, (reader.get(*key) for key in reader.lookup("by_display_name", kind, proxy.mesh, name))
     )
-    return [each.key for each in copies[:1]]
+    copies = [copy for copy in namesakes if _is_in_scope(item_of(copy).meta, proxy, namespace)]
+    copies.sort(key=lambda copy: (copy.name != name, copy.created_ms, copy.name))
+    return [copy.key for copy in copies[:1]]
+
+
+def _is_in_scope(destination: Meta, proxy: Meta, namespace: str) -> bool:
+    """Return whether a proxy's reference with this namespace, or "" for none, may mean a destination of its name."""
+    if namespace:
+        return destination.namespace == namespace
+    if destination.namespace in ("", proxy.namespace):
+        return True
+    # These can only be in the system namespace, where no tenant can create a namesake.
+    is_of_global = destination.origin is Origin.GLOBAL and not destination.written_in
+    return is_of_global or destination.kind == "MeshExternalService"
 
 
 def _labels(target: TargetRef) -> tuple[Mapping[str, str], int]:
