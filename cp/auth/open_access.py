@@ -55,6 +55,13 @@ def grants(config: Config, reader: Reader) -> Iterator[Grant]:
         yield Grant("every proxy", what)
     if config.dp_server.local_addresses == "always":
         yield Grant("every proxy", "register a loopback address (dpServer.localAddresses is always)")
+    if "*" in config.runtime.kubernetes.zone_proxy_namespaces:
+        remedy = "replace * in runtime.kubernetes.zoneProxyNamespaces with the namespaces that you trust"
+        yield Grant(
+            "every namespace",
+            f"run an egress, and get the keys of external services ({remedy})",
+            is_risky=True,
+        )
     if "/" in config.defaults.access_log_dirs:
         yield Grant(
             "authors of policies", "write to any file on the hosts of proxies (defaults.accessLogDirs)"

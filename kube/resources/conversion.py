@@ -29,7 +29,9 @@ from mesh.resource import MANAGED_BY, ORIGIN, POLICY_ROLE, Resource, ResourceKey
 
 CHANGED_BY = "raftmesh.io/changed-by"
 """The annotation with the user who last changed the content or the labels of an object. The webhook sets it."""
-NO_ZONE_PROXIES = "zone proxies are not allowed in this namespace; see runtime.kubernetes.zoneProxyNamespaces"
+NO_ZONE_PROXIES = (
+    "zone proxies are not allowed in this namespace; add it to runtime.kubernetes.zoneProxyNamespaces"
+)
 _GATEWAY_OWNER = "gateways.kuma.io/gateway.networking.k8s.io-owner"
 _IN_METADATA = ("name", "labels")
 
@@ -84,7 +86,7 @@ def rights_of(obj: Json, config: Config) -> Allowed:
 def allows_zone_proxies(config: Config, namespace: str) -> bool:
     """Return whether a namespace may have the ingress or egress of a mesh, and publish its address."""
     allowed = config.runtime.kubernetes.zone_proxy_namespaces
-    return not allowed or namespace in (*allowed, config.system_namespace)
+    return "*" in allowed or namespace in (*allowed, config.system_namespace)
 
 
 def missing_mesh(mesh: str) -> str:

@@ -92,7 +92,9 @@ def derived(documents: list[Json], pods: Json, addresses: dict[str, str]) -> Jso
                     pod, pods[name], address_of(f"ip_of_pod_{name}"), labels.get("kuma.io/mesh", "default")
                 )
             )
-    view = zone_of(objects, [{"type": "Mesh", "name": name, **spec} for name, spec in meshes.items()]).view
+    resources = [{"type": "Mesh", "name": name, **spec} for name, spec in meshes.items()]
+    # Kuma allows zone proxies in every namespace (ADR 137).
+    view = zone_of(objects, resources, RAFTMESH_RUNTIME_KUBERNETES_ZONE_PROXY_NAMESPACES="*").view
     found = {}
     for document in (to_document(each) for kind in KINDS for each in view.list(kind)):
         labels = {name: value for name, value in document["labels"].items() if "raftmesh.io/" not in name}

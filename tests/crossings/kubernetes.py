@@ -72,12 +72,14 @@ class KubernetesZone:
             "tls": {"kdsZoneClient": {"create": True, "cert": global_.ca_path.read_text()}},
         }
         ingress = {"enabled": has_ingress, "replicas": 1, "service": {"type": "NodePort"}}
-        values = {"controlPlane": link | {"replicas": 1}, "ingress": ingress}
+        values: Json = {"controlPlane": link | {"replicas": 1}, "ingress": ingress}
         await self.cluster.start()
         if programs:
             await kuma.install(self.cluster, programs, values)
         else:
             await images.build(self.cluster)
+            # Each mesh has its ingress in its own namespace, whose name is not known yet.
+            values["controlPlane"]["config"] = {"runtime": {"kubernetes": {"zoneProxyNamespaces": ["*"]}}}
             await chart.install(self.cluster, values)
 
     async def until_has_mesh(self, mesh: str) -> None:

@@ -51,7 +51,7 @@ class Kubernetes(Section, frozen=True):
     else $KUBECONFIG. namespaces: the only ones to watch, besides the system namespace; empty for all.
     control_plane_service_name: of the Service in the system namespace at which proxies reach the control plane.
     workload_labels: the first of these labels that a pod has names its workload; without any, its service account does.
-    zone_proxy_namespaces: the only ones besides the system namespace whose Services can make a pod a zone proxy; empty
+    zone_proxy_namespaces: the only ones besides the system namespace whose Services can make a pod a zone proxy; `*`
     for all. inbound_tags_disabled: in meshes with only MeshServices, inbounds have no tags, as in Kuma 3.0.
     gateway_instances: create a Deployment and a Service for each MeshGatewayInstance.
     """

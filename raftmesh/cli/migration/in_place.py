@@ -138,6 +138,8 @@ def chart_values(inventory: Inventory) -> dict[str, Any]:
         for path, value in flat(kept_settings(inventory.config, inventory.version)).items()
         if path not in ALWAYS and not path.startswith(_OF_INSTALLATION) and not path.endswith(_FILES)
     }
+    # Kuma allows zone proxies in every namespace, and they must keep working. `doctor` warns of this value.
+    settings["runtime.kubernetes.zoneProxyNamespaces"] = ["*"]
     name = _Installation.of(inventory.config).name
     prefix = name.removesuffix("-control-plane")
     control_plane: dict[str, Any] = {

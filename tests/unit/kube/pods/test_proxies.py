@@ -291,22 +291,25 @@ def test_only_the_system_namespace_has_zone_proxies_of_all_meshes(role: str) -> 
     assert found.names(kind) == ["web-1.kuma-system"]
 
 
-def test_labelled_services_make_a_zone_proxy_of_one_mesh() -> None:
+@pytest.mark.parametrize("namespaces", ["shop", "*"])
+def test_labelled_services_make_a_zone_proxy_of_one_mesh(namespaces: str) -> None:
     def front(role: str, port: int, **spec: Any) -> Json:
         labelled = {"labels": {"k8s.kuma.io/zone-proxy-type": role}}
         return service(role, metadata=labelled, selector={"app": "web"}, ports=[{"port": port}], **spec)
 
     services = front("ingress", 10001, type="LoadBalancer") | {"status": BALANCER}, front("egress", 10002)
-    found = zone(pod(), *services)
+    allowed: Json = {f"{SETTINGS}ZONE_PROXY_NAMESPACES": namespaces}
+    found = zone(pod(), *services, **allowed)
     assert [each["type"] for each in networking(found)["listeners"]] == ["ZoneEgress", "ZoneIngress"]
     assert "inbound" not in networking(found) and found.names("MeshService") == []
     assert found.get("MeshZoneAddress", "ingress.shop")["spec"] == {
         "address": "east.example.com",
         "port": 10001,
     }
-    assert zone(pod(unready=["kuma-sidecar"]), *services).names("MeshZoneAddress") == []
+    assert zone(pod(unready=["kuma-sidecar"]), *services, **allowed).names("MeshZoneAddress") == []
     for refused in (
-        zone(pod(), *services, of=mesh()),
+        zone(pod(), *services),
+        zone(pod(), *services, of=mesh(), **allowed),
         zone(pod(), *services, **{f"{SETTINGS}ZONE_PROXY_NAMESPACES": "border"}),
     ):
         assert "listeners" not in networking(refused) and refused.reasons("egress") == ["InvalidZoneProxy"]

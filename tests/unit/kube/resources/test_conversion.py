@@ -248,6 +248,7 @@ def test_only_the_namespaces_of_zone_proxies_publish_an_address() -> None:
     for namespace, reason in (("border", "Accepted"), (SYSTEM, "Accepted"), ("shop", "Refused")):
         address = custom("MeshZoneAddress", "a", namespace, address="192.0.2.9", port=1)
         assert admitted(address, **limited).reason == reason
+        assert admitted(address).reason == ("Accepted" if namespace == SYSTEM else "Refused")
 
 
 def test_a_namespace_sets_no_label_of_raftmesh() -> None:
