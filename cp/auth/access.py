@@ -92,6 +92,7 @@ class Access:
     def __init__(self, config: Config, live: LiveView) -> None:
         self._static = config.access.static
         self._is_rbac = config.access.type == "rbac"
+        self._reaches_pods = config.on_kubernetes or config.mode == "global"
         self._live = live
         self._rules: dict[User, Rules] = {}
         if self._is_rbac:
@@ -124,6 +125,8 @@ class Access:
         rules = self._rules_of(user)
         if edit is not None:
             if not roles.may_write(rules, edit):
+                if kind.is_policy and ready_roles.owns_a_service(user):
+                    raise access_denied(user, f"access the resource: {ready_roles.SERVICE_SCOPE}")
                 raise access_denied(user, "access the resource")
             if ready_roles.is_limited(user) and any(map(_is_cross_mesh, edit)):
                 raise access_denied(
@@ -235,8 +238,10 @@ class Access:
         if user_rules is None:
             if len(self._rules) >= ACCESS_USERS_MAX:
                 self._rules.clear()
-            is_limited = ready_roles.is_limited(user)
-            user_rules = ready_roles.rules_of(user) if is_limited else roles.rules_of(self._live.view, user)
+            if ready_roles.is_limited(user):
+                user_rules = ready_roles.rules_of(user, reaches_pods=self._reaches_pods)
+            else:
+                user_rules = roles.rules_of(self._live.view, user)
             self._rules[user] = user_rules
         return user_rules
 

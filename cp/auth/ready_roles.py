@@ -21,12 +21,18 @@ from mesh.kinds.security.accessrole import (
     TokenTag,
 )
 from mesh.registry import policies_with
-from mesh.resource import DISPLAY_NAME, SERVICE_TAG, WORKLOAD
+from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, SERVICE_TAG, WORKLOAD
 
 PREFIX = "mesh-system:role:"
 READ_ONLY, MESH_OWNER, SERVICE_OWNER = ROLES = ("read-only", "mesh-owner", "service-owner")
 FORMS = f"{PREFIX}{READ_ONLY}, {PREFIX}{MESH_OWNER}:MESH or {PREFIX}{SERVICE_OWNER}:MESH:SERVICE"
+SERVICE_SCOPE = (
+    f"a service owner's policy must refer only to its service, by name or by labels that include {ENV}: universal "
+    f"or its {K8S_NAMESPACE}"
+)
 
+# The control plane sets this label, so no pod or Kubernetes Service has this value.
+_ON_MACHINES = {ENV: "universal"}
 _NAME = r"[A-Za-z0-9][A-Za-z0-9_.-]{0,252}"  # in particular, no wildcard
 _GROUP = re.compile(rf"{PREFIX}(?:{READ_ONLY}|{MESH_OWNER}:({_NAME})|{SERVICE_OWNER}:({_NAME}):({_NAME}))")
 _WRITE: tuple[AccessKind, ...] = ("CREATE", "UPDATE", "DELETE")
@@ -47,10 +53,21 @@ def is_limited(user: User) -> bool:
     return ADMIN_GROUP not in user.groups and any(group.startswith(PREFIX) for group in user.groups)
 
 
-def rules_of(user: User) -> Rules:
-    """Return the rules of the user's ready roles. A group that has the prefix but names no role grants nothing."""
+def owns_a_service(user: User) -> bool:
+    """Return whether the user has the role service-owner."""
+    return any(group.startswith(f"{PREFIX}{SERVICE_OWNER}:") for group in user.groups)
+
+
+def rules_of(user: User, *, reaches_pods: bool) -> Rules:
+    """Return the rules of the user's ready roles. A group that has the prefix but names no role grants nothing.
+
+    Args:
+        reaches_pods: Whether the policies of this control plane can select pods.
+    """
     matches = filter(None, map(_GROUP.fullmatch, user.groups))
-    return tuple(rule for found in matches for rule in _rules(found[1] or found[2] or "", found[3] or ""))
+    return tuple(
+        rule for match in matches for rule in _rules(match[1] or match[2] or "", match[3] or "", reaches_pods)
+    )
 
 
 def group_errors(groups: Sequence[str]) -> Iterator[str]:
@@ -63,30 +80,38 @@ def group_errors(groups: Sequence[str]) -> Iterator[str]:
         yield f"{others[0][:100]!r} cannot be combined with a role, to which its user is limited; remove one of them"
 
 
-def _rules(mesh: str, service: str) -> Rules:
+def _rules(mesh: str, service: str, reaches_pods: bool) -> Rules:
     common = (_SETTINGS, Rule(access=_INSPECT, mesh=mesh))
     if not mesh:
         return common
     if not service:
         in_mesh = Rule(access=(*_WRITE, "GENERATE_DATAPLANE_TOKEN", "TAP"), mesh=mesh)
         return (*common, in_mesh, Rule(access=_WRITE, types=("Mesh",), names=(mesh,)))
-    return (*common, *_of_service(mesh, service))
+    return (*common, *_of_service(mesh, service, reaches_pods))
 
 
-def _of_service(mesh: str, service: str) -> Rules:
+def _destinations(service: str) -> Iterator[RefMatch]:
+    """Yield the references to a service that cannot select a namesake in another namespace (ADR 137)."""
+    yield RefMatch(kind="MeshService", name=service, namespace="")
+    # Even a zone without pods gets the Kubernetes Services of other zones.
+    yield RefMatch(kind="MeshService", labels={DISPLAY_NAME: service, **_ON_MACHINES})
+    name, _, namespace = service.rpartition(".")
+    if name and namespace:
+        yield RefMatch(kind="MeshService", labels={DISPLAY_NAME: name, K8S_NAMESPACE: namespace})
+
+
+def _of_service(mesh: str, service: str, reaches_pods: bool) -> Rules:
+    # A pod of any namespace may have a workload of the same name.
+    workload = {WORKLOAD: service} | (_ON_MACHINES if reaches_pods else {})
     proxies = (
         RefMatch(kind="MeshService", name=service),
         RefMatch(kind="MeshServiceSubset", name=service),
         RefMatch(kind="MeshSubset", tags={SERVICE_TAG: service}),
-        RefMatch(kind="Dataplane", labels={WORKLOAD: service}),
+        RefMatch(kind="Dataplane", labels=workload),
         RefMatch(kind="Dataplane", labels={SERVICE_TAG: service}),
     )
-    destinations = (
-        RefMatch(kind="MeshService", name=service, namespace=""),
-        RefMatch(kind="MeshService", labels={DISPLAY_NAME: service}),
-    )
     own = tuple(Qualifier(target_ref=each) for each in proxies)
-    calls = tuple(Qualifier(to=RefSection(target_ref=each)) for each in destinations)
+    calls = tuple(Qualifier(to=RefSection(target_ref=ref)) for ref in _destinations(service))
     tags = (TokenTag(name=SERVICE_TAG, value=service), TokenTag(name="version", value="*"))
     tokens = tuple(Qualifier(dp_token=DpTokenMatch(tags=each)) for each in (tags[:1], tags))
     return (

@@ -124,7 +124,7 @@ def _grants_content(rules: Rules, access: str, resource: Resource) -> bool:
     return any(
         access in rule.access
         and _covers(rule, kind, resource.key)
-        and (not rule.when or _meets(rule.when, kind, resource.spec))
+        and (not rule.when or _meets(rule.when, kind, resource.spec, resource.namespace))
         for rule in rules
     )
 
@@ -142,8 +142,8 @@ def _covers(rule: Rule, kind: Kind, key: ResourceKey) -> bool:
 # --- content ------------------------------------------------------------------------------
 
 
-def _meets(when: Sequence[Qualifier], kind: Kind, spec: Any) -> bool:
-    """Whether the qualifiers cover every part of the contents."""
+def _meets(when: Sequence[Qualifier], kind: Kind, spec: Any, namespace: str) -> bool:
+    """Whether the qualifiers cover every part of the contents of a resource with this namespace label."""
     fitting = [
         qualifier
         for qualifier in when
@@ -155,7 +155,8 @@ def _meets(when: Sequence[Qualifier], kind: Kind, spec: Any) -> bool:
         return True
     if not fitting or getattr(spec, "rules", None) or getattr(spec, "default", None) is not None:
         return False
-    to = _covered(_destinations(spec), [each.to for each in fitting])
+    destinations = (_with_namespace(ref, namespace) for ref in _destinations(spec))
+    to = _covered(destinations, [each.to for each in fitting])
     sources = _covered(
         (each.target_ref for each in getattr(spec, "from_", None) or ()), [each.from_ for each in fitting]
     )
@@ -174,6 +175,11 @@ def _destinations(spec: Any) -> Iterator[Any]:
             mirrors = (each.request_mirror for each in getattr(rule.default, "filters", None) or ())
             for ref in (*(rule.default.backend_refs or ()), *(each.backend_ref for each in mirrors if each)):
                 yield replace(ref, kind="MeshService") if ref.kind == "MeshServiceSubset" else ref
+
+
+def _with_namespace(ref: Any, namespace: str) -> Any:
+    """Return a reference as it is resolved: a name defaults to the policy's namespace label, which its author sets."""
+    return replace(ref, namespace=namespace) if ref.name and not ref.namespace else ref
 
 
 def _covered(refs: Iterable[Any], sections: Sequence[RefSection | None]) -> set[frozenset[int]]:

@@ -1,0 +1,59 @@
+"""A service owner has no rights to namesakes in other namespaces."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from cp.auth import ready_roles
+from cp.auth.roles import Edit, may_write
+from cp.auth.users import User
+from mesh.documents.codec import decode
+from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, WORKLOAD
+from tests.support.xds.envoy.worlds import policy
+
+Json = dict[str, Any]
+
+
+def is_allowed(service: str, document: Json, *, reaches_pods: bool = True) -> bool:
+    user = User("jane", (ready_roles.group_of(ready_roles.SERVICE_OWNER, "default", service),))
+    return may_write(ready_roles.rules_of(user, reaches_pods=reaches_pods), Edit(None, decode(document)))
+
+
+def route(target: Json, backend: Json) -> Json:
+    rules = [{"default": {"backendRefs": [{"kind": "MeshService", "port": 80, **backend}]}}]
+    return policy("MeshTCPRoute", "p", to=[{"targetRef": {"kind": "MeshService", **target}, "rules": rules}])
+
+
+@pytest.mark.parametrize(
+    ("ref", "owner"),
+    [
+        ({"name": "pay"}, "pay"),
+        ({"labels": {DISPLAY_NAME: "pay", ENV: "universal"}}, "pay"),
+        ({"name": "pay.shop"}, "pay.shop"),
+        ({"labels": {DISPLAY_NAME: "pay", K8S_NAMESPACE: "shop"}}, "pay.shop"),
+        ({"labels": {DISPLAY_NAME: "pay"}}, None),
+        ({"labels": {DISPLAY_NAME: "pay.shop"}}, None),
+        ({"labels": {DISPLAY_NAME: "pay", K8S_NAMESPACE: "bank"}}, None),
+    ],
+)
+def test_a_destination_has_one_owner(ref: Json, owner: str | None) -> None:
+    for service in ("pay", "pay.shop"):
+        assert is_allowed(service, route(ref, {"name": service})) == (service == owner)
+        assert is_allowed(service, route({"name": service}, ref)) == (service == owner)
+
+
+def test_a_label_does_not_move_a_name_into_a_namespace() -> None:
+    own = route({"name": "pay"}, {"name": "pay"})
+    assert not is_allowed("pay", own | {"labels": {K8S_NAMESPACE: "shop"}})
+
+
+def test_a_workload_label_does_not_select_pods() -> None:
+    def selecting(labels: Json) -> Json:
+        target = {"kind": "Dataplane", "labels": labels}
+        return policy("MeshTimeout", "p", targetRef=target, rules=[{"default": {"idleTimeout": "1s"}}])
+
+    assert not is_allowed("pay", selecting({WORKLOAD: "pay"}))
+    assert is_allowed("pay", selecting({WORKLOAD: "pay", ENV: "universal"}))
+    assert is_allowed("pay", selecting({WORKLOAD: "pay"}), reaches_pods=False)
