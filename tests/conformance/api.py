@@ -37,9 +37,9 @@ def _differing(answer: Answer, action: Action) -> list[str]:
     if answer.status != action.status:
         return [f"got {answer.status}, wanted {action.status}: {answer.text[:300]}"]
     wanted = json.loads(zero_times(action.golden.read_text()))
-    if isinstance(wanted, dict) and "xds" in wanted:
-        got, wanted = comparable_config(got), comparable_config(wanted)
     found = json.loads(answer.text)
     if isinstance(found, dict) and found.get("type") in KINDS and wanted.get("status") == {}:
         found["status"] = {}  # the cases were recorded before Kuma's controller wrote the conditions
+    if isinstance(wanted, dict) and "xds" in wanted:
+        found, wanted = comparable_config(found), comparable_config(wanted)
     return list(differences(found, wanted))
