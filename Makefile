@@ -65,7 +65,7 @@ demo-script: $(VENV)/.run ## the same, unattended, then with two zones; exits wi
 # The three tiers of tests (CONTRIBUTING.md). The last line of `test` and `test-rest` prints the duration of each stage.
 TIERS := tests/e2e tests/integration tests/unit
 STAGES := check unit integration test-demo test-sim
-REST := docs conformance test-slow test-catalogue test-side-by-side test-some-crossings test-kubernetes
+REST := docs conformance test-slow test-catalogue test-some-applications test-side-by-side test-some-crossings test-kubernetes
 
 # $(call run_stages,stages)
 define run_stages
@@ -111,7 +111,7 @@ test-faults:
 .PHONY: test-long
 test-long: setup opa ## run the part of test-all that CI leaves to the night (ADR 134)
 	$(call pytest,3,long,$(TIERS))
-	@$(MAKE) --no-print-directory test-wheel test-compose HOWTO=yes test-crossings judges
+	@$(MAKE) --no-print-directory test-wheel test-compose HOWTO=yes test-crossings applications judges
 
 # Test files run side by side; those with processes mostly wait. ARGS=-n0 runs one after the other. In the usual folders
 # of xdist, the paths of sockets would be too long. The files stay if a test fails. $(call pytest,workers,markers,folders)
@@ -236,6 +236,12 @@ test-some-crossings:
 	@$(MAKE) --no-print-directory test-crossings ARGS=--sample
 test-crossings: setup opa ## as root, test all pairs of features with real Envoys: [ARGS="--only policy=MeshRetry"]
 	@$(call where_possible,$@,$(WITH_OPA) $(BIN)/python -m tests.crossings $(ARGS))
+
+.PHONY: applications test-some-applications
+test-some-applications:
+	@$(MAKE) --no-print-directory applications ARGS="--path transparent --path gateway"
+applications: setup opa ## as root, compare real software with and without the mesh: [ARGS="websocket --path zones"]
+	@$(call where_possible,$@,$(BIN)/python -m tests.applications $(ARGS))
 
 # The programs of Kubernetes (docs/kubernetes-rig.md). If they cannot be installed, the tests are skipped.
 KUBE_TOOLS ?= $(abspath .venv-kubernetes)

@@ -45,6 +45,7 @@ nav:
   - concepts/services.md
   - concepts/tags-and-labels.md
   - concepts/policies.md
+  - concepts/transparency.md
   - concepts/identity.md
   - concepts/zones.md
   - concepts/log.md

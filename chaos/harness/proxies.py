@@ -7,6 +7,7 @@ import contextlib
 import os
 import socket
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 import yaml
@@ -15,7 +16,10 @@ from chaos.commands import run
 from chaos.harness.clusters import START_S
 from chaos.harness.machines import PROXY_UID, Machine, as_user
 from chaos.trials import RigFailed, until
+from dp.envoy.admin import admin_address
 from dp.envoy.process import find_envoy
+from dp.http.client import request_async
+from dp.workdir import BOOTSTRAP
 
 # A service NAME speaks HTTP. The same application is also the service NAME-tcp, for which the proxies open a new
 # connection with a new handshake each time.
@@ -127,6 +131,16 @@ class Proxy(Machine):
         await self.launch(*command, f"--dataplane-token-file={token}", *self.options)
         if wait:
             await until(f"{self.name} is ready", self.is_ready, START_S, 0.25)
+
+    @property
+    def work_dir(self) -> Path:
+        """The directory for `--work-dir`, with which `admin` finds the Envoy."""
+        return self.directory / "work"
+
+    async def admin(self, path: str) -> str:
+        """Return the response of its Envoy's admin interface. Raises dp.http.client.Failed and OSError."""
+        address = admin_address((self.work_dir / BOOTSTRAP).read_bytes())
+        return (await request_async(address, "GET", path, timeout_s=START_S)).text
 
     async def is_ready(self) -> bool:
         """What its runner tells an orchestrator. Raises RigFailed if the runner has ended."""

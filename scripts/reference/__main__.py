@@ -4,7 +4,17 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from scripts.reference import chart, commands, crossings, kinds, kuma_flags, labels, rights, settings
+from scripts.reference import (
+    chart,
+    commands,
+    crossings,
+    differences,
+    kinds,
+    kuma_flags,
+    labels,
+    rights,
+    settings,
+)
 
 FOLDER = Path(__file__).parents[2] / "docs/reference"
 COMMAND = "python -m scripts.reference"
@@ -16,6 +26,7 @@ _INDEX = """\
 - [Commands](commands.md) and their flags
 - [Labels and annotations](annotations.md) on Kubernetes
 - [Combinations of features](crossings.md), and those that are not supported
+- [Known differences](differences.md) from running without a mesh, and all limits and timeouts
 - [Flags and variables of kumactl and kuma-dp](kuma-flags.md), and what raftmesh does with them
 - The kinds of resources, with all their fields. `raftmesh lint` also checks the rules between fields, and
   `GET /_schemas/KIND` has the JSON Schema for an editor."""
@@ -30,6 +41,7 @@ def pages() -> dict[Path, str]:
         "commands.md": commands.page(),
         "annotations.md": labels.page(),
         "crossings.md": crossings.page(),
+        "differences.md": differences.page(),
         "kuma-flags.md": kuma_flags.page(),
     }
     note = f"<!-- Made from the declarations by `{COMMAND}`. Do not edit. -->"

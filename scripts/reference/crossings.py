@@ -23,7 +23,8 @@ _IMPOSSIBLE = """\
 These do not exist, or no request can show their effect."""
 
 
-def _table(head: Iterable[str], rows: Iterable[Iterable[str]]) -> str:
+def table(head: Iterable[str], rows: Iterable[Iterable[str]]) -> str:
+    """Return a Markdown table."""
     head = list(head)
     return "\n".join(f"| {' | '.join(row)} |" for row in [head, ["---"] * len(head), *rows])
 
@@ -56,10 +57,10 @@ def page() -> list[str]:
     of_kubernetes = ", ".join(sorted(map(str, covering.OF_KUBERNETES)))
     return [
         _INTRODUCTION,
-        _table(("dimension", "values"), dimensions),
+        table(("dimension", "values"), dimensions),
         f"Only tested where the programs of Kuma are given: {of_kuma}. Only with a cluster: {of_kubernetes}.",
         _UNSUPPORTED,
-        _table(("combination", "reason", "text"), unsupported),
+        table(("combination", "reason", "text"), unsupported),
         _IMPOSSIBLE,
-        _table(("combination", "reason"), impossible),
+        table(("combination", "reason"), impossible),
     ]

@@ -20,10 +20,13 @@ from chaos.harness.machines import THIS_BUILD
 from chaos.harness.mesh import MeshHarness
 from chaos.processes.namespaces import Network
 from chaos.trials import conduct
+from dp.control_plane import can_cap_rto
 from tests.applications.call import Call
 from tests.applications.deployment import Deployment
 from tests.applications.model import Observation, Path, Scenario, declared
+from tests.applications.servers import install
 from tests.support.packet_filters import can_redirect
+from tests.support.policies.opa import OPA
 
 SCENARIO_S = 300.0
 RUN_S = 3600.0
@@ -123,7 +126,11 @@ def main(arguments: Sequence[str]) -> int:
     if not can_redirect():
         print("the suite needs root, and a kernel and iptables that can redirect traffic", file=sys.stderr)
         return 2
-    subprocess.run([pathlib.Path(__file__).with_name("install.sh")], check=True)
+    install()
+    if not OPA:
+        print("left out: MeshOPA, because OPA is missing; `make opa` installs it", flush=True)
+    if not can_cap_rto():
+        print("left out: data that is sent to a dead peer, because Linux is older than 6.15", flush=True)
     command = [sys.executable, "-m", "tests.applications", "--inside", *arguments]
     return int(bool(subprocess.call(isolated(command, all_users=True))))
 

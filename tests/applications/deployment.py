@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Sequence
+from functools import partial
 from typing import Any, TypeVar
 
 from chaos.harness.clusters import Cluster
@@ -14,6 +16,7 @@ from chaos.trials import until
 from tests.applications.model import ROUTED, TO_SIDECAR, Path
 from tests.applications.servers import NGINX, START_S, Server
 from tests.support.mesh.gateways import mesh_gateway
+from tests.support.policies.opa import OPA
 
 Json = dict[str, Any]
 M = TypeVar("M", bound=Machine)
@@ -41,7 +44,8 @@ class Deployment:
     client: Machine
     host: Machine
 
-    def __init__(self, harness: MeshHarness, path: Path, servers: Sequence[Server]) -> None:
+    def __init__(self, harness: MeshHarness, path: Path, servers: Sequence[Server], name: str = "") -> None:
+        self._prefix = f"{path}-{name}" if name else str(path)
         self.harness = harness
         self.path = path
         self.servers = [_CANARY, *servers]
@@ -91,6 +95,19 @@ class Deployment:
 
         await until(f"{self.client.name} reaches {url}", answers, START_S, 0.5)
 
+    async def until_drained(self, configured_with: str = "") -> None:
+        """Wait until all proxies have a text in their configuration, and no connection with an earlier one."""
+
+        async def is_drained(proxy: Proxy) -> bool:
+            if configured_with and configured_with not in await proxy.admin("/config_dump"):
+                return False
+            gauges = await proxy.admin("/stats?filter=_manager.*(draining|warming)")
+            return re.search(": [1-9]", gauges) is None
+
+        for machine in self._machines:
+            if isinstance(machine, Proxy):
+                await until(f"{machine.name} has drained", partial(is_drained, machine), START_S, 0.5)
+
     async def write(self, *documents: Json) -> None:
         """Write resources; across zones, on Global."""
         await self.cluster.issuer.put(*documents)
@@ -110,11 +127,11 @@ class Deployment:
 
     async def add_machine(self, name: str) -> Machine:
         """Return a new machine without a proxy."""
-        return self._own(await self.harness.machine(Machine, f"{self.path}-{name}"))
+        return self._own(await self.harness.machine(Machine, f"{self._prefix}-{name}"))
 
     async def add_proxy(self, name: str, cluster: Cluster) -> Proxy:
         """Return a new machine whose proxy `start_proxy` will start."""
-        return self._own(await self.harness.proxy_machine(cluster, f"{self.path}-{name}"))
+        return self._own(await self.harness.proxy_machine(cluster, f"{self._prefix}-{name}"))
 
     async def start_proxy(self, proxy: Proxy, cluster: Cluster, networking: Json) -> None:
         """Start a proxy with this `networking` in its Dataplane, and wait until it is ready."""
@@ -125,6 +142,9 @@ class Deployment:
             "networking": {"address": proxy.address, **networking},
         }
         proxy.token = await self.harness.token_for(cluster, proxy.document)
+        proxy.options.append(f"--work-dir={proxy.work_dir}")
+        if OPA:
+            proxy.options.append(f"--opa-path={OPA}")
         await proxy.start()
 
     def _own(self, machine: M) -> M:
@@ -150,7 +170,7 @@ class Deployment:
             zones = await asyncio.gather(harness.zone("east", global_), harness.zone("west", global_))
             self.cluster, self.server_cluster = zones
         else:
-            self.cluster = self.server_cluster = await harness.cluster(f"{self.path}-cp", 1)
+            self.cluster = self.server_cluster = await harness.cluster(f"{self._prefix}-cp", 1)
         for cluster in {self.cluster, self.server_cluster, self.cluster.issuer}:
             self._machines += cluster.replicas
         mesh = {"type": "Mesh", "name": MESH, "mtls": STRICT_MTLS, "meshServices": {"mode": "Exclusive"}}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import os
+import subprocess
 import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -60,6 +61,11 @@ class Server:
             return True
 
         await until(f"{self.name} listens on {machine.name}", listens, START_S, 0.2)
+
+
+def install() -> None:
+    """Install the software that is missing. Needs root. Raises CalledProcessError."""
+    subprocess.run([Path(__file__).with_name("install.sh")], check=True)
 
 
 def command(*words: str, config: str = "") -> Prepare:

@@ -1,0 +1,57 @@
+"""The page of known differences, from the declarations of the differential suite in tests/applications."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from scripts.reference.crossings import table
+from tests.applications.envoy_limits import LIMITS
+from tests.applications.model import DESCRIPTIONS, MESHED, Path, Scenario, declared
+
+_INTRODUCTION = """\
+# Known differences from no mesh
+
+An application should [behave in the mesh as it does without it](../concepts/transparency.md). `make applications` runs real
+software both ways, in a new mesh with strict mTLS and the default policies, and compares what the client saw and what the
+server executed. This page lists every difference that the suite finds, on these paths:"""
+
+
+def _paths(paths: frozenset[Path]) -> str:
+    def listed(chosen: frozenset[Path]) -> str:
+        return ", ".join(f"`{path}`" for path in Path if path in chosen)
+
+    if paths == MESHED:
+        return "all paths"
+    return f"all paths but {listed(MESHED - paths)}" if len(MESHED - paths) < 3 else listed(paths)
+
+
+def _differences(scenario: Scenario) -> Iterator[str]:
+    yield f"### {scenario.title}"
+    for difference in scenario.differences:
+        where = _paths(difference.paths & scenario.paths)
+        yield f"Without a mesh: `{scenario.reference}`. On {where}: `{difference.observation}`."
+        yield difference.reason
+        yield f"**Workaround:** {difference.workaround}"
+
+
+def page() -> list[str]:
+    """Return the paragraphs of the page."""
+    scenarios = {scenario.play: scenario for scenario in declared()}.values()
+    paragraphs = [
+        _INTRODUCTION,
+        table(["path", "meaning"], [(f"`{path}`", DESCRIPTIONS[path]) for path in Path]),
+    ]
+    paragraphs.append("## Differences")
+    for scenario in scenarios:
+        if scenario.differences:
+            paragraphs += _differences(scenario)
+    rows = [
+        (limit.setting, limit.in_envoy, limit.in_mesh, limit.reason or f"`{limit.scenario}`")
+        for limit in LIMITS
+    ]
+    paragraphs += [
+        "## Limits and timeouts",
+        table(["setting", "in Envoy", "in a new mesh", "scenario or reason"], rows),
+    ]
+    equal = [f"- {scenario.title}." for scenario in scenarios if not scenario.differences]
+    return [*paragraphs, "## Compared and equal", "\n".join(equal)]
