@@ -11,9 +11,9 @@ from tests.applications.model import DESCRIPTIONS, MESHED, Path, Scenario, decla
 _INTRODUCTION = """\
 # Known differences from no mesh
 
-An application should [behave in the mesh as it does without it](../concepts/transparency.md). `make applications` runs real
-software both ways, in a new mesh with strict mTLS and the default policies, and compares what the client saw and what the
-server executed. This page lists every difference that the suite finds, on these paths:"""
+An application should [behave in the mesh as it does without it](../concepts/transparency.md). `make applications` runs
+real software both ways, in a new mesh with strict mTLS and the default policies, and compares what the client saw and
+what the server executed. This page lists every difference that the suite finds, on these paths:"""
 
 
 def _paths(paths: frozenset[Path]) -> str:

@@ -25,12 +25,13 @@ _REQUESTS = {
     "WebSocket": f"GET {_HTTP_1_1}{HANDSHAKE}\r\n",
     "HTTP/1.0": "GET $TARGET HTTP/1.0\r\n$CREDENTIAL\r\n",
     "custom method": f"LIST {_HTTP_1_1}\r\n",
-    "upgrade offer": f"GET {_HTTP_1_1}Connection: Upgrade\r\nUpgrade: TLS/1.2\r\n\r\n",
     "100-continue": f"POST {_HTTP_1_1}Expect: 100-continue\r\nContent-Length: 2\r\n\r\n",
     "trailers": f"POST {_HTTP_1_1}Transfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\nchecksum: 1\r\n\r\n",
     "large header": f"GET {_HTTP_1_1}Ticket: {'a' * 63_000}\r\n\r\n",
     "many headers": f"GET {_HTTP_1_1}" + "".join(f"h{number}: a\r\n" for number in range(1500)) + "\r\n",
 }
+# uvicorn itself refuses this one, so it is only sent where a proxy must.
+_UPGRADE_OFFER = f"GET {_HTTP_1_1}Connection: Upgrade\r\nUpgrade: TLS/1.2\r\n\r\n"
 _SERVED = "101" + " 200" * (len(_REQUESTS) - 1)
 _ONLY_WITH_CREDENTIAL = f"{_SERVED}, and {len(_REQUESTS)} were executed"
 
@@ -46,7 +47,7 @@ async def _own_deployment(call: Call, name: str) -> AsyncIterator[Call]:
         await deployment.close()
 
 
-async def _send(call: Call, request: str, token: str) -> str:
+async def _send(call: Call, request: str, token: str = "") -> str:
     credential = f"Authorization: Bearer {token}\r\n" if token else ""
     async with call.connection() as (reader, writer):
         writer.write(
@@ -81,7 +82,7 @@ async def _with_and_without(call: Call, policy: Json, refusal: str, token: str =
         if token:
             await _until_status(call, "200", token)
         await deployment.until_drained()
-        refused = await _send_all(call)
+        refused = f"{await _send_all(call)} {await _send(call, _UPGRADE_OFFER)}"
         if set(refused.split()) != {refusal}:
             return f"not all were refused: {refused}"
         if not token:
