@@ -29,7 +29,7 @@ def _differences(scenario: Scenario) -> Iterator[str]:
     yield f"### {scenario.title}"
     for difference in scenario.differences:
         where = _paths(difference.paths & scenario.paths)
-        yield f"Without a mesh: `{scenario.reference}`. On {where}: `{difference.observation}`."
+        yield f"Without a mesh: *{scenario.reference}*. On {where}: *{difference.observation}*."
         yield difference.reason
         yield f"**Workaround:** {difference.workaround}"
 

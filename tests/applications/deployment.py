@@ -222,7 +222,7 @@ class Deployment:
         rule: Json = {"default": {"backendRefs": [self._backend_ref(server)]}}
         if server.protocol != "tcp":
             rule["matches"] = [{"path": {"type": "PathPrefix", "value": "/"}}]
-        spec = {"targetRef": listener_ref(server), "to": [{"targetRef": {"kind": "Mesh"}, "rules": [rule]}]}
+        spec = {"targetRef": _listener_ref(server), "to": [{"targetRef": {"kind": "Mesh"}, "rules": [rule]}]}
         return resource("MeshTCPRoute" if server.protocol == "tcp" else "MeshHTTPRoute", server.name, spec)
 
     def _external_service(self, server: Server) -> Json:
@@ -247,7 +247,7 @@ class Deployment:
         service_kind = "MeshService" if self.path in TO_SIDECAR else "MeshExternalService"
         destination: Json = {"kind": service_kind, "labels": {"kuma.io/display-name": server.name}}
         if self.path is Path.GATEWAY:
-            callers = listener_ref(server)
+            callers = _listener_ref(server)
             destination = {"kind": "Mesh"}
         spec = {"targetRef": callers, "to": [{"targetRef": destination, "default": server.policies[kind]}]}
         return resource(kind, server.name, spec)
@@ -258,7 +258,7 @@ def resource(kind: str, name: str, spec: Json) -> Json:
     return {"type": kind, "mesh": MESH, "name": name, "spec": spec}
 
 
-def listener_ref(server: Server) -> Json:
+def _listener_ref(server: Server) -> Json:
     """Return the reference to the gateway listener that leads to a server."""
     return {"kind": "MeshGateway", "name": GATEWAY, "tags": {"listener": server.name}}
 

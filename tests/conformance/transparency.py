@@ -15,10 +15,12 @@ from typing import Any
 from mesh.naming import RETRIABLE_HEADER
 from tests.conformance.score import differences
 from xds.envoy.messages.cluster import UNLIMITED
+from xds.envoy.policies.passthrough import ORIGINAL_DST, ORIGINAL_DST_FILTER
 
 _FILTER = r"/filters/\d+/typedConfig"
 _POOL = r"/typedExtensionProtocolOptions/[\w.]+"
 _ANY: tuple[Any, ...] = ()
+_ORIGINAL_DST = {"name": ORIGINAL_DST_FILTER, "typedConfig": {"@type": f"type.googleapis.com/{ORIGINAL_DST}"}}
 
 # The end of a path, and the values at that path that are left out.
 _DECLARED: dict[str, tuple[Any, ...]] = {
@@ -29,6 +31,9 @@ _DECLARED: dict[str, tuple[Any, ...]] = {
     r"/maxHeadersCount": (2000,),
     r"/httpProtocolOptions/enableTrailers": (True,),
     r"/applicationProtocols/\d+": ("http/1.0",),
+    # A server may speak first behind a MeshPassthrough.
+    r"outbound:passthrough:\w+/listenerFilters/\d+": (_ORIGINAL_DST,),
+    r"outbound:passthrough:\w+/(listenerFiltersTimeout|continueOnListenerFiltersTimeout)": ("2s", True),
     # Flow control, keepalive, and TLS 1.3.
     rf"{_FILTER}/http2ProtocolOptions(/.*)?": _ANY,
     rf"{_POOL}/explicitHttpConfig/http2ProtocolOptions/.*": _ANY,

@@ -11,38 +11,40 @@ from collections.abc import AsyncIterator
 from chaos.harness.mesh import permission
 from chaos.trials import path_of, until
 from tests.applications.call import PATIENCE_S, Call
-from tests.applications.deployment import GATEWAY, Deployment, Json, listener_ref, resource
-from tests.applications.model import Path, scenario
+from tests.applications.deployment import GATEWAY, Deployment, Json, resource
+from tests.applications.model import Observation, Path, scenario
 from tests.applications.scenarios.http1 import statuses
 from tests.applications.scenarios.upgrades import HANDSHAKE
-from tests.applications.servers import UVICORN
+from tests.applications.servers import GUNICORN, NODE
 from tests.support.policies.opa import OPA, modules
 from tests.support.policies.tokens import Issuer
 
 _PATHS = {Path.OUTBOUNDS, Path.GATEWAY}
 _HTTP_1_1 = "$TARGET HTTP/1.1\r\nHost: app\r\n$CREDENTIAL"
-_REQUESTS = {
+_FOR_NODE = {
     "WebSocket": f"GET {_HTTP_1_1}{HANDSHAKE}\r\n",
     "HTTP/1.0": "GET $TARGET HTTP/1.0\r\n$CREDENTIAL\r\n",
-    "custom method": f"LIST {_HTTP_1_1}\r\n",
     "100-continue": f"POST {_HTTP_1_1}Expect: 100-continue\r\nContent-Length: 2\r\n\r\n",
     "trailers": f"POST {_HTTP_1_1}Transfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\nchecksum: 1\r\n\r\n",
     "large header": f"GET {_HTTP_1_1}Ticket: {'a' * 63_000}\r\n\r\n",
     "many headers": f"GET {_HTTP_1_1}" + "".join(f"h{number}: a\r\n" for number in range(1500)) + "\r\n",
 }
-# uvicorn itself refuses this one, so it is only sent where a proxy must.
-_UPGRADE_OFFER = f"GET {_HTTP_1_1}Connection: Upgrade\r\nUpgrade: TLS/1.2\r\n\r\n"
-_SERVED = "101" + " 200" * (len(_REQUESTS) - 1)
-_ONLY_WITH_CREDENTIAL = f"{_SERVED}, and {len(_REQUESTS)} were executed"
+# Node knows no custom methods, and would accept the offer.
+_FOR_GUNICORN = {
+    "custom method": f"LIST {_HTTP_1_1}\r\n",
+    "upgrade offer": f"GET {_HTTP_1_1}Connection: Upgrade\r\nUpgrade: TLS/1.2\r\n\r\n",
+}
+_ONLY_WITH_CREDENTIAL = "101 200 200 200 200 200 200 200; 8 executed"
 
 
 @contextlib.asynccontextmanager
 async def _own_deployment(call: Call, name: str) -> AsyncIterator[Call]:
-    deployment = Deployment(call.deployment.harness, call.deployment.path, [UVICORN], name)
+    deployment = Deployment(call.deployment.harness, call.deployment.path, [NODE, GUNICORN], name)
     try:
         await deployment.start()
-        await deployment.until_reachable(UVICORN)
-        yield Call(deployment, UVICORN)
+        await deployment.until_reachable(NODE)
+        await deployment.until_reachable(GUNICORN)
+        yield Call(deployment, NODE)
     finally:
         await deployment.close()
 
@@ -60,15 +62,19 @@ async def _send(call: Call, request: str, token: str = "") -> str:
     return status
 
 
-async def _send_all(call: Call, token: str = "") -> str:
-    return " ".join([await _send(call, request, token) for request in _REQUESTS.values()])
+async def _send_all(deployment: Deployment, token: str = "") -> Observation:
+    results = []
+    executed = 0
+    for server, requests in ((NODE, _FOR_NODE), (GUNICORN, _FOR_GUNICORN)):
+        call = Call(deployment, server)
+        results += [await _send(call, request, token) for request in requests.values()]
+        executed += call.logged()
+    return Observation(" ".join(results), executed)
 
 
 async def _until_status(call: Call, status: str, token: str = "") -> None:
-    probe = Call(call.deployment, call.server)  # with another ID, so that its requests are not counted
-
     async def has_status() -> bool:
-        return await _send(probe, f"GET {_HTTP_1_1}\r\n", token) == status
+        return await _send(call, f"GET {_HTTP_1_1}\r\n", token) == status
 
     await until(f"a plain request gets {status}", has_status, PATIENCE_S, 0.5)
 
@@ -82,14 +88,14 @@ async def _with_and_without(call: Call, policy: Json, refusal: str, token: str =
         if token:
             await _until_status(call, "200", token)
         await deployment.until_drained()
-        refused = f"{await _send_all(call)} {await _send(call, _UPGRADE_OFFER)}"
-        if set(refused.split()) != {refusal}:
+        refused = await _send_all(deployment)
+        if refused.executed or set(refused.saw.split()) != {refusal}:
             return f"not all were refused: {refused}"
         if not token:
             await deployment.cluster.call("DELETE", path_of(policy))
             await _until_status(call, "200")
             await deployment.until_drained()
-    return f"{await _send_all(call, token)}, and {call.logged()} were executed"
+    return str(await _send_all(deployment, token))
 
 
 @scenario(saw=_ONLY_WITH_CREDENTIAL, paths={Path.OUTBOUNDS})
@@ -111,7 +117,7 @@ async def jwt(call: Call) -> str:
         }
         if own.deployment.path is Path.GATEWAY:
             spec = {
-                "targetRef": listener_ref(UVICORN),
+                "targetRef": {"kind": "MeshGateway", "name": GATEWAY},
                 "to": [{"targetRef": {"kind": "Mesh"}, "default": config}],
             }
         return await _with_and_without(own, resource("MeshJWT", "users", spec), "401", issuer.token())

@@ -57,7 +57,7 @@ async def copy(call: Call) -> str:
             MESHED,
             Observation("connected, then closed"),
             "The proxy accepts a connection before it knows whether the server does. So `nc -z` succeeds, and "
-            '`psql "host=a,b"` does not go on to `b`.',
+            '`psql "host=a,b"` does not try `b`.',
             "Check readiness with the protocol (`pg_isready`, `redis-cli ping`). Make the instances one service with a "
             "`serviceProbe`, or let the client try the next host after any error.",
         )

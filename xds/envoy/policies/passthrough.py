@@ -101,6 +101,8 @@ def edit_passthrough(draft: Draft, passthrough: Passthrough) -> None:
     hcm.add_tls_inspector(draft)
     draft["listener_filters"].append(named_extension(HTTP_INSPECTOR_FILTER, HTTP_INSPECTOR))
     _let_servers_speak_first(draft, matches)
+    # Envoy would restore the original destination after all other filters, and not at all if one of them times out.
+    draft["listener_filters"].insert(0, named_extension(ORIGINAL_DST_FILTER, ORIGINAL_DST))
     hcm.serve_silent_clients(draft)  # those of the mesh's own services pass this listener, too
 
 
@@ -126,8 +128,6 @@ def _let_servers_speak_first(draft: Draft, matches: Iterable[Match]) -> None:
     rules = [{"destination_port_range": {"start": port, "end": port + 1}} for port in ports]
     for inspector in draft["listener_filters"]:
         inspector["filter_disabled"] = {"or_match": {"rules": rules}} if len(rules) > 1 else rules[0]
-    # Envoy would restore the original port after all other filters.
-    draft["listener_filters"].insert(0, named_extension(ORIGINAL_DST_FILTER, ORIGINAL_DST))
 
 
 def _chains_by_address(matches: Iterable[Match]) -> Iterator[Draft]:

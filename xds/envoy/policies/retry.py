@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from mesh.admission.initial_timeouts import is_chosen
 from mesh.formats.durations import parse_ns
 from mesh.kinds.policy_structs import HeaderMatch
 from mesh.kinds.traffic.meshretry import KIND, BackOff, Grpc, Http, PolicyConfig, RateLimitedBackOff
@@ -15,7 +16,6 @@ from xds.envoy.messages import hcm
 from xds.envoy.messages.routes import header_matcher
 from xds.envoy.policies import hooks
 from xds.model.gateway import GatewayListener
-from xds.model.inputs.initial_timeouts import is_chosen
 from xds.model.inputs.policy_config import config_of
 from xds.model.outbound import Outbound
 from xds.model.routes import Route

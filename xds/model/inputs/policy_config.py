@@ -15,6 +15,7 @@ from typing import Any
 
 import msgspec
 
+from mesh.admission.initial_timeouts import flag_timeouts
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.policy.matching.destination import resolve
 from mesh.policy.matching.proxy import Proxy, item_of, proxy_in
@@ -32,7 +33,6 @@ from mesh.proxies.host_addresses import at_ips
 from mesh.registry import POLICY_KINDS, ROUTE_KINDS, PolicyKind
 from mesh.resource import SERVICE_TAG, ConfigT
 from xds.engine import Context, derivation
-from xds.model.inputs.initial_timeouts import flag_timeouts
 from xds.model.inputs.otel_backends import resolve_backends
 
 Names = tuple[str, ...]

@@ -73,7 +73,8 @@ def test_matched_makes_chains_by_port_and_precision() -> None:
         "meshpassthrough_http_80",
     ]
     names = [found["name"] for found in listener["listenerFilters"]]
-    assert names == ["envoy.filters.listener.tls_inspector", "envoy.filters.listener.http_inspector"]
+    # A silent client times out in an inspector, so its destination must have been restored before.
+    assert [name.rpartition(".")[2] for name in names] == ["original_dst", "tls_inspector", "http_inspector"]
 
 
 def test_places_have_clusters_of_their_own() -> None:
