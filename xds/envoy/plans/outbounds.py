@@ -26,7 +26,7 @@ from xds.envoy.resources.destinations import (
     service_items,
     some_destinations,
 )
-from xds.envoy.resources.direct_access import direct_items
+from xds.envoy.resources.direct_access import direct_groups
 from xds.model.identity import tls
 from xds.model.inputs.client import Client
 from xds.model.inputs.dataplanes import DataplaneFacts, OutboundFacts, TransparentProxy
@@ -107,16 +107,7 @@ def outbound_groups(
     if proxying is None:
         return
     if proxying.direct_access:
-        source = profile.source if of_mesh else None
-        yield direct_items.query(
-            facts.mesh,
-            facts.name,
-            proxying.direct_access,
-            profile.security,
-            of_mesh,
-            source,
-            profile.counting,
-        )
+        yield from direct_groups(ctx, facts, proxying.direct_access, profile, of_mesh)
     reach = reach_of(ctx, facts, settings, proxying, restricted=restricted)
     if reach == NOTHING:
         return

@@ -6,21 +6,20 @@ forward that without encryption; a listener on the address uses the mesh's mTLS 
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Iterator
 
 from mesh.kinds.proxies.dataplane import DATAPLANE
-from mesh.resource import SERVICE_TAG
 from xds.encode import encode
-from xds.engine import Context, derivation
+from xds.engine import Context, Query, derivation
 from xds.envoy.draft import Draft, serialized, wrap_value
 from xds.envoy.messages import cluster, hcm, traffic_stats, transparency
 from xds.envoy.messages.sockets import member_socket
 from xds.envoy.policies import accesslog
-from xds.envoy.resources.backends import Item
+from xds.envoy.resources.backends import Item, Profile
 from xds.model.identity.tls import Security
 from xds.model.inputs.client import Counting
-from xds.model.inputs.dataplanes import dataplane_facts
-from xds.model.inputs.endpoints import Selector, selected_endpoints
+from xds.model.inputs.dataplanes import DataplaneFacts, dataplane_facts
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.telemetry import TelemetrySource
 from xds.types import CLUSTER, LISTENER, Encoded
@@ -29,49 +28,107 @@ CLUSTER_NAME = "direct_access"
 ANY_SERVICE = "*"
 
 
+Address = tuple[str, int]
+
+# A proxy has no listener on its own addresses, so it cannot share the group that contains them. A large service is
+# split into shards, of which each of its instances shares all but one.
+_SHARDS = 32
+_UNSHARDED_ADDRESSES_MAX = 32
+
+
+def direct_groups(
+    ctx: Context, facts: DataplaneFacts, services: tuple[str, ...], profile: Profile, logged: KindConfigs
+) -> Iterator[Query]:
+    """Yield the groups of resources with which a proxy reaches the instances of services by their addresses.
+
+    Args:
+        logged: The log settings of the proxy's policies.
+    """
+    source = profile.source if logged else None
+    # Envoy refuses a second listener on an address.
+    own = {
+        (address, inbound.port)
+        for inbound in facts.inbounds
+        for address in (inbound.address, inbound.advertised)
+    }
+    count = _shard_count(ctx, facts.mesh, services)
+    for shard in range(count):
+        excluded = tuple(sorted(address for address in own if _shard_of(address, count) == shard))
+        addresses = _shard_addresses.query(facts.mesh, services, shard)
+        yield direct_items.query(addresses, excluded, profile.security, logged, source, profile.counting)
+
+
 @derivation
 def direct_items(
     ctx: Context,
-    mesh: str,
-    own: str,
-    services: tuple[str, ...],
+    addresses: Query,
+    excluded: tuple[Address, ...],
     security: Security | None,
     logged: KindConfigs,
     source: TelemetrySource | None,
-    counting: Counting = Counting.NONE,
+    counting: Counting,
 ) -> tuple[Item, ...]:
-    """Listeners on the addresses of all proxies of certain services, except the client's own (`own`).
-
-    logged, source: the log settings of the client's policies, and its name in logs; None without logs.
-    """
-    addresses: dict[tuple[str, int], None] = {}
-    for name in services:
-        addresses.update(dict.fromkeys(_addresses(ctx, mesh, own, name)))
-    if not addresses:
-        return ()
+    """Return the listeners on the addresses of one shard, and their cluster."""
     items = [
         Item(
             LISTENER,
             listener_name(address, port),
             direct_listener.query(address, port, logged, source, counting),
         )
-        for address, port in sorted(addresses)
+        for address, port in ctx.derive(addresses)
+        if (address, port) not in excluded
     ]
+    if not items:
+        return ()
     return (*items, Item(CLUSTER, CLUSTER_NAME, direct_cluster.query(security)))
 
 
-def _addresses(ctx: Context, mesh: str, own: str, service: str) -> Iterator[tuple[str, int]]:
-    if service == ANY_SERVICE:
-        for resource in DATAPLANE.list(ctx, mesh):
-            facts = dataplane_facts(ctx, mesh, resource.name)
-            if facts is not None and resource.name != own:
-                yield from ((i.advertised, i.port) for i in facts.inbounds if i.ready)
-        return
-    own_facts = dataplane_facts(ctx, mesh, own)
-    mine = {(i.advertised, i.port) for i in own_facts.inbounds} if own_facts is not None else set()
-    for endpoint in selected_endpoints(ctx, mesh, Selector(tags=((SERVICE_TAG, service),))):
-        if (endpoint.address, endpoint.port) not in mine:
-            yield endpoint.address, endpoint.port
+def _shard_of(address: Address, count: int) -> int:
+    return zlib.crc32(address[0].encode()) % count
+
+
+@derivation
+def _shard_count(ctx: Context, mesh: str, services: tuple[str, ...]) -> int:
+    return len(_shards(ctx, mesh, services))
+
+
+@derivation
+def _shard_addresses(ctx: Context, mesh: str, services: tuple[str, ...], shard: int) -> tuple[Address, ...]:
+    shards = _shards(ctx, mesh, services)
+    # When a service shrinks, this may run before the plans have dropped the shard.
+    return shards[shard] if shard < len(shards) else ()
+
+
+@derivation
+def _shards(ctx: Context, mesh: str, services: tuple[str, ...]) -> tuple[tuple[Address, ...], ...]:
+    """Return the inbound addresses of the services, by shard."""
+    addresses: set[Address] = set()
+    for service in services:
+        if service == ANY_SERVICE:
+            names = [resource.name for resource in DATAPLANE.list(ctx, mesh)]
+        else:
+            names = [key.name for key in ctx.lookup("dataplane_by_service", mesh, service)]
+        for name in names:
+            addresses.update(_instance_addresses(ctx, mesh, name, service))
+
+    count = 1 if len(addresses) <= _UNSHARDED_ADDRESSES_MAX else _SHARDS
+    shards: list[list[Address]] = [[] for _ in range(count)]
+    for address in sorted(addresses):
+        shards[_shard_of(address, count)].append(address)
+    return tuple(map(tuple, shards))
+
+
+@derivation
+def _instance_addresses(ctx: Context, mesh: str, name: str, service: str) -> tuple[Address, ...]:
+    """Return the addresses of one instance, ready or not: a cluster member gets ready by talking to its peers."""
+    facts = dataplane_facts(ctx, mesh, name)
+    if facts is None:
+        return ()
+    return tuple(
+        (inbound.advertised, inbound.port)
+        for inbound in facts.inbounds
+        if service in (ANY_SERVICE, inbound.service)
+    )
 
 
 def listener_name(address: str, port: int) -> str:

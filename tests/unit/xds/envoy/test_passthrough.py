@@ -200,3 +200,18 @@ def test_direct_access_reaches_every_proxy_of_a_service_as_a_member() -> None:
     assert names == {"direct_access_10.0.0.1:5432", "direct_access_10.0.0.2:5432"}
     assert found[CLUSTER]["direct_access"]["type"] == "ORIGINAL_DST"
     assert "transportSocket" in found[CLUSTER]["direct_access"]
+
+
+@pytest.mark.parametrize("size", [3, 40])
+def test_peers_reach_each_other_before_they_are_ready(size: int) -> None:
+    direct = {"transparentProxying": TRANSPARENT["transparentProxying"] | {"directAccessServices": ["db"]}}
+    members = [
+        dataplane(f"db-{number}", 5432, service="db", address=f"10.0.0.{number}", networking=direct)
+        for number in range(1, size + 1)
+    ]
+    for member in members:
+        member["networking"]["inbound"][0]["state"] = "NotReady"
+    source = DerivedConfigSource(view_of([mesh(mtls=MTLS), *members]))
+    listeners = source.connect(node("db-1"), lambda deltas: None).snapshot()[LISTENER]
+    names = {name for name in listeners if name.startswith("direct_access")}
+    assert names == {f"direct_access_10.0.0.{number}:5432" for number in range(2, size + 1)}
