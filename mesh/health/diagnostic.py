@@ -155,6 +155,11 @@ CODES: dict[str, tuple[Severity, str]] = {
         "error",
         "give these clients a proxy, or allow them with a MeshTLS in Permissive mode",
     ),
+    "called-by-address": (
+        "error",
+        "add this service to networking.transparentProxying.directAccessServices of the caller's Dataplane "
+        "(raftmesh dp install --direct-access, or the annotation kuma.io/direct-access-services), or call it by name",
+    ),
     "ingress-down": ("error", "start an ingress in that zone; the log of its runner shows why it stopped"),
     "egress-down": ("error", "start an egress, and check that the proxies of its zone can reach its address"),
     "zone-unreachable": (

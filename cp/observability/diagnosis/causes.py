@@ -30,6 +30,7 @@ from mesh.formats.durations import parse_s
 from mesh.health.diagnostic import diagnostic
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.proxyless import unfollowed
+from mesh.proxies.selection import is_redirected
 from mesh.registry import ROUTE_KINDS, policies_with
 from mesh.resource import SERVICE_TAG, Resource, ResourceKey, is_proxyless
 
@@ -348,6 +349,23 @@ def _tls(code: str, message: str) -> Callable[[Symptom], ProbableCause]:
     return rule
 
 
+def _without_mtls(symptom: Symptom) -> ProbableCause:
+    """Tell a client without a proxy from one whose proxy does not know the address that it has dialled."""
+    evidence = symptom.evidence
+    # Another zone may use the same addresses.
+    zones = {server.zone for server in symptom.servers}
+    for caller in evidence.dataplanes_at(symptom.target.mesh, symptom.failure.peer):
+        if caller.zone not in zones or not is_redirected(evidence.view, caller):
+            continue
+        proxying = caller.spec.networking.transparent_proxying
+        if proxying is not None and {"*", symptom.name} & set(proxying.direct_access_services):
+            continue  # it has the setting, so this call has bypassed its proxy
+        detail = f"{symptom.failure.peer} is the address of Dataplane {caller.display_name}"
+        problem = symptom.problem("called-by-address", "is called by IP address, and so without mTLS", detail)
+        return ProbableCause(problem, any_of(of_resources(caller.key), _of_tls(symptom)))
+    return _tls("clients-turned-away", "is rejecting clients without a mesh certificate")(symptom)
+
+
 # --- the instance, or a policy, failed the call ----------------------------------------------------
 
 
@@ -513,9 +531,7 @@ _RULES: Mapping[str, Callable[[Symptom], ProbableCause | None]] = {
     Reason.SERVER_NOT_TRUSTED: _UNTRUSTED,
     Reason.WRONG_IDENTITY: _UNTRUSTED,
     Reason.CERTIFICATE_EXPIRED: _UNTRUSTED,
-    Reason.CALLER_WITHOUT_MTLS: _tls(
-        "clients-turned-away", "is rejecting clients without a mesh certificate"
-    ),
+    Reason.CALLER_WITHOUT_MTLS: _without_mtls,
     Reason.SERVER_WITHOUT_TLS: _MISMATCH,
     Reason.TLS_FAILED: _MISMATCH,
     Reason.DENIED: _denied,

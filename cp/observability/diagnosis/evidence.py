@@ -176,6 +176,18 @@ class Evidence:
                 by_name[key.mesh, proxy.caller].append(self.topology.sources[key][0])
         return by_name
 
+    @cached_property
+    def _by_address(self) -> Mapping[tuple[str, str], list[Resource]]:
+        by_address = defaultdict(list)
+        for dataplanes in self._callers.values():
+            for dataplane in dataplanes:
+                by_address[dataplane.mesh, dataplane.spec.networking.address].append(dataplane)
+        return by_address
+
+    def dataplanes_at(self, mesh: str, address: str) -> Sequence[Resource]:
+        """Return the Dataplanes with an IP address whose proxies are not offline."""
+        return self._by_address.get((mesh, address), ())
+
     def services(self, mesh: str, name: str) -> Sequence[ServiceSummary]:
         """Return the services with a name, in all zones."""
         return self._services.get((mesh, name), ())

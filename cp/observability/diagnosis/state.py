@@ -41,7 +41,7 @@ STOPPED_S, MOVE_S = 30.0, 3.0
 REJECTION_S = 120.0  # from a change until the log shows that Envoy rejects it
 _DOWN = ("proxy-offline", "inbound-not-ready")
 _UNREACHED = ("instance-unreachable", "calls-failing", "application-unreachable", "no-response")
-_TLS = ("certificate-rejected", "tls-mismatch", "clients-turned-away", "calls-failing")
+_TLS = ("certificate-rejected", "tls-mismatch", "clients-turned-away", "called-by-address", "calls-failing")
 _ERRORS = (
     "application-errors",
     "grpc-errors",

@@ -581,3 +581,18 @@ def test_a_service_of_another_zone_is_called_through_an_egress(state: str, code:
     far = mesh_service("far", state=state) | {"labels": {ZONE: "west", "kuma.io/origin": "zone"}}
     found = problems({(source, target._replace(kind="MeshService", name="far", zone="west")): values}, far)
     assert brief(found) == [f"error {code} far"] and "in zone west" in found[0].message
+
+
+@pytest.mark.parametrize(
+    ("address", "direct", "code"),
+    [
+        ("10.9.9.9", [], "called-by-address"),
+        ("10.9.9.9", ["b"], "clients-turned-away"),
+        ("10.9.9.8", [], "clients-turned-away"),
+    ],
+)
+def test_a_rejected_client_is_recognized_by_its_address(address: str, direct: list[str], code: str) -> None:
+    caller = proxy("a-1", a="Ready")
+    caller["networking"] |= {"address": "10.9.9.9", "transparentProxying": {"directAccessServices": direct}}
+    (((source, target), values),) = call("bb", Failure(Reason.CALLER_WITHOUT_MTLS, peer=address)).items()
+    assert brief(problems({(source, target._replace(kind=INBOUND)): values}, caller)) == [f"error {code} b"]
