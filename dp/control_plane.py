@@ -24,6 +24,7 @@ from dp.options import Options, is_token
 from dp.otel import environment as otel
 from dp.ports import has_ipv6, reserved_port
 from dp.versions import installed_version
+from mesh.formats.packet_marks import PROBE_FEATURE
 from mesh.tasks.backoff import Backoff
 
 log = logging.getLogger("raftmesh.dp")
@@ -44,6 +45,7 @@ FEATURES = (
     "feature-reuse-port",
     "feature-tcp-accesslog-via-named-pipe",
     "feature-no-kafka-filter",
+    PROBE_FEATURE,
 )
 # The runner renews its token, and Envoy's next stream has the new one.
 RENEWAL_FEATURE = "feature-token-renewal"
@@ -181,10 +183,13 @@ def redirection_of(options: Options) -> dict[str, Any]:
     settings = options.redirection
     assert settings is not None
     redirect = settings.redirect
+    inbound = {"enabled": redirect.inbound.enabled, "port": redirect.inbound.port}
+    if redirect.inbound.preserve_client_address:
+        inbound["preserveClientAddress"] = True
     return {
         "ipFamilyMode": settings.ip_family_mode,
         "redirect": {
-            "inbound": {"enabled": redirect.inbound.enabled, "port": redirect.inbound.port},
+            "inbound": inbound,
             "outbound": {"enabled": redirect.outbound.enabled, "port": redirect.outbound.port},
             "dns": {"enabled": bool(options.dns_port), "port": options.dns_port},
             "vnet": {"networks": redirect.vnet.networks},

@@ -20,6 +20,7 @@ from urllib.parse import unquote
 
 from dp.http.client import Address, Failed, pass_address, request
 from dp.http.messages import Request, ServerResponse
+from mesh.formats.packet_marks import PROBE_TTL
 
 TIMEOUT_S: Final = 1.0
 TIMEOUT_S_MAX: Final = 60.0
@@ -68,7 +69,21 @@ class ProbeProxy:
         return HEALTHY if is_healthy else UNHEALTHY
 
     def _connected(self, port: int, timeout_s: float) -> socket.socket:
-        return socket.create_connection((self.host, port), timeout_s, (pass_address(self.host), 0))
+        """Connect with the TTL for which the redirection rules choose the source address of probes."""
+        if ":" in self.host:
+            connection = socket.socket(socket.AF_INET6)
+            connection.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_UNICAST_HOPS, PROBE_TTL)
+        else:
+            connection = socket.socket(socket.AF_INET)
+            connection.setsockopt(socket.IPPROTO_IP, socket.IP_TTL, PROBE_TTL)
+        try:
+            connection.settimeout(timeout_s)
+            connection.bind((pass_address(self.host), 0))
+            connection.connect((self.host, port))
+        except BaseException:
+            connection.close()
+            raise
+        return connection
 
     def _http(
         self, port: int, path: str, headers: Mapping[str, str], settings: Mapping[str, str], timeout_s: float

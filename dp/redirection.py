@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import socket
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -17,6 +18,7 @@ from dp.options import Options
 from dp.readiness import Readiness
 from dp.transparent_proxy import record
 from dp.transparent_proxy.resolution import INSTALL, disagreements, overridden, ports_of, resolve, wrong_user
+from mesh.formats.packet_marks import ORIGINAL_SOURCE_MARK
 
 if TYPE_CHECKING:
     from dp.dns.service import NameService
@@ -31,6 +33,19 @@ _REMOVED: Final = (
 )
 # Assumed of a stored Dataplane for which the control plane sends names, without saying more.
 _REDIRECTED: Final = {"transparentProxying": {"redirectPortInbound": 15006, "redirectPortOutbound": 15001}}
+
+
+def _check_capability() -> None:
+    """Raise BadInput if Envoy, which inherits this process's capabilities, cannot use a client's address."""
+    try:
+        with socket.socket() as test_socket:
+            test_socket.setsockopt(socket.SOL_IP, socket.IP_TRANSPARENT, 1)
+            test_socket.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, ORIGINAL_SOURCE_MARK)
+    except PermissionError:
+        raise BadInput(
+            "redirect.inbound.preserveClientAddress: the proxy lacks the capability CAP_NET_ADMIN; add it to "
+            "AmbientCapabilities and CapabilityBoundingSet of its systemd unit, or turn the setting off"
+        ) from None
 
 
 class Redirection:
@@ -76,6 +91,8 @@ class Redirection:
         """Check the settings with which Envoy is about to start. Raises BadInput."""
         if self.options.redirection is not None and (message := wrong_user(record.read(), os.geteuid())):
             raise BadInput(message)
+        if self.options.redirection and self.options.redirection.redirect.inbound.preserve_client_address:
+            _check_capability()
         for message in overridden(self.options, self._networking):
             log.warning("%s", message)
         await self.follow_rules()

@@ -29,8 +29,19 @@ _STOP: Final = (
 )
 
 
-def proxy(program: str, run: Sequence[str], settings_path: str, user: str, drain_time_s: float) -> str:
+def proxy(
+    program: str,
+    run: Sequence[str],
+    settings_path: str,
+    user: str,
+    drain_time_s: float,
+    *,
+    preserves_client_address: bool = False,
+) -> str:
     """Return the service. program: its absolute path. run: its arguments that run the proxy."""
+    capabilities = "CAP_NET_BIND_SERVICE"
+    if preserves_client_address:
+        capabilities += " CAP_NET_ADMIN"
     release = [program, "uninstall", "transparent-proxy", "--kuma-dp-user", user, "--if-unused"]
     return _text(
         [
@@ -65,8 +76,8 @@ def proxy(program: str, run: Sequence[str], settings_path: str, user: str, drain
             "StateDirectoryMode=0700",
             f"LogsDirectory={PROXY}",
             "LimitNOFILE=1048576",
-            "AmbientCapabilities=CAP_NET_BIND_SERVICE",
-            "CapabilityBoundingSet=CAP_NET_BIND_SERVICE",
+            f"AmbientCapabilities={capabilities}",
+            f"CapabilityBoundingSet={capabilities}",
             "NoNewPrivileges=yes",
             "ProtectSystem=strict",
             "ProtectHome=yes",

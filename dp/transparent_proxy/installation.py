@@ -21,7 +21,7 @@ from typing import Any, Final
 import msgspec
 
 from dp.errors import BadInput
-from dp.transparent_proxy import firewalld, record
+from dp.transparent_proxy import firewalld, record, routes
 from dp.transparent_proxy.checks import dns_lacks_tcp, has_own_resolver
 from dp.transparent_proxy.iptables import restore_text
 from dp.transparent_proxy.model import Family, Table
@@ -33,7 +33,7 @@ from dp.transparent_proxy.programs import (
     find_filters,
     install_with_retries,
 )
-from dp.transparent_proxy.rules import PASS, Host, Rules, precedes_others
+from dp.transparent_proxy.rules import PASS, PROBE_SOURCE, Host, Rules, precedes_others
 from dp.transparent_proxy.settings import UID_MAX, Settings
 from mesh.formats.durations import parse_s
 
@@ -170,6 +170,9 @@ def install(
                     raise
                 log.warning("IPv6 is not redirected: %s", error)
         _remove(settings, unless=used)
+        routes.set_reply_routes(used if settings.redirect.inbound.preserve_client_address else ())
+        if not in_pod:  # a pod has a default route, and its image has no `ip`
+            routes.add_virtual_route()
         for test in tests:
             test()
     except BaseException:
@@ -246,14 +249,20 @@ def _install(settings: Settings, uid: int, servers: Sequence[str], family: Famil
     if packet_filter is None:
         raise CannotInstall("neither iptables nor nft works here; install the package iptables or nftables")
     if family == "ipv6":
-        _add_pass_address()
+        _add_loopback_address(PASS[family])
+        _add_loopback_address(PROBE_SOURCE[family])
     host = Host(
         uid,
         servers,
         has_docker_dns=packet_filter.has_docker_dns,
         hardened=True,
         routes_loopback=_routes_loopback(),
+        matches_ttl=packet_filter.matches_ttl,
     )
+    if not host.matches_ttl:
+        log.warning(
+            "%s: the kernel lacks the module xt_hl, so probes have the same address as clients", family
+        )
     rules = Rules(settings, host, family)
     if settings.redirect.dns.enabled and not rules.redirects_dns:
         log.warning("%s: resolv.conf has no name server, so DNS queries are not redirected", family)
@@ -262,7 +271,8 @@ def _install(settings: Settings, uid: int, servers: Sequence[str], family: Famil
         _try(packet_filter, tables, settings)
     except CannotInstall as error:
         rest = [table for table in tables if table.name != "raw"]
-        if rest == tables:
+        # Without their conntrack zone, some connections from the client's address would hang.
+        if rest == tables or settings.redirect.inbound.preserve_client_address:
             raise
         _try(packet_filter, rest, settings)
         log.warning(
@@ -293,11 +303,11 @@ def _try(packet_filter: Filter, tables: Sequence[Table], settings: Settings) -> 
     )
 
 
-def _add_pass_address() -> None:
+def _add_loopback_address(text: str) -> None:
     """IPv4 has all of 127.0.0.0/8 on the loopback interface, IPv6 one address."""
     if not any(not line.startswith("0" * 31 + "1 ") for line in _addresses_v6()):
         raise CannotInstall("this host has no IPv6 address")
-    address = ipaddress.IPv6Interface(PASS["ipv6"])
+    address = ipaddress.IPv6Interface(text)
     request = struct.pack("16sIi", address.packed, address.network.prefixlen, socket.if_nametoindex("lo"))
     try:
         with (
@@ -341,6 +351,8 @@ def is_installed(settings: Settings, uid: int) -> bool:
 def uninstall(settings: Settings) -> bool:
     """Remove our rules, and those of Kuma, from all packet filters. False if there were none. Raises CannotInstall."""
     removed = _remove(settings, unless={})
+    routes.remove_virtual_route()
+    routes.set_reply_routes(())
     record.remove()
     return removed
 

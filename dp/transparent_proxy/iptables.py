@@ -66,6 +66,20 @@ def conditions(rule: Rule) -> Iterator[str]:
         yield "-m addrtype --dst-type LOCAL"
     if rule.state:
         yield f"-m conntrack --ctstate {rule.state}"
+    if rule.is_remote:
+        yield "-m addrtype ! --dst-type LOCAL"
+    yield from _mark_conditions(rule)
+
+
+def _mark_conditions(rule: Rule) -> Iterator[str]:
+    if rule.ttl:
+        yield f"-m ttl --ttl-eq {rule.ttl}"
+    if rule.hop_limit:
+        yield f"-m hl --hl-eq {rule.hop_limit}"
+    if rule.mark:
+        yield f"-m mark --mark {rule.mark}"
+    if rule.connection_mark:
+        yield f"-m connmark --mark {rule.connection_mark}"
 
 
 def _comment(rule: Rule, comments: bool) -> Iterator[str]:

@@ -17,7 +17,8 @@ class Rule:
     why: an explanation for whoever lists the rules. sport, dport: a port. dports: several, as iptables writes them:
     `53,3000:5000`. owner: a UID or a range of UIDs. is_open: only packets that open no connection. is_reopening:
     only packets that open a connection which is tracked already, without a changed destination. is_local: only packets
-    for an address of this host. at_top: before the rules that others have made.
+    for an address of this host. is_remote: only packets for other addresses. at_top: before the rules that others
+    have made. ttl, hop_limit: of an IPv4 and an IPv6 packet. mark, connection_mark: firewall marks.
     """
 
     target: str
@@ -38,6 +39,11 @@ class Rule:
     is_open: bool = False
     is_reopening: bool = False
     is_local: bool = False
+    is_remote: bool = False
+    ttl: int = 0
+    hop_limit: int = 0
+    mark: int = 0
+    connection_mark: int = 0
     at_top: bool = False
 
 

@@ -18,9 +18,18 @@ _HOOKS = {
     ("raw", "PREROUTING"): "type filter hook prerouting priority -301;",
     ("raw", "OUTPUT"): "type filter hook output priority -301;",
     ("mangle", "PREROUTING"): "type filter hook prerouting priority -151;",
+    ("mangle", "OUTPUT"): "type route hook output priority -151;",
+    ("mangle", "POSTROUTING"): "type filter hook postrouting priority -151;",
     ("nat", "PREROUTING"): "type nat hook prerouting priority -101;",
     ("nat", "PREROUTING_LAST"): "type nat hook prerouting priority 100;",
     ("nat", "OUTPUT"): "type nat hook output priority -101;",
+    ("nat", "POSTROUTING"): "type nat hook postrouting priority 99;",
+}
+_TARGETS_WITH_VALUE = {
+    "REDIRECT": "redirect to :{}",
+    "SNAT": "snat to {}",
+    "MARK": "meta mark set {}",
+    "CONNMARK": "ct mark set {}",
 }
 _TARGETS = {"RETURN": "return", "DROP": "drop", "DOCKER_OUTPUT": "return"}
 
@@ -100,14 +109,28 @@ def _conditions(rule: Rule, ip: str) -> Iterator[str]:
         yield "tcp flags & (fin | syn | rst | ack) == syn ct status & (confirmed | dnat) == confirmed"
     if rule.state:
         yield f"ct state {rule.state.lower()}"
+    if rule.is_remote:
+        yield "fib daddr type != local"
+    yield from _mark_conditions(rule)
+
+
+def _mark_conditions(rule: Rule) -> Iterator[str]:
+    if rule.ttl:
+        yield f"ip ttl {rule.ttl}"
+    if rule.hop_limit:
+        yield f"ip6 hoplimit {rule.hop_limit}"
+    if rule.mark:
+        yield f"meta mark {rule.mark}"
+    if rule.connection_mark:
+        yield f"ct mark {rule.connection_mark}"
 
 
 def _statement(target: str, ip: str) -> str:
     name, *options = target.split()
     if name == "ACCEPT":  # only a translation keeps the chains of other tables from making theirs
         return f"dnat to {ip} daddr"
-    if name == "REDIRECT":
-        return f"redirect to :{options[-1]}"
+    if name in _TARGETS_WITH_VALUE:
+        return _TARGETS_WITH_VALUE[name].format(options[-1])
     if name == "CT":
         return f"ct {'original ' * (options[0] == '--zone-orig')}zone set {options[-1]} return"
     if name == "LOG":

@@ -76,6 +76,21 @@ class Iptables(NamedTuple):
     def is_last(self) -> bool:
         return iptables.is_last(self.saved)
 
+    @property
+    def matches_ttl(self) -> bool:
+        """Whether the kernel accepts a rule for the TTL. It is tried in a chain to which no packet is sent."""
+        chain = f"{iptables.CHAIN}TTL_TEST"
+        match = "-m ttl --ttl-eq 1" if self.family == "ipv4" else "-m hl --hl-eq 1"
+        # With our comment, the next installation removes the rule if this process is killed in between.
+        rule = f"-A {chain} {match} -m comment --comment {iptables.COMMENT}test"
+        restore = [self.restore, *self.options, "--noflush"]
+        try:
+            call(restore, f"*nat\n:{chain} - [0:0]\n{rule}\nCOMMIT\n")
+        except CannotInstall:
+            return False
+        call(restore, f"*nat\n-F {chain}\n-X {chain}\nCOMMIT\n")
+        return True
+
     def install(self, tables: Sequence[Table], *, comments: bool = True) -> None:
         """Replace our rules. Raises CannotInstall."""
         text = join_restore_inputs(self._removal() or "", restore_text(tables, comments=comments))
@@ -105,6 +120,7 @@ class Nft(NamedTuple):
     # Docker's own rules are asked after ours.
     has_docker_dns: bool = False
     is_last: bool = True
+    matches_ttl: bool = True
 
     @property
     def forwarded_ports(self) -> set[int]:

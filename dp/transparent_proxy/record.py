@@ -37,6 +37,11 @@ class Installed(NamedTuple):
         """The user whose traffic is not redirected."""
         return int(self.settings["kumaDPUser"])
 
+    @property
+    def preserves_client_address(self) -> bool:
+        """Whether the rules let Envoy connect from the client's address. Earlier releases did not record it."""
+        return bool(self.settings["redirect"]["inbound"].get("preserveClientAddress"))
+
 
 def path(namespace: str = "/proc/thread-self/ns/net") -> Path:
     """Of the record for a network namespace."""

@@ -66,6 +66,7 @@ def _of_rules(installed: Installed | None) -> Json:
         return {}
     rules = installed.settings["redirect"]
     redirect = {flow: {key: rules[flow][key] for key in ("enabled", "port")} for flow in _FIELDS}
+    redirect["inbound"]["preserveClientAddress"] = installed.preserves_client_address
     redirect |= {
         "dns": {key: rules["dns"][key] for key in ("port", "resolvConfigPath")},
         "vnet": rules["vnet"],
@@ -73,10 +74,15 @@ def _of_rules(installed: Installed | None) -> Json:
     return {"redirect": redirect, "ipFamilyMode": "dualstack" if installed.has_ipv6 else "ipv4"}
 
 
-def _listeners(settings: Settings) -> tuple[int, int, str]:
-    """Where Envoy listens for redirected traffic."""
+def _listeners(settings: Settings) -> tuple[int, int, str, bool]:
+    """The settings on which Envoy's listeners for redirected traffic depend."""
     inbound, outbound = settings.redirect.inbound, settings.redirect.outbound
-    return inbound.enabled * inbound.port, outbound.enabled * outbound.port, settings.ip_family_mode
+    return (
+        inbound.enabled * inbound.port,
+        outbound.enabled * outbound.port,
+        settings.ip_family_mode,
+        inbound.preserve_client_address,
+    )
 
 
 def overridden(options: Options, networking: Json) -> Iterator[str]:
@@ -144,10 +150,29 @@ def disagreements(
             "--dns-enabled=false and --dns-port 0"
         )
     inbounds = [each for each in networking.get("inbound") or () if isinstance(each, Mapping)]
+    yield from _client_address_problems(settings, installed, inbounds)
     own = {str(each.get(key)) for each in inbounds for key in ("port", "servicePort")}
     for port in installed.published_ports:
         if str(port) in own:
             yield (
                 f"port {port} of an inbound is forwarded by DNAT, past the proxy and mTLS; give {INSTALL} "
                 f"--protect-inbound-ports {port}"
+            )
+
+
+def _client_address_problems(settings: Settings, installed: Installed, inbounds: list[Json]) -> Iterator[str]:
+    if not settings.redirect.inbound.preserve_client_address:
+        if installed.preserves_client_address:
+            yield (
+                "the rules preserve client addresses, but the proxy was started without "
+                "redirect.inbound.preserveClientAddress; restart it"
+            )
+        return
+    if not installed.preserves_client_address:
+        yield f"the proxy preserves client addresses, but the rules do not; give {INSTALL} --preserve-client-address"
+    for inbound in inbounds:
+        if inbound.get("serviceAddress"):
+            yield (
+                f"client addresses are not preserved at port {inbound.get('port')}, because its inbound has a "
+                "serviceAddress; remove that, and let the application listen on the address of the Dataplane"
             )

@@ -16,6 +16,7 @@ from ipaddress import ip_address
 
 from dp.transparent_proxy.model import Family, Rule, Table
 from dp.transparent_proxy.settings import Settings, address, exclusion, virtual_network
+from mesh.formats.packet_marks import ORIGINAL_SOURCE_MARK, PROBE_TTL
 
 INBOUND, OUTBOUND = "KUMA_MESH_INBOUND", "KUMA_MESH_OUTBOUND"
 TO_INBOUND, TO_OUTBOUND = f"{INBOUND}_REDIRECT", f"{OUTBOUND}_REDIRECT"
@@ -24,12 +25,17 @@ DOCKER = "DOCKER_OUTPUT"
 LOOPBACK = {"ipv4": "127.0.0.1/32", "ipv6": "::1/128"}
 # Envoy connects to the local application from here.
 PASS = {"ipv4": "127.0.0.6/32", "ipv6": "::6/128"}
+# The application sees health probes come from here.
+PROBE_SOURCE = {"ipv4": "127.0.0.7", "ipv6": "::7"}
+VIRTUAL_RANGE = "240.0.0.0/4"
 DNS_PORT = 53
 # Connection tracking keeps queries of applications apart from those that the runner forwards: equal pairs of ports
 # would collide, and answers get lost.
 FORWARDED, ASKED = "CT --zone 1", "CT --zone 2"
 # The same without a rule for responses, which would also catch those for masqueraded containers.
 FORWARDED_ONE_WAY = "CT --zone-orig 1"
+# Envoy's connection from the client's address may get the same source port as a connection of the client itself.
+ORIGINAL_SOURCE_ZONE = "CT --zone-orig 3"
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +47,8 @@ class Host:
     Kuma lacks. Connections that are open already stay as they are: a host that did not track connections before would
     redirect them in mid-stream, the operator's SSH session among them. Other hosts reach only inbound listeners.
     Forwarded traffic is left alone (ADR 77). routes_loopback: whether some interface has `route_localnet`, without
-    which a connection from the pass address cannot be forwarded to a container.
+    which a connection from the pass address cannot be forwarded to a container. matches_ttl: whether the packet filter
+    can match the TTL, by which it recognizes probes.
     """
 
     uid: int
@@ -50,6 +57,7 @@ class Host:
     has_docker_dns: bool = False
     hardened: bool = False
     routes_loopback: bool = False
+    matches_ttl: bool = True
 
 
 class Rules:
@@ -78,12 +86,19 @@ class Rules:
     def _redirects_dns_by_tcp(self) -> bool:
         return self._host.hardened and self._redirect.dns.tcp is not False
 
+    @property
+    def _has_virtual_route(self) -> bool:
+        """Whether the host may have the fallback route for virtual IPs (routes.py)."""
+        return self._host.hardened and self._family == "ipv4"
+
     # --- nat ------------------------------------------------------------------------------
 
     def _nat(self) -> Table:
         table = Table("nat", (INBOUND, OUTBOUND, TO_INBOUND, TO_OUTBOUND))
         table.add("PREROUTING", *self._prerouting())
         table.add("OUTPUT", *self._output())
+        if self._host.hardened and self._host.matches_ttl:
+            table.add("POSTROUTING", self._probe_source())
         table.add(INBOUND, *self._inbound(TO_INBOUND, *self._open()))
         table.add(OUTBOUND, *self._outbound())
         for chain, direction in (
@@ -92,6 +107,24 @@ class Rules:
         ):
             table.add(chain, Rule(_to(direction.port), f"to Envoy, port {direction.port}", "tcp"))
         return table
+
+    def _probe_source(self) -> Rule:
+        """Give probes their own address: MariaDB, for one, blocks an address whose connections never log in."""
+        return Rule(
+            f"SNAT --to-source {PROBE_SOURCE[self._family]}",
+            "health probes",
+            "tcp",
+            source=PASS[self._family],
+            leaving_by=self._host.loopback,
+            ttl=PROBE_TTL if self._family == "ipv4" else 0,
+            hop_limit=PROBE_TTL if self._family == "ipv6" else 0,
+            at_top=True,
+        )
+
+    def _from_client_address(self, target: str) -> Rule:
+        """Return a rule for the connections that Envoy opens from the client's address."""
+        why = "Envoy to its application, from the client address"
+        return Rule(target, why, "tcp", mark=ORIGINAL_SOURCE_MARK, at_top=True)
 
     def _prerouting(self) -> Iterator[Rule]:
         networks = sorted(map(virtual_network, self._redirect.vnet.networks), key=lambda each: each[0])
@@ -126,6 +159,8 @@ class Rules:
     def _output(self) -> Iterator[Rule]:
         if self._settings.log.enabled:
             yield Rule(self._log("OUTPUT:"), "log", at_top=True)
+        if self._redirect.inbound.preserve_client_address:
+            yield self._from_client_address("ACCEPT")
         outbound = self._redirect.outbound
         for excluded in map(exclusion, outbound.exclude_ports_for_uids):
             for protocol in excluded.protocols:
@@ -224,15 +259,16 @@ class Rules:
             yield Rule("RETURN", "excluded ports", "tcp", dport=port)
         here = LOOPBACK[self._family]
         yield Rule("RETURN", "Envoy to its application", source=PASS[self._family], leaving_by=loopback)
-        yield Rule(
+        # With the fallback route, connections to virtual IPs leave by the loopback interface, too.
+        to_this_host = partial(Rule, leaving_by=loopback, is_local=self._has_virtual_route)
+        yield to_this_host(
             TO_INBOUND,
             "Envoy to the mesh address of this host",
             "tcp",
             not_destination=here,
-            leaving_by=loopback,
             owner=self._owner,
         )
-        yield Rule("RETURN", "the application to itself", "tcp", leaving_by=loopback, not_owner=self._owner)
+        yield to_this_host("RETURN", "the application to itself", "tcp", not_owner=self._owner)
         yield Rule("RETURN", "Envoy and the runner", owner=self._owner)
         yield Rule("RETURN", "this host", destination=here)
         for port in outbound.include_ports:
@@ -248,6 +284,8 @@ class Rules:
 
     def _raw(self) -> Table:
         table = Table("raw")
+        if self._redirect.inbound.preserve_client_address:
+            table.add("OUTPUT", self._from_client_address(ORIGINAL_SOURCE_ZONE))
         dns, owner = self._redirect.dns, self._owner
         is_of_docker = self._host.has_docker_dns and dns.capture_all
         is_split = not dns.skip_conntrack_zone_split and not is_of_docker
@@ -294,7 +332,22 @@ class Rules:
         if is_guarded:
             table.add("PREROUTING", *self._reopened())
             table.add(REOPENED, *self._inbound("DROP"))
+        if self._redirect.inbound.preserve_client_address:
+            table.add("OUTPUT", *self._replies_to_envoy())
+        if self._has_virtual_route:
+            # The fallback route would deliver them to whatever listens on that port of this host.
+            why = "packets for virtual IPs that were not redirected"
+            rule = Rule(
+                "DROP", why, destination=VIRTUAL_RANGE, leaving_by=self._host.loopback, is_remote=True
+            )
+            table.add("POSTROUTING", rule)
         return table
+
+    def _replies_to_envoy(self) -> Iterator[Rule]:
+        """Copy the mark of Envoy's connection to the application's replies, so that routes.py can route them back."""
+        mark = ORIGINAL_SOURCE_MARK
+        yield self._from_client_address(f"CONNMARK --set-mark {mark}")
+        yield Rule(f"MARK --set-mark {mark}", "replies to Envoy", "tcp", connection_mark=mark, at_top=True)
 
     def _reopened(self) -> Iterator[Rule]:
         """Only the first packet of a tracked connection is redirected. So a new connection must not take the place

@@ -39,10 +39,16 @@ class Redirected(Struct, rename="camel", forbid_unknown_fields=True):
 
 
 class Inbound(Redirected):
-    """protect_ports: redirected even if other rules forward them (DNAT), as Docker's do for published ports."""
+    """The redirection of incoming connections.
+
+    Attributes:
+        protect_ports: Redirected even if other rules forward them (DNAT), as Docker's do for published ports.
+        preserve_client_address: Whether Envoy connects to the application from the client's address.
+    """
 
     port: int = 15006
     protect_ports: list[int] = []
+    preserve_client_address: bool = False
 
 
 class Outbound(Redirected):
@@ -185,6 +191,16 @@ def check(settings: Settings) -> None:
         exclusion(text)
     for text in redirect.vnet.networks:
         virtual_network(text)
+    if redirect.inbound.preserve_client_address:
+        _check_client_address(settings)
+
+
+def _check_client_address(settings: Settings) -> None:
+    where = "redirect.inbound.preserveClientAddress"
+    if not settings.redirect.inbound.enabled:
+        raise BadInput(f"{where}: has no effect while redirect.inbound.enabled is false; remove one of them")
+    if settings.store_firewalld:
+        raise BadInput(f"{where}: needs routes, which firewalld cannot store; remove storeFirewalld")
 
 
 def _check_length(where: str, values: list[Any]) -> None:

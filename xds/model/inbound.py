@@ -20,7 +20,8 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
 
     configs: for all incoming traffic. rules: kind -> JSON of rules that depend on the client. proxy: configs for the
     proxy as a whole. source: the identity of the proxy in logs and spans, only set if there are any. kafka: whether
-    Kafka messages are counted. share: of a MeshGlobalRateLimit.
+    Kafka messages are counted. share: of a MeshGlobalRateLimit. original_source: whether Envoy connects to the
+    application from the client's address. answers_checks: whether Envoy itself answers other proxies' liveness checks.
     """
 
     facts: InboundFacts
@@ -37,6 +38,8 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
     counting: Counting = Counting.NONE
     share: Share | None = None
     caps_rto: bool = False  # see Client
+    original_source: bool = False
+    answers_checks: bool = False
 
     @property
     def callers_mesh(self) -> str:

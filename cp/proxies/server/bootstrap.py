@@ -430,7 +430,10 @@ def _validated(document: Mapping[str, Any], kind: str, mesh: str | None, name: s
 
 def _redirected_networking(networking: Networking) -> dict[str, Any]:
     """The part of a Dataplane's networking that dp/transparent_proxy/resolution.py reads."""
-    inbounds = [{"port": each.port, "servicePort": each.service_port} for each in networking.inbound]
+    inbounds = [
+        {"port": inbound.port, "servicePort": inbound.service_port, "serviceAddress": inbound.service_address}
+        for inbound in networking.inbound
+    ]
     if (proxying := networking.transparent_proxying) is None:
         return {"inbound": inbounds}
     section = {

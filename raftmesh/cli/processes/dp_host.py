@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import sys
 import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -41,7 +42,13 @@ CONTROL_PLANE_PORTS = (5676, 5678, 5680, 5681, 5682, 5683, 5685)
 class InstallFlags:
     """The proxy of a service of this host."""
 
-    port: int = flag("--port", type=int, required=True, help="the port on which the service listens")
+    ports: Sequence[str] = flag(
+        "--port",
+        multiple=True,
+        required=True,
+        metavar="[SERVICE=]PORT[/PROTOCOL]",
+        help="a port on which the service listens, such as 8080 or etcd-peer=2380/tcp; can be repeated",
+    )
     protocol: str = flag("--protocol", default="http", help="http (default), http2, grpc, tcp, kafka")
     cp_addresses: Sequence[str] = flag(
         "--cp-address",
@@ -81,6 +88,22 @@ class InstallFlags:
     )
     exclude_outbound_ports: str = flag(
         "--exclude-outbound-ports", default="", help="outbound ports to exclude, such as 5432"
+    )
+    direct_access: Sequence[str] = flag(
+        "--direct-access",
+        multiple=True,
+        metavar="SERVICE",
+        help="another service whose instances this host calls by their addresses; can be repeated",
+    )
+    no_peer_access: bool = flag(
+        "--no-peer-access",
+        is_flag=True,
+        help="this host does not call instances of its own service by their addresses",
+    )
+    preserve_client_address: bool = flag(
+        "--preserve-client-address",
+        is_flag=True,
+        help="let the service see the client's address instead of 127.0.0.6; gives the proxy CAP_NET_ADMIN",
     )
     no_cache: bool = flag("--no-cache", is_flag=True, help="keep no configuration or certificate on disk")
 
@@ -140,13 +163,13 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
         raise BadInput(
             f"--address: specify this host's address for other proxies, as {address} only works on this host"
         )
-    tags = {"kuma.io/service": service, "kuma.io/protocol": flags.protocol}
+    networking = _networking(service, address, flags)
     document = {
         "type": "Dataplane",
         "mesh": flags.mesh,
         "name": flags.name or f"{service}-{os.uname().nodename.partition('.')[0].lower()}",
         "labels": _labels(flags.labels),
-        "networking": {"address": address, "inbound": [{"port": flags.port, "tags": tags}]},
+        "networking": networking,
     }
     try:
         dataplane = to_document(decode(document))
@@ -156,7 +179,11 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
     own = CONTROL_PLANE_PORTS if any(route.is_here for route in routes) else ()
     redirect = {
         "dns": {"enabled": True, "tcp": True},
-        "inbound": {"excludePorts": _ports(flags.exclude_inbound_ports, own), "protectPorts": [flags.port]},
+        "inbound": {
+            "excludePorts": _ports(flags.exclude_inbound_ports, own),
+            "protectPorts": [inbound["port"] for inbound in networking["inbound"]],
+            "preserveClientAddress": flags.preserve_client_address,
+        },
         "outbound": {"excludePorts": _ports(flags.exclude_outbound_ports, own)},
     }
     return Installation(
@@ -168,6 +195,38 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
         redirection=merge_settings([{"redirect": redirect}]),
         has_cache=not flags.no_cache,
     )
+
+
+def _networking(service: str, address: str, flags: InstallFlags) -> dict[str, Any]:
+    """Return the `networking` of the Dataplane. Raises BadInput."""
+    inbounds: list[dict[str, Any]] = []
+    for text in flags.ports:
+        match = re.fullmatch(r"(?:(?P<service>[^=]+)=)?(?P<port>[0-9]{1,5})(?:/(?P<protocol>\w+))?", text)
+        if match is None:
+            raise BadInput(f"--port {text!r}: must be [SERVICE=]PORT[/PROTOCOL], such as 8080 or 5432/tcp")
+        port = int(match["port"])
+        if any(inbound["port"] == port for inbound in inbounds):
+            raise BadInput(f"--port {port}: is specified twice; remove one of them")
+        tags = {
+            "kuma.io/service": match["service"] or service,
+            "kuma.io/protocol": match["protocol"] or flags.protocol,
+        }
+        inbounds.append({"port": port, "tags": tags})
+
+    own_services = [inbound["tags"]["kuma.io/service"] for inbound in inbounds]
+    # A proxy calls others as the service of its first inbound.
+    if own_services[0] != service:
+        raise BadInput(
+            f"--port {flags.ports[0]}: the first port must belong to {service}; specify that one first"
+        )
+
+    networking: dict[str, Any] = {"address": address, "inbound": inbounds}
+    called_by_address = set(flags.direct_access)
+    if not flags.no_peer_access:
+        called_by_address.update(own_services)
+    if called_by_address:
+        networking["transparentProxying"] = {"directAccessServices": sorted(called_by_address)}
+    return networking
 
 
 def _labels(pairs: Sequence[str]) -> dict[str, str]:

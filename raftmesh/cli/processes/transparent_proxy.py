@@ -78,6 +78,12 @@ FLAGS: Final = (
         "ports that are redirected even if Docker publishes them",
         is_list=True,
     ),
+    _Flag(
+        "--preserve-client-address",
+        "redirect.inbound.preserveClientAddress",
+        "let the application see the client's address; the proxy needs CAP_NET_ADMIN",
+        is_switch=True,
+    ),
     _Flag("--exclude-outbound-ports", "redirect.outbound.excludePorts", "ports, such as 5432", is_list=True),
     _Flag(
         "--exclude-inbound-ips", "redirect.inbound.excludePortsForIPs", "addresses or ranges", is_list=True

@@ -284,7 +284,7 @@ async def test_only_traffic_for_the_host_itself_is_redirected_to_its_inbounds(si
         lines = (await asyncio.to_thread(site.server.run, program)).splitlines()
         (jump,) = [each for each in lines if each.endswith("-j KUMA_MESH_INBOUND")]
         assert "--dst-type LOCAL" in jump
-        dropping = [each for each in lines if each.endswith("-j DROP") and "KUMA_MESH_REOPENED" not in each]
+        dropping = [each for each in lines if each.endswith("-j DROP") and each.startswith("-A PREROUTING")]
         assert len(dropping) == 2, "the two ports of Envoy"
 
 

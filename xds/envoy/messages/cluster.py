@@ -19,7 +19,7 @@ from xds.envoy.draft import (
     stat_name,
     wrap_value,
 )
-from xds.envoy.messages.sockets import upstream_socket
+from xds.envoy.messages.sockets import ALPN_CHECK, ALPN_H2, ALPN_MESH, upstream_socket
 from xds.model.identity.tls import UpstreamTls
 from xds.model.inputs.facts import Pairs
 from xds.proto import msg, parse
@@ -89,6 +89,8 @@ def set_checks(message: Any) -> None:
             healthy_threshold=wrap_value(1),
             no_traffic_interval=seconds(IDLE_CHECK_INTERVAL_S),
             tcp_health_check={},
+            # A server that does not know the first protocol chooses one of the others.
+            tls_options={"alpn_protocols": [ALPN_CHECK, ALPN_MESH, ALPN_H2]},
         )
     check = message.health_checks[0]
     if not check.HasField("interval") or check.interval.seconds >= CHECK_INTERVAL_S:

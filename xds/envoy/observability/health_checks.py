@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from mesh import naming
+from mesh.formats.packet_marks import PROBE_TTL
 from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.proxies.service_checks import ServiceCheck, service_checks
 from xds.envoy.draft import Draft, socket_address
@@ -17,6 +18,8 @@ from xds.model.inputs.dataplanes import is_redirected
 from xds.proto import duration, msg
 
 ADMIN_PORT = 9901  # if the node does not say
+# Linux's numbers for IP_TTL and IPV6_UNICAST_HOPS, by IP version.
+_TTL_OPTIONS = {4: {"level": 0, "name": 2}, 6: {"level": 41, "name": 16}}
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +48,7 @@ def health_check_specifier(
         services = service_checks(networking).values()
         checks = [
             _envoy(client, defaults),
-            *(_service(each, defaults, transparent=transparent) for each in services),
+            *(_service(check, client, defaults, transparent=transparent) for check in services),
         ]
     if finds_drain:
         checks.append(_draining(client, defaults))
@@ -74,7 +77,7 @@ def _draining(client: Client, defaults: CheckDefaults) -> Draft:
     return _cluster(name, check, client.admin_socket or client.admin_address, port)
 
 
-def _service(check: ServiceCheck, defaults: CheckDefaults, *, transparent: bool) -> Draft:
+def _service(check: ServiceCheck, client: Client, defaults: CheckDefaults, *, transparent: bool) -> Draft:
     timing = _timing(defaults)
     if check.interval_s is not None:
         timing["interval"] = duration(check.interval_s)
@@ -86,7 +89,12 @@ def _service(check: ServiceCheck, defaults: CheckDefaults, *, transparent: bool)
         timing["unhealthy_threshold"] = {"value": check.unhealthy_threshold}
     draft = _cluster(check.name, timing | {"tcp_health_check": {}}, check.address, check.port)
     if transparent and not _is_loopback(check.address):
-        draft["upstream_bind_config"] = source_address(6 if ":" in check.address else 4)
+        ip_version = 6 if ":" in check.address else 4
+        draft["upstream_bind_config"] = source_address(ip_version)
+        if client.separates_probes:
+            # Our rules translate the source address of these connections. Other rules let them pass as they are.
+            ttl = _TTL_OPTIONS[ip_version] | {"int_value": PROBE_TTL}
+            draft["upstream_bind_config"]["socket_options"] = [ttl]
     return draft
 
 

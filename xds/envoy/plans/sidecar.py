@@ -184,6 +184,7 @@ def _inbounds(
     proxy: KindConfigs,
     source: TelemetrySource,
 ) -> Iterator[Inbound]:
+    preserves_address = client.redirect is not None and client.redirect.preserves_client_address
     for inbound in facts.inbounds:
         yield Inbound(
             facts=inbound,
@@ -196,6 +197,10 @@ def _inbounds(
             proxy=proxy,
             source=source,
             kafka=client.kafka_filter and inbound.protocol == "kafka",
+            # Replies from a loopback address or another host cannot be routed back to Envoy.
+            original_source=preserves_address and not inbound.service_address,
+            # At an HTTP port, a connection without a request does not reach the application anyway.
+            answers_checks=client.separates_probes and not is_http(inbound.protocol),
             counting=client.counting,
         )
 

@@ -83,7 +83,9 @@ def _redirect(sent: Any) -> Redirect | None:
         return None
     ports = {flow: _flow_port(sent["redirect"].get(flow)) for flow in ("inbound", "outbound")}
     family = str(sent.get("ipFamilyMode") or "dualstack").lower()
-    return Redirect(ports["inbound"], ports["outbound"], family != "ipv4")
+    inbound = sent["redirect"].get("inbound")
+    preserves_client_address = isinstance(inbound, Mapping) and inbound.get("preserveClientAddress") is True
+    return Redirect(ports["inbound"], ports["outbound"], family != "ipv4", preserves_client_address)
 
 
 def _flow_port(flow: Any) -> int:

@@ -4,19 +4,25 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from mesh.formats.packet_marks import ORIGINAL_SOURCE_MARK
 from mesh.naming import contextual
 from mesh.resource import SERVICE_TAG
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, copy_draft, seconds, serialized, wrap_value
+from xds.envoy.draft import Draft, copy_draft, named_extension, seconds, serialized, wrap_value
 from xds.envoy.messages import cluster, hcm, traffic_stats, transparency
-from xds.envoy.messages.sockets import ALPN_H2, ALPN_MESH, downstream_socket, offer_h2
+from xds.envoy.messages.sockets import ALPN_CHECK, ALPN_H2, ALPN_MESH, downstream_socket, offer_h2
 from xds.envoy.policies import callers, hooks, meshtls
 from xds.model.inbound import Inbound
 from xds.model.inputs.dataplanes import InboundFacts
 from xds.model.inputs.facts import HTTP2_PROTOCOLS, Pairs, is_http
 from xds.proto import msg
 from xds.types import CLUSTER, LISTENER, Encoded
+
+ORIGINAL_SRC_FILTER = "envoy.filters.listener.original_src"
+ORIGINAL_SRC = "envoy.extensions.filters.listener.original_src.v3.OriginalSrc"
+CHECK_STATS = "system_liveness_check"
+CHECK_S = 30
 
 # The defaults of an inbound without a MeshTimeout.
 STREAM_IDLE_S = 3600
@@ -48,7 +54,7 @@ def _cluster_body(ctx: Context, inbound: Inbound) -> Encoded:
         inbound.application_address,
         facts.service_port,
         facts.protocol,
-        transparent=inbound.transparent,
+        transparent=inbound.transparent and not inbound.original_source,
     )
     hooks.INBOUND_CLUSTER.apply(draft, inbound)
     transparency.complete_cluster(draft)
@@ -89,12 +95,34 @@ def _listener_body(ctx: Context, inbound: Inbound) -> bytes:
     draft["filter_chains"] = _secured(draft, chain, inbound)
     if inbound.asks_server_names:
         hcm.add_tls_inspector(draft)
+    if inbound.original_source:
+        original_source = named_extension(ORIGINAL_SRC_FILTER, ORIGINAL_SRC, {"mark": ORIGINAL_SOURCE_MARK})
+        # It goes first, because Envoy skips the remaining filters when an inspector times out.
+        draft.setdefault("listener_filters", []).insert(0, original_source)
     hooks.INBOUND_LISTENER.apply(draft, inbound)
     transparency.complete_last_hop(draft)
     transparency.detect_dead_clients(draft, caps_rto=inbound.caps_rto)
     callers.note_callers(hcm.managers(draft), inbound.rules)
     traffic_stats.count_traffic(draft, inbound.counting, traffic_stats.INBOUND, str(inbound.facts.port))
+    if inbound.answers_checks and inbound.security is not None:
+        _add_check_chain(draft)
     return serialized(hcm.LISTENER, draft)
+
+
+def _add_check_chain(draft: Draft) -> None:
+    """Complete the handshake of a liveness check (`cluster.set_checks`) without connecting to the application.
+
+    The chain needs no policies, because it leads nowhere: its filter has no routes, and only closes the connection.
+    """
+    secured = next(chain for chain in draft["filter_chains"] if "transport_socket" in chain)
+    manager = hcm.system_manager(CHECK_STATS, hcm.route_config(CHECK_STATS, CHECK_STATS, []))
+    manager["typed_config"]["common_http_protocol_options"] = {"max_connection_duration": seconds(CHECK_S)}
+    # Envoy does not go back once the transport protocol has matched, so that must equal the one of the secured chain.
+    match = secured.get("filter_chain_match", {}) | {"application_protocols": [ALPN_CHECK]}
+    hcm.add_tls_inspector(draft)
+    draft["filter_chains"].append(
+        {"filter_chain_match": match, "transport_socket": secured["transport_socket"], "filters": [manager]}
+    )
 
 
 def _secured(draft: Draft, chain: Draft, inbound: Inbound) -> list[Draft]:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import NamedTuple
 
+from mesh.formats.packet_marks import PROBE_FEATURE
 from mesh.records.loading import DELTA_FEATURE
 from xds.questions import Question
 
@@ -56,6 +57,7 @@ class Redirect:
     inbound_port: int
     outbound_port: int
     ipv6: bool
+    preserves_client_address: bool = False
 
 
 class OtelSettings(NamedTuple):
@@ -182,6 +184,11 @@ class Client:
     def lean_stats(self) -> bool:
         """Whether its outbound listeners leave out most statistics. The bootstrap decides that (ADR 121)."""
         return LEAN_FEATURE in self.features
+
+    @property
+    def separates_probes(self) -> bool:
+        """Whether health probes are kept apart from the application's clients (ADR 140)."""
+        return PROBE_FEATURE in self.features
 
     @property
     def reuse_port(self) -> bool:

@@ -15,6 +15,8 @@ from dp.host.checks import check_owned_by_root, is_loopback, route_to, writable_
 from dp.host.service import Installation, check_other, write_files
 from dp.transparent_proxy.programs import find
 from dp.transparent_proxy.settings import merge_settings, read_file
+from raftmesh.cli.processes.dp_host import InstallFlags, installation_from
+from tests.support.cli.arguments import parse_flags
 
 
 def installation(root: Path) -> Installation:
@@ -111,3 +113,31 @@ def test_root_runs_nothing_that_another_user_can_change(tmp_path: Path, part: st
     if part != "venv/lib/module.py":
         with pytest.raises(BadInput, match="a user other than root can change it"):
             check_owned_by_root(str(program))
+
+
+def from_flags(flags: str) -> Installation:
+    arguments = f"dp install etcd --cp-address https://127.0.0.1:5678 --address 10.0.0.8 {flags}"
+    return installation_from("etcd", parse_flags(InstallFlags, *arguments.split()))
+
+
+def test_software_with_several_ports_reaches_its_peers() -> None:
+    wanted = from_flags("--port 2379/grpc --port peer=2380/tcp --direct-access redis")
+    networking = wanted.dataplane["networking"]
+    assert networking["inbound"][1]["tags"] == {"kuma.io/service": "peer", "kuma.io/protocol": "tcp"}
+    assert list(networking["transparentProxying"]["directAccessServices"]) == ["etcd", "peer", "redis"]
+    assert wanted.redirection.redirect.inbound.protect_ports == [2379, 2380]
+    assert "transparentProxying" not in from_flags("--port 80 --no-peer-access").dataplane["networking"]
+
+
+@pytest.mark.parametrize("flags", ["--port http", "--port 80 --port 80", "--port peer=80"])
+def test_invalid_ports_are_refused(flags: str) -> None:
+    with pytest.raises(BadInput, match="--port"):
+        from_flags(flags)
+
+
+@pytest.mark.parametrize("flag", ["", "--preserve-client-address"])
+def test_only_a_proxy_that_preserves_addresses_gets_the_capability(tmp_path: Path, flag: str) -> None:
+    write_files(replace(from_flags(f"--port 80 {flag}"), root=tmp_path))
+    unit = (tmp_path / "etc/systemd/system/raftmesh-dp.service").read_text()
+    settings = (tmp_path / "etc/raftmesh/dp/transparent-proxy.yaml").read_text()
+    assert ("CAP_NET_ADMIN" in unit) == ("preserveClientAddress" in settings) == bool(flag)

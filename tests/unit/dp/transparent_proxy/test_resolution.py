@@ -86,3 +86,17 @@ def test_disagreements_name_a_remedy(
     networking = {"inbound": [{"port": 80, "servicePort": 8080}]}
     messages = list(disagreements(running, networking, installed, listening, UID))
     assert all(remedy in message for remedy, message in zip(remedies, messages, strict=True))
+
+
+def test_rules_and_proxy_must_agree_on_the_client_address() -> None:
+    preserving = rules()
+    preserving.settings["redirect"]["inbound"]["preserveClientAddress"] = True
+
+    def problems(at_start: Installed, now: Installed, **inbound: Any) -> str:
+        options = resolve(PLAIN, PORTS, at_start, UID)
+        return "".join(disagreements(options, {"inbound": [inbound]}, now, {2, 15006}, UID))
+
+    assert not problems(preserving, preserving)
+    assert "--preserve-client-address" in problems(preserving, rules())
+    assert "restart it" in problems(rules(), preserving)
+    assert "serviceAddress" in problems(preserving, preserving, port=80, serviceAddress="127.0.0.1")

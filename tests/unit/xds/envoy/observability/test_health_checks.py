@@ -61,3 +61,8 @@ def test_without_a_probe_envoy_checks_only_itself() -> None:
 def test_redirected_connections_would_come_back_to_envoy() -> None:
     assert "upstreamBindConfig" not in checks({})[1]
     assert checks({}, transparent=True)[1]["upstreamBindConfig"]["sourceAddress"]["address"] == "127.0.0.6"
+
+
+def test_probes_have_the_ttl_that_the_rules_expect() -> None:
+    _, check = checks({}, transparent=True, features=["feature-separate-probes"])
+    assert check["upstreamBindConfig"]["socketOptions"] == [{"name": "2", "intValue": "77"}]

@@ -1,0 +1,112 @@
+"""The source addresses that an application sees, and the routes of a host, with each packet filter and IP version."""
+
+from __future__ import annotations
+
+import shutil
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+
+import pytest
+
+from dp.probes import ProbeProxy
+from dp.transparent_proxy import programs
+from dp.transparent_proxy.installation import install, uninstall
+from dp.transparent_proxy.settings import merge_settings
+from mesh.formats.packet_marks import ORIGINAL_SOURCE_MARK
+from tests.support.packet_filters import needs_redirection
+from tests.support.process.hosts import PROXY_UID, Host, as_user, moved, network, run
+
+pytestmark = [needs_redirection, pytest.mark.skipif(not shutil.which("nft"), reason="needs nft")]
+
+PORT = 5432
+WAIT_S = 5
+DEFAULTS = merge_settings([])
+PRESERVING = merge_settings([{"redirect": {"inbound": {"preserveClientAddress": True}}}])
+# With this as the proxy's user, the sockets of the test stand for those of Envoy.
+ROOT = 0
+
+
+@pytest.fixture(params=["iptables", "nft"])
+def hosts(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Host]]:
+    """A server, on which this thread runs, and a client."""
+    if request.param == "nft":
+        monkeypatch.setattr(programs, "find", lambda name: None if "tables" in name else shutil.which(name))
+    with network("server", "client") as both, moved(both[0].name):
+        yield both
+
+
+def listen(address: str, port: int) -> socket.socket:
+    listener = socket.create_server(
+        (address, port), family=socket.AF_INET6 if ":" in address else socket.AF_INET
+    )
+    listener.settimeout(WAIT_S)
+    return listener
+
+
+def next_client(listener: socket.socket) -> str:
+    connection, peer = listener.accept()
+    connection.close()
+    return str(peer[0])
+
+
+def test_probes_have_an_address_of_their_own(hosts: list[Host]) -> None:
+    server, _ = hosts
+    install(DEFAULTS, ROOT, [])
+    for address, prefix in ((server.address, "127.0.0."), (server.address_v6, "::")):
+        with listen(address, PORT) as application:
+            with ProbeProxy(address)._connected(PORT, WAIT_S):
+                assert next_client(application) == f"{prefix}7"
+            with socket.create_connection((address, PORT), WAIT_S, (f"{prefix}6", 0)):
+                assert next_client(application) == f"{prefix}6"
+
+
+def test_envoy_may_use_the_address_and_even_the_port_of_the_client(hosts: list[Host]) -> None:
+    server, client = hosts
+    install(PRESERVING, ROOT, [])
+    for address in (server.address, server.address_v6):
+        with listen(address, PORT) as application, listen(address, 15006):
+            with moved(client.name):
+                downstream = socket.create_connection((address, PORT), WAIT_S)
+            with downstream, socket.socket(application.family) as upstream:
+                upstream.settimeout(WAIT_S)
+                upstream.setsockopt(socket.SOL_IP, socket.IP_TRANSPARENT, 1)
+                upstream.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, ORIGINAL_SOURCE_MARK)
+                upstream.bind(downstream.getsockname())
+                upstream.connect((address, PORT))
+                assert next_client(application) == downstream.getsockname()[0]
+
+
+def test_virtual_ips_need_no_default_route(hosts: list[Host]) -> None:
+    install(DEFAULTS, PROXY_UID, [])
+    assert "dev eth0" in run("ip", "route", "get", "241.0.0.1")
+    run("ip", "route", "delete", "default")
+    with listen("0.0.0.0", 15001) as envoy, socket.create_connection(("241.0.0.1", PORT), WAIT_S):
+        assert next_client(envoy)
+
+
+def test_a_virtual_ip_that_envoy_passes_through_does_not_lead_to_this_host(hosts: list[Host]) -> None:
+    run("ip", "route", "delete", "default")
+    install(DEFAULTS, ROOT, [])
+    with listen("0.0.0.0", PORT), listen("0.0.0.0", 15006), pytest.raises(TimeoutError):
+        socket.create_connection(("241.0.0.1", PORT), 0.2)
+
+
+def test_uninstall_removes_the_routes(hosts: list[Host]) -> None:
+    def routing() -> list[str]:
+        commands = ("-4 rule", "-6 rule", "-4 route show table all", "-6 route show table all default")
+        return [run("ip", *command.split()) for command in commands]
+
+    before = routing()
+    install(PRESERVING, PROXY_UID, [])
+    install(PRESERVING, PROXY_UID, [])
+    uninstall(DEFAULTS)
+    assert routing() == before
+
+
+def test_a_proxy_without_the_capability_is_told_which_it_needs() -> None:
+    script = "from dp.redirection import _check_capability; _check_capability()"
+    command = [*as_user(PROXY_UID), sys.executable, "-c", script]
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert "lacks the capability CAP_NET_ADMIN" in result.stderr
