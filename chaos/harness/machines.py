@@ -23,9 +23,10 @@ CONNECT_S = 1.0
 PROXY_UID = 5678
 
 
-def as_user(uid: int) -> list[str]:
+def as_user(uid: int, *, net_admin: bool = False) -> list[str]:
     """Return the prefix that runs a command as a user. The proxy's user may read the interpreter, wherever it is."""
-    rights = ["--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"]
+    capabilities = "+dac_read_search,+net_admin" if net_admin else "+dac_read_search"
+    rights = [f"--inh-caps={capabilities}", f"--ambient-caps={capabilities}"]
     user = [f"--reuid={uid}", f"--regid={uid}", "--clear-groups"]
     return ["setpriv", *user, *(rights if uid == PROXY_UID else [])]
 

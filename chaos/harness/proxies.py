@@ -94,14 +94,18 @@ class Proxy(Machine):
     registers_itself = True  # otherwise its Dataplane must be written beforehand
     _application: asyncio.Server | None = None
 
-    async def redirect(self, *options: str, default_route: bool = True) -> None:
+    async def redirect(
+        self, *options: str, default_route: bool = True, preserve_client_address: bool = False
+    ) -> None:
         """Install transparent proxying, with more `options`. The Dataplane must declare REDIRECTION."""
         if default_route:
             await self.run("ip", "route", "add", "default", "via", self.network.client_address)
+        if preserve_client_address:
+            options += ("--preserve-client-address",)
         common = ("--redirect-all-dns-traffic", f"--kuma-dp-user={PROXY_UID}", "--ip-family-mode=ipv4")
         await run(*self.command("install", "transparent-proxy", *common, *options))
         os.chown(self.directory, PROXY_UID, PROXY_UID)
-        self.program = [*as_user(PROXY_UID), *self.program]
+        self.program = [*as_user(PROXY_UID, net_admin=preserve_client_address), *self.program]
 
     async def start(self, *, wait: bool = True) -> None:
         """Start application and proxy; with `wait`, until the proxy is ready. Raises RigFailed."""
