@@ -51,11 +51,12 @@ def direct_groups(
         for inbound in facts.inbounds
         for address in (inbound.address, inbound.advertised)
     }
+    cluster_query = direct_cluster.query(profile.security, profile.caps_rto)
     count = _shard_count(ctx, facts.mesh, services)
     for shard in range(count):
         excluded = tuple(sorted(address for address in own if _shard_of(address, count) == shard))
         addresses = _shard_addresses.query(facts.mesh, services, shard)
-        yield direct_items.query(addresses, excluded, profile.security, logged, source, profile.counting)
+        yield direct_items.query(addresses, excluded, cluster_query, logged, source, profile.counting)
 
 
 @derivation
@@ -63,7 +64,7 @@ def direct_items(
     ctx: Context,
     addresses: Query,
     excluded: tuple[Address, ...],
-    security: Security | None,
+    cluster_query: Query,
     logged: KindConfigs,
     source: TelemetrySource | None,
     counting: Counting,
@@ -80,7 +81,7 @@ def direct_items(
     ]
     if not items:
         return ()
-    return (*items, Item(CLUSTER, CLUSTER_NAME, direct_cluster.query(security)))
+    return (*items, Item(CLUSTER, CLUSTER_NAME, cluster_query))
 
 
 def _shard_of(address: Address, count: int) -> int:
@@ -155,10 +156,10 @@ def direct_listener(
 
 
 @derivation
-def direct_cluster(ctx: Context, security: Security | None) -> Encoded:
+def direct_cluster(ctx: Context, security: Security | None, caps_rto: bool) -> Encoded:
     """Return the cluster that forwards connections to their original address, with mTLS."""
     draft: Draft = cluster.passthrough(CLUSTER_NAME)
     if security is not None:
         draft["transport_socket"] = member_socket(security)
-    transparency.complete_cluster(draft)
+    transparency.complete_cluster(draft, caps_rto=caps_rto)
     return encode(CLUSTER, CLUSTER_NAME, serialized(cluster.CLUSTER, draft))
