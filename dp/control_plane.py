@@ -24,7 +24,7 @@ from dp.options import Options, is_token
 from dp.otel import environment as otel
 from dp.ports import has_ipv6, reserved_port
 from dp.versions import installed_version
-from mesh.formats.packet_marks import PROBE_FEATURE
+from mesh.proxies.types import PROBE_FEATURE
 from mesh.tasks.backoff import Backoff
 
 log = logging.getLogger("raftmesh.dp")

@@ -20,7 +20,7 @@ from urllib.parse import unquote
 
 from dp.http.client import Address, Failed, pass_address, request
 from dp.http.messages import Request, ServerResponse
-from mesh.formats.packet_marks import PROBE_TTL
+from mesh.proxies.types import PROBE_TTL
 
 TIMEOUT_S: Final = 1.0
 TIMEOUT_S_MAX: Final = 60.0

@@ -18,7 +18,7 @@ from dp.options import Options
 from dp.readiness import Readiness
 from dp.transparent_proxy import record
 from dp.transparent_proxy.resolution import INSTALL, disagreements, overridden, ports_of, resolve, wrong_user
-from mesh.formats.packet_marks import ORIGINAL_SOURCE_MARK
+from mesh.proxies.types import ORIGINAL_SOURCE_MARK
 
 if TYPE_CHECKING:
     from dp.dns.service import NameService

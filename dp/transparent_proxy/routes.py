@@ -10,7 +10,7 @@ from typing import Final
 from dp.transparent_proxy.model import Family
 from dp.transparent_proxy.programs import CannotInstall, call, find
 from dp.transparent_proxy.rules import VIRTUAL_RANGE
-from mesh.formats.packet_marks import ORIGINAL_SOURCE_MARK
+from mesh.proxies.types import ORIGINAL_SOURCE_MARK
 
 log = logging.getLogger("raftmesh.dp")
 

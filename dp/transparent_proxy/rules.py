@@ -16,7 +16,7 @@ from ipaddress import ip_address
 
 from dp.transparent_proxy.model import Family, Rule, Table
 from dp.transparent_proxy.settings import Settings, address, exclusion, virtual_network
-from mesh.formats.packet_marks import ORIGINAL_SOURCE_MARK, PROBE_TTL
+from mesh.proxies.types import ORIGINAL_SOURCE_MARK, PROBE_TTL
 
 INBOUND, OUTBOUND = "KUMA_MESH_INBOUND", "KUMA_MESH_OUTBOUND"
 TO_INBOUND, TO_OUTBOUND = f"{INBOUND}_REDIRECT", f"{OUTBOUND}_REDIRECT"

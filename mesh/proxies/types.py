@@ -36,3 +36,13 @@ CERTIFICATE_PROVIDER = "mesh"
 SERVER_LISTENER = "grpc/server?xds.resource.listening_address=%s"
 # The restore epoch travels in the version of a cluster. Such a runner always asks for this one, also if nobody dials.
 EPOCH_CLUSTER = "raftmesh:epoch"
+
+# By these values, a host's redirection rules recognize Envoy's connections to the application (ADR 140). The rules
+# may be of another release than the control plane, so the values never change.
+
+# The TTL, or IPv6 hop limit, of health probes. Unlike a firewall mark, it can be set without a capability.
+PROBE_TTL = 77
+# The runner feature that asks the control plane to keep probes apart from the application's clients.
+PROBE_FEATURE = "feature-separate-probes"
+# The firewall mark of connections from the client's address. It has none of the bits that kube-proxy uses.
+ORIGINAL_SOURCE_MARK = 0x56

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from mesh import naming
-from mesh.formats.packet_marks import PROBE_TTL
 from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.proxies.service_checks import ServiceCheck, service_checks
+from mesh.proxies.types import PROBE_TTL
 from xds.envoy.draft import Draft, socket_address
 from xds.envoy.messages.cluster import source_address
 from xds.model.inputs.client import Client

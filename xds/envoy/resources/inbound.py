@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from mesh.formats.packet_marks import ORIGINAL_SOURCE_MARK
 from mesh.naming import contextual
+from mesh.proxies.types import ORIGINAL_SOURCE_MARK
 from mesh.resource import SERVICE_TAG
 from xds.encode import encode
 from xds.engine import Context, derivation

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import NamedTuple
 
-from mesh.formats.packet_marks import PROBE_FEATURE
+from mesh.proxies.types import PROBE_FEATURE
 from mesh.records.loading import DELTA_FEATURE
 from xds.questions import Question
 

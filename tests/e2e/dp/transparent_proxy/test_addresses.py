@@ -14,7 +14,7 @@ from dp.probes import ProbeProxy
 from dp.transparent_proxy import programs
 from dp.transparent_proxy.installation import install, uninstall
 from dp.transparent_proxy.settings import merge_settings
-from mesh.formats.packet_marks import ORIGINAL_SOURCE_MARK
+from mesh.proxies.types import ORIGINAL_SOURCE_MARK
 from tests.support.packet_filters import needs_redirection
 from tests.support.process.hosts import PROXY_UID, Host, as_user, moved, network, run
 
