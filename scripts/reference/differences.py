@@ -14,6 +14,11 @@ _INTRODUCTION = """\
 An application should [behave in the mesh as it does without it](../concepts/transparency.md). `make applications` runs
 real software both ways, in a new mesh with strict mTLS and the default policies, and compares what the client saw and
 what the server executed. This page lists every difference that the suite finds, on these paths:"""
+_ELSEWHERE = """\
+Three more differences depend on timing or on the machine, so no scenario can state their result: a
+[change of policy](../concepts/transparency.md#existing-meshes-and-kuma-zones) can close connections, an older kernel
+notices some [dead peers](../concepts/transparency.md#dead-peers) late, and the first connection to a
+[destination on demand](../on-demand.md) can be lost if its client closes its sending side at once."""
 
 
 def _paths(paths: frozenset[Path]) -> str:
@@ -45,6 +50,7 @@ def page() -> list[str]:
     for scenario in scenarios:
         if scenario.differences:
             paragraphs += _differences(scenario)
+    paragraphs += ["### Others", _ELSEWHERE]
     rows = [
         (limit.setting, limit.in_envoy, limit.in_mesh, limit.reason or f"`{limit.scenario}`")
         for limit in LIMITS

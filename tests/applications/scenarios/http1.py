@@ -102,6 +102,23 @@ async def methods(call: Call) -> str:
 
 
 @scenario(
+    GUNICORN,
+    saw="200",
+    differences=[
+        Difference(
+            HTTP_AWARE,
+            Observation("400"),
+            "The method's specification requires a content type, and Envoy enforces that.",
+            "Send `Content-Type`.",
+        )
+    ],
+)
+async def query_without_a_content_type(call: Call) -> str:
+    """A QUERY request has no content type."""
+    return await call.curl("--request", "QUERY", call.url("/ok"))
+
+
+@scenario(
     NODE,
     saw="200 200",
     differences=[
