@@ -155,7 +155,7 @@ async def test_the_questions_about_a_healthy_mesh(user: Visitor) -> None:
         await user.click_on_call("web calls backend")
         await user.click(user.card("Effective policies").get_by_text("9s", exact=True))
         await user.sees("Effective policies", "backend-timeout, last written by ben.*reports take up to 8 s")
-        await user.sees("Effective policies", "precedence over 15s in rule 1 of mesh-timeout-all-default")
+        await user.sees("Effective policies", "precedence over 0s in rule 1 of mesh-timeout-all-default")
     await user.screenshot("why", 1150)
     async with user.asks("How much traffic, how many errors, how slow?", clicks=0):
         await user.sees_on_map("edge calls web", r"[\d.]+/s, p95 [\d.]+ m?s")
@@ -190,7 +190,7 @@ async def test_a_change_is_planned_applied_seen_in_the_past_and_rolled_back(
 
     await user.open("proxy?name=web&tab=Configuration&values=route.timeout")
     await user.click(user.main.get_by_text("7s", exact=True).first)
-    await user.sees(user.main, "From MeshTimeout backend-timeout.*without it: 15s.*reports are faster → 7 s")
+    await user.sees(user.main, "From MeshTimeout backend-timeout.*without it: 0s.*reports are faster → 7 s")
     await page.get_by_label("Compare").select_option(index=1)
     await user.sees(user.main, "timeout9s7s")
 

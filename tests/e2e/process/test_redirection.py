@@ -236,7 +236,11 @@ async def test_a_migrated_external_service_keeps_its_host_names(site: Site) -> N
 
     async def is_proxied(host: str, expected: bool = True) -> bool:
         status, text = await asyncio.to_thread(site.server.get, f"http://{host}/", "--include")
-        return status == 200 and text.endswith("outside") and ("server: envoy" in text) == expected
+        return (
+            status == 200
+            and text.endswith("outside")
+            and ("x-envoy-upstream-service-time" in text) == expected
+        )
 
     async with Api() as api:
         for path, document in zip(paths, translate([], [old]).documents, strict=True):
