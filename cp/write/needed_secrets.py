@@ -58,7 +58,8 @@ def of_any_spec(edit: Edit, config: Config) -> Iterator[Needed]:
             f"{field}: {operator:.80} is not an allowed command operator, and others may read from the hosts of "
             "proxies; remove it, or write %% for a percent sign"
         )
-        yield Needed(_secret(edit.after), reason)
+        # The health checks of external services run on the ZoneEgress, which serves all meshes.
+        yield Needed(_OF_REPLICAS if edit.after.kind == "MeshHealthCheck" else _secret(edit.after), reason)
 
 
 def of_telemetry_backend(edit: Edit, config: Config) -> Iterator[Needed]:

@@ -77,6 +77,7 @@ HEADER = {
     "type": "ResponseHeaderModifier",
     "responseHeaderModifier": {"set": [{"name": "a", "value": "%ENVIRONMENT(A)%"}]},
 }
+CHECK = {"targetRef": MESH, "default": {"http": {"requestHeadersToAdd": HEADER["responseHeaderModifier"]}}}
 FILES = {"cert": {"file": "other.pem"}, "key": {"file": "other.key"}}
 DATAPLANE = {"address": "192.0.2.1", "inbound": [{"port": 80, "tags": {"kuma.io/service": "backend"}}]}
 ALL, MESH_WIDE, WITH_SECRETS, NO_ROLE = (OF_BACKEND, OWNER, ""), (OWNER, ""), (OWNER,), ("",)
@@ -106,6 +107,7 @@ WRITES: dict[str, tuple[Json, tuple[str, ...]]] = {
     "mesh": ({"type": "Mesh", "name": "default"}, MESH_WIDE),
     "external service": (external(8080), MESH_WIDE),
     "admin port of an egress": (external(9901), ()),
+    "variable of an egress": (policy("MeshHealthCheck", MESH, to=[CHECK]), ()),
     "gateway": (gateway(), MESH_WIDE),
     "collector": (collector(env={"mode": "Disabled"}), MESH_WIDE),
     "secret": (secret("default"), WITH_SECRETS),
