@@ -181,17 +181,23 @@ def add_stats_scope(files: dict[str, FileDescriptorProto]) -> None:
     files |= {file.name: file, logger.name: logger}
 
 
-def add_listener_keepalive(files: dict[str, FileDescriptorProto]) -> None:
-    """The field `tcp_keepalive` of a listener, as in Envoy 1.40."""
-    messages = files["envoy/config/listener/v3/listener.proto"].message_type
-    (listener,) = [message for message in messages if message.name == "Listener"]
-    listener.field.add(
-        name="tcp_keepalive",
-        number=37,
-        label=FieldDescriptorProto.LABEL_OPTIONAL,
-        type=FieldDescriptorProto.TYPE_MESSAGE,
-        type_name=".envoy.config.core.v3.TcpKeepalive",
-    )
+def add_connection_fields(files: dict[str, FileDescriptorProto]) -> None:
+    """The keepalive of a listener, and the limits on HTTP/2 cancellations, as in Envoy 1.40."""
+    listener = ("envoy/config/listener/v3/listener.proto", "Listener")
+    http2 = ("envoy/config/core/v3/protocol.proto", "Http2ProtocolOptions")
+    for (file, message_name), name, number, type_name in (
+        (listener, "tcp_keepalive", 37, ".envoy.config.core.v3.TcpKeepalive"),
+        (http2, "stream_reset_burst", 21, ".google.protobuf.UInt64Value"),
+        (http2, "stream_reset_rate", 22, ".google.protobuf.UInt64Value"),
+    ):
+        (message,) = [message for message in files[file].message_type if message.name == message_name]
+        message.field.add(
+            name=name,
+            number=number,
+            label=FieldDescriptorProto.LABEL_OPTIONAL,
+            type=FieldDescriptorProto.TYPE_MESSAGE,
+            type_name=type_name,
+        )
 
 
 def main() -> None:
@@ -201,7 +207,7 @@ def main() -> None:
         strip_file(file)
     add_newer_fields(files)
     add_stats_scope(files)
-    add_listener_keepalive(files)
+    add_connection_fields(files)
     broker = kafka_broker()
     files[broker.name] = broker
     pool = descriptor_pool.DescriptorPool()

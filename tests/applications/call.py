@@ -13,7 +13,7 @@ import aiohttp
 from chaos.trials import until
 from raftmesh.demo.processes import Process
 from tests.applications.deployment import Deployment
-from tests.applications.servers import Server
+from tests.applications.servers import GUNICORN, NODE, Server
 
 PATIENCE_S = 120.0
 """How long a client waits for something that takes a moment on an idle machine."""
@@ -126,3 +126,16 @@ async def until_printed(process: Process, text: str, within_s: float = PATIENCE_
         return text in process.log_tail()
 
     await until(f"the client has printed {text!r}", has_printed, within_s, 0.25)
+
+
+@contextlib.asynccontextmanager
+async def own_deployment(call: Call, name: str) -> AsyncIterator[Call]:
+    """Deploy the path again, with Node and gunicorn, for a scenario whose policies would disturb the others."""
+    deployment = Deployment(call.deployment.harness, call.deployment.path, [NODE, GUNICORN], name)
+    try:
+        await deployment.start()
+        await deployment.until_reachable(NODE)
+        await deployment.until_reachable(GUNICORN)
+        yield Call(deployment, NODE)
+    finally:
+        await deployment.close()

@@ -122,8 +122,8 @@ LIMITS = [
     Limit(
         "streams that are reset right after their start",
         "several hundred on a connection",
-        _UNCHANGED,
-        reason="It protects against floods. Ordinary cancellations have the scenario `grpc-calls.cancellations`.",
+        "10,000 a second at sidecars; unchanged at a gateway",
+        "http2.clients-time-out",
     ),
     Limit("queued, empty, priority and window-update frames", "various", _UNCHANGED, reason=_FLOODS),
     Limit(

@@ -146,8 +146,12 @@ async def test_every_bootstrap_equals_its_golden() -> None:
     for path in sorted(suite_folder(SUITE).glob("*.golden.yaml")):
         with score.case(path.name):
             golden = yaml.safe_load(path.read_text())
-            # The only differences: shorter pauses between attempts, and faster patterns (docs/compatibility.md).
+            # The differences: shorter pauses between attempts, and faster patterns (docs/compatibility.md).
             for tag in golden["statsConfig"]["statsTags"]:
                 tag["regex"] = FASTER.get(tag["regex"], tag["regex"])
+            # And only a gateway closes a connection for its cancellations (ADR 144).
+            static, *of_gateway = golden["layeredRuntime"]["layers"]
+            if not of_gateway:
+                static["staticLayer"]["overload.premature_reset_total_stream_count"] = 2**32 - 1
             score.check(path.name, await answer(golden, ca(golden)), add_retry_policy(golden))
     score.finish()

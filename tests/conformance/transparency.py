@@ -15,6 +15,7 @@ from typing import Any
 from mesh.naming import RETRIABLE_HEADER
 from tests.conformance.score import differences
 from xds.envoy.messages.cluster import UNLIMITED
+from xds.envoy.messages.transparency import UPGRADE_POOL_FILTER
 from xds.envoy.policies.passthrough import ORIGINAL_DST, ORIGINAL_DST_FILTER
 
 _FILTER = r"/filters/\d+/typedConfig"
@@ -46,7 +47,7 @@ _DECLARED: dict[str, tuple[Any, ...]] = {
     # Connection pools, and failures that can be retried.
     rf"{_POOL}/commonHttpProtocolOptions/idleTimeout": ("0s", "0.500s", "3600s"),
     rf"Cluster/(localhost:|self_inbound)[^/]*{_POOL}/commonHttpProtocolOptions/idleTimeout": _ANY,
-    rf"{_FILTER}/localReplyConfig(/.*)?": _ANY,
+    rf"{_FILTER}/(localReplyConfig|earlyHeaderMutationExtensions)(/.*)?": _ANY,
     r"/responseHeadersToRemove/\d+": (RETRIABLE_HEADER,),
     r"/route/retryPolicy": ({"retryOn": "refused-stream", "numRetries": 3},),
     # What only holds such fields. HTTP/1.1 is Envoy's default for a cluster.
@@ -60,6 +61,8 @@ _RULES = [(re.compile(f"(?:{pattern})$"), values) for pattern, values in _DECLAR
 def without_declared(value: Any, path: str = "") -> Any:
     """Return the JSON value at a path without the declared fields; None if it is one itself."""
     if isinstance(value, dict):
+        if value.get("name") == UPGRADE_POOL_FILTER:
+            return None
         fields = {name: without_declared(inner, f"{path}/{name}") for name, inner in value.items()}
         value = {name: inner for name, inner in fields.items() if inner is not None}
     elif isinstance(value, list):

@@ -265,6 +265,10 @@ def _google_grpc(p: Parameters) -> dict[str, Any]:
 
 def _runtime(p: Parameters) -> list[dict[str, Any]]:
     limits = {"re2.max_program_size.error_level": 4294967295, "re2.max_program_size.warn_level": 1000}
+    if not p.builtin_gateway:
+        # Envoy takes a few hundred early cancellations for a flood, and closes the connection. Between proxies, they
+        # come from ordinary clients with short timeouts, and the connection carries other requests, too (ADR 144).
+        limits["overload.premature_reset_total_stream_count"] = 4294967295
     layers: list[dict[str, Any]] = [{"name": "kuma", "staticLayer": limits}]
     if p.builtin_gateway:
         name = "gateway.listeners"

@@ -5,12 +5,9 @@ Each scenario has a deployment of its own, because these policies apply to whole
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import AsyncIterator
-
 from chaos.harness.mesh import permission
 from chaos.trials import path_of, until
-from tests.applications.call import PATIENCE_S, Call
+from tests.applications.call import PATIENCE_S, Call, own_deployment
 from tests.applications.deployment import GATEWAY, Deployment, Json, resource
 from tests.applications.model import Observation, Path, scenario
 from tests.applications.scenarios.http1 import statuses
@@ -35,18 +32,6 @@ _FOR_GUNICORN = {
     "upgrade offer": f"GET {_HTTP_1_1}Connection: Upgrade\r\nUpgrade: TLS/1.2\r\n\r\n",
 }
 _ONLY_WITH_CREDENTIAL = "101 200 200 200 200 200 200 200; 8 executed"
-
-
-@contextlib.asynccontextmanager
-async def _own_deployment(call: Call, name: str) -> AsyncIterator[Call]:
-    deployment = Deployment(call.deployment.harness, call.deployment.path, [NODE, GUNICORN], name)
-    try:
-        await deployment.start()
-        await deployment.until_reachable(NODE)
-        await deployment.until_reachable(GUNICORN)
-        yield Call(deployment, NODE)
-    finally:
-        await deployment.close()
 
 
 async def _send(call: Call, request: str, token: str = "") -> str:
@@ -101,7 +86,7 @@ async def _with_and_without(call: Call, policy: Json, refusal: str, token: str =
 @scenario(saw=_ONLY_WITH_CREDENTIAL, paths={Path.OUTBOUNDS})
 async def permissions(call: Call) -> str:
     """A MeshTrafficPermission denies the caller, and then no longer does."""
-    async with _own_deployment(call, "permission") as own:
+    async with own_deployment(call, "permission") as own:
         return await _with_and_without(own, permission("a-denial", {"*": "Deny"}), "403")
 
 
@@ -110,7 +95,7 @@ async def jwt(call: Call) -> str:
     """A MeshJWT requires a token."""
     issuer = Issuer()
     config = {"providers": [issuer.provider()]}
-    async with _own_deployment(call, "jwt") as own:
+    async with own_deployment(call, "jwt") as own:
         spec = {
             "targetRef": {"kind": "Dataplane", "name": own.deployment.host.name},
             "rules": [{"default": config}],
@@ -128,7 +113,7 @@ async def opa(call: Call) -> str:
     """A MeshOPA that reads bodies requires a header. It fails closed, so a check that breaks is noticed, too."""
     rego = 'package app\nallow if input.attributes.request.http.headers.authorization == "Bearer friend"'
     config = modules(rego, authConfig={"timeout": "30s", "requestBody": {"maxSize": 1024}})
-    async with _own_deployment(call, "opa") as own:
+    async with own_deployment(call, "opa") as own:
         target = {"kind": "Dataplane", "name": own.deployment.host.name}
         if own.deployment.path is Path.GATEWAY:
             target = {"kind": "MeshGateway", "name": GATEWAY}
@@ -139,7 +124,7 @@ async def opa(call: Call) -> str:
 @scenario(saw="200", paths={Path.OUTBOUNDS})
 async def minimum_of_tls_1_3(call: Call) -> str:
     """A MeshTLS requires TLS 1.3 in the whole mesh."""
-    async with _own_deployment(call, "tls") as own:
+    async with own_deployment(call, "tls") as own:
         if own.deployment.path is not Path.DIRECT:
             spec = {"rules": [{"default": {"tlsVersion": {"min": "TLS13"}}}]}
             await own.deployment.write(resource("MeshTLS", "modern", spec))

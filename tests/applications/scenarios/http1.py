@@ -149,6 +149,25 @@ async def escaped_target(call: Call) -> str:
 
 
 @scenario(
+    GUNICORN,
+    saw="200 200",
+    differences=[
+        Difference(
+            HTTP_AWARE,
+            Observation("400 400"),
+            "Such a target is not valid HTTP, although many servers accept it.",
+            "Percent-encode it, or declare the port as `tcp`.",
+        )
+    ],
+)
+async def unescaped_target(call: Call) -> str:
+    """A request target has a character outside ASCII, or a `#`."""
+    return " ".join(
+        [await call.curl("--request-target", target, call.url("/")) for target in ("/?q=é", "/#top")]
+    )
+
+
+@scenario(
     NODE,
     saw="/echo/a/../b",
     differences=[

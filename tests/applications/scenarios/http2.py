@@ -81,3 +81,23 @@ async def paused_downloads(call: Call) -> str:
             await asyncio.sleep(5)
         status = await call.curl("--max-time", "40", call.url("/ok"))
     return f"{status}, and the server was {'slowed down' if produced < 3 * 60 else 'not slowed down'}"
+
+
+@scenario(NODE.dedicated("abandoned"), saw="the other request is still open")
+async def clients_time_out(call: Call) -> str:
+    """Clients give up 2,000 requests to a slow server, which must not end another request."""
+    request = "POST {} HTTP/1.1\r\nHost: app\r\nTransfer-Encoding: chunked\r\n\r\n4\r\nping\r\n"
+
+    async def give_up() -> None:
+        async with call.connection() as (_, writer):
+            writer.write(request.format("/hang").encode())
+            await asyncio.sleep(0.3)
+
+    async with call.connection() as (reader, writer):
+        writer.write(request.format("/duplex").encode())
+        await reader.readuntil(b"ping")
+        for _ in range(40):
+            await asyncio.gather(*(give_up() for _ in range(50)))
+        writer.write(b"4\r\nlast\r\n")
+        await reader.readuntil(b"last")
+    return "the other request is still open"

@@ -6,6 +6,7 @@ import asyncio
 from collections import Counter
 
 from chaos.trials import until
+from mesh.naming import RETRIABLE_HEADER
 from tests.applications.call import PATIENCE_S, Call
 from tests.applications.model import HTTP_AWARE, TO_SIDECAR, Difference, Observation, Path, scenario
 from tests.applications.servers import GUNICORN, NGINX, NODE, NODE_HTTP2, UVICORN, Server, nginx
@@ -100,3 +101,17 @@ async def one_application_is_down(call: Call) -> str:
         await application.stop()
     statuses = Counter([await call.curl("--data", "order", call.url("/ok")) for _ in range(40)])
     return ", ".join(f"{status}: {count}" for status, count in statuses.items())
+
+
+@scenario(NODE, saw="no mark")
+async def error_that_a_client_relays(call: Call) -> str:
+    """A client gets no header with which, if it relays the response, its own request would be repeated."""
+    return "marked" if RETRIABLE_HEADER in await call.fetch("--include", call.url("/reset")) else "no mark"
+
+
+@scenario(NODE, saw="503", executed=1)
+async def retry_headers_of_a_client(call: Call) -> str:
+    """A request carries Envoy's retry headers, which no policy has asked for."""
+    return await call.curl(
+        "--data", "order", "--header", "x-envoy-retry-on: 5xx", call.url("/ok", status=503)
+    )

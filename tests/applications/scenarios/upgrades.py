@@ -5,11 +5,14 @@ from __future__ import annotations
 import asyncio
 import os
 
-from tests.applications.call import Call
-from tests.applications.model import HTTP_AWARE, SIDECARS, Difference, Observation, scenario
+from chaos.trials import until
+from tests.applications.call import PATIENCE_S, Call, own_deployment
+from tests.applications.deployment import resource
+from tests.applications.model import HTTP_AWARE, SIDECARS, Difference, Observation, Path, scenario
 from tests.applications.scenarios.http1 import AS_TCP, statuses
 from tests.applications.scenarios.timeouts import LONG_S
 from tests.applications.servers import GUNICORN, NGINX, NODE, UVICORN
+from xds.envoy.messages.hcm import HCM_FILTER
 
 HANDSHAKE = (
     "Connection: keep-alive, Upgrade\r\nUpgrade: WebSocket\r\n"
@@ -97,3 +100,34 @@ async def ignored_offers(call: Call) -> str:
 async def other_upgrade(call: Call) -> str:
     """A server accepts an upgrade to SPDY, as for older versions of `kubectl exec`."""
     return await _status(call, "Connection: Upgrade\r\nUpgrade: SPDY/3.1\r\n")
+
+
+@scenario(saw="the other request is still open", paths={Path.OUTBOUNDS})
+async def peer_without_websocket(call: Call) -> str:
+    """The server's proxy does not support WebSocket, like those of a Kuma zone. A handshake ends no other request."""
+    async with own_deployment(call, "older-peer") as own:
+        deployment = own.deployment
+        if deployment.path is not Path.DIRECT:
+            removal = {"op": "replace", "path": "/http2ProtocolOptions", "value": {}}
+            change = {
+                "operation": "Patch",
+                "match": {"name": HCM_FILTER, "origin": "inbound"},
+                "jsonPatches": [removal],
+            }
+            spec = {"default": {"appendModifications": [{"networkFilter": change}]}}
+            await deployment.write(resource("MeshProxyPatch", "older-peer", spec))
+
+            async def is_refused() -> bool:
+                return await _status(own, HANDSHAKE) != "101"
+
+            await until("the handshake is refused", is_refused, PATIENCE_S, 0.5)
+            await deployment.until_drained()
+        async with own.connection() as (reader, writer):
+            writer.write(
+                b"POST /duplex HTTP/1.1\r\nHost: app\r\nTransfer-Encoding: chunked\r\n\r\n4\r\nping\r\n"
+            )
+            await reader.readuntil(b"ping")
+            await _status(own, HANDSHAKE)
+            writer.write(b"4\r\nlast\r\n")
+            await reader.readuntil(b"last")
+    return "the other request is still open"

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from mesh.naming import RETRIABLE_HEADER
-from xds.envoy.draft import Draft, duration_ns, seconds, wrap_value
+from xds.envoy.draft import Draft, duration_ns, named_extension, seconds, wrap_value
 from xds.envoy.messages import cluster, hcm, sockets
 
 KIB = 1024
@@ -37,6 +37,22 @@ APPLICATION_POOL_IDLE_NS = 500_000_000
 moment is lost. So the proxy closes them first."""
 
 SAFE_METHODS = "GET|HEAD|OPTIONS"
+
+# Envoy closes a connection after 1,000 cancellations, or 33 a second. A sidecar's connection carries those of all
+# clients in its application, and these cancel many requests whenever a server is slow.
+_CANCELLATIONS = {"stream_reset_burst": wrap_value(100_000), "stream_reset_rate": wrap_value(10_000)}
+
+UPGRADE_POOL_FILTER = "raftmesh.upgrade_pool"
+_SET_FILTER_STATE = "envoy.extensions.filters.http.set_filter_state.v3.Config"
+_HEADER_MUTATION = "envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation"
+_RETRY_HEADERS = (
+    "x-envoy-retry-on",
+    "x-envoy-retry-grpc-on",
+    "x-envoy-max-retries",
+    "x-envoy-retriable-header-names",
+    "x-envoy-retriable-status-codes",
+    "x-envoy-hedge-on-per-try-timeout",
+)
 
 
 class FlowControl(NamedTuple):
@@ -106,11 +122,49 @@ def _accept_valid_http(manager: Draft, flow_control: FlowControl) -> None:
     common["max_headers_count"] = wrap_value(HEADERS_COUNT_MAX)
 
 
+def complete_outbound(draft: Draft) -> None:
+    """Complete a listener that receives an application's traffic for one destination."""
+    complete_listener(draft, FROM_APPLICATION)
+    for manager in hcm.managers(draft):
+        manager["http2_protocol_options"] |= _CANCELLATIONS
+        remove_retriable_mark(manager["route_config"])
+
+
+def pool_upgrades_apart(manager: Draft) -> None:
+    """Give WebSockets their own connections: a proxy of Kuma refuses one by closing its whole HTTP/2 connection."""
+    # Envoy keeps a connection pool for each value of a hashable filter state that is shared with the upstream.
+    state = {
+        "object_key": UPGRADE_POOL_FILTER,
+        "factory_key": "envoy.hashable_string",
+        "format_string": {
+            "text_format_source": {"inline_string": "%REQ(upgrade)%"},
+            "omit_empty_values": True,
+        },
+        "skip_if_empty": True,
+        "shared_with_upstream": "ONCE",
+    }
+    hcm.insert_http_filter(
+        manager, named_extension(UPGRADE_POOL_FILTER, _SET_FILTER_STATE, {"on_request_headers": [state]})
+    )
+
+
+def complete_gateway(draft: Draft) -> None:
+    """Complete a listener of a builtin gateway."""
+    complete_listener(draft, AT_GATEWAY)
+    for manager in hcm.managers(draft):
+        # Envoy obeys these headers from private addresses, which all clients have behind a TCP load balancer.
+        removals = {"mutations": [{"remove": name} for name in _RETRY_HEADERS]}
+        manager["early_header_mutation_extensions"] = [
+            named_extension("retry_headers", _HEADER_MUTATION, removals)
+        ]
+
+
 def complete_last_hop(draft: Draft) -> None:
     """Complete a listener that receives traffic from other proxies, and delivers it to a server."""
     complete_listener(draft, FROM_MESH)
     for manager in hcm.managers(draft):
         manager["http2_protocol_options"] |= {
+            **_CANCELLATIONS,
             "connection_keepalive": HTTP2_KEEPALIVE,
             # The connection carries all requests of the calling proxy, so an invalid one must not close it.
             "override_stream_error_on_invalid_http_message": wrap_value(True),
@@ -129,8 +183,15 @@ def _mark_retriable_failures(manager: Draft) -> None:
         "headers_to_add": [{"header": {"key": RETRIABLE_HEADER, "value": "true"}}],
     }
     manager["local_reply_config"] = {"mappers": [mapper]}
-    # An application that relays the response of another service has executed its own request.
-    manager["route_config"]["response_headers_to_remove"] = [RETRIABLE_HEADER]
+    remove_retriable_mark(manager["route_config"])
+
+
+def remove_retriable_mark(route_config: Draft) -> None:
+    """Remove the mark from responses that a proxy forwards, after it has decided on a retry.
+
+    Otherwise an application that has executed its own request could relay the mark of a service that it called.
+    """
+    route_config["response_headers_to_remove"] = [RETRIABLE_HEADER]
 
 
 def retry_refused_streams(action: Draft) -> None:

@@ -15,6 +15,7 @@ from xds.envoy.messages import cluster, hcm, lean_stats, traffic_stats, transpar
 from xds.envoy.messages.routes import route_drafts
 from xds.envoy.messages.sockets import offer_h2
 from xds.envoy.policies import hooks
+from xds.model.inputs.client import Counting
 from xds.model.inputs.facts import HTTP2_PROTOCOLS, is_http
 from xds.model.outbound import Backend, Outbound
 from xds.types import CLUSTER, LISTENER, ROUTE, Encoded
@@ -82,7 +83,11 @@ def _parts(ctx: Context, outbound: Outbound) -> _Parts:
         hcm.set_tags(draft, outbound.tags)
     draft["filter_chains"] = [{"filters": _filters(outbound)}]
     hooks.OUTBOUND_LISTENER.apply(draft, outbound)
-    transparency.complete_listener(draft, transparency.FROM_APPLICATION)
+    transparency.complete_outbound(draft)
+    # An Envoy before 1.38 would reject this. Proxies that count their traffic have at least that version.
+    if outbound.counting is not Counting.NONE and outbound.protocol != "grpc":
+        for manager in hcm.managers(draft):
+            transparency.pool_upgrades_apart(manager)
     addressed = outbound.route_config if outbound.resource else outbound.service
     traffic_stats.count_traffic(draft, outbound.counting, traffic_stats.OUTBOUND, addressed)
     if outbound.lean_stats and not outbound.kafka:  # that filter exists for its statistics

@@ -90,6 +90,7 @@ def gateway_routes(ctx: Context, value: Routes) -> Encoded:
         "ignore_port_in_host_matching": True,
         "validate_clusters": wrap_value(False),
     }
+    transparency.remove_retriable_mark(draft)
     if value.sends_tags:  # Envoy applies the removal above after the headers of routes
         draft["request_headers_to_add"] = [{"header": {"key": TAGS_HEADER, "value": tags_header(value.tags)}}]
     return encode(ROUTE, value.name, serialized(hcm.ROUTES, draft))
@@ -156,7 +157,7 @@ def gateway_listener(ctx: Context, value: GatewayListener) -> Encoded:
         hcm.add_tls_inspector(draft)
     draft["filter_chains"] = list(_chains(value))
     hooks.GATEWAY_LISTENER.apply(draft, value)
-    transparency.complete_listener(draft, transparency.AT_GATEWAY)
+    transparency.complete_gateway(draft)
     transparency.detect_dead_clients(draft, caps_rto=value.caps_rto)
     traffic_stats.count_traffic(draft, value.counting, traffic_stats.OUTBOUND)
     return encode(LISTENER, value.name, serialized(hcm.LISTENER, draft))
