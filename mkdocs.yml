@@ -57,6 +57,7 @@ nav:
     - howto/call-a-service.md
     - howto/split-traffic.md
     - howto/timeouts-and-retries.md
+    - howto/update-defaults.md
     - howto/rate-limits.md
     - howto/opa.md
     - howto/guard-a-change.md

@@ -10,6 +10,7 @@ from typing import Any, get_args
 
 from mesh.admission.labels import Mode
 from mesh.documents.codec import DEFAULT_MESH, decode
+from mesh.formats.durations import parse_ns
 from mesh.kinds.mesh import Mesh, MeshServicesMode
 from mesh.kinds.security.accessrole import AccessKind
 from mesh.naming import RETRIABLE_HEADER
@@ -17,6 +18,7 @@ from mesh.records import ADMINISTRATORS_BOUND
 from mesh.resource import Resource
 
 ALL_POLICIES = "*"
+NO_LIMIT = 1_000_000
 NO_TIMEOUT = "0s"
 RESPONSE_TIMEOUT = "1m"
 """How long a new mesh waits for response headers, unless a user sets a request timeout."""
@@ -31,22 +33,35 @@ def default_mesh(name: str = DEFAULT_MESH, mode: MeshServicesMode = "Disabled") 
 def default_policies(mesh: Resource[Mesh]) -> list[Resource]:
     """Return the policies that a new mesh starts with.
 
-    None for a mesh of Kuma 3.0, or one whose `skipCreatingInitialPolicies` contains "*"; otherwise the kinds that it
-    names are left out.
+    The kinds in its `skipCreatingInitialPolicies` are left out; "*" stands for all.
     """
     skipped = set(mesh.spec.skip_creating_initial_policies)
-    if mesh.spec.is_3_0 or ALL_POLICIES in skipped:
+    if ALL_POLICIES in skipped:
         return []
+    documents = default_documents(mesh.name, is_3_0=mesh.spec.is_3_0)
+    return [decode(document) for document in documents if document["type"] not in skipped]
+
+
+def default_documents(mesh: str, *, is_3_0: bool) -> list[dict[str, Any]]:
+    """Return the documents of all default policies, in the form of Kuma 2.14 or 3.0."""
     return [
-        decode({"type": kind, "mesh": mesh.name, "name": f"{prefix}-{mesh.name}", "spec": spec})
-        for kind, prefix, spec in _POLICIES
-        if kind not in skipped
+        {"type": kind, "mesh": mesh, "name": f"{prefix}-{mesh}", "spec": spec}
+        for kind, prefix, spec in (_POLICIES_3_0 if is_3_0 else _POLICIES)
     ]
 
 
 def is_default_policy(kind: str, mesh: str, name: str) -> bool:
     """Return whether a policy has the name of one that a new mesh starts with."""
-    return any((kind, name) == (own, f"{prefix}-{mesh}") for own, prefix, _ in _POLICIES)
+    return any((kind, name) == (own, f"{prefix}-{mesh}") for own, prefix, _ in (*_POLICIES, *_POLICIES_3_0))
+
+
+def is_initial_timeout(kind: str, mesh: str, name: str, value: str) -> bool:
+    """Return whether a MeshTimeout's `requestTimeout` or a MeshRetry's `perTryTimeout` is that of a new mesh.
+
+    A user who edits the value in a default policy has chosen it.
+    """
+    initial = RESPONSE_TIMEOUT if kind == "MeshRetry" else NO_TIMEOUT
+    return is_default_policy(kind, mesh, name) and parse_ns(value) == parse_ns(initial)
 
 
 def all_proxies(kind: str) -> dict[str, Any]:
@@ -66,21 +81,16 @@ _OUTBOUND_TIMEOUTS = {
     "idleTimeout": NO_TIMEOUT,
     "http": {"requestTimeout": NO_TIMEOUT, "streamIdleTimeout": "24h"},
 }
+# The server's end has no limits, which would undercut those that a user raises for its callers.
+_INBOUND_TIMEOUTS = {
+    "connectionTimeout": "10s",
+    "idleTimeout": NO_TIMEOUT,
+    "http": {"requestTimeout": NO_TIMEOUT, "streamIdleTimeout": NO_TIMEOUT, "maxStreamDuration": NO_TIMEOUT},
+}
 _TIMEOUTS = {
     "targetRef": all_proxies("Sidecar"),
     "to": for_mesh(_OUTBOUND_TIMEOUTS),
-    # The server's end has no limits, which would undercut those that a user raises for its callers.
-    "from": for_mesh(
-        {
-            "connectionTimeout": "10s",
-            "idleTimeout": NO_TIMEOUT,
-            "http": {
-                "requestTimeout": NO_TIMEOUT,
-                "streamIdleTimeout": NO_TIMEOUT,
-                "maxStreamDuration": NO_TIMEOUT,
-            },
-        }
-    ),
+    "from": for_mesh(_INBOUND_TIMEOUTS),
 }
 _GATEWAY_TIMEOUTS = {
     "targetRef": all_proxies("Gateway"),
@@ -92,10 +102,10 @@ _GATEWAY_TIMEOUTS = {
 # These limits are named, because the proxies of a Kuma zone would otherwise have Envoy's limit of 1,024.
 _LIMITS = {
     "connectionLimits": {
-        "maxConnections": 1_000_000,
-        "maxPendingRequests": 1_000_000,
+        "maxConnections": NO_LIMIT,
+        "maxPendingRequests": NO_LIMIT,
         "maxRetries": 1024,
-        "maxRequests": 1_000_000,
+        "maxRequests": NO_LIMIT,
     }
 }
 _CIRCUIT_BREAKER = {"targetRef": {"kind": "Mesh"}, "to": for_mesh(_LIMITS)}
@@ -121,6 +131,22 @@ _RETRY = {
 _POLICIES: tuple[tuple[str, str, dict[str, Any]], ...] = (
     ("MeshTimeout", "mesh-timeout-all", _TIMEOUTS),
     ("MeshTimeout", "mesh-gateways-timeout-all", _GATEWAY_TIMEOUTS),
+    ("MeshCircuitBreaker", "mesh-circuit-breaker-all", _CIRCUIT_BREAKER),
+    ("MeshRetry", "mesh-retry-all", _RETRY),
+)
+# Kuma 3.0 has no gateways, no `proxyTypes` and no `from`, and a policy has either `to` or `rules`.
+# The names are those of the builds of Kuma 3.0 that still created initial policies.
+_POLICIES_3_0: tuple[tuple[str, str, dict[str, Any]], ...] = (
+    (
+        "MeshTimeout",
+        "mesh-timeout-to-all",
+        {"targetRef": {"kind": "Mesh"}, "to": for_mesh(_OUTBOUND_TIMEOUTS)},
+    ),
+    (
+        "MeshTimeout",
+        "mesh-timeout-all",
+        {"targetRef": {"kind": "Mesh"}, "rules": [{"default": _INBOUND_TIMEOUTS}]},
+    ),
     ("MeshCircuitBreaker", "mesh-circuit-breaker-all", _CIRCUIT_BREAKER),
     ("MeshRetry", "mesh-retry-all", _RETRY),
 )

@@ -12,20 +12,16 @@ from typing import Any
 
 import msgspec
 
-from mesh.admission.defaults import NO_TIMEOUT, RESPONSE_TIMEOUT, is_default_policy
-from mesh.formats.durations import parse_ns
+from mesh.admission.defaults import is_initial_timeout
 from mesh.policy.values import Item, elements
 
-_INITIAL_VALUES = {
-    "MeshTimeout": ("requestTimeout", NO_TIMEOUT),
-    "MeshRetry": ("perTryTimeout", RESPONSE_TIMEOUT),
-}
+_FIELDS = {"MeshTimeout": "requestTimeout", "MeshRetry": "perTryTimeout"}
 _FLAG = "isChosen"
 
 
 def flag_timeouts(policy: Item) -> Item:
     """Return the policy with the flag in each `to` element that sets one of the two timeouts."""
-    if policy.meta.kind not in _INITIAL_VALUES or not elements(policy, "to"):
+    if policy.meta.kind not in _FIELDS or not elements(policy, "to"):
         return policy
     return replace(
         policy, spec={**policy.spec, "to": [_flagged(policy, to) for to in elements(policy, "to")]}
@@ -34,15 +30,12 @@ def flag_timeouts(policy: Item) -> Item:
 
 def _flagged(policy: Item, element: Any) -> Any:
     meta = policy.meta
-    field, initial_value = _INITIAL_VALUES[meta.kind]
+    field = _FIELDS[meta.kind]
     config = element.get("default") or {}
     value = (config.get("http") or {}).get(field)
     if value is None:
         return element
-    # A user who edits an initial policy has chosen its value, too.
-    is_initial = is_default_policy(meta.kind, meta.mesh, meta.display_name) and parse_ns(value) == parse_ns(
-        initial_value
-    )
+    is_initial = is_initial_timeout(meta.kind, meta.mesh, meta.display_name, value)
     return {**element, "default": {**config, _FLAG: not is_initial}}
 
 

@@ -6,6 +6,11 @@ from typing import Any
 
 from mesh.admission.defaults import all_proxies, for_mesh
 
+IMPLICIT_REQUEST_TIMEOUT = "15s"
+"""The request timeout where no MeshTimeout sets one."""
+PER_TRY_TIMEOUT = "16s"
+GATEWAY_STREAM_IDLE_TIMEOUT = "5s"
+
 _TIMEOUTS = {
     "targetRef": all_proxies("Sidecar"),
     "to": for_mesh(
@@ -25,9 +30,12 @@ _TIMEOUTS = {
 }
 _GATEWAY_TIMEOUTS = {
     "targetRef": all_proxies("Gateway"),
-    "to": for_mesh({"idleTimeout": "1h", "http": {"streamIdleTimeout": "5s"}}),
+    "to": for_mesh({"idleTimeout": "1h", "http": {"streamIdleTimeout": GATEWAY_STREAM_IDLE_TIMEOUT}}),
     "from": for_mesh(
-        {"idleTimeout": "5m", "http": {"streamIdleTimeout": "5s", "requestHeadersTimeout": "500ms"}}
+        {
+            "idleTimeout": "5m",
+            "http": {"streamIdleTimeout": GATEWAY_STREAM_IDLE_TIMEOUT, "requestHeadersTimeout": "500ms"},
+        }
     ),
 }
 _CIRCUIT_BREAKER = {
@@ -45,7 +53,7 @@ _CIRCUIT_BREAKER = {
 }
 _BACK_OFF = {
     "numRetries": 5,
-    "perTryTimeout": "16s",
+    "perTryTimeout": PER_TRY_TIMEOUT,
     "backOff": {"baseInterval": "25ms", "maxInterval": "250ms"},
 }
 _RETRY = {

@@ -211,12 +211,12 @@ CODES: dict[str, tuple[Severity, str]] = {
     ),
     "wrong-protocol": (
         "error",
-        "declare the protocol that the application speaks (appProtocol or kuma.io/protocol)",
+        "declare the protocol that the application speaks (appProtocol or kuma.io/protocol), or tcp if its responses "
+        "have more than 64 KiB of headers",
     ),
     "request-rejected": (
         "error",
-        "let the caller send HTTP/1.1 or HTTP/2 with at most 100 headers and 60 KiB; for WebSocket and other "
-        "protocols, declare the port as tcp",
+        "let the caller send valid HTTP; for other protocols and their upgrades, declare the port as tcp",
     ),
     "external-unreachable": (
         "error",
@@ -252,10 +252,11 @@ CODES: dict[str, tuple[Severity, str]] = {
     ),
     "rate-limited": ("error", "raise the limit, or make fewer calls"),
     "fault-injected": ("error", "delete the MeshFaultInjection when the experiment is over"),
+    "response-cut": ("error", "raise the timeout; 0s means no limit"),
     "timeout-too-short": ("error", "raise the timeout"),
     "slow-application": (
         "error",
-        "check the load of the application and of what it waits for; add instances, or raise the timeout",
+        "check the load of the application and of what it waits for, or add instances",
     ),
     "no-response": ("error", "check whether the application hangs, and what it waits for; see its log"),
     "application-errors": ("error", _APPLICATION_LOG),
@@ -391,6 +392,15 @@ CODES: dict[str, tuple[Severity, str]] = {
         "change the policy that takes precedence, select the proxies more precisely than it does, or delete this one",
     ),
     "setting-overridden": ("warning", "change the policy that takes precedence, or remove the setting"),
+    "repeats-requests": (
+        "warning",
+        "if that is not intended, add HttpMethodGet to http.retryOn, or list only ConnectFailure and RefusedStream",
+    ),
+    "cuts-streams": ("warning", "use 0s for services and routes with streams or long downloads"),
+    "timeout-undercut": (
+        "warning",
+        "if one attempt may take that long, raise the perTryTimeout or set it to 0s",
+    ),
     "no-proxies": ("warning", "start a proxy for it, correct its selector, or delete it"),
     "inbound-not-ready": ("warning", "check that the application is running and listening on its port"),
     "proxy-offline": ("warning", "check the log of its runner, or delete it if it is gone"),

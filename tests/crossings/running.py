@@ -169,6 +169,8 @@ async def _has_no_warning(scenes: Sequence[Scene]) -> None:
 
     def is_warning(problem: Json) -> bool:
         """The worlds share their zone proxies, and another one may still wait for its first call to get through."""
+        if (problem["type"], problem["code"]) == ("Mesh", "cuts-streams"):
+            return False  # these meshes skip the default policies
         meshes = {each["callerMesh"] for each in problem.get("calls", ())}
         return problem["severity"] != "unknown" and (
             problem["type"] != "Zone" or not meshes or world.mesh in meshes

@@ -44,6 +44,7 @@ from cp.zones.queries.ended_calls import ended_in_zones
 from cp.zones.queries.sending import TIMEOUT_S as ZONE_TIMEOUT_S
 from mesh.admission.effects import selecting_by_tags
 from mesh.health.status import statuses
+from mesh.health.status.hazards import HAZARD_CODES
 from mesh.limits import STATUSES_WORK_MAX
 from mesh.resource import ResourceKey
 from mesh.view import Change, View
@@ -133,7 +134,7 @@ async def review_plan(
     """Return all warnings of a dry run, and with_proxies the impact on proxies, unless nothing changes here."""
     review = Review(list(with_warnings(made.results, made.view)))
     sees = partial(may_see_proxies, request, context)
-    await _add_statuses(sees, context, review, made.view, STATUSES_WORK_MAX)
+    await _add_statuses(sees, context, review, made, STATUSES_WORK_MAX, is_plan=True)
     if not with_proxies and (limit_s := check_time_s(request)):
         await _within(limit_s, review, _add_calls(sees, context, review, made, limit_s, is_asked=True))
     if not with_proxies or not (changes := effective_changes(made)):
@@ -174,7 +175,7 @@ async def complete_review(
     checks, started, limit_s = context.state(_Checks, context), time.monotonic(), asked_s or CHECK_S
 
     async def check() -> None:
-        await _add_statuses(sees, context, review, made.view, CHECK_WORK_MAX)
+        await _add_statuses(sees, context, review, made, CHECK_WORK_MAX, is_plan=False)
         await _add_calls(sees, context, review, made, limit_s, is_asked=asked_s is not None)
 
     proxies = made.view.count("Dataplane")
@@ -204,27 +205,38 @@ async def _within(limit_s: float, review: Review, check: Awaitable[None]) -> Non
 # --- policies without effect -----------------------------------------------------------------------
 
 
-async def _add_statuses(sees: Sees, context: Context, review: Review, after: View, work_max: int) -> None:
+async def _add_statuses(
+    sees: Sees, context: Context, review: Review, plan: Plan, work_max: int, *, is_plan: bool
+) -> None:
     """Add the warnings in the statuses of the written resources. Only for users who may see the proxies."""
     meshes = {each.key.mesh for each in review.results if each.resource and each.key.kind in statuses.KINDS}
     if not (meshes := {mesh for mesh in meshes if sees(mesh)}):
         return
     zone = "" if context.config.mode == "global" else context.config.multizone.zone.name
-    results = _with_statuses(review.results, meshes, after, statuses.Statuses(after, zone, work_max))
+    after = plan.view
+    results = _with_statuses(
+        review.results, meshes, plan, statuses.Statuses(after, zone, work_max), is_plan=is_plan
+    )
     is_quick = len(review.results) == 1 and not after.count("Dataplane")
     review.results = list(results) if is_quick else await asyncio.to_thread(list, results)
 
 
 def _with_statuses(
-    results: Sequence[Result], meshes: set[str], after: View, computed: statuses.Statuses
+    results: Sequence[Result], meshes: set[str], plan: Plan, computed: statuses.Statuses, *, is_plan: bool
 ) -> Iterator[Result]:
+    after = plan.view
     is_complete = True
     for result in results:
         resource = after.get(*result.key) if result.key.kind in statuses.KINDS else None
         if resource is None or resource.mesh not in meshes:
             yield result
             continue
-        name, findings = f'{resource.kind} "{resource.display_name}"', computed.warnings(resource)
+        name = f'{resource.kind} "{resource.display_name}"'
+        previous = plan.base.get(*result.key)
+        findings = computed.warnings(resource, is_written=previous is None or previous.spec != resource.spec)
+        # Until a mesh has proxies, the response to a write is that of Kuma.
+        if findings and not is_plan and not after.count("Dataplane", resource.mesh):
+            findings = [finding for finding in findings if finding.code not in HAZARD_CODES]
         if findings and any(selecting_by_tags(resource, after)):  # admission has said so
             findings = [each for each in findings if each.code != "selects-no-proxy"]
         added = [f"{name} {each.message}; {each.remedy}" for each in findings or ()]

@@ -23,6 +23,7 @@ from mesh.policy.merging.inbound import FROM_AS_RULES, from_entries, inbound_rul
 from mesh.policy.merging.merge import collects, hash_matches
 from mesh.policy.merging.outbound import outbound_entries
 from mesh.policy.merging.subset import subset_of
+from mesh.policy.metadata import Origin, Role
 from mesh.policy.precedence import inbound_key, outbound_key, policy_key
 from mesh.policy.values import MESH, Entry, Item, Source, target_of
 from mesh.registry import POLICY_KINDS
@@ -59,6 +60,13 @@ class Element:
         """Whether it is for all traffic in its direction."""
         return self.entry.target["kind"] == "Mesh" if self.field == "to" else not self.scope
 
+    @property
+    def proxy_type(self) -> str:
+        """The type "Gateway" if its policy only selects gateways, else "Sidecar"."""
+        top = self.entry.top
+        is_gateway = top["kind"] == "MeshGateway" or set(top.get("proxyTypes") or ()) == {"Gateway"}
+        return "Gateway" if is_gateway else "Sidecar"
+
 
 class Contest(NamedTuple):
     """An element, and those that take precedence over it, the highest first. callee: None for any destination."""
@@ -90,13 +98,40 @@ class Rivalry:
         self._population, self._reader, self._kind = population, population.reader, POLICY_KINDS[kind]
         self._index: dict[tuple[Any, ...], list[Element]] = {}
         for stored in self._reader.list(kind, population.mesh):
-            for element in () if item_of(stored).meta.shadow else _elements(stored):
+            for element in () if item_of(stored).meta.shadow else elements_of(stored):
                 for key in self._keys(element):
                     self._index.setdefault(key, []).append(element)
 
     def contests(self, policy: Resource) -> list[Contest]:
         """Return a contest for each element of a policy, and each destination of that element."""
-        return [contest for element in _elements(policy) for contest in self._contests(element)]
+        return [contest for element in elements_of(policy) for contest in self._contests(element)]
+
+    def merged(self, element: Element) -> dict[str, Element]:
+        """Return the element that decides each setting, among those that cover all traffic of `element`.
+
+        Args:
+            element: One of `to` or `rules`. It may belong to a policy of another kind.
+        """
+        keys = list(self._keys(element))
+        order = _inbound_order
+        if element.field == "to":
+            resources = [what for _, what, _ in keys if isinstance(what, tuple)]
+            is_by_tag = not resources and any(
+                what == "tag" and self._population.is_usual(name) for _, what, name in keys
+            )
+            order = _policy_order if is_by_tag else _outbound_order
+            keys += [_ANY, *(("to", resource, "") for resource in resources)]
+        else:
+            keys.append((element.field,))
+        covering = [
+            other
+            for other in self._under(*keys)
+            if other.term in (None, element.term) and _includes(other.policy, element)
+        ]
+        if element.policy.meta.kind == self._kind.name:
+            covering.append(element)  # after its copy in the index, which it thereby replaces
+        spend(4 * len(covering))
+        return {setting: other for other in sorted(covering, key=order) for setting in other.settings}
 
     def add_effect(
         self, contests: Iterable[Contest], group: Group, effect: Effect, *, as_caller: bool = False
@@ -122,6 +157,19 @@ class Rivalry:
                 ]
                 has_effect |= _settle(element, applying, effect)
         return has_effect
+
+    def add_egress_effect(self, policy: Resource, effect: Effect) -> None:
+        """Add the circuit breakers of external services that take effect at a ZoneEgress, which is in no group."""
+        if policy.kind != "MeshCircuitBreaker" or not self._reader.list("ZoneEgress", ""):
+            return
+        for element in elements_of(policy):
+            if element.entry.target["kind"] == "MeshExternalService" and selects_all(
+                element.policy, "Sidecar"
+            ):
+                merged = self.merged(element)
+                effect.won.update(
+                    (element.path, name) for name in element.settings if merged[name] is element
+                )
 
     def _keys(self, element: Element) -> Iterator[tuple[Any, ...]]:
         """The keys under which other elements look for this one."""
@@ -203,7 +251,8 @@ class Rivalry:
         return listed
 
 
-def _elements(stored: Resource) -> Iterator[Element]:
+def elements_of(stored: Resource) -> Iterator[Element]:
+    """Yield the elements of all lists of a policy."""
     policy, kind, term = item_of(stored), stored.kind, target_term(stored)
     if POLICY_KINDS[kind].single:
         entry = Entry(Source(policy.meta), target_of(policy), MESH, policy.spec.get("default") or {})
@@ -259,6 +308,25 @@ def _above(element: Element, others: Iterable[Element], order: Callable[[Element
     spend(4 * len(sharing))
     ranked = [(rank, each) for each in sharing if (rank := order(each)) > own]
     return [each for _, each in sorted(ranked, key=lambda pair: pair[0], reverse=True)]
+
+
+def selects_all(policy: Item, proxy_type: str) -> bool:
+    """Return whether a policy's targetRef is for all proxies of a type."""
+    ref = target_of(policy)
+    if ref["kind"] == "Dataplane":
+        return not any(ref.get(field) for field in ("name", "labels", "sectionName"))
+    return ref["kind"] == "Mesh" and proxy_type in (ref.get("proxyTypes") or (proxy_type,))
+
+
+def _includes(policy: Item, element: Element) -> bool:
+    """Return whether a policy selects all proxies that the policy of an element can select."""
+    meta = policy.meta
+    own = element.policy.meta
+    if meta.origin is Origin.ZONE and meta.role is not Role.PRODUCER and meta.zone != own.zone:
+        return False
+    if meta.role in (Role.CONSUMER, Role.WORKLOAD_OWNER) and meta.namespace != own.namespace:
+        return False
+    return target_of(policy) == element.entry.top or selects_all(policy, element.proxy_type)
 
 
 def _applies(rival: Element, group: Group, endpoint: Endpoint | None) -> bool:

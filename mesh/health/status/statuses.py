@@ -1,13 +1,14 @@
 """The status of each policy, route and gateway, as a function of a view.
 
 A finding is a warning only if it is probably a mistake. It is information if it is expected: for default policies, in a
-mesh without proxies, and in a zone for what comes from Global, which may be meant for other zones.
+mesh without proxies, and in a zone for what comes from Global, which may be meant for other zones. A hazard that a
+user has chosen is information, too, and only the write that introduces it gets a warning.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import cache, lru_cache
+from functools import cache, lru_cache, partial
 from itertools import islice
 from typing import Any, Literal
 
@@ -17,6 +18,7 @@ from mesh.admission.defaults import is_default_policy
 from mesh.health import permissions, protocols, service_modes
 from mesh.health.diagnostic import CODES, Diagnostic
 from mesh.health.status import proxyless
+from mesh.health.status.hazards import HAZARD_CODES, Hazards
 from mesh.health.status.overrides import Effect, Element, Rivalry
 from mesh.health.status.population import Group, Population, shape_of
 from mesh.health.status.references import Missing, References
@@ -47,7 +49,7 @@ _BY_NAME = (
 
 
 class Finding(Struct, frozen=True, omit_defaults=True, rename="camel"):
-    """A reason why a resource, or a part of it, has no effect.
+    """A reason why a resource, or a part of it, has no effect or a harmful one.
 
     Attributes:
         code: One of `mesh.health.diagnostic.CODES`.
@@ -91,6 +93,7 @@ class Statuses:
         self._population = cache(lambda mesh: Population(reader, mesh))
         self._references = cache(lambda mesh: References(reader, mesh, zone))
         self._rivalry = cache(lambda mesh, kind: Rivalry(self._population(mesh), kind))
+        self.hazards = cache(lambda mesh: Hazards(reader, mesh, partial(self._rivalry, mesh)))
 
     def status(self, resource: Resource, *, counts: bool = True) -> Status:
         """Return the status of a resource of KINDS, with what other checks have found about it.
@@ -109,10 +112,19 @@ class Statuses:
             return Status(*resource.key, "Shadow", selected, 0, ranked)
         return Status(*resource.key, state, selected, affected, ranked)
 
-    def warnings(self, resource: Resource) -> list[Finding] | None:
-        """Return the warnings that only this module finds; None if that is too costly. Cheaper than `status`."""
-        examined = self._metered(resource, counts=False)
-        return None if examined is None else [each for each in examined[2] if each.severity == "warning"]
+    def warnings(self, resource: Resource, *, is_written: bool = False) -> list[Finding] | None:
+        """Return the warnings that only this module finds; None if that is too costly. Cheaper than `status`.
+
+        Args:
+            is_written: Whether a user is writing the resource, and is also warned of the hazards that it chooses.
+        """
+        if (examined := self._metered(resource, counts=False)) is None:
+            return None
+        return [
+            finding
+            for finding in examined[2]
+            if finding.severity == "warning" or (is_written and finding.code in HAZARD_CODES)
+        ]
 
     def _metered(self, resource: Resource, *, counts: bool) -> tuple[int, int, list[Finding]] | None:
         meter = Meter("computing a status", min(STATUS_WORK_MAX, self._work_left))
@@ -131,6 +143,7 @@ class Statuses:
         else:
             selected, affected, findings = self._of_policy(resource, counts)
             findings += self._of_proxyless(resource)
+            findings += self._of_hazards(resource)
         if not selected:
             findings.append(self._nobody(resource))
         is_explained = resource.kind != "MeshGateway" and any(
@@ -170,6 +183,8 @@ class Statuses:
                     break
         if selected and contests and not effect.won and not effect.lost:  # nobody calls its destinations yet
             rivalry.add_effect(contests, selected[0], effect, as_caller=True)
+        if effect.lost:
+            rivalry.add_egress_effect(policy, effect)
         findings = [] if item.meta.shadow else list(self._overridden(policy, effect))
         return sum(each.size for each in selected), sum(each.size for each in affected), findings
 
@@ -203,6 +218,12 @@ class Statuses:
         is_default = is_default_policy(policy.kind, policy.mesh, policy.display_name)
         for code, message in proxyless.unfollowed_at(self._reader, policy):
             yield Finding("info" if is_default else "warning", code, message, CODES[code][1])
+
+    def _of_hazards(self, policy: Resource) -> Iterator[Finding]:
+        for hazard in self.hazards(policy.mesh).of_policy(policy):
+            yield Finding(
+                "info" if hazard.is_chosen else "warning", hazard.code, hazard.message, hazard.remedy
+            )
 
     def _of_gateway(self, gateway: Resource) -> tuple[int, int, list[Finding]]:
         selectors = [each.match or {} for each in gateway.spec.selectors]
@@ -311,6 +332,8 @@ def ineffective_policies(reader: Reader, zone: str) -> Iterator[Diagnostic]:
 
 def _diagnostics(reader: Reader, mesh: str, zone: str) -> Iterator[Diagnostic]:
     statuses = Statuses(reader, zone)
+    if hazard := statuses.hazards(mesh).of_mesh():
+        yield Diagnostic("warning", hazard.code, "Mesh", mesh, mesh, "", hazard.message, "", hazard.remedy)
     for resource in (each for kind in KINDS for each in reader.list(kind, mesh)):
         for warning in statuses.warnings(resource) or ():
             yield Diagnostic(

@@ -198,6 +198,7 @@ def _of_cluster(
             results = [each for each in results if not _is_listed(each, listed)] + listed
             results += [*_check_patterns(newest, mesh), *pods.of_cluster(newest, mesh)]
             results += _check_loading(newest, mesh)
+            results += problems.chosen_hazards(newest, mesh)
         except CommandError as error:
             results.append(_unanswered(mesh or "meshes", "proxies", error))
     return results

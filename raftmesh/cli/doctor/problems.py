@@ -9,6 +9,7 @@ from urllib.parse import quote
 
 from mesh.errors import closest
 from mesh.health.diagnostic import Change, Diagnosis, Diagnostic, Diagnostics, FailingCall
+from mesh.health.status import hazards
 from raftmesh.cli.doctor.results import CheckResult, decode_response
 from raftmesh.cli.tables import age
 from raftmesh.client.client import Client
@@ -93,6 +94,17 @@ def of_meshes(client: Client, mesh: str) -> list[CheckResult]:
     return rows or [
         CheckResult(mesh or "meshes", "proxies", "ok", "no problems with proxies, services or calls")
     ]
+
+
+def chosen_hazards(client: Client, mesh: str) -> Iterator[CheckResult]:
+    """Yield a row that is ok for each policy whose author has chosen to repeat requests or to cut streams."""
+    for kind in hazards.KINDS:
+        response = client.call("GET", "/statuses", params={"type": kind, "mesh": mesh}, missing_ok=True)
+        for status in response.body["items"] if response.status != 404 else ():
+            for finding in status["findings"]:
+                if finding["code"] in hazards.HAZARD_CODES and finding["severity"] == "info":
+                    message = f"{kind} {status['name']} {finding['message']}"
+                    yield CheckResult(f"{status['mesh']}/{status['name']}", finding["code"], "ok", message)
 
 
 def of_service(client: Client, mesh: str, service: str, caller: str = "") -> list[CheckResult]:

@@ -52,6 +52,7 @@ from raftmesh.cli.parameters import (
     yes_option,
 )
 from raftmesh.cli.resources.documents import decode_document, read
+from raftmesh.cli.resources.update_defaults import update_defaults
 from raftmesh.client.client import Client
 
 SHOWN_MAX = 50
@@ -59,7 +60,10 @@ SHOWN_MAX = 50
 
 @group("mesh")
 def mesh_group() -> None:
-    """Show and change the identities of a mesh: status, migration, rotation of CAs."""
+    """Manage the identities, CAs and default policies of a mesh."""
+
+
+mesh_group.add_command(update_defaults)
 
 
 @dataclass(frozen=True)

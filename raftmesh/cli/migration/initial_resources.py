@@ -11,8 +11,9 @@ from typing import Any
 import msgspec
 
 from cp.auth.tokens import of_dataplanes
-from mesh.admission.defaults import default_mesh, default_policies, hostname_generators
-from mesh.documents.codec import decode
+from mesh.admission.defaults import default_documents, default_mesh, hostname_generators
+from mesh.admission.kuma_defaults import kuma_default_policies
+from mesh.documents.codec import DEFAULT_MESH, decode
 from mesh.kinds.mesh import MESH
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
@@ -24,13 +25,30 @@ from raftmesh.client.client import Client, path_of
 def superfluous(target: Client, source: Inventory) -> Iterator[ResourceKey]:
     """Unchanged initial resources of the target that the source lacks. A mesh is deleted with everything in it."""
     there = {key_of(document) for document in source.documents}
-    initial = [*hostname_generators("global"), *default_policies(default_mesh())]
+    initial = [*hostname_generators("global"), *_initial_policies()]
     for resource in initial:
         if resource.key not in there and resource.kind not in source.denied and _is_stored(target, resource):
             yield resource.key
     mesh = default_mesh()
     if mesh.key not in there and _is_stored(target, mesh) and _is_untouched(target, mesh, initial):
         yield mesh.key
+
+
+def superfluous_policies(target: Client, source: Inventory) -> list[ResourceKey]:
+    """Return the target's unchanged initial policies that would change the traffic of a copied mesh."""
+    # The policies of a federated zone are Global's, and are not copied.
+    if source.federated or default_mesh().key not in map(key_of, source.documents):
+        return []
+    return [key for key in superfluous(target, source) if KINDS[key.kind].is_policy]
+
+
+def _initial_policies() -> list[Resource]:
+    """Return the policies that the default mesh can have started with, under any setting and build."""
+    documents = default_documents(DEFAULT_MESH, is_3_0=False)
+    documents += [
+        document for document in default_documents(DEFAULT_MESH, is_3_0=True) if document not in documents
+    ]
+    return [decode(document) for document in (*documents, *kuma_default_policies(DEFAULT_MESH))]
 
 
 def _is_stored(target: Client, resource: Resource) -> bool:

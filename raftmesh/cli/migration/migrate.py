@@ -12,6 +12,7 @@ from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, TargetConnection
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration import in_place, return_to_kuma, takeover
+from raftmesh.cli.migration.initial_resources import superfluous_policies
 from raftmesh.cli.migration.kept_settings import kept_settings
 from raftmesh.cli.migration.kuma import take_inventory
 from raftmesh.cli.migration.reports import (
@@ -31,6 +32,7 @@ from raftmesh.cli.output import Progress, narration, print_coloured, show
 from raftmesh.cli.parameters import output_option, pass_flags
 from raftmesh.client.client import Client, reason_headers
 from raftmesh.client.contexts import ControlPlane, address_of
+from raftmesh.client.models import Delete
 
 
 @group()
@@ -68,18 +70,26 @@ def _copy(flags: MigrateFlags, source: Client, target: Client) -> Result:
         inventory = take_inventory(source, progress.show)
         present = settings_of(target, inventory)
         migration = plan(target, inventory, progress.show)
+        deletions = superfluous_policies(target, inventory)
+    migration.only_here = [key for key in migration.only_here if key not in deletions]
     print(f"plan: from {inventory.product} ({inventory.mode}) at {source.addresses[0]}")
     for line in plan_lines(inventory, migration, verbose=flags.verbose):
         print_coloured(line)
+    for key in deletions:
+        print_coloured(
+            f"delete {key.kind} {key.mesh}/{key.name}: a default policy that the source does not have"
+        )
     for line in settings_lines(kept_settings(inventory.config, inventory.version), present, flags.settings):
         print(line)
     writes = migration.of("create", "update")
-    if not writes:
+    if not writes and not deletions:
         print("nothing to write")
         return result_of(INCOMPLETE if is_incomplete(inventory, migration) else 0, migration)
     if not may_write(flags, inventory, migration):
         return result_of(INCOMPLETE if is_incomplete(inventory, migration) else 0, migration)
     reason = flags.reason or f"migrated from {source.addresses[0]}"[:200]
+    if deletions:
+        target.transact([Delete(*key) for key in deletions], reason=reason, check_s=0)
     with Progress() as progress:
         outcome = write(target, migration, reason_headers(reason), progress.show)
     for line in report_lines(inventory, migration, outcome):

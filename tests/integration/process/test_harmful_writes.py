@@ -188,11 +188,12 @@ async def a_timeout_that_is_overridden(world: World) -> None:
             "MeshTimeout", name, to=[{"targetRef": target, "default": {"http": {"requestTimeout": seconds}}}]
         )
 
-    assert await world.put(timeout("a", {"kind": "Mesh"}, "9s")) == ""
+    (warning,) = (await world.put(timeout("a", {"kind": "Mesh"}, "9s"))).splitlines()
+    assert "cuts responses after 9s" in warning
     assert "did you mean backend?" in await world.put(timeout("typo", BACKEND | {"name": "backnd"}, "100ms"))
     assert 'overridden by MeshTimeout "a"' in await world.put(timeout("z", {"kind": "Mesh"}, "100ms"))
     # This one arrives after the others, and takes effect only for the MeshService.
-    assert await world.put(timeout("own", BACKEND, "100ms")) == ""
+    assert "overridden" not in await world.put(timeout("own", BACKEND, "100ms"))
     await world.statuses_become("/slow", service=504, tag=200)
     assert "Overridden: affects 0 of 2" in (await world.cli("describe", "meshtimeout", "z"))[1]
     await world.request("DELETE", "/meshes/default/meshtimeouts/own")

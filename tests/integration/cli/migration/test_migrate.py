@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from aiohttp import web
 
+from mesh.admission.kuma_defaults import kuma_default_policies
 from mesh.proxies.self_registration import FOR_PROXY
 from raftmesh.cli.migration.migrate import INCOMPLETE
 from raftmesh.cli.resources.writing.batches import batches
@@ -237,3 +238,17 @@ async def test_copies_of_proxies_that_registered_themselves_only_hold_their_plac
     assert [FOR_PROXY in each["labels"] for each in stored] == [True, False]
     again = await cli("migrate", "kuma", "--address", await serve(Mesh=meshes), api=target)
     assert "only in the target, kept and in force: Dataplane m/a\n" in again.out
+
+
+@pytest.mark.parametrize("line", ["2.14", "3.0"])
+async def test_a_mesh_keeps_its_policies_where_the_target_has_newer_defaults(
+    make_api: ApiFactory, target: Api, cli: Cli, line: str
+) -> None:
+    source = await make_api()
+    mesh = {"type": "Mesh", "name": "default", "compatibility": line}
+    policies = kuma_default_policies("default") if line == "2.14" else []
+    await source.call("POST", "/transactions", [mesh | {"skipCreatingInitialPolicies": ["*"]}, *policies])
+    await target.put("/meshes/default", mesh)
+    ran = await cli("migrate", "kuma", "--address", source.base, "--yes", api=target)
+    assert ran.status == 0, ran.out + ran.err
+    assert await everything(target) == await everything(source)

@@ -66,7 +66,7 @@ async def test_groups_of_kinds_and_labels(api: Api, cli: Cli, file: str) -> None
     assert await names(cli, api, "policies", "-m", "second") == []
     heading, row = (await cli("get", "policies", api=api)).out.splitlines()[:2]
     assert heading.split() == ["TYPE", "MESH", "NAME", "TARGET", "TO", "FROM", "PROXIES", "STATUS", "AGE"]
-    assert row.split()[:-1] == ["MeshRetry", "default", "again", "Mesh", "Mesh", "-", "1", "Active"]
+    assert row.split()[:8] == ["MeshRetry", "default", "again", "Mesh", "Mesh", "-", "1", "Active"]
     assert (await cli("get", "services", api=api)).out.splitlines()[1].split()[:3] == [
         "(tag)",
         "default",

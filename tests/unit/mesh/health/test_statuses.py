@@ -171,7 +171,7 @@ def test_a_mistake_is_a_warning(documents: list[Json], state: str, words: str) -
 
 @pytest.mark.parametrize("mode", ["Disabled", "Exclusive"])
 def test_a_policy_for_one_destination_loses_to_the_default_only_if_it_is_called_by_tags(mode: str) -> None:
-    own = timeout("web-to-backend", service("backend"))
+    own = timeout("web-to-backend", service("backend"), connectionTimeout="2s")
     status = status_of(world(own, mode=mode, outbound=BY_TAG), own)
     assert (status.state, status.selected, status.affected) == ("Overridden", 3, 0)
     assert status.findings[0].overridden_by == ("mesh-timeout-all-default",)

@@ -109,10 +109,8 @@ async def test_certificates_without_effect_on_metrics_are_named(api: Api, line: 
     assert len(answer.json.get("warnings") or ()) == warnings
 
 
-@pytest.mark.parametrize(("line", "policies"), [("2.14", 4), ("3.0", 0)])
-async def test_a_new_mesh_has_default_policies_only_on_the_old_line(
-    api: Api, line: str, policies: int
-) -> None:
+@pytest.mark.parametrize("line", ["2.14", "3.0"])
+async def test_a_new_mesh_has_default_policies_on_both_lines(api: Api, line: str) -> None:
     await api.put("/meshes/default", MESH | {"compatibility": line})
     kinds = ("meshtimeouts", "meshretries", "meshcircuitbreakers")
-    assert sum([(await api.get(f"/meshes/default/{kind}")).json["total"] for kind in kinds]) == policies
+    assert sum([(await api.get(f"/meshes/default/{kind}")).json["total"] for kind in kinds]) == 4

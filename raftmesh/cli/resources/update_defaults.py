@@ -1,0 +1,99 @@
+"""`raftmesh mesh update-defaults`: give an existing mesh the default policies of a new one (ADR 146)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+import click
+import msgspec
+
+from mesh.admission.default_updates import KINDS, updated_defaults
+from mesh.admission.defaults import is_default_policy
+from mesh.documents.codec import decode, to_document
+from mesh.documents.ownership import is_from_kubernetes, where_to_change
+from mesh.resource import Resource
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.names import mesh_option
+from raftmesh.cli.output import confirm_write, narration, pluralize, render, show
+from raftmesh.cli.parameters import output_option, reason_option, yes_option
+from raftmesh.cli.resources.plan import print_plan
+from raftmesh.cli.sync.ownership import owner_of
+from raftmesh.client.client import Client, reason_headers
+from raftmesh.client.models import Put
+
+
+@command("update-defaults")
+@mesh_option()
+@click.option("--dry-run", "is_dry_run", is_flag=True, help="only show the plan")
+@yes_option
+@reason_option
+@output_option()
+@connection_options
+def update_defaults(
+    mesh: str, is_dry_run: bool, yes: bool, reason: str, output: str, connection: Connection
+) -> None:
+    """Update the default retries, timeouts and limits of a mesh.
+
+    The new ones neither repeat an executed request nor cut a response. Your edits are kept, and missing default
+    policies are created. It shows the plan first, and `raftmesh undo` reverts it.
+    """
+    reason_headers(reason)
+    client = connection.client()
+    mode = client.call("GET", "/config").body["mode"]
+    if mode == "zone" and client.call("GET", "/global-link").body["by"]:
+        raise CommandError("this zone gets its default policies from Global; run the command there")
+    client.index()  # the replica must not be behind
+    updates = updated_defaults(decode(client.get("Mesh", mesh).document), list(_policies(client, mesh, mode)))
+    if not updates:
+        message = f'nothing to do: the default policies of mesh "{mesh}" are up to date'
+        show(output, {"written": False, "results": []}, message)
+        return
+    with narration(output):
+        _refuse_other_owners(updates, mode)
+        operations = [Put(to_document(policy), policy.version) for policy in updates]
+        planned = client.plan(operations)
+        print_plan(planned)
+        is_written = not is_dry_run and confirm_write(yes)
+        if is_written:
+            index = client.transact(
+                operations, reason=reason or "update of the default policies", check_s=0
+            ).index
+            print(f"wrote {pluralize(len(updates), 'policy', 'policies')}; to revert: raftmesh undo {index}")
+    show(output, {"written": is_written} | msgspec.to_builtins(planned))
+
+
+def _policies(client: Client, mesh: str, mode: str) -> Iterator[Resource]:
+    """Yield the policies that this control plane has not copied from a zone; the default ones with their versions."""
+    for kind in KINDS:
+        for policy in map(decode, client.list(kind, mesh=mesh)):
+            if mode == "global" and policy.origin == "zone":
+                continue
+            if is_default_policy(kind, mesh, policy.display_name):
+                stored = client.get(kind, policy.name, mesh=mesh)
+                yield replace(decode(stored.document), version=stored.version)
+            else:
+                yield policy
+
+
+def _refuse_other_owners(updates: Sequence[Resource], mode: str) -> None:
+    """Print the new specs of the policies that Kubernetes or a folder owns, and raise CommandError if there are any."""
+    is_refused = False
+    for policy in updates:
+        document = to_document(policy)
+        if is_from_kubernetes(policy, mode):
+            instruction = where_to_change(policy)
+        elif folder := owner_of(document):
+            instruction = (
+                f'{policy.kind} "{policy.name}" belongs to the synced folder {folder}; change its file'
+            )
+        else:
+            continue
+        print(f"---\n# {instruction}\n{render({'spec': document['spec']}, 'yaml').rstrip()}")
+        is_refused = True
+    if is_refused:
+        raise CommandError(
+            "nothing was written: give these policies the specs above at their source, then run the command again"
+        )

@@ -1,0 +1,73 @@
+"""From the warnings of `doctor` and `plan` to better default policies, and back."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from mesh.admission.kuma_defaults import kuma_default_policies
+from tests.support.cli.running import Cli
+from tests.support.cp.worker import Api, ApiFactory
+
+MIGRATED = {"type": "Mesh", "name": "default", "skipCreatingInitialPolicies": ["*"]}
+UPDATE = ("mesh", "update-defaults")
+
+
+async def problem_codes(api: Api) -> set[str]:
+    return {problem["code"] for problem in (await api.get("/troubles")).json["items"]}
+
+
+async def test_the_update_ends_the_warnings_and_can_be_undone(api: Api, cli: Cli) -> None:
+    await api.call("POST", "/transactions", [MIGRATED, *kuma_default_policies("default")])
+    planned = await cli(*UPDATE, "--dry-run", "--yes", api=api)
+    assert 'http.requestTimeout: "15s" -> "0s"' in planned.out, planned.err
+    assert await problem_codes(api) == {"repeats-requests", "cuts-streams"}
+
+    assert "wrote 4 policies" in (await cli(*UPDATE, "--yes", api=api)).out
+    assert await problem_codes(api) == set()
+    assert "nothing to do" in (await cli(*UPDATE, api=api)).out
+
+    await cli("undo", "--yes", api=api)
+    assert await problem_codes(api) == {"repeats-requests", "cuts-streams"}
+
+
+async def test_a_mesh_of_kuma_3_0_gets_policies_without_a_warning(api: Api, cli: Cli) -> None:
+    await api.put("/meshes/default", MIGRATED | {"compatibility": "3.0"})
+    ran = await cli(*UPDATE, "--yes", "-o", "json", api=api)
+    results = json.loads(ran.out)["results"]
+    assert [result["outcome"] for result in results] == ["created"] * 4
+    assert not any(result.get("warnings") for result in results)
+
+
+async def test_policies_of_a_synced_folder_are_only_shown(api: Api, cli: Cli, tmp_path: Path) -> None:
+    await api.put("/meshes/default", MIGRATED)
+    folder = tmp_path / "policies"
+    folder.mkdir()
+    (folder / "retry.yaml").write_text(json.dumps(kuma_default_policies("default")[-1]))
+    synced = await cli("sync", str(folder), "--name", "git", api=api)
+    assert synced.status == 0, synced.err
+    ran = await cli(*UPDATE, "--yes", api=api)
+    assert ran.status == 1
+    assert "synced folder git" in ran.out and "ConnectFailure" in ran.out
+    assert (await api.get("/meshes/default/meshtimeouts")).json["total"] == 0
+
+
+async def test_a_federated_zone_refers_to_global(make_api: ApiFactory, cli: Cli) -> None:
+    zone = await make_api(
+        KUMA_MULTIZONE_ZONE_GLOBAL_ADDRESS="grpcs://127.0.0.1:1", KUMA_MULTIZONE_ZONE_NAME="east"
+    )
+    assert "from Global; run the command there" in (await cli(*UPDATE, api=zone)).err
+
+
+async def test_a_deliberate_policy_gets_one_warning(api: Api, cli: Cli, tmp_path: Path) -> None:
+    await api.put("/meshes/default", {"type": "Mesh", "name": "default"})
+    entry = {"targetRef": {"kind": "Mesh"}, "default": {"http": {"retryOn": ["5xx"]}}}
+    file = tmp_path / "retry.yaml"
+    file.write_text(
+        json.dumps({"type": "MeshRetry", "mesh": "default", "name": "all", "spec": {"to": [entry]}})
+    )
+    for command, count in (("plan", 1), ("apply", 1), ("apply", 0)):
+        ran = await cli(command, "-f", str(file), api=api)
+        assert (ran.out + ran.err).count("repeats unsafe requests") == count
+    rows = json.loads((await cli("doctor", "-o", "json", api=api)).out)
+    assert [row["status"] for row in rows if row["name"] == "repeats-requests"] == ["ok"]

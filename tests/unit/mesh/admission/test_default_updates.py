@@ -1,0 +1,54 @@
+"""The three-way merge of a mesh's default policies."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from mesh.admission.default_updates import updated_defaults
+from mesh.admission.defaults import default_documents, default_mesh, default_policies
+from mesh.admission.kuma_defaults import kuma_default_policies
+from mesh.admission.removed_forms import find_removed_forms
+from mesh.documents.codec import decode
+from mesh.resource import Resource
+
+KUMA = kuma_default_policies("default")
+
+
+def edited(documents: list[dict[str, Any]], old: str = "", new: str = "") -> list[Resource]:
+    return [decode(json.loads(json.dumps(document).replace(old, new))) for document in documents]
+
+
+def test_kumas_policies_become_those_of_a_new_mesh() -> None:
+    updates = updated_defaults(default_mesh(), edited(KUMA, '"1h"', '"1h0m0s"'))
+    assert [policy.spec for policy in updates] == [policy.spec for policy in default_policies(default_mesh())]
+
+
+def test_an_edit_is_kept_and_a_second_update_changes_nothing() -> None:
+    updates = updated_defaults(default_mesh(), edited(KUMA, '"15s"', '"40s"'))
+    config = updates[0].spec.to[0].default
+    assert (config.http.request_timeout, config.idle_timeout) == ("40s", "0s")
+    assert updated_defaults(default_mesh(), updates) == []
+
+
+def test_the_user_of_a_new_mesh_may_choose_one_of_kumas_values() -> None:
+    policies = edited(default_documents("default", is_3_0=False), '"numRetries": 2', '"numRetries": 5')
+    assert updated_defaults(default_mesh(), policies) == []
+
+
+@pytest.mark.parametrize("present", [[], KUMA])
+def test_a_new_field_does_not_override_a_users_policy(present: list[dict[str, Any]]) -> None:
+    entry = {"targetRef": {"kind": "Mesh"}, "default": {"http": {"retryOn": ["5xx"]}}}
+    own = {"type": "MeshRetry", "mesh": "default", "name": "retries", "spec": {"to": [entry]}}
+    http = updated_defaults(default_mesh(), edited([*present, own]))[-1].spec.to[0].default.http
+    assert (http.retry_on, http.num_retries) == (None, 2)
+
+
+@pytest.mark.parametrize(("skipped", "count"), [("*", 4), ("MeshRetry", 3)])
+def test_missing_policies_are_created_in_the_form_of_the_mesh(skipped: str, count: int) -> None:
+    mesh = {"type": "Mesh", "name": "m", "compatibility": "3.0", "skipCreatingInitialPolicies": [skipped]}
+    updates = updated_defaults(decode(mesh), [])
+    assert len(updates) == count
+    assert not any(form for policy in updates for form in find_removed_forms(policy))
