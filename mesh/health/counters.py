@@ -56,12 +56,12 @@ _CLUSTER = rf"cluster\.(?!{_REPLICAS}|{_AGAIN})(.+)\."
 _LISTENER = r"listener\.(.+)\."
 _INBOUND_CLUSTERS = ("localhost_", "self_inbound", "inbound_")
 # The other statistics of listeners and filters concern the calls that a proxy receives.
-_WITHOUT_DIRECTION = ("route", "configuration")
+_WITHOUT_DIRECTION = ("route", "configuration", "idle timeout")
 
 _OTHER_SIDE = "run `raftmesh doctor dataplane` for a proxy of that service"
 _SERVICES = "see `raftmesh inspect dataplanes`"
 _TIMEOUT = "raise the limit in the MeshTimeout or MeshRetry that `raftmesh explain dataplane` names"
-_LIMIT = "add instances, or raise connectionLimits of the MeshCircuitBreaker"
+_LIMIT = "add instances, or raise connectionLimits of the MeshCircuitBreaker: in `rules` for an inbound, else in `to`"
 _TRUST = (
     "see `raftmesh mesh status`; between zones with a MeshIdentity, run `raftmesh mesh trust-zones` on Global"
 )
@@ -102,7 +102,11 @@ SYMPTOMS = (
     Symptom("timeout", _CLUSTER, ("upstream_rq_timeout",),
             "requests to {} timed out", "a request timed out (MeshTimeout)", _TIMEOUT),
     Symptom("timeout", _CLUSTER, ("upstream_rq_per_try_timeout",),
-            "requests to {} timed out", "an attempt timed out (MeshRetry)", _TIMEOUT),
+            "requests to {} timed out", "an attempt timed out (MeshRetry)",
+            "set http.requestTimeout in a MeshTimeout; raise the perTryTimeout if it is not that of a new mesh"),
+    Symptom("idle timeout", rf"tcp\.(?!{_OWN_LISTENERS})(.+)\.", ("idle_timeout",),
+            "silent connections to {} were closed", "a TCP connection was idle for too long (MeshTimeout)",
+            "raise idleTimeout in this proxy's MeshTimeout, or use 0s: in `rules` for an inbound, else in `to`"),
     Symptom("circuit breaker", _CLUSTER, ("upstream_rq_pending_overflow", "upstream_rq_active_overflow"),
             "calls to {} exceeded a limit", "too many requests (MeshCircuitBreaker)", _LIMIT),
     Symptom("circuit breaker", _CLUSTER, ("upstream_cx_overflow",),

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Callable, Iterator, Mapping
+from http import HTTPStatus
 
 from msgspec.structs import replace
 
-from cp.observability.diagnosis import destinations
+from cp.observability.diagnosis import destinations, reached_limits
 from cp.observability.diagnosis.evidence import (
     Evidence,
     ProbableCause,
@@ -22,11 +23,10 @@ from cp.observability.diagnosis.evidence import (
     of_resources,
     of_service,
 )
-from cp.observability.diagnosis.symptom import Symptom
+from cp.observability.diagnosis.symptom import ASK_ITS_ZONE, Symptom
 from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED
-from cp.observability.traffic.failures import CALLER, Reason, describe, grpc_name
+from cp.observability.traffic.failures import CALLER, TIMEOUTS, Reason, describe, grpc_name
 from cp.write.denied_traffic import denies_everything
-from mesh.formats.durations import parse_s
 from mesh.health.diagnostic import diagnostic
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.proxyless import unfollowed
@@ -37,12 +37,8 @@ from mesh.resource import SERVICE_TAG, Resource, ResourceKey, is_proxyless
 PERMISSION = "MeshTrafficPermission"
 _GLOBAL_LIMIT = "MeshGlobalRateLimit"
 _IDENTITY_KINDS = ("MeshIdentity", "MeshTrust")
-_DEFAULT_TIMEOUT = "15s"  # Envoy's
 # Only the destination's zone can tell these statuses of its proxies from those of the application.
 _OF_POLICIES = {401: "MeshJWT", 403: PERMISSION, 429: "MeshRateLimit"}
-_ASK_ITS_ZONE = "run raftmesh doctor on Global or in that zone"
-# A timeout that was set at most this long before calls began to exceed it is at fault, unless they were faster since.
-RECENT_POLICY_S = 300.0
 _PERMISSION_DENIED = 7  # of gRPC
 HEALTH_CHECK_S = 60.0  # until a new health check has failed often enough
 
@@ -85,7 +81,7 @@ def _unavailable_elsewhere(symptom: Symptom) -> ProbableCause | None:
 def _unexplained(symptom: Symptom) -> ProbableCause:
     problem = symptom.problem("calls-failing", "is failing calls", of_instance=True)
     if symptom.is_remote:
-        problem = replace(problem, message=f"is failing calls in zone {symptom.zone}", remedy=_ASK_ITS_ZONE)
+        problem = replace(problem, message=f"is failing calls in zone {symptom.zone}", remedy=ASK_ITS_ZONE)
     return ProbableCause(problem, any_of(symptom.of_servers, _of_routes_to(symptom)), is_inferred=True)
 
 
@@ -390,50 +386,15 @@ def _reports_reasons(evidence: Evidence, dataplane: Resource) -> bool:
     )
 
 
-def _timeout(symptom: Symptom) -> ProbableCause:
-    limits = (
-        symptom.setting("MeshTimeout", "http.requestTimeout"),
-        symptom.setting("MeshRetry", "http.perTryTimeout"),
-    )
-    setting = min(
-        (each for each in limits if each and parse_s(each.value)),
-        key=lambda each: parse_s(each.value),
-        default=None,
-    )
-    if setting is None:
-        message = f"does not respond within the timeout of {_DEFAULT_TIMEOUT}"
-        return _waited(symptom, "slow-application", message)
-    limit_s, age_s = parse_s(setting.value), symptom.values.errors_since - setting.policy.modified_ms / 1000
-    usual = symptom.evidence.usual.get((symptom.source, symptom.target))
-    was_faster = usual is not None and (usual.percentile_ms(0.1) or limit_s * 1000) < limit_s * 500
-    is_new = age_s < symptom.evidence.lag_s or (age_s < RECENT_POLICY_S and not was_faster)
-    if is_new or (limit_s < 1 and not was_faster):
-        message = f"needs longer than the timeout of {setting.value} that {named(setting.policy)} allows"
-        return ProbableCause(
-            symptom.problem("timeout-too-short", message, ""), of_resources(setting.policy.key), True
-        )
-    message = f"does not respond within the timeout of {setting.value} of {named(setting.policy)}"
-    return _waited(symptom, "slow-application", message)
-
-
 def _cancelled(symptom: Symptom) -> ProbableCause:
-    return _waited(symptom, "slow-application", "does not respond before its callers give up")
+    return symptom.waited("slow-application", "does not respond before its callers give up")
 
 
 def no_response(symptom: Symptom) -> ProbableCause:
     """Return the cause of connections without a byte from the destination, or responses that do not end."""
     if symptom.target.protocol == "tcp":
-        return _waited(symptom, "no-response", "no longer responds on the connections that it accepts")
-    return _waited(symptom, "no-response", "does not finish its responses before its callers give up")
-
-
-def _waited(symptom: Symptom, code: str, message: str) -> ProbableCause:
-    """Callers have waited in vain: for the application, or for an ingress in front of it that has frozen."""
-    problem = symptom.problem(code, message, "", of_instance=True)
-    if symptom.is_remote and symptom.evidence.zone:
-        detail = f"it may also be the ingress of zone {symptom.zone}, or the network to it"
-        problem = replace(problem, detail=detail, remedy=_ASK_ITS_ZONE)
-    return ProbableCause(problem, symptom.of_servers, crosses_zones=symptom.crosses_zones)
+        return symptom.waited("no-response", "no longer responds on the connections that it accepts")
+    return symptom.waited("no-response", "does not finish its responses before its callers give up")
 
 
 def client_errors(symptom: Symptom, share: float) -> ProbableCause:
@@ -446,7 +407,7 @@ def client_errors(symptom: Symptom, share: float) -> ProbableCause:
     if symptom.is_remote and evidence.zone and failure.status in _OF_POLICIES:
         detail = f"a {_OF_POLICIES[failure.status]} in zone {symptom.zone} may reject them"
         return ProbableCause(
-            replace(problem, severity="error", detail=detail, remedy=_ASK_ITS_ZONE), is_counted=False
+            replace(problem, severity="error", detail=detail, remedy=ASK_ITS_ZONE), is_counted=False
         )
     for route, rule in destinations.route_rules(evidence, symptom.source, symptom.target):
         filters = (rule.get("default") or {}).get("filters") or ()
@@ -459,6 +420,9 @@ def client_errors(symptom: Symptom, share: float) -> ProbableCause:
 def _request_rejected(symptom: Symptom) -> ProbableCause:
     verb = "receives" if symptom.target.kind == UNROUTED else "is sent"
     problem = symptom.problem("request-rejected", f"{verb} requests that the mesh cannot pass on")
+    if symptom.failure.status == HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE:
+        remedy = "send fewer or smaller headers, or declare the port as tcp; no policy raises this limit"
+        problem = replace(problem, remedy=remedy)
     callers = of_service(symptom.source.mesh, symptom.source.name)
     return ProbableCause(problem, any_of(callers, symptom.of_servers))
 
@@ -514,13 +478,8 @@ _RULES: Mapping[str, Callable[[Symptom], ProbableCause | None]] = {
     Reason.PASSTHROUGH_BLOCKED: _passthrough_blocked,
     Reason.NOT_LOADED: _not_loaded,
     Reason.REQUEST_REJECTED: _request_rejected,
-    Reason.CIRCUIT_OPEN: _policy(
-        "circuit-breaker-open",
-        "gets more calls at once than {} allows",
-        "MeshCircuitBreaker",
-        "connectionLimits",
-    ),
-    Reason.TIMEOUT: _timeout,
+    Reason.CIRCUIT_OPEN: reached_limits.circuit_open,
+    **dict.fromkeys(TIMEOUTS, reached_limits.timed_out),
     Reason.CANCELLED: _cancelled,
     Reason.CONNECTION_REFUSED: _connection_failed,
     Reason.CONNECTION_FAILED: _connection_failed,

@@ -17,7 +17,7 @@ from mesh.health.proxies import ProxySummary
 from mesh.health.services import ServiceSummary
 from mesh.health.topology import Topology
 from mesh.kinds.proxies.pods import name_in_zone
-from mesh.policy.inspection.provenance import Callee, sections_of
+from mesh.policy.inspection.provenance import Callee, mesh_wide_values, sections_of
 from mesh.policy.matching.proxy import item_of, proxy_of
 from mesh.policy.matching.targetref import consider, matched
 from mesh.policy.merging.subset import TooManySubsets
@@ -241,15 +241,33 @@ class Evidence:
 
     def setting(self, kind: str, path: str, source: Source, target: Target) -> Setting | None:
         """Return the first value in force for a call, at the caller, whose path begins with `path`."""
-        service, callers = self.service(target), self.callers(source)
+        return next(self._settings(kind, path, self.callers(source), self._callee(target)), None)
+
+    def egress_dataplanes(self, mesh: str) -> list[Resource]:
+        """Return the egresses of this zone that are Dataplanes of a mesh."""
+        return [self.resource(proxy) for proxy in self.zone_proxies("egress", mesh, self.zone) if proxy.mesh]
+
+    def egress_setting(self, kind: str, path: str, target: Target) -> Setting | None:
+        """Return the value in force at the egress for its connections to an external service."""
+        callee = self._callee(target)
+        if dataplanes := self.egress_dataplanes(target.mesh):
+            return next(self._settings(kind, path, dataplanes, callee), None)
+        values = self.once(
+            ("egress", kind, target),
+            lambda: mesh_wide_values(self.view, kind, target.mesh, self.zone, callee),
+        )
+        return next(self._matching(kind, target.mesh, path, values), None)
+
+    def _callee(self, target: Target) -> Callee:
+        service = self.service(target)
         is_resource = service is not None and service.resource and target.kind != TAGGED
         resource = (
             self.view.get(service.type, service.mesh, service.resource) if service and is_resource else None
         )
-        return next(self._settings(kind, path, callers, Callee(target.name, resource, target.port)), None)
+        return Callee(target.name, resource, target.port)
 
     def inbound_setting(self, kind: str, path: str, dataplanes: Sequence[Resource]) -> Setting | None:
-        """Return the same for the calls that the first of some Dataplanes receives."""
+        """Return the first value in force for the calls that the first of some Dataplanes receives."""
         return next(self._settings(kind, path, dataplanes, None), None)
 
     def _settings(
@@ -265,10 +283,17 @@ class Evidence:
                 self._sections[key] = []
         for section in self._sections.get(key, ()):
             is_wanted = section["kind"] == kind and (callee is not None or section["direction"] != "outbound")
-            for entry in section["values"] if is_wanted else ():
-                if entry["path"].startswith(path) and entry["from"]:
-                    policy = self.view.get(kind, dataplanes[0].mesh, entry["from"][0]["policy"])
-                    yield from [Setting(entry["value"], policy)] if policy is not None else ()
+            if is_wanted:
+                yield from self._matching(kind, dataplanes[0].mesh, path, section["values"])
+
+    def _matching(
+        self, kind: str, mesh: str, path: str, values: Iterable[Mapping[str, Any]]
+    ) -> Iterator[Setting]:
+        for entry in values:
+            if entry["path"].startswith(path) and entry["from"]:
+                policy = self.view.get(kind, mesh, entry["from"][0]["policy"])
+                if policy is not None:
+                    yield Setting(entry["value"], policy)
 
     def of_policies(self, kinds: Iterable[str], dataplanes: Sequence[Resource]) -> Suspects:
         """Suspect the policies of some kinds that select, or did select, one of some Dataplanes."""

@@ -31,7 +31,7 @@ from cp.observability.diagnosis.evidence import (
 from cp.observability.diagnosis.symptom import Symptom
 from cp.observability.traffic.coverage import format_names
 from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Edge, Target, Values, timestamp
-from cp.observability.traffic.failures import Failure, Reason
+from cp.observability.traffic.failures import TIMEOUTS, Failure, Reason
 from cp.observability.traffic.limits import SLOW_MS
 from cp.observability.traffic.summary import Summary
 from mesh.health.diagnostic import Diagnostic, FailingCall, Severity, by_urgency
@@ -74,7 +74,7 @@ def needs_usual_latency(traffic: Summary) -> bool:
     """Return whether a diagnosis of this traffic compares its latencies or statuses with those of the last hour."""
     return any(
         (values.percentile_ms(max(SLOW_QUANTILES)) or 0) > SLOW_MS
-        or any(failure.reason == Reason.TIMEOUT for failure, _ in values.failures)
+        or any(failure.reason in TIMEOUTS for failure, _ in values.failures)
         or _client_error_share(values) > 1 - 1 / CLIENT_ERROR_FACTOR
         or values.unanswered_rate() > (1 - ANSWERED_FACTOR) * values.rate
         for values in traffic.edges.values()
@@ -155,9 +155,9 @@ def _is_out_of_step(evidence: Evidence, cause: ProbableCause, values: Values, in
 
 
 def _is_usual(evidence: Evidence, edge: Edge, failure: Failure, rates: Rates) -> bool:
-    """Whether a healthy mesh has such failures, too. Anybody can send a gateway what is not HTTP/1.1."""
+    """Whether a healthy mesh has such failures, too. Anybody can send a gateway what is not HTTP."""
     if failure.reason == Reason.REQUEST_REJECTED:
-        return edge[0].kind != "Service" and failure.status != HTTPStatus.FORBIDDEN
+        return edge[0].kind != "Service" and failure.status != HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE
     return failure.reason == Reason.CANCELLED and (
         edge[1].kind == INBOUND
         or (

@@ -81,6 +81,7 @@ _EFFECTS: Mapping[str, Sequence[str]] = {
     "opa-absent": ("opa-failed",),
     "opa-broken": ("opa-failed", "opa-denied"),
     "fault-injected": ("slow-application",),
+    "response-cut": ("timeout-too-short",),
     "timeout-too-short": ("slow-application",),
     "wrong-protocol": ("application-resets",),
     "no-response": ("calls-failing",),

@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
+from msgspec.structs import replace
+
 from cp.observability.diagnosis.evidence import (
     Evidence,
     ProbableCause,
@@ -17,11 +19,13 @@ from cp.observability.diagnosis.evidence import (
     service_name,
 )
 from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Source, Target, Values
-from cp.observability.traffic.failures import CALLER, Failure, describe
+from cp.observability.traffic.failures import CALLER, DESTINATION, ZONE_PROXY, Failure, Reason, describe
 from mesh.health.diagnostic import Diagnostic, diagnostic
 from mesh.health.services import ServiceSummary
 from mesh.kinds.proxies.pods import name_in_zone
 from mesh.resource import Resource
+
+ASK_ITS_ZONE = "run raftmesh doctor on Global or in that zone"
 
 
 @dataclass
@@ -90,6 +94,25 @@ class Symptom:
             return at_caller
         return self.evidence.inbound_setting(kind, path, self.servers) or at_caller
 
+    def enforced_setting(self, kind: str, path: str) -> Setting | None:
+        """Return a value in force at the proxy that saw the failure, and never that of another proxy."""
+        evidence = self.evidence
+        if self.failure.seen_by == CALLER:
+            return evidence.setting(kind, path, self.source, self.target)
+        if self.failure.seen_by == DESTINATION:
+            return evidence.inbound_setting(kind, path, self.servers)
+        if not self.is_external:
+            return None
+        if self.is_inbound_setting(kind):
+            return evidence.inbound_setting(kind, path, evidence.egress_dataplanes(self.target.mesh))
+        return evidence.egress_setting(kind, path, self.target)
+
+    def is_inbound_setting(self, kind: str) -> bool:
+        """Return whether the proxy that saw the failure takes a kind of policy from `rules`, and not from `to`."""
+        if self.failure.seen_by == ZONE_PROXY:
+            return kind == "MeshTimeout" and self.failure.reason != Reason.STREAM_TOO_LONG
+        return self.failure.seen_by == DESTINATION
+
     def problem(
         self, code: str, message: str, detail: str | None = None, *, of_instance: bool = False
     ) -> Diagnostic:
@@ -110,3 +133,11 @@ class Symptom:
                 problem, self.evidence.of_policies([kind], self.servers or self.callers), True
             )
         return ProbableCause(problem, of_resources(setting.policy.key), is_configured=True)
+
+    def waited(self, code: str, message: str) -> ProbableCause:
+        """Return the cause of a wait in vain: for the application, or for a frozen ingress in front of it."""
+        problem = self.problem(code, message, "", of_instance=True)
+        if self.is_remote and self.evidence.zone:
+            detail = f"it may also be the ingress of zone {self.zone}, or the network to it"
+            problem = replace(problem, detail=detail, remedy=ASK_ITS_ZONE)
+        return ProbableCause(problem, self.of_servers, crosses_zones=self.crosses_zones)

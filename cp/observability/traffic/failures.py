@@ -19,6 +19,8 @@ class Reason(StrEnum):
     REQUEST_REJECTED = "request-rejected"
     CIRCUIT_OPEN = "circuit-open"
     TIMEOUT = "timeout"
+    STREAM_IDLE = "stream-idle"
+    STREAM_TOO_LONG = "stream-too-long"
     CANCELLED = "cancelled"
     # Between the proxies, or between a proxy and a server outside the mesh.
     CONNECTION_REFUSED = "connection-refused"
@@ -53,6 +55,7 @@ class Reason(StrEnum):
 
 
 CALLER, DESTINATION, ZONE_PROXY = "caller", "destination", "zone-proxy"
+TIMEOUTS = (Reason.TIMEOUT, Reason.STREAM_IDLE, Reason.STREAM_TOO_LONG)
 
 
 class Failure(NamedTuple):
@@ -100,6 +103,8 @@ _WORDING: dict[str, str] = {
     Reason.REQUEST_REJECTED: "the caller's proxy responded with status {status}, because the request {fault}",
     Reason.CIRCUIT_OPEN: "the circuit breaker is open: too many connections or pending requests",
     Reason.TIMEOUT: "the response did not arrive within the timeout",
+    Reason.STREAM_IDLE: "the stream was silent for longer than its idle timeout",
+    Reason.STREAM_TOO_LONG: "the stream has reached its maximum duration",
     Reason.CANCELLED: "the caller gave up before the response arrived",
     Reason.CONNECTION_REFUSED: "{server} refused the connection{at}",
     Reason.CONNECTION_FAILED: "{server} is unreachable{at}",
@@ -130,17 +135,25 @@ _WORDING: dict[str, str] = {
 }
 # By the status with which Envoy rejects a request.
 _FAULTS = {
-    403: "asks for an upgrade, such as to WebSocket",
-    426: "uses HTTP/1.0",
-    431: "has too many or too large headers",
+    403: "asks for a tunnel, or an upgrade other than WebSocket",
+    431: "has more than 64 KiB of headers, or more than 2,000",
 }
 _SERVERS = {"ZoneIngress": "the zone ingress", "ZoneEgress": "the zone egress"}
+
+
+def is_cut(failure: Failure) -> bool:
+    """Return whether a timeout has ended a response that had begun, so that the status is the application's."""
+    # A proxy's own response to a gRPC call has the status 200, too.
+    is_local_reply = grpc_name(failure.grpc_status) in ("DEADLINE_EXCEEDED", "UNAVAILABLE")
+    return failure.reason in TIMEOUTS and 0 < failure.status < 400 and not is_local_reply
 
 
 def describe(failure: Failure) -> str:
     """Return the reason as a clause for users, such as "the application refused the connection at 10.0.0.10:8081"."""
     if failure.reason == Reason.DENIED and failure.policy:
         return f"denied by the permission {failure.policy}"
+    if failure.reason == Reason.TIMEOUT and is_cut(failure):
+        return "the response had begun, and did not end within the timeout"
     if failure.reason == Reason.UNKNOWN and failure.status:
         status = (
             f"gRPC status {grpc_name(failure.grpc_status)}"

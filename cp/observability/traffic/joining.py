@@ -11,7 +11,7 @@ from functools import lru_cache
 from typing import NamedTuple, Protocol
 
 from cp.observability.traffic.edges import INBOUND, ZONE_PROXIES, Edge, Shares, Target, Values, added_up
-from cp.observability.traffic.failures import CALLER, Failure, Reason
+from cp.observability.traffic.failures import CALLER, TIMEOUTS, Failure, Reason, is_cut
 
 # What a caller knows of a failure that the other end may know better: by its status, and without a response.
 _RESPONSES = (Reason.APPLICATION_ERROR, Reason.GRPC_ERROR, Reason.UNKNOWN)
@@ -109,7 +109,7 @@ def _use_attempts(values: Values, *, has_retries: bool) -> None:
         like = by_reason.get(failure.reason, [])
         if failure.reason in _RESPONSES:
             like = [each for each in like if each[0][1:3] == failure[1:3]]
-        elif not like and failure.reason in (Reason.TIMEOUT, Reason.CANCELLED):  # its attempt only ends
+        elif not like and failure.reason in (*TIMEOUTS, Reason.CANCELLED):  # its attempt only ends
             like = by_reason.get(Reason.UNKNOWN, [])
             like = [each for each in like if not each[0].status]
         like = [each for each in like if failure.version in ("", each[0].version)]
@@ -192,6 +192,11 @@ class _Join:
         elif failure.reason in _CLOSED:
             begun = failure.status if failure.status < 500 and not failure.grpc_status else 0  # a response
             causes = [each for each in self._causes if each[0].status in (0, begun)]
+            if failure.grpc_status:
+                causes += [(cause, rate) for cause, rate in self._causes if is_cut(cause)]
+        elif failure.reason == Reason.CONNECTION_FAILED and not failure.status:
+            # A circuit breaker closes a TCP connection before the handshake, for which the caller may log no reason.
+            causes = [(cause, rate) for cause, rate in self._causes if cause.reason == Reason.CIRCUIT_OPEN]
         else:
             return []
         if failure.instance and not failure.via:

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from mesh.policy.inspection.documents import meshservices_exclusive, too_many
-from mesh.policy.matching.proxy import item_of, proxy_of
+from mesh.policy.matching.proxy import any_proxy, item_of, proxy_of
 from mesh.policy.matching.targetref import MatchedPolicies, match_proxy
 from mesh.policy.merging.inbound import FROM_AS_RULES, from_entries, inbound_rules
 from mesh.policy.merging.outbound import Rule, merge_entries, outbound_rules
@@ -67,6 +67,14 @@ def sections_of(reader: Reader, dataplane: Resource, callee: Callee | None = Non
             for scope, rule in rules
         ]
     return sections
+
+
+def mesh_wide_values(reader: Reader, kind: str, mesh: str, zone: str, callee: Callee) -> list[Json]:
+    """Return the values for a destination in the policies for all proxies of a zone, which a ZoneEgress follows."""
+    policies = match_proxy(reader, any_proxy(mesh, zone), kind).policies
+    return [
+        value for _, rule in _to_callee(reader, kind, mesh, policies, callee) for value in _values(kind, rule)
+    ]
 
 
 # --- which rules apply ----------------------------------------------------------------------

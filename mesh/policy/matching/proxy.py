@@ -24,7 +24,7 @@ from mesh.policy.producers import NotConfined, confine_spec
 from mesh.policy.values import Item
 from mesh.reader import Reader
 from mesh.registry import KINDS
-from mesh.resource import Resource, section_of
+from mesh.resource import ORIGIN, ZONE, Resource, section_of
 
 
 @dataclass(frozen=True)
@@ -173,3 +173,9 @@ def same_zone(resource: Meta, proxy: Meta) -> bool:
     if resource.origin is not Origin.ZONE or not resource.zone or not proxy.zone:
         return True
     return resource.zone == proxy.zone
+
+
+def any_proxy(mesh: str, zone: str) -> Proxy:
+    """Return a proxy that only the policies for all proxies of a zone select."""
+    labels = {ORIGIN: "zone", ZONE: zone} if zone else {}
+    return Proxy(Meta("Dataplane", mesh, "", labels), ())

@@ -361,8 +361,76 @@ async def circuit_breaker_is_open(scene: Scene) -> Steps:
     yield []
     limits = {"maxConnections": 1, "maxPendingRequests": 1, "maxRequests": 1}
     await scene.outbound_policy("MeshCircuitBreaker", "convert", {"connectionLimits": limits})
-    yield [Expected("circuit-breaker-open", "convert", "to-convert", "created to-convert")]
+    yield [
+        Expected(
+            "circuit-breaker-open", "convert", "to-convert allows at the caller's proxy", "created to-convert"
+        )
+    ]
     await scene.delete("MeshCircuitBreaker", "to-convert")
+
+
+@outage
+async def circuit_breaker_of_a_tcp_server_is_open(scene: Scene) -> Steps:
+    """The caller's higher limit is innocent."""
+    (await scene.service("mqtt", Protocol.TCP)).delay_s = 1.4
+    await scene.outbound_policy("MeshCircuitBreaker", "mqtt", {"connectionLimits": {"maxConnections": 9000}})
+    yield []
+    limit = {"connectionLimits": {"maxConnections": 1}}
+    await scene.inbound_policy("MeshCircuitBreaker", "mqtt", rules=[{"default": limit}])
+    says = "maxConnections (now 1) in `rules` of MeshCircuitBreaker of-mqtt"
+    yield [Expected("circuit-breaker-open", "mqtt", says, "created of-mqtt")]
+    await scene.delete("MeshCircuitBreaker", "of-mqtt")
+
+
+@outage
+async def circuit_breaker_of_the_egress_is_open(scene: Scene) -> Steps:
+    """The limit is for all proxies, and only the caller has a higher one."""
+
+    def limit(requests: int) -> list[dict[str, Any]]:
+        target = {"kind": "MeshExternalService", "name": "fax"}
+        return [{"targetRef": target, "default": {"connectionLimits": {"maxRequests": requests}}}]
+
+    scene = scene.at(EAST)
+    (await scene.outside("fax", is_direct=False)).delay_s = 1.4
+    await scene.inbound_policy("MeshCircuitBreaker", "web", to=limit(9000))
+    yield []
+    await scene.write("MeshCircuitBreaker", "to-fax", {"to": limit(1)})
+    yield [
+        Expected("circuit-breaker-open", "fax", "to-fax allows at the egress", "created to-fax", zone=EAST)
+    ]
+    await scene.delete("MeshCircuitBreaker", "to-fax")
+
+
+@outage
+async def request_timeout_cuts_a_response(scene: Scene) -> Steps:
+    (await scene.service("events")).stalls = True
+    scene.flows[0].reads_body = True
+    yield []
+    await scene.outbound_policy("MeshTimeout", "events", {"http": {"requestTimeout": "1500ms"}})
+    says = "http.requestTimeout in `to` of MeshTimeout to-events"
+    yield [Expected("response-cut", "events", says, "created to-events")]
+    await scene.delete("MeshTimeout", "to-events")
+
+
+@outage
+async def idle_timeout_of_the_server_cuts_a_response(scene: Scene) -> Steps:
+    (await scene.service("ticker")).stalls = True
+    scene.flows[0].reads_body = True
+    yield []
+    timeout = {"http": {"streamIdleTimeout": "1500ms"}}
+    await scene.inbound_policy("MeshTimeout", "ticker", rules=[{"default": timeout}])
+    says = "http.streamIdleTimeout in `rules` of MeshTimeout of-ticker"
+    yield [Expected("response-cut", "ticker", says, "created of-ticker")]
+    await scene.delete("MeshTimeout", "of-ticker")
+
+
+@outage
+async def headers_are_too_large(scene: Scene) -> Steps:
+    await scene.service("portal")
+    yield []
+    scene.flows[0].token = "x" * 66_000
+    yield [Expected("request-rejected", "portal", "64 KiB")]
+    scene.flows[0].token = ""
 
 
 @outage

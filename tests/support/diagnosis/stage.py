@@ -77,7 +77,7 @@ class Expected(NamedTuple):
 class Instance:
     """An application and its proxy. status, delay_s: of its responses. before: decides the status instead.
 
-    stalls: its responses begin, and never end.
+    stalls: its responses begin, and then pause for longer than most clients wait.
     """
 
     name: str
@@ -114,11 +114,12 @@ class Instance:
 
     async def _beginning(self) -> AsyncIterator[bytes]:
         yield b"["
-        await asyncio.sleep(2)  # its client has left by then
+        await asyncio.sleep(2)
 
     async def _lines(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError):
             if await reader.readline() and self.status == 200:
+                await asyncio.sleep(self.delay_s)
                 writer.write(f"200 {self.name}\n".encode())
 
     async def _talk(self, stream: grpclib.server.Stream[StringValue, StringValue]) -> None:
@@ -143,6 +144,7 @@ class Flow:
     source: str = ""
     token: str = ""
     is_paused: bool = False
+    reads_body: bool = False
     outcomes: deque[bool] = field(default_factory=lambda: deque(maxlen=4 * CALLS_PER_S))
 
     async def call(self) -> bool:
@@ -156,7 +158,17 @@ class Flow:
         )
         with contextlib.suppress(OSError), await self._connect() as connection:
             await loop.sock_sendall(connection, request if self.protocol is Protocol.HTTP else b"hello\n")
+            if self.reads_body:
+                return await asyncio.wait_for(self._gets_last_chunk(connection), PATIENCE_S)
             return b"200 " in (await asyncio.wait_for(loop.sock_recv(connection, 4096), PATIENCE_S))[:13]
+        return False
+
+    async def _gets_last_chunk(self, connection: socket.socket) -> bool:
+        while received := await asyncio.get_running_loop().sock_recv(connection, 4096):
+            if received.endswith(b"0\r\n\r\n"):
+                return True
+            if received.startswith((b"HTTP/1.1 4", b"HTTP/1.1 5")):
+                break
         return False
 
     async def _connect(self) -> socket.socket:

@@ -14,10 +14,8 @@ from mesh import naming
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS
 from mesh.naming import EGRESS_SERVICE
-from mesh.policy.matching.proxy import Proxy
-from mesh.policy.metadata import Meta
+from mesh.policy.matching.proxy import any_proxy
 from mesh.proxies.identity import zone_of_proxy
-from mesh.resource import ORIGIN, ZONE
 from xds.engine import Context, derivation
 from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.messages.load_assignment import locality_assignment
@@ -156,9 +154,7 @@ def policies_of_all_proxies(
 ) -> tuple[tuple[str, policy_config.Names], ...]:
     """The policies that apply to all proxies of a mesh in a zone, because an egress carries the traffic of all of
     them."""
-    labels = {ORIGIN: "zone", ZONE: zone} if zone else {}
-    any_proxy = Proxy(Meta("Dataplane", mesh, "", labels), ())
-    return policy_config.match_all(ctx, any_proxy, shadow=False).to
+    return policy_config.match_all(ctx, any_proxy(mesh, zone), shadow=False).to
 
 
 def _external(

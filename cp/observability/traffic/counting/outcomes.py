@@ -152,6 +152,8 @@ def of_handshake(logged: Logged, details: str) -> Reason | None:
     """Return why a listener rejected a connection; None if it did not, or the client only went away."""
     if "NR" in logged.flags:
         return Reason.NO_LISTENER
+    if "connection_rejected" in details:
+        return None  # a filter has closed it during the handshake, such as at a circuit breaker
     if (
         "tls_error|" in details
     ):  # the TLS inspector found plain text, which a permissive listener goes on to serve
@@ -170,11 +172,10 @@ def _of_proxy(logged: Logged) -> Reason | None:
         return Reason.OPA_DENIED if details == "ext_authz_denied" else Reason.OPA_FAILED
     if details == "direct_response" and logged.status >= 400:
         return Reason.NO_ROUTE if logged.status == 404 else Reason.UNKNOWN_DESTINATION
-    if details.endswith(("idle_timeout", "duration_timeout", "duration_reached")) and logged.status in (
-        408,
-        504,
-    ):
-        return Reason.TIMEOUT
+    if details == "stream_idle_timeout":
+        return Reason.STREAM_IDLE
+    if details in ("max_duration_timeout", "upstream_max_stream_duration_reached"):
+        return Reason.STREAM_TOO_LONG
     if details == "via_upstream":  # flags may be left from earlier attempts
         return None
     flags = logged.flags

@@ -59,3 +59,8 @@ def test_a_counter_says_whose_calls_fail() -> None:
         ("inbound", "localhost_80"),
         ("outbound", "db"),
     ]
+
+
+def test_an_idle_timeout_of_tcp_is_named_with_its_field() -> None:
+    (finding,) = findings({"tcp.localhost_5432.idle_timeout": 2})
+    assert "idleTimeout" in finding

@@ -16,6 +16,7 @@ from cp.observability.traffic.edges import INBOUND, TAGGED, Edge, Reporting, Sou
 from cp.observability.traffic.failures import DESTINATION, Failure, Reason
 from cp.observability.traffic.summary import Summary
 from cp.runtime.view.history import Entry
+from mesh.admission.defaults import default_documents
 from mesh.documents.codec import rfc3339
 from mesh.health.diagnosis import diagnose_topology, unreachable_external_services
 from mesh.health.diagnostic import CODES, Change, Diagnostic
@@ -363,7 +364,7 @@ def test_an_external_service_from_global_needs_an_egress_only_where_it_is_called
     assert brief(found) == expected
 
 
-@pytest.mark.parametrize(("status", "expected"), [(400, []), (426, []), (403, ["error request-rejected a"])])
+@pytest.mark.parametrize(("status", "expected"), [(400, []), (403, []), (431, ["error request-rejected a"])])
 def test_what_strangers_send_to_a_gateway_is_no_problem(status: int, expected: list[str]) -> None:
     (((source, target), values),) = call("ab", Failure(Reason.REQUEST_REJECTED, status)).items()
     edge = source._replace(kind="Gateway"), target._replace(kind="Unrouted")
@@ -596,3 +597,42 @@ def test_a_rejected_client_is_recognized_by_its_address(address: str, direct: li
     caller["networking"] |= {"address": "10.9.9.9", "transparentProxying": {"directAccessServices": direct}}
     (((source, target), values),) = call("bb", Failure(Reason.CALLER_WITHOUT_MTLS, peer=address)).items()
     assert brief(problems({(source, target._replace(kind=INBOUND)): values}, caller)) == [f"error {code} b"]
+
+
+def limit(kind: str, section: str, **config: Any) -> Json:
+    entry = {"default": config} | ({"targetRef": {"kind": "Mesh"}} if section == "to" else {})
+    return {"type": kind, "mesh": "default", "name": f"a-{section}", "spec": {section: [entry]}}
+
+
+BREAKERS = [
+    limit("MeshCircuitBreaker", "to", connectionLimits={"maxRequests": 9000}),
+    limit("MeshCircuitBreaker", "rules", connectionLimits={"maxPendingRequests": 5}),
+]
+RAISED = [limit("MeshTimeout", "to", http={"requestTimeout": "2m", "streamIdleTimeout": "90s"})]
+
+
+@pytest.mark.parametrize(
+    ("failure", "policies", "message", "remedy"),
+    [
+        (Failure(Reason.TIMEOUT, 504), [], "within the timeout of 1m", "set http.requestTimeout in `to`"),
+        (Failure(Reason.TIMEOUT, 504), RAISED, "timeout of 2m", "raise http.requestTimeout in `to`"),
+        (Failure(Reason.TIMEOUT, 200, 14), RAISED, "does not respond", "raise http.requestTimeout"),
+        (Failure(Reason.TIMEOUT, 200, 2), RAISED, "has responses cut", "raise http.requestTimeout"),
+        (Failure(Reason.STREAM_IDLE, 101), RAISED, "at the caller's proxy", "raise http.streamIdleTimeout"),
+        (Failure(Reason.CIRCUIT_OPEN, 503), BREAKERS, "caller's proxy", "maxRequests (now 9000) in `to`"),
+        (
+            Failure(Reason.CIRCUIT_OPEN, 503, seen_by=DESTINATION),
+            BREAKERS,
+            "server's proxy",
+            "maxPendingRequests (now 5) in `rules`",
+        ),
+    ],
+)
+def test_a_limit_is_named_with_its_proxy_and_field(
+    failure: Failure, policies: list[Json], message: str, remedy: str
+) -> None:
+    (((source, target), values),) = call("ab", failure).items()
+    edges = {(source, target._replace(protocol="http")): values}
+    (problem,) = problems(edges, *default_documents("default", is_3_0=False), *policies)
+    assert message in problem.message
+    assert remedy in problem.remedy

@@ -193,7 +193,6 @@ def test_a_response_that_breaks_off_is_put_down_to_the_application() -> None:
 @pytest.mark.parametrize(
     ("status", "flags", "details", "words"),
     [
-        (426, "-", "low_version", "HTTP/1.0"),
         (403, "-", "upgrade_failed", "WebSocket"),
         (431, "DPE", "http1.headers_too_large", "headers"),
         (400, "DPE", "http1.codec_error", "not valid HTTP"),
@@ -216,3 +215,9 @@ def test_a_limit_that_only_prevents_a_retry_is_not_why_a_call_failed(why: str, r
     details = f"upstream_reset_before_response_started{{{why}}}"
     zone.count(web=sent(API, 15, status=503, flags="UF,UO", details=details))
     assert reasons(calls(zone)["web api"]) == {reason: 15}
+
+
+def test_a_circuit_breaker_that_interrupts_the_handshake_is_no_tls_failure() -> None:
+    details = "TLS_error:|268435589:SSL_routines:OPENSSL_internal:CONNECTION_REJECTED:TLS_error_end"
+    logged = Logged.parse("0", "-", "UO", "0", details)
+    assert of_handshake(logged, logged.details) is None
