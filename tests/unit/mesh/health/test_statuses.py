@@ -228,7 +228,8 @@ def test_a_status_that_is_too_costly_is_unknown() -> None:
 def random_policy(chance: random.Random, name: str) -> Json:
     top = chance.choice([ALL, ALL, WEB, {"kind": "MeshSubset", "tags": {"kuma.io/service": "job"}}])
     fields = chance.sample(["connectionTimeout", "idleTimeout"], chance.randint(1, 2))
-    config = {field: f"{chance.randint(100, 10**6)}s" for field in fields}
+    # Below half a second, which is the longest that an HTTP/1.1 inbound keeps an unused connection.
+    config = {field: f"{chance.randint(1000, 499_999)}us" for field in fields}
     if chance.random() < 0.3:
         return policy("MeshTimeout", name, targetRef=top, rules=[{"default": config}])
     to = chance.choice([ALL, service("backend"), service("backend", sectionName="80"), service("other")])
