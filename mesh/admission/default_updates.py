@@ -86,6 +86,11 @@ def _count_equal(stored: Any, defaults: Any) -> int:
     return int(_normalized(stored) == _normalized(defaults))
 
 
+def _has_implicit_conditions(retry: Json) -> bool:
+    """Return whether a MeshRetry config retries HTTP without naming a condition, as Kuma's default does."""
+    return "http" in retry and retry["http"].keys().isdisjoint({"retryOn", "retriableResponseHeaders"})
+
+
 def is_outdated(policy: Resource) -> bool:
     """Return whether a policy is a default one that has more of Kuma's values than of the current ones.
 
@@ -94,6 +99,9 @@ def is_outdated(policy: Resource) -> bool:
     if not _is_default(policy):
         return False
     entries = list(_default_entries(policy.kind, plain(policy.spec)))
+    # Kuma's MeshRetry does harm by what it lacks, however many of its values a user has changed.
+    if policy.kind == "MeshRetry" and any(_has_implicit_conditions(entry["default"]) for _, entry in entries):
+        return True
     old = sum(_count_equal(entry["default"], _OLD[scope]) for scope, entry in entries)
     new = sum(_count_equal(entry["default"], _NEW[scope]) for scope, entry in entries)
     return old > new
@@ -106,7 +114,12 @@ def updated_defaults(mesh: Resource[Mesh], policies: Sequence[Resource]) -> list
         policies: The mesh's policies of KINDS, without the copies from zones.
     """
     defaults = [policy for policy in policies if _is_default(policy)]
-    updates = [_updated(mesh, policy, policies) for policy in defaults if is_outdated(policy)]
+    updates = []
+    for policy in filter(is_outdated, defaults):
+        updated = _updated(mesh, policy, policies)
+        # Nothing changes if the user's own policies set all that it lacks.
+        if updated.spec != policy.spec:
+            updates.append(updated)
 
     names = {policy.display_name for policy in defaults}
     covered = {scope for policy in defaults for scope, _ in _entries(policy.kind, plain(policy.spec))}

@@ -52,3 +52,15 @@ def test_missing_policies_are_created_in_the_form_of_the_mesh(skipped: str, coun
     updates = updated_defaults(decode(mesh), [])
     assert len(updates) == count
     assert not any(form for policy in updates for form in find_removed_forms(policy))
+
+
+@pytest.mark.parametrize("http", [{"numRetries": 2, "perTryTimeout": "16s"}, {"numRetries": 3}])
+def test_a_retry_policy_with_few_of_kumas_values_gets_safe_conditions(http: dict[str, Any]) -> None:
+    entry = {"targetRef": {"kind": "Mesh"}, "default": {"http": http}}
+    retry = {**KUMA[-1], "spec": {"to": [entry]}}
+    updates = updated_defaults(default_mesh(), edited([*KUMA[:-1], retry]))
+    assert updates[-1].kind == "MeshRetry"
+    updated = updates[-1].spec.to[0].default.http
+    assert list(updated.retry_on) == ["ConnectFailure", "RefusedStream"]
+    assert updated.num_retries == http["numRetries"]
+    assert updated_defaults(default_mesh(), updates) == []
