@@ -80,7 +80,10 @@ def applied(obj: Json) -> Json:
 
 async def test_errors_and_warnings_are_those_of_apply(webhook: Webhook) -> None:
     await webhook.api.call("POST", "/transactions", [dataplane("web")])
-    for default in ({"idleTimeout": "-1s", "http": {}}, {"connectionTimeout": "1s", "idelTimeout": "1s"}):
+    for default in (
+        {"idleTimeout": "-1s", "http": {}},
+        {"http": {"requestTimeout": "0s"}, "conectionTimeout": "1s"},
+    ):
         spec = {"targetRef": {"kind": "Dataplane", "labels": {"a": "b"}}, "rules": [{"default": default}]}
         response = await webhook.review(custom("MeshTimeout", "slow", SYSTEM, **spec))
         assert webhook.api.worker.live.view.count("MeshTimeout") == 0
