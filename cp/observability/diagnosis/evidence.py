@@ -17,7 +17,7 @@ from mesh.health.proxies import ProxySummary
 from mesh.health.services import ServiceSummary
 from mesh.health.topology import Topology
 from mesh.kinds.proxies.pods import name_in_zone
-from mesh.policy.inspection.provenance import Callee, mesh_wide_values, sections_of
+from mesh.policy.inspection.provenance import Callee, applies_to_port, mesh_wide_values, sections_of
 from mesh.policy.matching.proxy import item_of, proxy_of
 from mesh.policy.matching.targetref import consider, matched
 from mesh.policy.merging.subset import TooManySubsets
@@ -266,12 +266,14 @@ class Evidence:
         )
         return Callee(target.name, resource, target.port)
 
-    def inbound_setting(self, kind: str, path: str, dataplanes: Sequence[Resource]) -> Setting | None:
-        """Return the first value in force for the calls that the first of some Dataplanes receives."""
-        return next(self._settings(kind, path, dataplanes, None), None)
+    def inbound_setting(
+        self, kind: str, path: str, dataplanes: Sequence[Resource], port: int = 0
+    ) -> Setting | None:
+        """Return the first value in force at an inbound port (0: any) of the first of some Dataplanes."""
+        return next(self._settings(kind, path, dataplanes, None, port), None)
 
     def _settings(
-        self, kind: str, path: str, dataplanes: Sequence[Resource], callee: Callee | None
+        self, kind: str, path: str, dataplanes: Sequence[Resource], callee: Callee | None, port: int = 0
     ) -> Iterator[Setting]:
         if not dataplanes or not self.view.count(kind, dataplanes[0].mesh):
             return
@@ -283,7 +285,7 @@ class Evidence:
                 self._sections[key] = []
         for section in self._sections.get(key, ()):
             is_wanted = section["kind"] == kind and (callee is not None or section["direction"] != "outbound")
-            if is_wanted:
+            if is_wanted and (not port or applies_to_port(section, port)):
                 yield from self._matching(kind, dataplanes[0].mesh, path, section["values"])
 
     def _matching(

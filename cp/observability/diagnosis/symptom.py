@@ -20,6 +20,7 @@ from cp.observability.diagnosis.evidence import (
 )
 from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Source, Target, Values
 from cp.observability.traffic.failures import CALLER, DESTINATION, ZONE_PROXY, Failure, Reason, describe
+from cp.observability.traffic.names import Names
 from mesh.health.diagnostic import Diagnostic, diagnostic
 from mesh.health.services import ServiceSummary
 from mesh.kinds.proxies.pods import name_in_zone
@@ -54,6 +55,22 @@ class Symptom:
         return [
             each for each in dataplanes if self.failure.instance in (each.name, name_in_zone(each))
         ] or dataplanes
+
+    @cached_property
+    def server_port(self) -> int:
+        """The port of the inbound that was called at the first of `servers`; 0 if it is not known."""
+        if self.target.kind == INBOUND:
+            return self.target.port
+        if not self.servers:
+            return 0
+        server = self.servers[0]
+        names = Names(self.evidence.view, self.zone)
+        ports = [
+            inbound.port
+            for inbound in server.spec.networking.inbound
+            if self.target.addressed() in names.served_by(server, inbound.port)
+        ]
+        return ports[0] if len(ports) == 1 else 0
 
     @property
     def callers(self) -> Sequence[Resource]:
@@ -92,7 +109,7 @@ class Symptom:
         at_caller = self.evidence.setting(kind, path, self.source, self.target) if self.callers else None
         if at_caller is not None and self.failure.seen_by == CALLER:
             return at_caller
-        return self.evidence.inbound_setting(kind, path, self.servers) or at_caller
+        return self.evidence.inbound_setting(kind, path, self.servers, self.server_port) or at_caller
 
     def enforced_setting(self, kind: str, path: str) -> Setting | None:
         """Return a value in force at the proxy that saw the failure, and never that of another proxy."""
@@ -100,7 +117,7 @@ class Symptom:
         if self.failure.seen_by == CALLER:
             return evidence.setting(kind, path, self.source, self.target)
         if self.failure.seen_by == DESTINATION:
-            return evidence.inbound_setting(kind, path, self.servers)
+            return evidence.inbound_setting(kind, path, self.servers, self.server_port)
         if not self.is_external:
             return None
         if self.is_inbound_setting(kind):

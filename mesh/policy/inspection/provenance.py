@@ -69,6 +69,11 @@ def sections_of(reader: Reader, dataplane: Resource, callee: Callee | None = Non
     return sections
 
 
+def applies_to_port(section: Json, port: int) -> bool:
+    """Return whether a section applies to the calls that a proxy receives at a port."""
+    return bool(section["direction"] == "proxy" or section["scope"].partition(",")[0] == f"port {port}")
+
+
 def mesh_wide_values(reader: Reader, kind: str, mesh: str, zone: str, callee: Callee) -> list[Json]:
     """Return the values for a destination in the policies for all proxies of a zone, which a ZoneEgress follows."""
     policies = match_proxy(reader, any_proxy(mesh, zone), kind).policies

@@ -636,3 +636,12 @@ def test_a_limit_is_named_with_its_proxy_and_field(
     (problem,) = problems(edges, *default_documents("default", is_3_0=False), *policies)
     assert message in problem.message
     assert remedy in problem.remedy
+
+
+def test_a_servers_limit_is_that_of_the_port_that_was_called() -> None:
+    server = proxy("b-1", admin="Ready", b="Ready")
+    policy = limit("MeshTimeout", "rules", http={"requestTimeout": "2s"})
+    policy["spec"]["targetRef"] = {"kind": "Dataplane", "name": "b-1", "sectionName": "81"}
+    edges = call("ab", Failure(Reason.TIMEOUT, 504, seen_by=DESTINATION))
+    (problem,) = problems(edges, *default_documents("default", is_3_0=False), server, policy)
+    assert "raise http.requestTimeout in `rules` of MeshTimeout a-rules" in problem.remedy
