@@ -84,9 +84,9 @@ def _copy(flags: MigrateFlags, source: Client, target: Client) -> Result:
     writes = migration.of("create", "update")
     if not writes and not deletions:
         print("nothing to write")
-        return result_of(INCOMPLETE if is_incomplete(inventory, migration) else 0, migration)
+        return result_of(INCOMPLETE if is_incomplete(inventory, migration) else 0, migration, deletions)
     if not may_write(flags, inventory, migration):
-        return result_of(INCOMPLETE if is_incomplete(inventory, migration) else 0, migration)
+        return result_of(INCOMPLETE if is_incomplete(inventory, migration) else 0, migration, deletions)
     reason = flags.reason or f"migrated from {source.addresses[0]}"[:200]
     if deletions:
         target.transact([Delete(*key) for key in deletions], reason=reason, check_s=0)
@@ -95,5 +95,5 @@ def _copy(flags: MigrateFlags, source: Client, target: Client) -> Result:
     for line in report_lines(inventory, migration, outcome):
         print(line)
     if outcome.failed or outcome.differing:
-        return result_of(1, migration)
-    return result_of(INCOMPLETE if is_incomplete(inventory, migration) else 0, migration)
+        return result_of(1, migration, deletions)
+    return result_of(INCOMPLETE if is_incomplete(inventory, migration) else 0, migration, deletions)

@@ -108,9 +108,11 @@ def plan_entry(action: str, key: ResourceKey, reason: str = "") -> dict[str, str
     return {"action": action, "type": key.kind, "mesh": key.mesh, "name": key.name, "reason": reason}
 
 
-def result_of(status: int, migration: Migration) -> Result:
+def result_of(status: int, migration: Migration, deletions: Sequence[ResourceKey] = ()) -> Result:
     """Return the result of a migration to this control plane."""
-    return Result(status, [plan_entry(item.action, item.key, item.reason) for item in migration.items])
+    entries = [plan_entry("delete", key, "a default that the source does not have") for key in deletions]
+    entries += [plan_entry(item.action, item.key, item.reason) for item in migration.items]
+    return Result(status, entries)
 
 
 def settings_of(target: Client, inventory: Inventory) -> dict[str, Any]:

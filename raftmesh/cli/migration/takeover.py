@@ -100,16 +100,16 @@ def take_over(flags: MigrateFlags, source: Client, target: Client) -> Result:
     status = INCOMPLETE if is_incomplete(inventory.own, migration) else 0
     if takeover.is_complete:
         print("\n".join(next_lines(takeover.moves, takeover.address)))
-        return result_of(status, migration)
+        return result_of(status, migration, takeover.deletions)
     if not may_write(flags, inventory.own, migration):
-        return result_of(status, migration)
+        return result_of(status, migration, takeover.deletions)
     headers = reason_headers(flags.reason or f"taken over from {source.addresses[0]}"[:200])
     with Progress() as progress:
         outcome, copied = _write(target, takeover, headers, progress)
     for line in chain(report_lines(inventory.own, migration, outcome), _copied_lines(copied)):
         print(line)
     if outcome.failed or copied.problems:
-        return result_of(1, migration)
+        return result_of(1, migration, takeover.deletions)
     for zone in takeover.not_admitted:
         print(
             f"next: admit zone {zone}, which has no token: raftmesh zone allow {zone} --without-token --from CIDR"
@@ -118,7 +118,7 @@ def take_over(flags: MigrateFlags, source: Client, target: Client) -> Result:
         print(line)
     if flags.follow:
         _follow(source, target, headers)
-    return result_of(status, migration)
+    return result_of(status, migration, takeover.deletions)
 
 
 def _print_plan(flags: MigrateFlags, takeover: Takeover, settings: dict[str, Any], address: str) -> None:

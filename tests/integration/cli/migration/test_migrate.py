@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 import pytest
@@ -252,3 +253,15 @@ async def test_a_mesh_keeps_its_policies_where_the_target_has_newer_defaults(
     ran = await cli("migrate", "kuma", "--address", source.base, "--yes", api=target)
     assert ran.status == 0, ran.out + ran.err
     assert await everything(target) == await everything(source)
+
+
+async def test_the_plan_for_scripts_lists_the_default_policies_that_are_deleted(
+    make_api: ApiFactory, target: Api, cli: Cli
+) -> None:
+    source = await make_api()
+    mesh = {"type": "Mesh", "name": "default"}
+    await source.put("/meshes/default", mesh | {"skipCreatingInitialPolicies": ["MeshRetry"]})
+    await target.put("/meshes/default", mesh)
+    ran = await cli("migrate", "kuma", "--address", source.base, "-o", "json", api=target)
+    deleted = [entry["name"] for entry in json.loads(ran.out)["plan"] if entry["action"] == "delete"]
+    assert deleted == ["mesh-retry-all-default"]
