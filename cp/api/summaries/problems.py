@@ -27,8 +27,8 @@ from cp.auth.rights import Right
 from cp.limits import DIAGNOSTICS_MAX
 from cp.observability.diagnosis.changes import Noted, changes_in
 from cp.observability.diagnosis.destinations import routed_to
-from cp.observability.diagnosis.evidence import Evidence, service_name
-from cp.observability.diagnosis.problems import diagnose, needs_usual_latency
+from cp.observability.diagnosis.evidence import Evidence
+from cp.observability.diagnosis.problems import baselines_to_keep, diagnose, needs_usual_latency
 from cp.observability.diagnosis.selection import Selection
 from cp.observability.traffic.edges import Edge, Query, Values
 from cp.observability.traffic.summary import Summary
@@ -118,24 +118,14 @@ class Diagnostician:
             Query(traffic.clock() - HOUR_S, window_s=self._window_s, finds_degraded=True)
         )
         if began >= self._usual_until:
-            kept, self._usual = self._usual_of_unanswered(), {}
+            since = self._traffic.now - HOUR_S
+            self._usual = await asyncio.to_thread(baselines_to_keep, self._traffic, self._usual, since)
             if await asyncio.to_thread(needs_usual_latency, self._traffic):
-                self._usual = await self._usual_traffic() | kept
+                self._usual = await self._usual_traffic() | self._usual
                 self._usual_until = time.monotonic() + (LARGE_USUAL_FRESH_S if is_large else USUAL_FRESH_S)
         # However many ask, a worker spends at most a third of its time on this, unless it is overloaded.
         rest_s = max(LARGE_FRESH_S if is_large else FRESH_S, 2 * (time.monotonic() - began))
         self._traffic_until = time.monotonic() + min(rest_s, FRESH_S_MAX)
-
-    def _usual_of_unanswered(self) -> dict[Edge, Values]:
-        """What was usual when calls ceased to be answered. It is kept for an hour, or the outage would become usual."""
-        problems = (each for each in self._problems.listed if each.code == "no-response")
-        calls = {(call.caller, call.service) for each in problems for call in each.calls}
-        return {
-            edge: values
-            for edge, values in (self._usual.items() if calls else ())
-            if (edge[0].name, service_name(edge[1])) in calls
-            and values.last_seen > self._traffic.now - HOUR_S
-        }
 
     async def _usual_traffic(self) -> dict[Edge, Values]:
         """The hour before the window, which an outage in the window has not made worse; of newer edges, all of it."""

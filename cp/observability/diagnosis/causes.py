@@ -41,6 +41,7 @@ _IDENTITY_KINDS = ("MeshIdentity", "MeshTrust")
 _OF_POLICIES = {401: "MeshJWT", 403: PERMISSION, 429: "MeshRateLimit"}
 _PERMISSION_DENIED = 7  # of gRPC
 HEALTH_CHECK_S = 60.0  # until a new health check has failed often enough
+DNS_LOOKUP_S = 60.0  # Envoy keeps the former cluster until the first lookup of a new host name has ended
 
 # The causes that follow from the destination and the failure alone, and so are the same for all callers.
 OF_DESTINATION = frozenset({
@@ -61,14 +62,28 @@ def _closed(symptom: Symptom) -> ProbableCause | None:
     if failure.reason not in (Reason.DENIED, Reason.GRPC_ERROR) and failure.grpc_status != _PERMISSION_DENIED:
         return None
     servers = [each for each in symptom.servers[:1] if is_proxyless(each.labels)]
-    for kind in policies_with(lambda kind: kind.protects) if servers else ():
-        for policy in symptom.evidence.policies(kind, servers):
+    if not servers:
+        return None
+    evidence = symptom.evidence
+    kinds = list(policies_with(lambda kind: kind.protects))
+    for kind in kinds:
+        for policy in evidence.policies(kind, servers):
             if unfollowed(item_of(policy)):
-                problem = diagnostic(
-                    "proxyless-closed", (*policy.key, policy.zone), "closes proxyless workloads"
-                )
-                return ProbableCause(problem, of_resources(policy.key), is_configured=True)
+                return _closed_by(policy)
+    # After such a policy is deleted or corrected, its denials stay in the counts for a window.
+    changes = evidence.newest_changes(evidence.traffic.now - evidence.window_s - evidence.lag_s)
+    for noted in filter(evidence.of_policies(kinds, servers), changes):
+        former_policy = noted.versions[0]
+        if unfollowed(item_of(former_policy)):
+            cause = _closed_by(former_policy)
+            cause.problem = replace(cause.problem, severity="unknown")
+            return cause
     return None
+
+
+def _closed_by(policy: Resource) -> ProbableCause:
+    problem = diagnostic("proxyless-closed", (*policy.key, policy.zone), "closes proxyless workloads")
+    return ProbableCause(problem, of_resources(policy.key), is_configured=True)
 
 
 def _unavailable_elsewhere(symptom: Symptom) -> ProbableCause | None:
@@ -262,7 +277,7 @@ def _unresolved_name(symptom: Symptom) -> ProbableCause | None:
     name = ", ".join(names[:3]) or symptom.failure.address
     verb = "calls" if symptom.target.kind == PASSTHROUGH else "has"
     problem = symptom.problem("name-not-resolved", f"{verb} a host name that does not resolve", name)
-    return ProbableCause(problem, symptom.of_servers)
+    return ProbableCause(problem, symptom.of_servers, delay_s=DNS_LOOKUP_S)
 
 
 def _is_address(text: str) -> bool:

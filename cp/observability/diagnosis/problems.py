@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from http import HTTPStatus
 
 from msgspec.structs import replace
@@ -79,6 +79,32 @@ def needs_usual_latency(traffic: Summary) -> bool:
         or values.unanswered_rate() > (1 - ANSWERED_FACTOR) * values.rate
         for values in traffic.edges.values()
     )
+
+
+def baselines_to_keep(traffic: Summary, usual: Mapping[Edge, Values], since: float) -> dict[Edge, Values]:
+    """Return the baselines that must not be refreshed, because missing responses would become usual.
+
+    A baseline is also kept while there are too few calls to list a problem, since that is no recovery.
+
+    Args:
+        traffic: The current rates.
+        usual: The current baselines.
+        since: A baseline whose last call was before this time has expired.
+    """
+    kept = {}
+    for edge, values in traffic.edges.items():
+        baseline = usual.get(edge)
+        if baseline is None or baseline.last_seen <= since:
+            continue
+        if not values.rate or _answered_share(values) < ANSWERED_FACTOR * _answered_share(baseline):
+            kept[edge] = baseline
+    return kept
+
+
+def _answered_share(values: Values) -> float:
+    """Return the share of complete responses among the calls without an error."""
+    rate = values.rate - values.error_rate
+    return 1 - values.unanswered_rate() / rate if rate > 0 else 1.0
 
 
 # --- what the counts show --------------------------------------------------------------------------

@@ -11,7 +11,7 @@ import pytest
 from chaos.stored_resources import view_of
 from cp.observability.diagnosis.changes import Noted, causes_among, changes_in
 from cp.observability.diagnosis.evidence import Evidence
-from cp.observability.diagnosis.problems import diagnose, needs_usual_latency
+from cp.observability.diagnosis.problems import baselines_to_keep, diagnose, needs_usual_latency
 from cp.observability.traffic.edges import INBOUND, TAGGED, Edge, Reporting, Source, Target, Values
 from cp.observability.traffic.failures import DESTINATION, Failure, Reason
 from cp.observability.traffic.summary import Summary
@@ -21,7 +21,7 @@ from mesh.documents.codec import rfc3339
 from mesh.health.diagnosis import diagnose_topology, unreachable_external_services
 from mesh.health.diagnostic import CODES, Change, Diagnostic
 from mesh.health.topology import topology_of
-from mesh.resource import CANARY, DISPLAY_NAME, LEAVING, ZONE
+from mesh.resource import CANARY, DISPLAY_NAME, LEAVING, PROXYLESS, ZONE
 from tests.support.mesh.health.documents import (
     MESH,
     NOON,
@@ -58,10 +58,12 @@ def problems(
     rejected_at: float = 0,
     usual: dict[Edge, Values] | None = None,
     action: Any = "updated",
+    deleted: tuple[Json, ...] = (),
 ) -> list[Diagnostic]:
     """Those of a mesh with a connected instance of each service. changes: the time, kind and name of each update.
 
     silent: the beginning of the names of the proxies that do not report. rejected_at: when a-1 began to reject.
+    deleted: the resources that only the changes still have.
     """
     running = [
         each for name in SERVICES for each in (proxy(f"{name}-1", **{name: "Ready"}), insight(f"{name}-1"))
@@ -74,11 +76,12 @@ def problems(
         for key in topology.proxies
         if not (silent and key.name.startswith(silent))
     }
+    former = view_of([MESH, *deleted], "east")
     noted = [
         Noted(
             Change(1, NOON, action, kind, "default", name, "alice", True),
             time_s,
-            (view.get(kind, "default", name),),
+            (view.get(kind, "default", name) or former.get(kind, "default", name),),
         )
         for time_s, kind, name in changes
     ]
@@ -645,3 +648,52 @@ def test_a_servers_limit_is_that_of_the_port_that_was_called() -> None:
     edges = call("ab", Failure(Reason.TIMEOUT, 504, seen_by=DESTINATION))
     (problem,) = problems(edges, *default_documents("default", is_3_0=False), server, policy)
     assert "raise http.requestTimeout in `rules` of MeshTimeout a-rules" in problem.remedy
+
+
+@pytest.mark.parametrize(
+    ("age_s", "is_unsupported", "is_blamed"), [(2, True, False), (2, False, True), (60, True, True)]
+)
+def test_a_proxyless_server_is_not_blamed_for_the_denials_of_a_deleted_policy(
+    age_s: float, is_unsupported: bool, is_blamed: bool
+) -> None:
+    config: Json = {"tlsVersion": {"min": "TLS13", "max": "TLS13"}} if is_unsupported else {"mode": "Strict"}
+    policy = limit("MeshTLS", "rules", **config)
+    policy["spec"]["targetRef"] = {"kind": "Mesh"}
+    listed = problems(
+        call("ab", failed=0, suspects=[(Failure(Reason.APPLICATION_ERROR, 200, grpc_status=7), 10)]),
+        proxy("b-1", b="Ready") | {"labels": {PROXYLESS: "true"}},
+        usual=call("ab", failed=0),
+        changes=((NOW - age_s, "MeshTLS", policy["name"]),),
+        action="deleted",
+        deleted=(policy,),
+    )
+    assert brief(listed) == ["warning client-errors b"] * is_blamed
+
+
+@pytest.mark.parametrize(("earlier_s", "is_named"), [(30, True), (600, False)])
+def test_a_new_host_name_fails_calls_only_after_its_first_lookup(earlier_s: float, is_named: bool) -> None:
+    spec = {
+        "match": {"type": "HostnameGenerator", "port": 80},
+        "endpoints": [{"address": "x.invalid", "port": 80}],
+    }
+    external = {"type": "MeshExternalService", "mesh": "default", "name": "x", "spec": spec}
+    (failing,) = call("ax", Failure(Reason.NO_ENDPOINTS)).values()
+    (problem,) = problems(
+        {(Source("default", "a"), Target("MeshExternalService", "default", "x")): failing},
+        external | {"labels": {"raftmesh.io/direct": "true"}},
+        changes=((BEGAN - earlier_s, "MeshExternalService", "x"),),
+    )
+    assert problem.code == "name-not-resolved"
+    assert (problem.change is not None) == is_named
+
+
+@pytest.mark.parametrize(("rate", "unanswered", "is_kept"), [(0.1, 0.1, True), (0, 0, True), (10, 1, False)])
+def test_missing_responses_do_not_become_usual_while_calls_are_too_few_for_a_problem(
+    rate: float, unanswered: float, is_kept: bool
+) -> None:
+    usual = call("ab", failed=0)
+    edges = dict.fromkeys(usual, Values(0, NOW, rate, suspects=[(Failure(Reason.CANCELLED), unanswered)]))
+    traffic = Summary(0, NOW, edges=edges)
+    assert not problems(edges, usual=usual)
+    assert baselines_to_keep(traffic, usual, since=BEGAN) == (usual if is_kept else {})
+    assert not baselines_to_keep(traffic, usual, since=NOW + 1)
