@@ -14,7 +14,7 @@ from typing import Any, Literal
 
 from msgspec import Struct
 
-from mesh.admission.defaults import is_default_policy
+from mesh.admission.defaults import is_default_policy, is_initial_timeout
 from mesh.health import permissions, protocols, service_modes
 from mesh.health.diagnostic import CODES, Diagnostic
 from mesh.health.status import proxyless
@@ -279,7 +279,18 @@ def _is_mistake(own: Element, winner: Element, setting: str) -> bool:
     """Whether it is unexpected that one element overrides a setting of another."""
     is_fallback = own.term is None and own.is_broad and winner.term is not None
     is_local = winner.policy.meta.origin > own.policy.meta.origin
-    return own.settings[setting] != winner.settings[setting] and not is_fallback and not is_local
+    return _differs(own, winner, setting) and not is_fallback and not is_local
+
+
+def _differs(own: Element, winner: Element, setting: str) -> bool:
+    """Return whether an overridden setting would have another effect than the one in force."""
+    value = winner.settings[setting]
+    if own.settings[setting] != value:
+        return True
+    # Unlike the default policy's 0s, a user's 0s also lifts the initial per-try timeout (ADR 145).
+    meta = winner.policy.meta
+    is_request_timeout = own.field == "to" and setting == "http.requestTimeout"
+    return is_request_timeout and is_initial_timeout(meta.kind, meta.mesh, meta.display_name, value)
 
 
 def _is_default(element: Element) -> bool:

@@ -191,7 +191,7 @@ def test_a_policy_for_one_destination_loses_to_the_default_only_if_it_is_called_
             )
         ],
         [timeout("a"), timeout("narrower", top=WEB, http={"requestTimeout": "9s"})],
-        [timeout("same", http={"requestTimeout": "0s"})],
+        [timeout("same", connectionTimeout="5s")],
         [
             timeout("t", service("elsewhere")) | OF_GLOBAL,
             timeout("u", top=WEB | {"labels": {"app": "far"}}) | OF_GLOBAL,
@@ -263,3 +263,9 @@ def test_an_http_route_overrides_the_tcp_route_of_its_destination(mode: str, out
     status = status_of(world(own, route(subset("v2")), mode=mode, outbound=outbound), own)
     assert (status.state, status.findings[0].overridden_by) == ("Overridden", ("MeshHTTPRoute/split",))
     assert status.findings[0].message.endswith('by MeshHTTPRoute "split"')
+
+
+def test_a_lifted_request_timeout_that_loses_to_the_equal_default_is_a_mistake() -> None:
+    lifted = {"requestTimeout": "0s"}
+    assert "timeouts has no effect" in warnings_in(world(timeout("timeouts", http=lifted)))
+    assert not warnings_in(world(timeout("a-timeouts", http=lifted)))
