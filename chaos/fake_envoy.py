@@ -2,7 +2,7 @@
 
 The core has no I/O: `hello()` returns the requests of a new connection, `receive(response)` the requests
 that answer a response. It subscribes in Envoy's order (clusters by wildcard, the endpoints of EDS clusters,
-then listeners, and the routes and secrets that clusters and listeners refer to), acknowledges everything
+then listeners, and the filters, routes and secrets that clusters and listeners refer to), acknowledges everything
 unless it is configured to reject, and keeps its resources and their versions when the connection ends.
 `run` connects it to a gRPC channel.
 """
@@ -20,7 +20,7 @@ import grpc.aio
 from xds.proto import UnknownMessage, msg, msg_of_url, serialize, struct, unpack_any
 from xds.protocol.clusters import endpoints_of
 from xds.server.ads_server import DELTA_METHOD, SERVICE
-from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET
+from xds.types import CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE, SECRET
 
 # Returns why a resource (type URL, name, bytes) is rejected, or None to accept it.
 Judge = Callable[[str, str, bytes], str | None]
@@ -113,7 +113,7 @@ class FakeEnvoy:
                     for target, name in references(source, body):
                         wanted.setdefault(target, set()).add(name)
         requests = []
-        targets = (ENDPOINT, SECRET, ROUTE) if type_url in (CLUSTER, LISTENER) else ()
+        targets = (ENDPOINT, SECRET, FILTER, ROUTE) if type_url in (CLUSTER, LISTENER) else ()
         for target in targets:
             now, before = wanted.get(target, set()), self.subscribed.get(target, set())
             if now != before:
@@ -151,6 +151,11 @@ def references(type_url: str, body: bytes) -> tuple[tuple[str, str], ...]:
         (SECRET, m.name)
         for m in walk(message)
         if m.DESCRIPTOR.full_name == SDS_MESSAGE and m.HasField("sds_config")
+    }
+    found |= {
+        (FILTER, m.name)
+        for m in walk(message)
+        if "config_discovery" in m.DESCRIPTOR.fields_by_name and m.HasField("config_discovery")
     }
     endpoints = endpoints_of(body) if type_url == CLUSTER else None
     if endpoints is not None:

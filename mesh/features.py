@@ -40,6 +40,8 @@ class Feature(Enum):
     TRAFFIC_STATS = 2, "counting every request in proxies"
     # Its listeners lack the matcher for statistics, so each failover would drain all connections.
     LEAN_STATS = 2, "leaving out the statistics of outbound listeners"
+    # It sends listeners whole, so each failover would drain all connections.
+    FILTER_DISCOVERY = 2, "changing filters without closing connections"
     # As the leader, it would neither watch a guarded change nor undo it.
     GUARDS = 2, "a guard or a canary"
     # It cannot read a role with this access, nor the queries of a tap.

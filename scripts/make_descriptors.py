@@ -200,6 +200,26 @@ def add_connection_fields(files: dict[str, FileDescriptorProto]) -> None:
         )
 
 
+def add_filter_discovery(files: dict[str, FileDescriptorProto]) -> None:
+    """The HTTP filter that runs a list of other filters, and shared Lua VMs, as in Envoy 1.40."""
+    field = FieldDescriptorProto
+    lua = files["envoy/extensions/filters/http/lua/v3/lua.proto"].message_type[0]
+    lua.field.add(name="shared_vm_id", number=9, label=field.LABEL_OPTIONAL, type=field.TYPE_STRING)
+
+    package = "envoy.extensions.filters.http.filter_chain.v3"
+    file = FileDescriptorProto(
+        name=package.replace(".", "/") + "/filter_chain.proto", package=package, syntax="proto3"
+    )
+    file.dependency.append("envoy/config/core/v3/extension.proto")
+    for message, name, label, type_name in (
+        ("FilterChainConfig", "default_filter_chain", field.LABEL_OPTIONAL, f".{package}.FilterChain"),
+        ("FilterChain", "filters", field.LABEL_REPEATED, ".envoy.config.core.v3.TypedExtensionConfig"),
+    ):
+        fields = file.message_type.add(name=message).field
+        fields.add(name=name, number=1, label=label, type=field.TYPE_MESSAGE, type_name=type_name)
+    files[file.name] = file
+
+
 def main() -> None:
     target = Path(sys.argv[1]) / "xds" / "descriptors.bin"
     files = closure(v3_modules(Path(sysconfig.get_paths()["purelib"])))
@@ -208,6 +228,7 @@ def main() -> None:
     add_newer_fields(files)
     add_stats_scope(files)
     add_connection_fields(files)
+    add_filter_discovery(files)
     broker = kafka_broker()
     files[broker.name] = broker
     pool = descriptor_pool.DescriptorPool()

@@ -175,3 +175,10 @@ STAT_REPORT_BYTES_MAX = 4 << 20
 STAT_SERIES_MAX = 2_000
 # Beyond this the report is refused: more than the caps of Envoy allow, and a gauge for each cluster.
 STAT_NAMES_MAX = 50_000
+
+# Comparing two sets of permissions takes a few steps for each client that they name. Beyond this number, which takes
+# some tens of milliseconds, a change counts as taking access away.
+IMPLICATION_STEPS_MAX = 200_000
+# A proxy remembers whom a filter admits in that filter's version. These suffice for a few hundred callers.
+ACCESS_TOKEN_CHARS_MAX = 4096
+ACCESS_JSON_BYTES_MAX = 32 << 10

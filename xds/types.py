@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import Enum, auto
 from typing import NamedTuple
 
 _PREFIX = "type.googleapis.com/"
@@ -10,12 +12,13 @@ CLUSTER = _PREFIX + "envoy.config.cluster.v3.Cluster"
 ENDPOINT = _PREFIX + "envoy.config.endpoint.v3.ClusterLoadAssignment"
 LISTENER = _PREFIX + "envoy.config.listener.v3.Listener"
 ROUTE = _PREFIX + "envoy.config.route.v3.RouteConfiguration"
+FILTER = _PREFIX + "envoy.config.core.v3.TypedExtensionConfig"
 SECRET = _PREFIX + "envoy.extensions.transport_sockets.tls.v3.Secret"
 RUNTIME = _PREFIX + "envoy.service.runtime.v3.Runtime"
 
 # The order in which a change is sent so that nothing refers to what the client lacks;
 # removals go in reverse (make before break).
-SEND_ORDER = (SECRET, CLUSTER, ENDPOINT, LISTENER, ROUTE)
+SEND_ORDER = (SECRET, CLUSTER, ENDPOINT, LISTENER, FILTER, ROUTE)
 
 CHECKED = "#checked"
 """Ends the name of an assignment in which silent endpoints get traffic: only a cluster with health checks may use it.
@@ -32,6 +35,7 @@ class Encoded(NamedTuple):
     a `Resource{name, version, Any}`), ready to be concatenated into a response.
     body_start, body_end: where `body` is in the frame.
     fallback: of an assignment with the suffix CHECKED, the one for a client that cannot begin the checks.
+    split: of a listener for application traffic, its form for a client with filter discovery.
     """
 
     name: str
@@ -40,11 +44,77 @@ class Encoded(NamedTuple):
     body_start: int
     body_end: int
     fallback: Encoded | None = None
+    split: SplitListener | None = None
 
     @property
     def body(self) -> bytes:
         """A copy of the resource message itself (e.g. a Cluster), deterministically serialised."""
         return self.frame[self.body_start : self.body_end]
+
+
+class HttpDiscovery(Enum):
+    """How much of an HTTP connection manager is split from its listener."""
+
+    NONE = auto()
+    FILTERS = auto()
+    """Its HTTP filters and its routes."""
+    MANAGER = auto()
+    """Also its own settings. All chains of such a listener drain together, so it does not suit independent ones."""
+
+
+class SplitOptions(NamedTuple):
+    """How a listener is split (xds/ecds/split.py).
+
+    Attributes:
+        only_tls_chains: Chains that do not terminate TLS stay whole.
+        restricts_destinations: Removing a virtual host or closing a cluster takes access away.
+        closed_clusters: The clusters that the listener names, and that the proxy must not reach.
+    """
+
+    http: HttpDiscovery = HttpDiscovery.MANAGER
+    only_tls_chains: bool = False
+    restricts_destinations: bool = False
+    closed_clusters: tuple[str, ...] = ()
+
+
+class Access(NamedTuple):
+    """The clients that a filter admits.
+
+    Attributes:
+        token: The compressed condition, or the digest of a large one.
+        condition: JSON, see xds/ecds/conditions.py. It is empty if only the digest is known.
+    """
+
+    token: str
+    condition: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class SplitListener:
+    """A listener's parts. They follow from the whole listener and the options, so only those are compared.
+
+    Attributes:
+        listener: The part that remains.
+        route_suffixes: The encoded fields to be added to a route configuration, by its name.
+        access: By the names of the filters that decide on access.
+        authorizers: For each chain, the filters of `access` that drain it when they take access away.
+        has_http: Whether an HTTP connection manager was split.
+        completed_routes: A cache: the version of a route configuration, and that configuration with its suffix.
+    """
+
+    options: SplitOptions
+    listener: Encoded = field(compare=False)
+    filters: Mapping[str, Encoded] = field(compare=False)
+    routes: Mapping[str, Encoded] = field(compare=False)
+    route_suffixes: Mapping[str, bytes] = field(compare=False)
+    access: Mapping[str, Access] = field(compare=False)
+    authorizers: tuple[tuple[str, ...], ...] = field(compare=False)
+    has_http: bool = field(compare=False)
+    completed_routes: dict[str, tuple[str, Encoded]] = field(default_factory=dict, compare=False)
+
+    @property
+    def route_names(self) -> set[str]:
+        return {*self.routes, *self.route_suffixes}
 
 
 class Delta(NamedTuple):

@@ -63,11 +63,12 @@ class Auditor:
         source = self._source_of(node.id.partition(".")[0])
         while source is not None and not source.settled and not source.engine.halted:
             await asyncio.sleep(UNSETTLED_RETRY_S)
-        snapshot = connection.stream.snapshot() if connection in self._connections else None
+        handle = connection.stream.handle
+        snapshot = handle.snapshot() if handle is not None and connection in self._connections else None
         if source is None or source.engine.halted or snapshot is None:
             return []
         view, have = source.engine.view, copy_held(snapshot)
-        demand = demand_of(connection.stream.handle)
+        demand = demand_of(handle)
         try:
             differences = await asyncio.to_thread(
                 audit, view, node, self._zone, have, source.restrict_outbound, source.log_dirs, demand

@@ -19,11 +19,18 @@ from xds.proto import msg
 from xds.protocol.blocking import Blocked
 from xds.protocol.session import Session
 from xds.protocol.sotw import SOME
-from xds.types import CHECKED, CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, Encoded, Snapshot
+from xds.types import CHECKED, CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE, SECRET, Encoded, Snapshot
 
 # Changes are written to the log, and a proxy chooses the names of those that would be removed.
 CHANGES_MAX, NAME_CHARS_MAX = 8, 120
-_WORDS = {SECRET: "secret", LISTENER: "listener", CLUSTER: "cluster", ROUTE: "route", ENDPOINT: "endpoints"}
+_WORDS = {
+    SECRET: "secret",
+    LISTENER: "listener",
+    FILTER: "filter",
+    CLUSTER: "cluster",
+    ROUTE: "route",
+    ENDPOINT: "endpoints",
+}
 _ADMIN = {(SECRET, ADMIN_SECRET), (LISTENER, admin_name()), (LISTENER, admin_name(unified=True))}
 _IN_USE = (0, 1)  # envoy.config.core.v3.HealthStatus: UNKNOWN, HEALTHY
 
@@ -42,7 +49,7 @@ class Difference(NamedTuple):
             ("mesh_ca:", "system_trust_bundle", "system_mtls_ca")
         ):
             what = f"the trusted CA ({what})"
-        elif self.type_url == LISTENER and self.name.startswith(("inbound:", "self_inbound")):
+        elif self.type_url in (LISTENER, FILTER) and self.name.startswith(("inbound:", "self_inbound")):
             what += " (permissions, mTLS and other inbound policies)"
         return f"{what} would be {self.change}"
 

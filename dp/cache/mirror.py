@@ -23,6 +23,8 @@ Request, Response, Resource = (
 WILDCARD_TYPES: Final = (".Cluster", ".Listener")
 # No resource has this version, so that the control plane sends it again, or removes it.
 UNKNOWN_VERSION: Final = "unknown"
+# What follows it in the version of a filter says whom its open connections may be from (xds/ecds/stream.py).
+_STATE_MARK: Final = "~"
 # With this error, Envoy has applied all resources that it does not name.
 _PARTLY_REJECTED: Final = "Error adding/updating"
 
@@ -87,7 +89,7 @@ class Mirror:
             self._known_types.add(asked.type_url)
             self.changes += len(have.keys() - in_use)  # for `prune`
         outdated = {
-            name: UNKNOWN_VERSION
+            name: UNKNOWN_VERSION + "".join(version.partition(_STATE_MARK)[1:])
             for name, version in asked.initial_resource_versions.items()
             if Resource.FromString(have.get(name, b"")).version != version
         }
@@ -129,7 +131,8 @@ class Replay:
             if name not in asked.initial_resource_versions
         ]
         response = Response(resources=[have[name] for name in names if name in have])
-        if not asked.type_url.endswith(".Secret"):  # Envoy must wait for a certificate, but for nothing else
+        # Envoy must wait for a certificate or a filter, but for nothing else.
+        if not asked.type_url.endswith((".Secret", ".TypedExtensionConfig")):
             response.removed_resources.extend(name for name in names if name not in have)
         if not (response.resources or response.removed_resources or is_wildcard):
             return None

@@ -59,7 +59,7 @@ class Passthrough:
     """What a passthrough listener depends on.
 
     ports: for inbound traffic only: the ports that it may reach; None for all. closed: ports that it never reaches.
-    matches: for outbound traffic only: the allowed destinations; if empty, all or no traffic is allowed.
+    matches: for outbound traffic only: the allowed destinations; if empty, `allows_all` decides.
     holding: for outbound traffic only: None unless destinations are loaded on demand.
     """
 
@@ -76,6 +76,7 @@ class Passthrough:
     counting: Counting = Counting.NONE
     holding: Holding | None = None
     caps_rto: bool = False  # see Client
+    allows_all: bool = True
 
     @property
     def name(self) -> str:

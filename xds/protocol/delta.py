@@ -10,13 +10,15 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from xds.ecds.stream import FilterDiscovery, discovery_features
 from xds.encode import delta_response, with_version
 from xds.limits import NAMES_PER_TYPE_MAX
 from xds.proto import msg, parse
+from xds.protocol.effects import Effect
 from xds.protocol.session import EPOCH_CHARS_MAX, EPOCH_MARK, WILDCARD, WILDCARD_TYPES, ProtocolError, Session
 from xds.protocol.subscription import ResponseContent, Subscription
 from xds.questions import PREFIX, question_in
-from xds.types import CLUSTER
+from xds.types import CLUSTER, FILTER
 
 
 class DeltaSession(Session):
@@ -27,6 +29,14 @@ class DeltaSession(Session):
             return parse(msg("envoy.service.discovery.v3.DeltaDiscoveryRequest"), data)
         except ValueError as error:
             raise ProtocolError("INVALID_ARGUMENT", str(error)) from None
+
+    def _open(self, request: Any) -> list[Effect]:
+        effects = super()._open(request)
+        node = self.status.node
+        if effects and node is not None and (features := discovery_features(node.metadata)):
+            self._discovery = FilterDiscovery(features)
+            self._waits.parts_of = self._discovery.parts_of
+        return effects
 
     def _has_some(self, request: Any) -> bool:
         return bool(request.initial_resource_versions)
@@ -68,6 +78,11 @@ class DeltaSession(Session):
         if WILDCARD in dropped:
             subscription.unsubscribe_wildcard()
         subscription.unsubscribe(dropped - {WILDCARD})
+        if self._discovery is not None and subscription.type_url == FILTER:
+            if first and subscription.has:
+                self._discovery.present(subscription.has)
+                self._note_split_changes()
+            self._discovery.unsubscribed(dropped)
 
     def _without_questions(self, names: Sequence[str]) -> list[str]:
         """The names of clusters, without the questions, which are recorded. Their answers come with the wildcard; to

@@ -25,16 +25,16 @@ All other waits are bounded (limits.ORDER_WAIT_S): a cluster that never becomes 
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from xds.limits import ORDER_WAIT_S, RESUME_WAIT_S
 from xds.protocol.clusters import endpoints_of, is_warm_with_endpoints
 from xds.protocol.subscription import Subscription
 from xds.questions import PREFIX
-from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, SEND_ORDER, Encoded, Snapshot
+from xds.types import CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE, SECRET, SEND_ORDER, Encoded, Snapshot
 
 # Resources of these types refer to clusters.
-ROUTING = frozenset((LISTENER, ROUTE))
+ROUTING = frozenset((LISTENER, FILTER, ROUTE))
 
 # Resources of these types refer to secrets.
 SECURED = frozenset((CLUSTER, LISTENER))
@@ -42,7 +42,7 @@ SECURED = frozenset((CLUSTER, LISTENER))
 # Removing resources of this type waits while responses of these types are in flight or due.
 REMOVED_AFTER: Mapping[str, tuple[str, ...]] = {
     ROUTE: (LISTENER,),
-    CLUSTER: (LISTENER, ROUTE),
+    CLUSTER: (LISTENER, FILTER, ROUTE),
     ENDPOINT: (CLUSTER,),
 }
 
@@ -50,6 +50,7 @@ REMOVED_AFTER: Mapping[str, tuple[str, ...]] = {
 REJECTED_BECAUSE_OF: Mapping[str, tuple[str, ...]] = {
     CLUSTER: (CLUSTER, SECRET),
     LISTENER: (LISTENER, CLUSTER, SECRET),
+    FILTER: (CLUSTER,),
     ROUTE: (CLUSTER,),
 }
 
@@ -86,10 +87,18 @@ def unusable_clusters(subscriptions: Mapping[str, Subscription], snapshot: Snaps
     return names | awaited
 
 
-def is_serving(listener: str, subscriptions: Mapping[str, Subscription], snapshot: Snapshot) -> bool:
-    """Return whether the client has accepted a listener, and its routes, which have the same name."""
-    needed = (each for each in ROUTING if listener in snapshot.get(each, _NOTHING))
-    return all(each in subscriptions and subscriptions[each].has_accepted(listener) for each in needed)
+def is_serving(
+    listener: str,
+    parts: Iterable[tuple[str, str]],
+    subscriptions: Mapping[str, Subscription],
+    snapshot: Snapshot,
+) -> bool:
+    """Return whether the client has accepted a listener, its routes of the same name, and the parts split from it."""
+    named = ((type_url, listener) for type_url in ROUTING if listener in snapshot.get(type_url, _NOTHING))
+    return all(
+        type_url in subscriptions and subscriptions[type_url].has_accepted(name)
+        for type_url, name in (*named, *parts)
+    )
 
 
 def removal_wait(type_url: str, subscriptions: Mapping[str, Subscription], snapshot: Snapshot) -> float:

@@ -20,6 +20,7 @@ Rules that hold for both, each with a playbook in tests/unit/xds:
   cluster's ACK: Envoy waits for them, and otherwise withholds every cluster ACK for 15 s. The same holds for a new
   cluster whose endpoints the client already has under that name: Envoy does not ask for them again.
 - a rejected resource is tried again as xds/protocol/rejections.py says.
+- a delta client with filter discovery gets its listeners in parts (xds/ecds/stream.py).
 - until a snapshot is known, nothing is sent: an empty response would remove valid resources.
 - the version of one cluster ends with "@" and the epoch of the control plane. A client presents it on its next stream,
   so a restored control plane recognises a configuration that may be newer than its own, and can `withhold` changes.
@@ -34,6 +35,7 @@ from typing import Any
 
 from mesh.naming import CA_SECRETS, IDENTITY_SECRETS
 from mesh.redaction import without_keys
+from xds.ecds.stream import FilterDiscovery
 from xds.limits import (
     ERROR_CHARS_MAX,
     REQUEST_BYTES_MAX,
@@ -47,7 +49,7 @@ from xds.protocol.status import StreamStatus
 from xds.protocol.subscription import Change, InFlight, ResponseContent, Subscription
 from xds.protocol.waits import Waits
 from xds.questions import Question
-from xds.types import CLUSTER, ENDPOINT, LISTENER, SECRET, Delta, Encoded, Snapshot
+from xds.types import CLUSTER, ENDPOINT, FILTER, LISTENER, SECRET, Delta, Encoded, Snapshot
 
 # A first request without names means "everything" for these types only (xDS protocol).
 WILDCARD_TYPES = frozenset((CLUSTER, LISTENER))
@@ -82,6 +84,7 @@ class Session(ABC):
         self._subscriptions: dict[str, Subscription] = {}
         self._ordered: list[Subscription] = []
         self._snapshot: Snapshot | None = None
+        self._discovery: FilterDiscovery | None = None
         self._nonces = 0
         self._doubts: Mapping[str, Collection[str]] = {}
         self._waits = Waits(self._subscriptions)
@@ -140,6 +143,10 @@ class Session(ABC):
         pending_secrets: the certificates that are being issued and not yet in the snapshot.
         """
         first = self._snapshot is None
+        if self._discovery is not None:
+            self._discovery.follow(snapshot, deltas)
+            self._note_split_changes()
+            snapshot = self._discovery.snapshot
         self._snapshot = snapshot
         self._waits.pending_secrets = pending_secrets
         if first:
@@ -151,6 +158,16 @@ class Session(ABC):
                     subscription = self._subscriptions[delta.type_url]
                     subscription.changed(resource.name for resource in delta.upserts)
                     subscription.changed(delta.removed)
+
+    def _note_split_changes(self) -> None:
+        assert self._discovery is not None
+        for type_url, name in self._discovery.take_changes():
+            if type_url in self._subscriptions:
+                self._subscriptions[type_url].dirty.add(name)
+
+    def as_served(self, snapshot: Snapshot) -> Snapshot | None:
+        """Return the proxy's current snapshot in the form in which it is sent; None until that is known."""
+        return snapshot if self._discovery is None else self._snapshot
 
     def doubt(self, names: Mapping[str, Collection[str]]) -> None:
         """Distrust what the client says about these resources, by type: `doubtful` of its last stream. Call before the
@@ -287,6 +304,9 @@ class Session(ABC):
 
     def _acked(self, subscription: Subscription, response: InFlight, now: float) -> Effect:
         subscription.acked(response)
+        if self._discovery is not None and subscription.type_url == FILTER:
+            self._discovery.accepted(response.upserts)
+            self._note_split_changes()
         status = self.status.of(subscription.type_url)
         status.acked += response.answers
         status.ack_seconds = now - response.sent_at
@@ -399,6 +419,8 @@ class Session(ABC):
         self._drop_withheld()  # endpoints may have been added to follow their cluster
         if self._is_withheld is not None and not subscription.dirty:
             return []  # an empty first response would start a new client without its resources
+        if type_url == LISTENER and waits.presented_filters(now):
+            return []
         held, blocked = waits.removals(type_url, now), waits.blocked(type_url, now)
         content = subscription.next_content(
             self._resources(type_url), not held, blocked, lambda name: waits.is_switching(name, now)
@@ -418,6 +440,8 @@ class Session(ABC):
         known = [resource for resource in clusters if resource.name in subscription.has]
         added = [resource for resource in clusters if resource.name not in subscription.has]
         subscription.sent(content, nonce, now)
+        if self._discovery is not None and subscription.type_url == FILTER:
+            self._discovery.sent(content.upserts)
         data = self._frame(subscription, content, nonce)
         if data is None:
             subscription.take(nonce)

@@ -29,7 +29,7 @@ from xds.encode import empty_assignment, renamed_assignment
 from xds.limits import UNACKNOWLEDGED_MAX, UNACKNOWLEDGED_S
 from xds.protocol.blocking import NOTHING_BLOCKED, Blocked
 from xds.protocol.rejections import Rejections, rejected_names
-from xds.types import CHECKED, CLUSTER, ENDPOINT, SECRET, VARIANT_MARK, Encoded
+from xds.types import CHECKED, CLUSTER, ENDPOINT, FILTER, SECRET, VARIANT_MARK, Encoded
 
 # In `has`: the client rejected a response with it, and may have the version before or that one.
 UNKNOWN = "?"
@@ -309,7 +309,7 @@ class Subscription:
             self._forget(name)
         elif resource is not None:
             self._add_upsert(content, name, resource, blocked)
-        elif self.type_url == SECRET:
+        elif self.type_url in (SECRET, FILTER):
             self._skip(name)
         elif name not in self.has:
             if name in self.forced:
@@ -325,6 +325,8 @@ class Subscription:
         Secrets never are: after `removed_resources`, Envoy 1.40 replaces a working cluster or listener by one without
         a certificate. Without a response, it keeps the old one for 15 s, while the certificate may still be issued. It
         drops a secret by itself when nothing refers to it.
+
+        Neither are filters: their removal would fail the requests of a draining chain at once.
         """
         self.dirty.discard(name)
         self.forced.discard(name)

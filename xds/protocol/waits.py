@@ -6,7 +6,7 @@ The rules are those of xds/protocol/ordering.py; this adds the time.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 
 from xds.limits import ANSWER_WAIT_S, FIRST_SECRET_WAIT_S, ORDER_WAIT_S, SWITCH_WAIT_S
@@ -15,16 +15,22 @@ from xds.protocol.clusters import listeners_needed_by
 from xds.protocol.ordering import ROUTING, SECURED, is_serving, removal_wait, unusable_clusters
 from xds.protocol.subscription import Subscription
 from xds.questions import PREFIX
-from xds.types import CHECKED, CLUSTER, ENDPOINT, SECRET, Encoded, Snapshot
+from xds.types import CHECKED, CLUSTER, ENDPOINT, FILTER, LISTENER, SECRET, Encoded, Snapshot
 
 _NOTHING: Mapping[str, Encoded] = {}
 
 
 class Waits:
-    """The waits of a stream with these subscriptions. pending_secrets: the certificates that are being issued."""
+    """The waits of a stream with these subscriptions.
+
+    Attributes:
+        pending_secrets: The certificates that are being issued.
+        parts_of: Returns the type URL and name of each resource that was split from a listener.
+    """
 
     def __init__(self, subscriptions: Mapping[str, Subscription]) -> None:
         self.pending_secrets: Collection[str] = ()
+        self.parts_of: Callable[[str], Iterable[tuple[str, str]]] = lambda listener: ()
         self._subscriptions = subscriptions
         self._snapshot: Snapshot = {}
         # (type, what waits) -> since when.
@@ -73,6 +79,12 @@ class Waits:
         """There was nothing to remove."""
         self._since.pop((type_url, "remove"), None)
 
+    def presented_filters(self, now: float) -> bool:
+        """Return whether listeners wait for the versions of the client's filters, which have their generations."""
+        is_expected = self._subscriptions[LISTENER].resumed and bool(self._snapshot.get(FILTER))
+        wait = ORDER_WAIT_S if is_expected and FILTER not in self._subscriptions else 0.0
+        return self._holds(LISTENER, "filters", wait, now)
+
     def first_response(self, subscription: Subscription, blocked: Blocked, now: float) -> bool:
         """Whether the first response of a type has to wait because a part of it does: Envoy is ready when it has it."""
         is_partial = subscription.owed and blocked.found
@@ -102,7 +114,7 @@ class Waits:
         if not cluster.name.startswith(PREFIX):
             return None
         needed = listeners_needed_by(cluster.body)
-        if all(is_serving(each, self._subscriptions, self._snapshot) for each in needed):
+        if all(is_serving(name, self.parts_of(name), self._subscriptions, self._snapshot) for name in needed):
             return None
         ends_at = self._since.setdefault((CLUSTER, cluster.name), now) + ANSWER_WAIT_S
         return ends_at if now < ends_at else None

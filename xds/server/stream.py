@@ -102,8 +102,9 @@ class Stream:
         return self._closed
 
     def snapshot(self) -> Snapshot | None:
-        """Return the resources that the proxy should have now; None while they are unknown."""
-        return None if self._handle is None else self._handle.snapshot()
+        """Return the resources that the proxy should have now, as they are sent; None while they are unknown."""
+        snapshot = None if self._handle is None else self._handle.snapshot()
+        return None if snapshot is None else self.session.as_served(snapshot)
 
     @property
     def handle(self) -> ProxyHandle | None:

@@ -26,7 +26,7 @@ from xds.protocol.blocking import Blocked
 from xds.protocol.ordering import SECURED
 from xds.protocol.session import Session
 from xds.server.stream import Stream
-from xds.types import CLUSTER, LISTENER, SECRET
+from xds.types import CLUSTER, FILTER, LISTENER, ROUTE, SECRET
 
 LOOK_S = 0.2
 # Streams that are checked in one event-loop iteration.
@@ -133,7 +133,7 @@ def _only_adds_trust(transition: Transition) -> bool:
 
 
 def has_applied(stream: Stream) -> bool:
-    """Return whether a proxy has accepted its clusters and listeners, and the secrets that they name.
+    """Return whether a proxy has accepted its clusters and listeners, with their filters, routes and secrets.
 
     Envoy acknowledges a listener before it asks for its secrets, so a quiet stream is not enough.
     """
@@ -145,7 +145,7 @@ def has_applied(stream: Stream) -> bool:
         is_outdated = any(session.differences(type_url) for type_url in SECURED)
         return session.quiet() and not is_outdated and secrets.items() <= session.versions(SECRET).items()
     secured = []
-    for type_url in SECURED:
+    for type_url in (*SECURED, FILTER):
         accepted = session.versions(type_url)
         for name, resource in snapshot.get(type_url, {}).items():
             if accepted.get(name) != resource.version:
@@ -153,6 +153,7 @@ def has_applied(stream: Stream) -> bool:
             secured.append(resource)
     accepted = session.versions(SECRET)
     missing = [name for name, each in snapshot.get(SECRET, {}).items() if accepted.get(name) != each.version]
+    missing += snapshot.get(ROUTE, {}).keys() - session.versions(ROUTE).keys()
     return not any(any(map(Blocked({name: 0.0}), secured)) for name in missing)
 
 

@@ -1,7 +1,7 @@
 """Finds out from a stream's acknowledgements whether Envoy listens, and at which ports it refused to (ADR 66).
 
-Envoy opens its listeners once it has their routes and secrets, and acknowledges those afterwards. If it rejects an
-update, the earlier version goes on running, so only a resource that it never accepted closes a port.
+Envoy opens its listeners once it has their filters, routes and secrets, and acknowledges those afterwards. If it
+rejects an update, the earlier version goes on running, so only a resource that it never accepted closes a port.
 """
 
 from __future__ import annotations
@@ -20,11 +20,12 @@ from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.proxies.types import SERVER_LISTENER
 from mesh.resource import Resource, is_proxyless
 from mesh.view import View
+from xds.ecds.split import listener_of
 from xds.protocol.effects import Acked, Effect, Nacked
 from xds.protocol.session import Session
 from xds.server.stream import Stream
 from xds.server.stream_admission import Peer
-from xds.types import CLUSTER, LISTENER, ROUTE, SECRET
+from xds.types import CLUSTER, FILTER, LISTENER, ROUTE, SECRET
 
 # A stream that needs nothing acknowledges nothing, so it is looked at after this time, until its Envoy listens.
 LOOK_S = 1.0
@@ -48,11 +49,11 @@ def listening_of(session: Session, proxy: Resource, *, had_answered: bool) -> Li
     """Return what the stream of a proxy shows now."""
     refused: set[int] = set()
     doubtful: set[int] = set()
-    for type_url in (LISTENER, CLUSTER, ROUTE):
+    for type_url in (LISTENER, CLUSTER, FILTER, ROUTE):
         lacking, unknown = session.lacking(type_url)
         refused.update(_ports(type_url, lacking, proxy))
         doubtful.update(_ports(type_url, unknown, proxy))
-    has_responded = had_answered or session.has_responded(LISTENER, ROUTE, SECRET)
+    has_responded = had_answered or session.has_responded(LISTENER, FILTER, ROUTE, SECRET)
     has_started = has_responded or session.had_some(LISTENER)
     if is_proxyless(proxy.labels) and any(
         each.app_protocol == "grpc" for each in proxy.spec.networking.inbound
@@ -66,6 +67,8 @@ def _ports(type_url: str, names: Collection[str], proxy: Resource) -> Iterator[i
     """The ports of a proxy that do not work without the resources of these names."""
     if not names:
         return
+    if type_url in (FILTER, ROUTE):
+        yield from _ports(LISTENER, set(map(listener_of, names)), proxy)
     if type_url == LISTENER:
         yield from (int(found[1]) for name in names if (found := _WITH_PORT.fullmatch(name)))
     networking = proxy.spec.networking

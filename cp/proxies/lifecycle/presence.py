@@ -33,7 +33,7 @@ from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.resource import Resource, ResourceKey
 from raftstore.types import Guard, Key, Put, VersionIs, Write
 from xds.protocol.status import StreamStatus, TypeStatus
-from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE
+from xds.types import CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE
 
 Insight = TypeVar("Insight", DataplaneInsight, ZoneProxyInsight)
 
@@ -204,15 +204,16 @@ def stream_status(status: StreamStatus, now: str) -> DiscoverySubscriptionStatus
         for name, each in sorted(of_type.rejections.items())
     ]
 
-    def counted(type_url: str) -> DiscoveryServiceStats | None:
-        return _counters([status.types[type_url]]) if type_url in status.types else None
+    def counted(*type_urls: str) -> DiscoveryServiceStats | None:
+        types = [status.types[type_url] for type_url in type_urls if type_url in status.types]
+        return _counters(types) if types else None
 
     return DiscoverySubscriptionStatus(
         last_update_time=now,
         total=_counters(status.types.values()),
         cds=counted(CLUSTER),
         eds=counted(ENDPOINT),
-        lds=counted(LISTENER),
+        lds=counted(LISTENER, FILTER),  # for Kuma, filters are a part of their listeners
         rds=counted(ROUTE),
         rejections=tuple(rejections[:REJECTIONS_MAX]),
     )

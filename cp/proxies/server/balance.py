@@ -29,7 +29,7 @@ from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.view import View
 from raftstore.errors import StoreError
 from raftstore.port import Member, Store
-from xds.types import LISTENER, ROUTE, SECRET
+from xds.types import FILTER, LISTENER, ROUTE, SECRET
 
 log = logging.getLogger(__name__)
 
@@ -204,7 +204,7 @@ def _can_leave(connection: Connection) -> bool:
     return (
         session.only_certificates
         or session.had_some(LISTENER)
-        or session.has_responded(LISTENER, ROUTE, SECRET)
+        or session.has_responded(LISTENER, FILTER, ROUTE, SECRET)
     )
 
 

@@ -52,6 +52,7 @@ from mesh.proxies.types import KIND_OF_TYPE, PROXYLESS_FEATURE, SIDECAR
 from mesh.records.loading import DELTA_FEATURE, loading_of
 from mesh.resource import PROXYLESS, Resource, is_proxyless
 from xds.config_source import Authenticator, NodeInfo, StreamRefused
+from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
 from xds.model.inputs.client import LEAN_FEATURE, SCOPED_STATS_FEATURE, STATS_FEATURE
 from xds.server.addresses import plain_address
 
@@ -65,6 +66,8 @@ ADMIN_SOCKET_SINCE = (2, 14)
 _COUNTING_SINCE = {STATS_FEATURE: (1, 38), SCOPED_STATS_FEATURE: (1, 39)}
 # Before, the loggers that count traffic have no scope of their own, and the matcher of a listener would apply to them.
 _LEAN_SINCE = _COUNTING_SINCE[SCOPED_STATS_FEATURE]
+# HTTP needs the filter that runs a list of other filters, and Lua VMs that listeners share.
+_DISCOVERY_SINCE = {TCP_FEATURE: (1, 38), HTTP_FEATURE: (1, 40)}
 
 TOKEN_REQUIRED = (
     "dataplaneToken: is required; generate a token with `raftmesh generate dataplane-token -f DATAPLANE_FILE "
@@ -90,6 +93,7 @@ class Settings:
     not bring a CA; with b"", by the certificate itself.
     traffic: proxies report it. stats_interval_s: how often a new proxy sends statistics; 0 while it must not.
     lean_stats: whether a new sidecar leaves out most statistics of destinations.
+    filter_discovery: whether a new proxy gets its filters by ECDS.
     """
 
     cert_pem: bytes
@@ -106,6 +110,7 @@ class Settings:
     traffic: bool = False
     stats_interval_s: Callable[[], float] = lambda: 0.0
     lean_stats: Callable[[], bool] = lambda: False
+    filter_discovery: Callable[[], bool] = lambda: False
     dp_token_required: bool = True
     zone_token_required: bool = True
     reloadable_tokens: bool = False
@@ -164,8 +169,11 @@ class Bootstrap:
         interval_s = self._settings.stats_interval_s() if self._settings.traffic else 0.0
         counting = [name for name, since in _COUNTING_SINCE.items() if interval_s and request.envoy >= since]
         is_lean = proxy_type == SIDECAR and request.envoy >= _LEAN_SINCE and self._settings.lean_stats()
-        announced = [name for name in request.features or () if name not in (*_COUNTING_SINCE, LEAN_FEATURE)]
-        if proxy_type == SIDECAR and DELTA_FEATURE not in announced and self._is_on_demand(resource):
+        discovery = self._discovery_features(request, resource)
+        decided_here = (*_COUNTING_SINCE, *_DISCOVERY_SINCE, LEAN_FEATURE)
+        announced = [name for name in request.features or () if name not in decided_here]
+        needs_delta = bool(discovery) or (proxy_type == SIDECAR and self._is_on_demand(resource))
+        if needs_delta and DELTA_FEATURE not in announced:
             announced.append(DELTA_FEATURE)  # which only Envoy has to speak, not its runner
         parameters = Parameters(
             mesh=resource.mesh,
@@ -175,7 +183,12 @@ class Bootstrap:
             ca_pem=self._ca(request, addresses[0][0]),
             proxy_type=proxy_type,
             workdir=request.workdir or "",
-            features=(*features_of(announced, request.release), *counting, *[LEAN_FEATURE] * is_lean),
+            features=(
+                *features_of(announced, request.release),
+                *counting,
+                *discovery,
+                *[LEAN_FEATURE] * is_lean,
+            ),
             token="" if self._settings.reloadable_tokens else request.dataplane_token or "",
             token_path=(request.dataplane_token_path or "") if self._settings.reloadable_tokens else "",
             admin=self._admin(request, admin_port),
@@ -212,6 +225,11 @@ class Bootstrap:
             )
         if is_wanted and (refusal := mesh_refusal(self._find("Mesh", "", resource.mesh))):
             raise BootstrapError(422, f"--proxyless: {refusal}")
+
+    def _discovery_features(self, request: BootstrapRequest, resource: Resource) -> list[str]:
+        if is_proxyless(resource.labels) or not self._settings.filter_discovery():
+            return []
+        return [name for name, since in _DISCOVERY_SINCE.items() if request.envoy >= since]
 
     def _is_on_demand(self, dataplane: Resource) -> bool:
         mesh = self._find("Mesh", "", dataplane.mesh)

@@ -171,6 +171,9 @@ class Proxies:
             hds=server.hds.enabled,
             traffic=self._config.traffic.enabled,
             stats_interval_s=self._stats_interval_s,
+            filter_discovery=lambda: (
+                params.filter_discovery and Feature.FILTER_DISCOVERY.is_enabled(self._live.view)
+            ),
             lean_stats=lambda: params.lean_stats and Feature.LEAN_STATS.is_enabled(self._live.view),
             dp_token_required=server.authn.dp_proxy.type != "none",
             zone_token_required=server.authn.zone_proxy.type != "none",

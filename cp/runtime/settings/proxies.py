@@ -129,6 +129,8 @@ class BootstrapParams(Section, frozen=True):
     the one that they asked. xds_port: to which they connect; 0 to find it out. xds_connect_timeout: for this
     connection. lean_stats: sidecars with Envoy 1.39 or newer leave out the statistics of outbound listeners and
     some of clusters, and create clusters on first use; a change applies to proxies that start afterwards.
+    filter_discovery: proxies get their filters by ECDS over delta xDS, so that a change of policy keeps their
+    connections open; a change applies to proxies that start afterwards.
     """
 
     admin_address: str = "127.0.0.1"
@@ -139,6 +141,7 @@ class BootstrapParams(Section, frozen=True):
     xds_port: Port = 0
     xds_connect_timeout: Duration = 1.0
     lean_stats: bool = True
+    filter_discovery: bool = True
 
 
 class BootstrapServer(Section, frozen=True):

@@ -22,6 +22,8 @@ _OF_CLUSTERS = (
 )
 EXCLUDED = (rf"cluster\..*\.({'|'.join(_OF_CLUSTERS)})", r"http\..*\.rds\..*")
 """Patterns for the bootstrap: the whole names of statistics that are not created."""
+EXCLUDED_PREFIX = "extension_config_discovery."
+"""The subscriptions to filters. The control plane reports their rejections."""
 
 _MATCHER = "envoy.config.metrics.v3.StatsMatcher"
 

@@ -17,6 +17,7 @@ from mesh.kinds.proxies import meshproxypatch
 from mesh.work import spend
 from xds import proto
 from xds.constraints import regex_matchers, violations
+from xds.ecds.split import encode_listener
 from xds.encode import encode
 from xds.engine import Context, Derivation, Query, derivation
 from xds.envoy.messages.cluster import with_checks
@@ -140,6 +141,8 @@ def patched_resource(ctx: Context, query: Query, type_url: str, origin: str, pat
     spend(len(plain.body) // 2 + len(plain.body) * patch.count('"operation"') // 16 + len(patch) // 4)
     message = proto.parse(proto.msg_of_url(type_url), plain.body)
     patched = _patched(type_url, plain.name, origin, proto.to_json(message), patch)
+    if patched is not None and plain.split is not None:
+        return encode_listener(patched.name, patched.body, plain.split.options)
     return with_checks(patched) if patched is not None and is_checked else patched
 
 

@@ -242,8 +242,9 @@ def _transparent(
             counting=client.counting,
             holding=holding,
             caps_rto=client.caps_rto,
+            allows_all=allowed.everything,
         )
-        yield from _passthrough(value, reachable=allowed.everything)
+        yield from _passthrough(value)
         if proxying.inbound_port:
             value = Passthrough(
                 "inbound",
@@ -299,10 +300,10 @@ def _plain_ports(
     return _PlainPorts(tuple(sorted(declared - closed)), tuple(sorted(declared & closed)))
 
 
-def _passthrough(value: Passthrough, *, reachable: bool = True) -> Iterator[Item]:
+def _passthrough(value: Passthrough) -> Iterator[Item]:
     """The listener and, unless no destination is allowed, its cluster."""
     yield Item(LISTENER, value.name, transparent_proxy.passthrough_listener.query(value))
-    if reachable:
+    if value.allows_all:
         query = transparent_proxy.passthrough_cluster.query(
             value.direction, value.ip_version, value.unified, value.caps_rto
         )

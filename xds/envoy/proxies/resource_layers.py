@@ -13,10 +13,10 @@ from typing import Any
 
 from xds.engine import Query
 from xds.envoy.resources.backends import Item
-from xds.types import RUNTIME, SEND_ORDER, Delta, Encoded
+from xds.types import FILTER, RUNTIME, SEND_ORDER, Delta, Encoded
 
-TYPES = (*SEND_ORDER, RUNTIME)
-"""All types that proxies get, in the order of sending."""
+TYPES = (*(type_url for type_url in SEND_ORDER if type_url != FILTER), RUNTIME)
+"""All types that are derived, in the order of sending. Filters are a part of their listeners until they are sent."""
 
 Name = tuple[str, str]
 """(type URL, resource name)."""

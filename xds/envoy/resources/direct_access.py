@@ -10,6 +10,7 @@ import zlib
 from collections.abc import Iterator
 
 from mesh.kinds.proxies.dataplane import DATAPLANE
+from xds.ecds.split import encode_listener
 from xds.encode import encode
 from xds.engine import Context, Query, derivation
 from xds.envoy.draft import Draft, serialized, wrap_value
@@ -22,7 +23,7 @@ from xds.model.inputs.client import Counting
 from xds.model.inputs.dataplanes import DataplaneFacts, dataplane_facts
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.telemetry import TelemetrySource
-from xds.types import CLUSTER, LISTENER, Encoded
+from xds.types import CLUSTER, LISTENER, Encoded, SplitOptions
 
 CLUSTER_NAME = "direct_access"
 ANY_SERVICE = "*"
@@ -152,7 +153,7 @@ def direct_listener(
     accesslog.edit_direct(draft, name, logged, source)
     transparency.complete_listener(draft, transparency.FROM_APPLICATION)
     traffic_stats.count_traffic(draft, counting, traffic_stats.PASSTHROUGH)
-    return encode(LISTENER, name, serialized(hcm.LISTENER, draft))
+    return encode_listener(name, serialized(hcm.LISTENER, draft), SplitOptions())
 
 
 @derivation

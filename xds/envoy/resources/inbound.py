@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from mesh.naming import contextual
 from mesh.proxies.types import ORIGINAL_SOURCE_MARK
 from mesh.resource import SERVICE_TAG
+from xds.ecds.split import encode_listener
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, copy_draft, named_extension, seconds, serialized, wrap_value
@@ -17,7 +18,7 @@ from xds.model.inbound import Inbound
 from xds.model.inputs.dataplanes import InboundFacts
 from xds.model.inputs.facts import HTTP2_PROTOCOLS, Pairs, is_http
 from xds.proto import msg
-from xds.types import CLUSTER, LISTENER, Encoded
+from xds.types import CLUSTER, Encoded, HttpDiscovery, SplitOptions
 
 ORIGINAL_SRC_FILTER = "envoy.filters.listener.original_src"
 ORIGINAL_SRC = "envoy.extensions.filters.listener.original_src.v3.OriginalSrc"
@@ -71,7 +72,9 @@ def inbound_listener(ctx: Context, inbound: Inbound) -> Encoded:
     address = "" if is_http(facts.protocol) or inbound.security is None else facts.address
     shared = _listener_body(ctx, _reduced(inbound, address, "", ((SERVICE_TAG, facts.service),)))
     listener = msg(hcm.LISTENER).FromString(_listener_head(ctx, name, facts) + shared)
-    return encode(LISTENER, name, listener)
+    # At a TCP port, only the chain for liveness checks has HTTP.
+    http = HttpDiscovery.MANAGER if is_http(facts.protocol) else HttpDiscovery.NONE
+    return encode_listener(name, listener, SplitOptions(http))
 
 
 @derivation

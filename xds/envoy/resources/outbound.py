@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from xds.ecds.split import encode_listener
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, seconds, serialized, wrap_value
@@ -18,7 +19,7 @@ from xds.envoy.policies import hooks
 from xds.model.inputs.client import Counting
 from xds.model.inputs.facts import HTTP2_PROTOCOLS, is_http
 from xds.model.outbound import Backend, Outbound
-from xds.types import CLUSTER, LISTENER, ROUTE, Encoded
+from xds.types import CLUSTER, ROUTE, Encoded, SplitOptions
 
 TCP_IDLE_S = 3600
 
@@ -96,7 +97,7 @@ def _parts(ctx: Context, outbound: Outbound) -> _Parts:
     if outbound.dynamic_routes and outbound.http:
         taken = hcm.take_routes(draft, outbound.name)
         routes = encode(ROUTE, outbound.name, serialized(hcm.ROUTES, taken))
-    return _Parts(encode(LISTENER, outbound.name, serialized(hcm.LISTENER, draft)), routes)
+    return _Parts(encode_listener(outbound.name, serialized(hcm.LISTENER, draft), SplitOptions()), routes)
 
 
 def _filters(outbound: Outbound) -> list[Draft]:

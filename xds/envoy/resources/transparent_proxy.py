@@ -8,6 +8,7 @@ traffic arrives at them first, including that for other listeners.
 from __future__ import annotations
 
 from mesh import naming
+from xds.ecds.split import encode_listener
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, serialized, wrap_value
@@ -15,7 +16,7 @@ from xds.envoy.messages import cluster, hcm, holding, traffic_stats, transparenc
 from xds.envoy.policies import hooks
 from xds.model.loading import listed_addresses
 from xds.model.transparent_proxy import Passthrough
-from xds.types import CLUSTER, LISTENER, Encoded
+from xds.types import CLUSTER, LISTENER, Encoded, HttpDiscovery, SplitOptions
 
 ANY_ADDRESS = {4: "0.0.0.0", 6: "::"}
 
@@ -40,7 +41,12 @@ def passthrough_listener(ctx: Context, passthrough: Passthrough) -> Encoded:
     traffic_stats.count_traffic(
         draft, passthrough.counting, traffic_stats.PASSTHROUGH, holds=held is not None
     )
-    return encode(LISTENER, name, serialized(hcm.LISTENER, draft))
+    body = serialized(hcm.LISTENER, draft)
+    if inbound:  # its chains only change when a port is opened or closed
+        return encode(LISTENER, name, body)
+    closed = () if passthrough.allows_all else (name,)
+    options = SplitOptions(HttpDiscovery.FILTERS, restricts_destinations=True, closed_clusters=closed)
+    return encode_listener(name, body, options)
 
 
 def _chains(passthrough: Passthrough) -> list[Draft]:

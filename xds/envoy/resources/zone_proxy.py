@@ -14,6 +14,7 @@ from itertools import groupby
 from mesh import naming
 from mesh.policy.metadata import with_section
 from mesh.work import spend
+from xds.ecds.split import encode_listener
 from xds.encode import encode
 from xds.engine import Context, Query, derivation
 from xds.envoy.draft import ADS, Draft, named_extension, seconds, serialized, wrap_value
@@ -40,7 +41,7 @@ from xds.model.inputs.localities import ClientLocality
 from xds.model.inputs.policy_config import KindConfigs, Matched
 from xds.model.telemetry import TelemetrySource
 from xds.model.zone_proxy import Chain, ZoneListener
-from xds.types import CLUSTER, ENDPOINT, LISTENER, Encoded
+from xds.types import CLUSTER, ENDPOINT, LISTENER, Encoded, HttpDiscovery, SplitOptions
 
 DIRECT_RESPONSE = "envoy.extensions.filters.network.direct_response.v3.Config"
 # Making the names, chain and items of one destination. The engine must know it to decide when to start a plan again.
@@ -60,7 +61,10 @@ def zone_listener(ctx: Context, value: ZoneListener) -> Encoded:
     transparency.complete_last_hop(draft)
     transparency.detect_dead_clients(draft, caps_rto=value.caps_rto)
     traffic_stats.count_traffic(draft, value.counting, traffic_stats.ZONE, str(value.port))
-    return encode(LISTENER, value.name, serialized(hcm.LISTENER, draft))
+    body = serialized(hcm.LISTENER, draft)
+    # A zone proxy for all meshes applies no policy to the connections that it only passes on.
+    options = SplitOptions(HttpDiscovery.FILTERS, only_tls_chains=not value.mesh)
+    return encode_listener(value.name, body, options)
 
 
 def _nothing(value: ZoneListener) -> Draft:

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from xds.ecds.split import encode_listener
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import (
@@ -32,7 +33,7 @@ from xds.model.inputs.facts import Pairs
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.outbound import Outbound
 from xds.model.routes import Route, precedence
-from xds.types import LISTENER, ROUTE, RUNTIME, Encoded
+from xds.types import ROUTE, RUNTIME, Encoded, HttpDiscovery, SplitOptions
 
 COMPRESSOR = "envoy.extensions.filters.http.compressor.v3.Compressor"
 GZIP = "envoy.extensions.compression.gzip.compressor.v3.Gzip"
@@ -160,7 +161,9 @@ def gateway_listener(ctx: Context, value: GatewayListener) -> Encoded:
     transparency.complete_gateway(draft)
     transparency.detect_dead_clients(draft, caps_rto=value.caps_rto)
     traffic_stats.count_traffic(draft, value.counting, traffic_stats.OUTBOUND)
-    return encode(LISTENER, value.name, serialized(hcm.LISTENER, draft))
+    # With HTTPS, each host name has a chain, and adding one must not drain the others.
+    http = HttpDiscovery.MANAGER if value.has_one_chain else HttpDiscovery.FILTERS
+    return encode_listener(value.name, serialized(hcm.LISTENER, draft), SplitOptions(http))
 
 
 def _chains(value: GatewayListener) -> Iterator[Draft]:

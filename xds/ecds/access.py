@@ -1,0 +1,227 @@
+"""The clients that some filters admit, and whether a change takes access away from one of them.
+
+The conditions are read from Envoy's own configuration, so they cover every cause: a policy, a label that a policy
+selects, or a MeshProxyPatch. Whatever is not understood is opaque, so a change of it counts as taking access away.
+"""
+
+from __future__ import annotations
+
+import base64
+import re
+import zlib
+from collections.abc import Iterable
+from functools import lru_cache
+from itertools import groupby
+from typing import Any
+
+import msgspec
+
+from mesh.work import spend
+from xds.ecds.conditions import ALWAYS, NEVER, Condition, all_of, any_of, implies, negation
+from xds.encode import version_of
+from xds.limits import ACCESS_JSON_BYTES_MAX, ACCESS_TOKEN_CHARS_MAX
+from xds.proto import TYPE_PREFIX, msg, serialize, unpack_any
+from xds.types import Access
+
+_FILTERS = TYPE_PREFIX + "envoy.extensions.filters."
+NETWORK_RBAC = _FILTERS + "network.rbac.v3.RBAC"
+_HTTP_RBAC = _FILTERS + "http.rbac.v3.RBAC"
+_JWT = _FILTERS + "http.jwt_authn.v3.JwtAuthentication"
+_EXT_AUTHZ = _FILTERS + "http.ext_authz.v3.ExtAuthz"
+_RULES = "envoy.config.rbac.v3.RBAC"
+_MATCHER = "xds.type.matcher.v3.Matcher"
+_ACTION = TYPE_PREFIX + "envoy.config.rbac.v3.Action"
+_ALLOW = 0
+_DENY = 1
+# How xds/envoy/policies/permission.py matches one of a certificate's URIs, or the prefix of one.
+_LIST_ELEMENT = re.compile(r"\(\.\*,\)\?((?:[\w:/]|\\\W)*+)(\.\*|\(,\.\*\)\?)")
+_DIGEST_MARK = "#"
+
+
+# --- comparing -----------------------------------------------------------------------------------
+
+
+def access_of(condition: Condition) -> Access:
+    """Return the access of the clients for which a condition holds."""
+    return _encoded(msgspec.json.encode(condition))
+
+
+@lru_cache(maxsize=256)
+def _encoded(text: bytes) -> Access:
+    if len(text) <= ACCESS_JSON_BYTES_MAX:
+        token = base64.urlsafe_b64encode(zlib.compress(text)).decode()
+        if len(token) <= ACCESS_TOKEN_CHARS_MAX:
+            return Access(token, text)
+    return Access(_DIGEST_MARK + version_of(text), text)
+
+
+def from_token(token: str) -> Access:
+    """Return the access that a proxy presents. It has no condition if the token is only a digest, or is malformed."""
+    token = token[:ACCESS_TOKEN_CHARS_MAX]
+    try:
+        compressed = base64.b64decode(token, altchars=b"-_", validate=True)
+        return Access(token, zlib.decompressobj().decompress(compressed, ACCESS_JSON_BYTES_MAX))
+    except (ValueError, zlib.error):
+        return Access(token, b"")
+
+
+@lru_cache(maxsize=256)
+def is_revoked(before: Access, after: Access) -> bool:
+    """Return whether some client may lose access. In doubt, one does."""
+    if before.token == after.token:
+        return False
+    try:
+        return not implies(msgspec.json.decode(before.condition), msgspec.json.decode(after.condition))
+    except (msgspec.DecodeError, ValueError, RecursionError):
+        return True
+
+
+# --- reading filters -----------------------------------------------------------------------------
+
+
+def admitted_by_http_filters(filters: Iterable[Any]) -> Condition:
+    """Return the condition under which a request passes some HttpFilters."""
+    conditions = []
+    for http_filter in filters:
+        condition = admitted_by(http_filter.typed_config)
+        if condition != ALWAYS:
+            # Routes disable filters by name, for example those of a gateway's other host names.
+            is_disabled = ["opaque", http_filter.name]
+            conditions.append(any_of([is_disabled, condition]))
+    return all_of(conditions)
+
+
+def admitted_by(config: Any) -> Condition:
+    """Return the condition under which a client passes the filter with this `typed_config`."""
+    if config.type_url in (NETWORK_RBAC, _HTTP_RBAC):
+        rbac = unpack_any(config)
+        if rbac.HasField("matcher"):
+            return _by_matcher(serialize(rbac.matcher))
+        return _by_rules(serialize(rbac.rules)) if rbac.HasField("rules") else ALWAYS
+    if config.type_url == _JWT:
+        return _by_tokens(unpack_any(config))
+    if config.type_url == _EXT_AUTHZ:
+        return ["opaque", "authorized"]
+    return ALWAYS
+
+
+def _opaque(message: Any) -> Condition:
+    """Only a digest is kept, because a token is visible in the proxy's versions, and the message may hold a secret."""
+    return ["opaque", version_of(message.DESCRIPTOR.name.encode() + serialize(message))]
+
+
+def _by_tokens(authentication: Any) -> Condition:
+    """The keys do not count: like the expiry of a token, their rotation does not end a request that has begun."""
+    accepted: list[Condition] = []
+    for _, provider in sorted(authentication.providers.items()):
+        source = f"audience of {provider.issuer}"
+        accepted += [["exact", source, audience] for audience in provider.audiences]
+        if not provider.audiences:
+            accepted.append(["prefix", source, ""])
+    return any_of(accepted)
+
+
+@lru_cache(maxsize=64)
+def _by_rules(encoded: bytes) -> Condition:
+    rules = msg(_RULES).FromString(encoded)
+    matches = any_of(_policy(policy) for _, policy in sorted(rules.policies.items()))
+    return {_ALLOW: matches, _DENY: negation(matches)}.get(rules.action, ALWAYS)
+
+
+def _policy(policy: Any) -> Condition:
+    if any(field.name not in ("permissions", "principals") for field, _ in policy.ListFields()):
+        return _opaque(policy)
+    permissions = any_of(
+        ALWAYS if permission.any else _opaque(permission) for permission in policy.permissions
+    )
+    return all_of([permissions, any_of(map(_principal, policy.principals))])
+
+
+def _principal(principal: Any) -> Condition:
+    spend(1)
+    match principal.WhichOneof("identifier"):
+        case "any":
+            return ALWAYS
+        case "and_ids":
+            return all_of(map(_principal, principal.and_ids.ids))
+        case "or_ids":
+            return any_of(map(_principal, principal.or_ids.ids))
+        case "not_id":
+            return negation(_principal(principal.not_id))
+        case "authenticated":
+            return _string("uri", principal.authenticated.principal_name) or _opaque(principal)
+        case "url_path":
+            return _string("path", principal.url_path.path) or _opaque(principal)
+        case "sourced_metadata":
+            return _claim_values(principal.sourced_metadata)
+    return _opaque(principal)
+
+
+def _claim_values(sourced: Any) -> Condition:
+    """Take the alternatives of a metadata matcher apart, so that one more value for a claim takes nothing away."""
+    matcher = sourced.metadata_matcher
+    if matcher.invert or not matcher.value.HasField("or_match"):
+        return _opaque(sourced)
+    values = [_opaque(value)[1] for value in matcher.value.or_match.value_matchers]
+    matcher.ClearField("value")
+    source = _opaque(sourced)[1]
+    return any_of(["exact", source, value] for value in values)
+
+
+@lru_cache(maxsize=64)
+def _by_matcher(encoded: bytes) -> Condition:
+    """The first entry that matches decides, so the condition is built from the last one backwards."""
+    matcher = msg(_MATCHER).FromString(encoded)
+    entries = [(_action(entry.on_match), entry.predicate) for entry in matcher.matcher_list.matchers]
+    runs = [
+        (action, [predicate for _, predicate in run])
+        for action, run in groupby(entries, lambda entry: entry[0])
+    ]
+    by_default = _action(matcher.on_no_match)
+    actions = {by_default, *(action for action, _ in runs)}
+    # A MeshTrafficPermission has one run of denials, and one of permissions.
+    if matcher.HasField("matcher_tree") or len(runs) > 2 or not actions <= {_ALLOW, _DENY}:
+        return _opaque(matcher)
+    condition = ALWAYS if by_default == _ALLOW else NEVER
+    for action, predicates in reversed(runs):
+        matches = any_of(map(_predicate, predicates))
+        condition = (
+            any_of([matches, condition]) if action == _ALLOW else all_of([negation(matches), condition])
+        )
+    return condition
+
+
+def _action(on_match: Any) -> int | None:
+    config = on_match.action.typed_config
+    is_plain = config.type_url == _ACTION and len(on_match.ListFields()) == 1
+    return int(unpack_any(config).action) if is_plain else None
+
+
+def _predicate(predicate: Any) -> Condition:
+    spend(1)
+    match predicate.WhichOneof("match_type"):
+        case "and_matcher":
+            return all_of(map(_predicate, predicate.and_matcher.predicate))
+        case "or_matcher":
+            return any_of(map(_predicate, predicate.or_matcher.predicate))
+        case "not_matcher":
+            return negation(_predicate(predicate.not_matcher))
+    single = predicate.single_predicate
+    source = single.input.typed_config
+    # An input with parameters, such as a header, may be compared with a secret.
+    if source.value:
+        return _opaque(predicate)
+    return _string(source.type_url.rpartition(".")[2], single.value_match) or _opaque(predicate)
+
+
+def _string(source: str, matcher: Any) -> Condition | None:
+    """Return the condition of a StringMatcher; None if it matches neither one value nor a prefix."""
+    if matcher.ignore_case:
+        return None
+    kind = matcher.WhichOneof("match_pattern")
+    if kind in ("exact", "prefix"):
+        return [kind, source, getattr(matcher, kind)]
+    if element := _LIST_ELEMENT.fullmatch(matcher.safe_regex.regex):
+        # Escaping preserves prefixes, so the value can stay escaped.
+        return ["prefix" if element[2] == ".*" else "exact", f"{source}[]", element[1]]
+    return None

@@ -1,0 +1,272 @@
+"""Splits a finished listener into a constant part, its filters (ECDS) and its routes (RDS).
+
+    filter chain: [connection limit] [RBAC]... [tcp_proxy]
+    filter chain: [connection limit] [HTTP connection manager]
+                                       closer, [HTTP filters], router --> [routes]
+
+Each pair of brackets is a resource, named LISTENER/PART. A connection keeps the network filters with which it began,
+whereas HTTP filters and routes apply to its next request. The closer gracefully ends an HTTP connection whose
+connection manager is outdated, so that the client's next one has the current access logs and tracing.
+"""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import Any
+
+from mesh.work import spend
+from xds.ecds.access import NETWORK_RBAC, access_of, admitted_by, admitted_by_http_filters
+from xds.ecds.conditions import ALWAYS, NEVER, Condition, all_of, any_of
+from xds.encode import encode, version_of
+from xds.proto import TYPE_PREFIX, msg, msg_of_url, pack_any, serialize, unpack_any
+from xds.types import FILTER, LISTENER, ROUTE, Access, Encoded, HttpDiscovery, SplitListener, SplitOptions
+
+METADATA = "io.raftmesh.drain"
+"""The filter chain's metadata. Nothing reads it: it changes in order to make Envoy replace the chain."""
+
+_NETWORK = TYPE_PREFIX + "envoy.extensions.filters.network."
+_HTTP = TYPE_PREFIX + "envoy.extensions.filters.http."
+_MANAGER = _NETWORK + "http_connection_manager.v3.HttpConnectionManager"
+_TCP_PROXY = _NETWORK + "tcp_proxy.v3.TcpProxy"
+_CONNECTION_LIMIT = _NETWORK + "local_ratelimit.v3.LocalRateLimit"
+_NO_OP = _NETWORK + "set_filter_state.v3.Config"
+_HTTP_FILTERS = _HTTP + "filter_chain.v3.FilterChainConfig"
+_INBOUND = 1  # envoy.config.core.v3.TrafficDirection
+_WORK_PER_CHAIN = 30
+
+# Other filters, which only a MeshProxyPatch can add, may need their listener to warm up, as Wasm and OAuth2 do.
+_DISCOVERABLE_HTTP_FILTERS = (
+    TYPE_PREFIX + "envoy.extensions.common.matching.",
+    *(
+        f"{_HTTP}{name}."
+        for name in (
+            "buffer", "compressor", "cors", "csrf", "decompressor", "ext_authz", "fault", "grpc_stats", "grpc_web",
+            "header_mutation", "header_to_metadata", "jwt_authn", "local_ratelimit", "lua", "ratelimit", "rbac",
+            "router", "set_filter_state", "set_metadata",
+        )
+    ),
+)  # fmt: skip
+
+# Without a timeout, the former listener serves until all parts of the new one have arrived.
+_SOURCE = {"ads": {}, "resource_api_version": "V3", "initial_fetch_timeout": {}}
+
+# Routes cannot disable the closer for a request that matches none of them.
+_CLOSER = (
+    'function envoy_on_response(r) if r:headers():get(":status") ~= "404" then '
+    "r:streamInfo():drainConnectionUponCompletion() end end"
+)
+
+
+def encode_listener(name: str, listener: Any | bytes, options: SplitOptions) -> Encoded:
+    """Encode a listener that carries application traffic, both whole and split."""
+    whole = encode(LISTENER, name, listener)
+    return whole._replace(split=_Splitter(whole, options).split())
+
+
+def listener_of(part: str) -> str:
+    """Return the name of the listener from which a filter or a route configuration was split."""
+    return part.rpartition("/")[0]
+
+
+class _Splitter:
+    def __init__(self, whole: Encoded, options: SplitOptions) -> None:
+        self._name = whole.name
+        self._options = options
+        self._listener = msg_of_url(LISTENER).FromString(whole.body)
+        self._is_inbound = self._listener.traffic_direction == _INBOUND
+        self._filters: dict[str, Encoded] = {}
+        self._routes: dict[str, Encoded] = {}
+        self._route_suffixes: dict[str, bytes] = {}
+        self._access: dict[str, Access] = {}
+        self._has_http = False
+        # The current chain: the start of its names, and the filters that decide on access to it.
+        self._prefix = ""
+        self._authorizers: list[str] = []
+
+    def split(self) -> SplitListener:
+        chains = self._listener.filter_chains
+        authorizers = [self._split_chain(chain) for chain in chains]
+        if self._route_suffixes:
+            # Chains with a discovered connection manager must be replaced all together (ADR 147).
+            version = version_of(serialize(self._listener))
+            for chain in chains:
+                chain.metadata.filter_metadata[METADATA]["listener"] = version
+            authorizers = [tuple(self._access)] * len(chains)
+        return SplitListener(
+            options=self._options,
+            listener=encode(LISTENER, self._name, self._listener),
+            filters=self._filters,
+            routes=self._routes,
+            route_suffixes=self._route_suffixes,
+            access=self._access,
+            authorizers=tuple(authorizers),
+            has_http=self._has_http,
+        )
+
+    def _split_chain(self, chain: Any) -> tuple[str, ...]:
+        if not chain.filters or (self._options.only_tls_chains and not chain.HasField("transport_socket")):
+            return ()
+        spend(_WORK_PER_CHAIN)
+        # A draining chain keeps its subscriptions, so a successor for other clients must not share their names.
+        clients = (
+            chain.name.encode() + serialize(chain.filter_chain_match) + chain.transport_socket.name.encode()
+        )
+        self._prefix = f"{self._name}/{version_of(clients)}." if clients else f"{self._name}/"
+        self._authorizers = []
+        if self._is_inbound:
+            self._move_connection_limit(chain)
+        self._move_rbac(chain)
+        terminal = chain.filters[-1]
+        if terminal.typed_config.type_url == _TCP_PROXY:
+            self._move_tcp_proxy(terminal)
+        elif terminal.typed_config.type_url == _MANAGER and self._options.http is not HttpDiscovery.NONE:
+            self._split_manager(terminal)
+        return tuple(self._authorizers)
+
+    def _move(self, inline: Any, part: str, admitted: Condition | None = None) -> None:
+        """Replace the configuration of a network or HTTP filter by a reference to a new resource."""
+        name = self._prefix + part
+        type_url = inline.typed_config.type_url
+        self._filters[name] = encode(
+            FILTER, name, msg_of_url(FILTER)(name=name, typed_config=inline.typed_config)
+        )
+        inline.name = name
+        inline.config_discovery.CopyFrom(_config_discovery(type_url))
+        if admitted is not None:
+            self._access[name] = access_of(admitted)
+            self._authorizers.append(name)
+
+    # --- network filters -------------------------------------------------------------------------
+
+    def _move_connection_limit(self, chain: Any) -> None:
+        """Every inbound chain begins with this filter, because adding one later would change the chain."""
+        limit = type(chain.filters[0])(typed_config={"type_url": _NO_OP})
+        for position, network_filter in enumerate(chain.filters):
+            if network_filter.typed_config.type_url == _CONNECTION_LIMIT:
+                limit = chain.filters.pop(position)
+                break
+        self._move(limit, "limit")
+        limit.config_discovery.type_urls[:] = [_CONNECTION_LIMIT, _NO_OP]
+        chain.filters.insert(0, limit)
+
+    def _move_rbac(self, chain: Any) -> None:
+        filters = [
+            candidate for candidate in chain.filters if candidate.typed_config.type_url == NETWORK_RBAC
+        ]
+        for number, rbac in enumerate(filters, 1):
+            # The count is in the name, so that a former chain never runs with only a part of the new rules.
+            self._move(rbac, f"rbac-{number}-of-{len(filters)}", admitted_by(rbac.typed_config))
+
+    def _move_tcp_proxy(self, terminal: Any) -> None:
+        admitted = None
+        if self._options.restricts_destinations:
+            is_closed = unpack_any(terminal.typed_config).cluster in self._options.closed_clusters
+            admitted = NEVER if is_closed else ALWAYS
+        self._move(terminal, "tcp", admitted)
+
+    # --- HTTP ------------------------------------------------------------------------------------
+
+    def _split_manager(self, terminal: Any) -> None:
+        manager = unpack_any(terminal.typed_config)
+        if not _is_discoverable(manager):
+            return
+        self._has_http = True
+        moves_manager = self._options.http is HttpDiscovery.MANAGER
+        # The filters of an outbound decide nothing, and a proxy may have thousands of outbounds.
+        if self._is_inbound or not moves_manager:
+            self._move_http_filters(manager)
+        if manager.HasField("route_config"):
+            self._move_routes(manager)
+        if moves_manager:
+            self._move_manager(terminal, manager)
+        else:
+            terminal.typed_config.value = serialize(manager)
+
+    def _move_http_filters(self, manager: Any) -> None:
+        """All filters before the router become one resource, so that they change at once and their number can vary."""
+        *filters, router = manager.http_filters
+        config = msg_of_url(_HTTP_FILTERS)()
+        for http_filter in filters:
+            config.default_filter_chain.filters.add(
+                name=http_filter.name, typed_config=http_filter.typed_config
+            )
+        admitted = admitted_by_http_filters(filters)
+        if self._options.restricts_destinations:
+            hosts = (["opaque", host.name] for host in manager.route_config.virtual_hosts)
+            admitted = all_of([admitted, any_of(hosts)])
+        combined = type(router)(typed_config=pack_any(config))
+        self._move(combined, "http-filters", admitted)
+        del manager.http_filters[:-1]
+        manager.http_filters.insert(0, combined)
+
+    def _move_routes(self, manager: Any) -> None:
+        name = self._prefix + "routes"
+        manager.route_config.name = name
+        self._routes[name] = encode(ROUTE, name, manager.route_config)
+        manager.rds.CopyFrom(type(manager.rds)(config_source=_SOURCE, route_config_name=name))
+
+    def _move_manager(self, terminal: Any, manager: Any) -> None:
+        placeholder = _placeholder(manager)
+        # The routes disable only the closer of the current version.
+        closer = f"close-{version_of(serialize(manager))}"
+        manager.http_filters.insert(0, type(manager.http_filters[0])(name=closer, typed_config=_closer()))
+        suffix = serialize(msg_of_url(ROUTE)(typed_per_filter_config={closer: _disabled()}))
+        routes = manager.rds.route_config_name
+        self._route_suffixes[routes] = self._route_suffixes.get(routes, b"") + suffix
+        terminal.typed_config.value = serialize(manager)
+        self._move(terminal, "http")
+        terminal.config_discovery.default_config.CopyFrom(pack_any(placeholder))
+
+
+def _is_discoverable(manager: Any) -> bool:
+    if not manager.http_filters or manager.WhichOneof("route_specifier") not in ("route_config", "rds"):
+        return False
+    for http_filter in manager.http_filters:
+        is_known = http_filter.typed_config.type_url.startswith(_DISCOVERABLE_HTTP_FILTERS)
+        if not is_known or http_filter.disabled or http_filter.is_optional:
+            return False
+    return True
+
+
+def _placeholder(manager: Any) -> Any:
+    """Return a connection manager that responds with 503 until the real one has been accepted.
+
+    It starts the real one's subscriptions. Envoy only starts those while a listener warms up, and it ends the warm-up
+    of all listeners as soon as it rejects any filter.
+    """
+    placeholder = type(manager).FromString(_unavailable())
+    placeholder.stat_prefix = manager.stat_prefix
+    placeholder.rds.CopyFrom(manager.rds)
+    if manager.http_filters[0].HasField("config_discovery"):
+        placeholder.http_filters.insert(1, manager.http_filters[0])
+    return placeholder
+
+
+@cache
+def _unavailable() -> bytes:
+    abort = {"http_status": 503, "percentage": {"numerator": 100}}
+    filters = [
+        {
+            "name": "unavailable",
+            "typed_config": pack_any(msg_of_url(_HTTP + "fault.v3.HTTPFault")(abort=abort)),
+        },
+        {"name": "router", "typed_config": {"type_url": _HTTP + "router.v3.Router"}},
+    ]
+    one_request = {"max_requests_per_connection": {"value": 1}}
+    return serialize(msg_of_url(_MANAGER)(http_filters=filters, common_http_protocol_options=one_request))
+
+
+@cache
+def _config_discovery(type_url: str) -> Any:
+    return msg("envoy.config.core.v3.ExtensionConfigSource")(config_source=_SOURCE, type_urls=[type_url])
+
+
+@cache
+def _closer() -> Any:
+    lua = msg_of_url(_HTTP + "lua.v3.Lua")
+    return pack_any(lua(default_source_code={"inline_string": _CLOSER}, shared_vm_id="close"))
+
+
+@cache
+def _disabled() -> Any:
+    return pack_any(msg("envoy.config.route.v3.FilterConfig")(disabled=True))

@@ -1,0 +1,231 @@
+"""The listeners, filters and routes of one stream with filter discovery. Pure.
+
+A connection is authorized once, when it begins. So a filter chain must be replaced when its clients lose access, and
+only then. That depends on what the proxy had before, which the proxy itself remembers: the version of a filter that
+decides on access is
+
+    HASH~GENERATION~ACCESS
+
+and Envoy presents it to whichever replica it connects to. The generation changes when access is taken away. Once the
+proxy has accepted that filter, the generation goes into its chain's metadata, and Envoy drains the former chain.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from xds.ecds.access import from_token, is_revoked
+from xds.ecds.split import METADATA, listener_of
+from xds.encode import encode, version_of, with_version
+from xds.proto import msg_of_url
+from xds.types import FILTER, LISTENER, ROUTE, Access, Delta, Encoded, Snapshot, SplitListener
+
+TCP_FEATURE = "feature-filter-discovery"
+"""The node feature of a proxy that gets listeners without HTTP split."""
+HTTP_FEATURE = "feature-http-filter-discovery"
+"""The node feature of a proxy that gets the others split, too."""
+
+_MARK = "~"
+_GENERATION_CHARS = 16
+_NOTHING: Mapping[str, Encoded] = {}
+
+
+def discovery_features(metadata: Mapping[str, Any]) -> frozenset[str]:
+    """Return the features for filter discovery in a node's metadata."""
+    features = metadata.get("features")
+    if not isinstance(features, list | tuple):
+        return frozenset()
+    return frozenset(feature for feature in (TCP_FEATURE, HTTP_FEATURE) if feature in features)
+
+
+def split_for(listener: Encoded | None, features: Collection[str]) -> SplitListener | None:
+    """Return the parts of a listener; None if a proxy with these features gets it whole."""
+    split = None if listener is None else listener.split
+    if split is None or (HTTP_FEATURE if split.has_http else TCP_FEATURE) not in features:
+        return None
+    return split
+
+
+class _Grant(NamedTuple):
+    """An upper bound on the access with which the connections of one generation have begun."""
+
+    generation: str
+    access: Access
+
+    def followed_by(self, access: Access) -> _Grant:
+        if not is_revoked(self.access, access):
+            return _Grant(self.generation, access)
+        return _Grant(version_of((self.generation + access.token).encode()), access)
+
+
+def _generation_in(version: str) -> str:
+    return version.partition(_MARK)[2].partition(_MARK)[0][:_GENERATION_CHARS]
+
+
+class FilterDiscovery:
+    """Translates a proxy's snapshot into the resources that its stream sends.
+
+    Attributes:
+        snapshot: The result.
+    """
+
+    def __init__(self, features: Collection[str]) -> None:
+        self.snapshot: Snapshot = {}
+        self._features = features
+        self._whole: Snapshot | None = None
+        self._served: dict[str, dict[str, Encoded]] = {LISTENER: {}, FILTER: {}, ROUTE: {}}
+        self._changed: list[tuple[str, str]] = []
+        # By the name of the listener, and by the names of its route configurations.
+        self._splits: dict[str, SplitListener] = {}
+        self._route_owners: dict[str, SplitListener] = {}
+        # By the name of the filter.
+        self._presented: dict[str, str] = {}
+        self._sent: dict[str, _Grant] = {}
+        self._accepted_generations: dict[str, str] = {}
+
+    # --- events ----------------------------------------------------------------------------------
+
+    def follow(self, snapshot: Snapshot, deltas: Sequence[Delta]) -> None:
+        """Take over a snapshot. The deltas name what has changed since the last one."""
+        is_first = self._whole is None
+        self._whole = snapshot
+        self.snapshot = {**snapshot, **self._served}
+        for type_url, update in ((LISTENER, self._update_listener), (ROUTE, self._update_routes)):
+            for name in snapshot.get(type_url, ()) if is_first else _names_in(deltas, type_url):
+                update(name)
+
+    def present(self, versions: Mapping[str, str]) -> None:
+        """Record the versions of the filters that the proxy has from an earlier stream."""
+        self._presented = dict(versions)
+        for name, split in list(self._splits.items()):
+            if split.access:
+                self._update_listener(name)
+
+    def sent(self, filters: Iterable[Encoded]) -> None:
+        """Record that the current versions of these filters were sent, so connections may begin under them."""
+        for resource in filters:
+            if _MARK in resource.version:
+                access = self._splits[listener_of(resource.name)].access[resource.name]
+                self._sent[resource.name] = _Grant(_generation_in(resource.version), access)
+
+    def accepted(self, versions: Mapping[str, str]) -> None:
+        """Record that the proxy has applied these filters.
+
+        Only now may a chain be replaced: earlier, a denied client could get into the new one under the former rules.
+        """
+        listeners = set()
+        for name, version in versions.items():
+            generation = _generation_in(version)
+            if name in self._sent and generation != self._accepted_generations.get(name, ""):
+                self._accepted_generations[name] = generation
+                listeners.add(listener_of(name))
+        for name in sorted(listeners):
+            self._update_listener(name)
+
+    def unsubscribed(self, names: Iterable[str]) -> None:
+        """Forget the filters whose last chain is gone."""
+        for name in names:
+            self._presented.pop(name, None)
+            if name not in self._served[FILTER]:
+                self._sent.pop(name, None)
+                self._accepted_generations.pop(name, None)
+
+    def take_changes(self) -> list[tuple[str, str]]:
+        """Return the type URL and name of each resource that has changed since the last call."""
+        changed, self._changed = self._changed, []
+        return changed
+
+    # --- resources -------------------------------------------------------------------------------
+
+    def _original(self, type_url: str, name: str) -> Encoded | None:
+        assert self._whole is not None
+        return self._whole.get(type_url, _NOTHING).get(name)
+
+    def _serve(self, type_url: str, name: str, resource: Encoded | None) -> None:
+        before = self._served[type_url].pop(name, None)
+        if resource is not None:
+            self._served[type_url][name] = resource
+        if (before and before.version) != (resource and resource.version):
+            self._changed.append((type_url, name))
+
+    def _update_listener(self, name: str) -> None:
+        whole = self._original(LISTENER, name)
+        split = split_for(whole, self._features)
+        if (before := self._splits.pop(name, None)) is not None:
+            self._drop_parts(before, split)
+        if split is None:
+            self._serve(LISTENER, name, whole)
+            return
+        self._splits[name] = split
+        for part, resource in split.filters.items():
+            access = split.access.get(part)
+            self._serve(FILTER, part, resource if access is None else self._with_grant(resource, access))
+        for part in split.route_names:
+            self._route_owners[part] = split
+            self._update_routes(part)
+        self._serve(LISTENER, name, self._with_generations(split))
+
+    def _drop_parts(self, before: SplitListener, after: SplitListener | None) -> None:
+        for part in before.filters:
+            if after is None or part not in after.filters:
+                self._serve(FILTER, part, None)
+        for part in before.route_names - (after.route_names if after is not None else set()):
+            self._route_owners.pop(part, None)
+            self._update_routes(part)
+
+    def _update_routes(self, name: str) -> None:
+        routes = self._original(ROUTE, name)
+        if (owner := self._route_owners.get(name)) is not None:
+            routes = owner.routes.get(name, routes)
+            if routes is not None and name in owner.route_suffixes:
+                routes = _with_suffix(routes, owner)
+        self._serve(ROUTE, name, routes)
+
+    def _with_grant(self, resource: Encoded, access: Access) -> Encoded:
+        name = resource.name
+        if (version := self._presented.pop(name, None)) is not None:
+            token = version.rpartition(_MARK)[2]
+            # The token of a large condition is only a digest, which we can resolve while it is the current one.
+            self._sent[name] = _Grant(
+                _generation_in(version), access if token == access.token else from_token(token)
+            )
+            self._accepted_generations[name] = _generation_in(version)
+        generation = self._sent[name].followed_by(access).generation if name in self._sent else ""
+        return with_version(FILTER, resource, _MARK.join((resource.version, generation, access.token)))
+
+    def _with_generations(self, split: SplitListener) -> Encoded:
+        accepted = self._accepted_generations
+        if not any(map(accepted.get, split.access)):
+            return split.listener
+        listener = msg_of_url(LISTENER).FromString(split.listener.body)
+        for chain, authorizers in zip(listener.filter_chains, split.authorizers, strict=True):
+            generations = [accepted.get(name, "") for name in authorizers]
+            if any(generations):
+                chain.metadata.filter_metadata[METADATA]["generation"] = ",".join(generations)
+        return encode(LISTENER, split.listener.name, listener)
+
+    def parts_of(self, listener: str) -> list[tuple[str, str]]:
+        """Return the type URL and name of each resource that was split from a listener."""
+        split = self._splits.get(listener)
+        if split is None:
+            return []
+        return [*((FILTER, name) for name in split.filters), *((ROUTE, name) for name in split.routes)]
+
+
+def _names_in(deltas: Sequence[Delta], type_url: str) -> list[str]:
+    names: list[str] = []
+    for delta in deltas:
+        if delta.type_url == type_url:
+            names += [resource.name for resource in delta.upserts]
+            names += delta.removed
+    return names
+
+
+def _with_suffix(routes: Encoded, owner: SplitListener) -> Encoded:
+    """Protobuf merges concatenated messages. The result is kept with the listener, so that its proxies share it."""
+    version, completed = owner.completed_routes.get(routes.name, ("", routes))
+    if version != routes.version:
+        completed = encode(ROUTE, routes.name, routes.body + owner.route_suffixes[routes.name])
+        owner.completed_routes[routes.name] = routes.version, completed
+    return completed
