@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import os
 import pathlib
 import resource
 import subprocess
@@ -28,7 +29,7 @@ from tests.applications.servers import install
 from tests.support.packet_filters import can_redirect
 from tests.support.policies.opa import OPA
 
-SCENARIO_S = 300.0
+SCENARIO_S = 600.0
 RUN_S = 3600.0
 
 
@@ -129,6 +130,8 @@ def main(arguments: Sequence[str]) -> int:
     install()
     if not OPA:
         print("left out: MeshOPA, because OPA is missing; `make opa` installs it", flush=True)
+    if not os.environ.get("KUMA_DP"):
+        print("left out: changes under kuma-dp, because KUMA_DP does not name one", flush=True)
     if not can_cap_rto():
         print("left out: data that is sent to a dead peer, because Linux is older than 6.15", flush=True)
     command = [sys.executable, "-m", "tests.applications", "--inside", *arguments]

@@ -37,12 +37,16 @@ class Deployment:
         server_cluster: The control plane of the servers, which is another one across zones.
         client: The machine on which clients run.
         host: The machine on which all `servers` run.
+        kuma_dp: If set before `start`, this program runs the proxies.
+        has_caches: If set before `start`, the runners cache their configuration.
     """
 
     cluster: Cluster
     server_cluster: Cluster
     client: Machine
     host: Machine
+    kuma_dp = ""
+    has_caches = False
 
     def __init__(self, harness: MeshHarness, path: Path, servers: Sequence[Server], name: str = "") -> None:
         self._prefix = f"{path}-{name}" if name else str(path)
@@ -51,6 +55,7 @@ class Deployment:
         self.servers = [_CANARY, *servers]
         self._gateway: Machine | None = None
         self._machines: list[Machine] = []
+        self._markers = 0
 
     async def start(self) -> None:
         """Start everything, and wait until the client reaches the host. Raises RigFailed and CommandFailed."""
@@ -106,7 +111,24 @@ class Deployment:
 
         for machine in self._machines:
             if isinstance(machine, Proxy):
-                await until(f"{machine.name} has drained", partial(is_drained, machine), START_S, 0.5)
+                await until(f"{machine.name} has drained", partial(is_drained, machine), START_S, 0.2)
+
+    async def until_applied(self) -> None:
+        """Wait until all Dataplanes have what was written so far: until they have a cluster that is written now."""
+        self._markers += 1
+        await self.write(self.last_marker())
+
+        async def has_marker(proxy: Proxy) -> bool:
+            return f"marker-{self._markers}::" in await proxy.admin("/clusters")
+
+        for machine in self._machines:
+            if isinstance(machine, Proxy) and machine.document["type"] == "Dataplane":
+                await until(f"{machine.name} has the last change", partial(has_marker, machine), START_S, 0.1)
+
+    def last_marker(self) -> Json:
+        """Return the policy that `until_applied` has written."""
+        added = {"cluster": {"operation": "Add", "value": f"name: marker-{self._markers}"}}
+        return resource("MeshProxyPatch", "marker", {"default": {"appendModifications": [added]}})
 
     async def write(self, *documents: Json) -> None:
         """Write resources; across zones, on Global."""
@@ -142,8 +164,11 @@ class Deployment:
             "networking": {"address": proxy.address, **networking},
         }
         proxy.token = await self.harness.token_for(cluster, proxy.document)
+        proxy.kuma_dp = self.kuma_dp
         proxy.options.append(f"--work-dir={proxy.work_dir}")
-        if OPA:
+        if self.has_caches:
+            proxy.options.append(f"--cache-dir={proxy.directory / 'cache'}")
+        if OPA and not self.kuma_dp:
             proxy.options.append(f"--opa-path={OPA}")
         await proxy.start()
 
@@ -166,8 +191,10 @@ class Deployment:
     async def _start_control_planes(self) -> None:
         harness = self.harness
         if self.path is Path.ZONES:
-            global_ = await harness.cluster("global", 1, {"mode": "global"})
-            zones = await asyncio.gather(harness.zone("east", global_), harness.zone("west", global_))
+            global_ = await harness.cluster(f"{self._prefix}-global", 1, {"mode": "global"})
+            zones = await asyncio.gather(
+                *(harness.zone(f"{self._prefix}-{name}", global_, zone=name) for name in ("east", "west"))
+            )
             self.cluster, self.server_cluster = zones
         else:
             self.cluster = self.server_cluster = await harness.cluster(f"{self._prefix}-cp", 1)
@@ -177,9 +204,14 @@ class Deployment:
         mesh["routing"] = {"zoneEgress": self.path is Path.EGRESS}
         await self.write(mesh, permission("allow-all", {"*": "Allow"}))
         if self.path is Path.ZONES:
-            self._own(await harness.proxy(self.server_cluster, "ingress-west"))
+            await self._start_zone_proxy(self.server_cluster, "ingress")
         if self.path is Path.EGRESS:
-            self._own(await harness.proxy(self.cluster, "egress-zone"))
+            await self._start_zone_proxy(self.cluster, "egress")
+
+    async def _start_zone_proxy(self, cluster: Cluster, kind: str) -> None:
+        proxy = self._own(await self.harness.proxy(cluster, f"{kind}-{self._prefix}", start=False))
+        proxy.options.append(f"--work-dir={proxy.work_dir}")
+        await proxy.start()
 
     async def _start_client(self) -> Machine:
         if self.path is Path.GATEWAY:

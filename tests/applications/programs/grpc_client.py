@@ -53,6 +53,16 @@ def chat():
     return f"{len(list(chat_method(slowly(), metadata=metadata)))} messages"
 
 
+def chat_forever():
+    def messages():
+        while True:
+            yield b"data"
+            time.sleep(0.1)
+
+    for message in chat_method(messages(), metadata=metadata):
+        print(message.decode())
+
+
 def cancel():
     """Cancel streams one after the other, each after its first message, while another stream stays open."""
     outbox = queue.Queue()

@@ -1,0 +1,214 @@
+"""A change closes only the connections that it forbids. Each scenario has a deployment of its own."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import AsyncIterator
+
+from chaos.harness.clusters import PROXY_PORT
+from chaos.harness.mesh import permission
+from chaos.harness.proxies import Proxy
+from chaos.trials import path_of, until
+from mesh.registry import policies_with
+from tests.applications.call import PATIENCE_S, Call
+from tests.applications.deployment import GATEWAY, Deployment, Json, resource
+from tests.applications.model import MESHED, TO_SIDECAR, Path, scenario
+from tests.applications.open_connections import ALL, SERVERS, OpenConnections
+from tests.applications.policy_changes import ISSUER, ROWS, STEPS
+from tests.applications.servers import NODE
+from tests.support.policies.opa import OPA
+
+AS_EXPECTED = "only the expected connections closed"
+
+
+class Changes:
+    """Changes a deployment with open connections, and records each step that closes others than expected."""
+
+    def __init__(self, deployment: Deployment, connections: OpenConnections) -> None:
+        self.deployment = deployment
+        self.connections = connections
+        self._surprises: list[str] = []
+
+    def __str__(self) -> str:
+        return "; ".join(self._surprises) or AS_EXPECTED
+
+    async def expect(self, step: str, closes: frozenset[str] = frozenset()) -> None:
+        """Wait until the last write has had its whole effect, and compare the closed connections."""
+        await self.deployment.until_applied()
+
+        async def are_closed() -> bool:
+            return closes <= await self.connections.closed()
+
+        await until(f"{step} closes {sorted(closes)}", are_closed, PATIENCE_S, 0.2)
+        await self.deployment.until_drained()
+        if others := await self.connections.closed() - closes:
+            self._surprises.append(f"{step} closed {sorted(others)}")
+
+    async def step(self, name: str, *documents: Json, closes: frozenset[str] = frozenset()) -> None:
+        """Write documents, or delete them if the name begins with "delete". Afterwards, all connections are open."""
+        for document in documents:
+            if name.startswith("delete"):
+                await self.deployment.cluster.issuer.call("DELETE", path_of(document))
+            else:
+                await self.deployment.write(document)
+        await self.expect(name, closes)
+        await self.connections.open()
+
+
+@contextlib.asynccontextmanager
+async def _changes(deployment: Deployment) -> AsyncIterator[Changes]:
+    try:
+        await deployment.start()
+        async with OpenConnections(deployment, ISSUER.token()) as connections:
+            await deployment.until_applied()
+            await deployment.until_drained()
+            await connections.open()
+            yield Changes(deployment, connections)
+    finally:
+        await deployment.close()
+
+
+def _deployment(call: Call, name: str) -> Deployment:
+    return Deployment(call.deployment.harness, call.deployment.path, SERVERS, name)
+
+
+def _allowing(*others: str) -> Json:
+    """Replaces the deployment's permission for everyone."""
+    return permission("allow-all", dict.fromkeys(("client", GATEWAY, *others), "Allow"))
+
+
+async def _change_every_kind(deployment: Deployment) -> str:
+    if deployment.path is Path.DIRECT:
+        return AS_EXPECTED  # without a mesh, there is nothing to change
+    has_opa = bool(OPA) and not deployment.kuma_dp
+    async with _changes(deployment) as changes:
+        for kind in policies_with(lambda kind: kind.name != "MeshOPA" or has_opa):
+            row = ROWS[kind]
+            for step, version in zip(STEPS, (1, 2, 2), strict=True):
+                specs = row.specs(deployment, version)
+                documents = [resource(kind, f"a-{number}", spec) for number, spec in enumerate(specs)]
+                closes = row.closes.get(step, {}).get(deployment.path, frozenset())
+                await changes.step(f"{step} {kind}", *documents, closes=closes)
+        return str(changes)
+
+
+@scenario(saw=AS_EXPECTED)
+async def every_kind(call: Call) -> str:
+    """Each kind of policy is created, changed and deleted while a transaction and three kinds of stream are open."""
+    return await _change_every_kind(_deployment(call, "kinds"))
+
+
+@scenario(saw=AS_EXPECTED, paths={Path.OUTBOUNDS} if os.environ.get("KUMA_DP") else ())
+async def every_kind_with_kuma_dp(call: Call) -> str:
+    """The same changes reach proxies that an unchanged kuma-dp runs."""
+    deployment = _deployment(call, "kuma-dp")
+    deployment.kuma_dp = os.environ.get("KUMA_DP", "")
+    return await _change_every_kind(deployment)
+
+
+def _denial(path: Path) -> Json:
+    if path in TO_SIDECAR:
+        return permission("a-denial", {"client": "Deny", GATEWAY: "Deny"})
+    return resource("MeshPassthrough", "a-denial", {"default": {"passthroughMode": "None"}})
+
+
+@scenario(saw=AS_EXPECTED, paths=MESHED - {Path.EXTERNAL, Path.EGRESS, Path.TRANSPARENT})
+async def denial(call: Call) -> str:
+    """A client loses access twice, and its connections are closed each time."""
+    if call.deployment.path is Path.DIRECT:
+        return AS_EXPECTED
+    async with _changes(_deployment(call, "denial")) as changes:
+        policy = _denial(call.deployment.path)
+        for _ in range(2):
+            await changes.deployment.write(policy)
+            await changes.expect("a denial", ALL)
+            await changes.deployment.cluster.issuer.call("DELETE", path_of(policy))
+            await changes.expect("its deletion", ALL)
+            await changes.connections.open()
+        return str(changes)
+
+
+@scenario(saw=AS_EXPECTED, paths={Path.OUTBOUNDS})
+async def next_request(call: Call) -> str:
+    """On an open HTTP connection, a permission decides the next request, and a new access log gets the one after it."""
+    if call.deployment.path is Path.DIRECT:
+        return AS_EXPECTED
+    async with (
+        _changes(_deployment(call, "next")) as changes,
+        Call(changes.deployment, NODE).session() as session,
+    ):
+        deployment = changes.deployment
+
+        async def status(path: str = "/ok") -> int:
+            async with session.get(path) as response:
+                await response.read()
+                return response.status
+
+        async def both_have_logged() -> bool:
+            return all("log 1 /ok?second" in proxy.log() for proxy in (deployment.client, deployment.host))
+
+        assert await status() == 200
+        logs = ROWS["MeshAccessLog"].specs(deployment, 1)
+        await changes.step(
+            "a log", *(resource("MeshAccessLog", f"log-{n}", spec) for n, spec in enumerate(logs))
+        )
+        assert [await status(), await status("/ok?second")] == [200, 200]
+        await until("both proxies have logged the second request", both_have_logged, PATIENCE_S, 0.5)
+
+        for action, expected in (("Deny", 403), ("Allow", 200)):
+            await deployment.write(permission("allow-all", {"*": action}))
+            await deployment.until_applied()
+            assert await status() == expected, action
+        return str(changes)
+
+
+@scenario(saw=AS_EXPECTED, paths={Path.OUTBOUNDS})
+async def control_plane_changes(call: Call) -> str:
+    """Permissions change while the proxy is disconnected, runs from its cache, or is held after a restore."""
+    if call.deployment.path is Path.DIRECT:
+        return AS_EXPECTED
+    deployment = _deployment(call, "replicas")
+    deployment.has_caches = True
+    async with _changes(deployment) as changes:
+        cluster, host = deployment.cluster, deployment.host
+        assert isinstance(host, Proxy)
+
+        async def write_while_disconnected(document: Json) -> None:
+            # A replica that has restarted knows as little about the proxy as another replica.
+            await cluster.kill()
+            async with cluster.replicas[0].dropping(PROXY_PORT):
+                await cluster.start()
+                await deployment.write(document)
+
+        await changes.step("only some callers", _allowing(), closes=ALL)
+        backup = await cluster.backup()
+        await changes.step("one more caller", _allowing("a"))
+        await write_while_disconnected(_allowing("a", "b"))
+        await changes.step("one more caller, unseen")
+
+        await cluster.restore(backup)
+        await cluster.start()
+        await deployment.write(_allowing("a", "b"), deployment.last_marker())
+        await _until_released(deployment)
+        await changes.step("a restore")
+
+        await write_while_disconnected(_allowing("a"))
+        await changes.step("one caller less, unseen", closes=ALL)
+
+        await host.stop()
+        await cluster.kill()
+        await host.start()
+        await cluster.start()
+        await changes.connections.closed()
+        await changes.connections.open()
+        await changes.step("one more caller after a start from the cache", _allowing("a", "c"))
+        await changes.step("one caller less", _allowing("c"), closes=ALL)
+        return str(changes)
+
+
+async def _until_released(deployment: Deployment) -> None:
+    async def are_released() -> bool:
+        return deployment.cluster.replicas[0].log().count("changes are no longer held") >= 2
+
+    await until("the restored control plane serves both proxies", are_released, PATIENCE_S, 0.5)
