@@ -46,6 +46,7 @@ nav:
   - concepts/tags-and-labels.md
   - concepts/policies.md
   - concepts/transparency.md
+  - concepts/connections.md
   - concepts/identity.md
   - concepts/zones.md
   - concepts/log.md

@@ -1,0 +1,168 @@
+"""Filter discovery on a stream: a listener is only sent again if some client loses access."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+import pytest
+
+from chaos.fake_envoy import FakeEnvoy
+from chaos.harness.mesh import permission
+from mesh.registry import policies_with
+from tests.applications.policy_changes import ROWS
+from tests.support.policies.tokens import FIXED_JWKS
+from tests.support.xds.envoy.policies.sidecar import HTTP_IN, TCP_IN, Sidecar
+from tests.support.xds.envoy.worlds import node, policy
+from xds.ecds.split import listener_of
+from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
+from xds.protocol.delta import DeltaSession
+from xds.protocol.effects import Effect, Send
+from xds.types import FILTER, LISTENER, Delta, Snapshot
+
+Json = dict[str, Any]
+INBOUNDS = {HTTP_IN, TCP_IN}
+
+
+def snapshot_with(*policies: Json) -> Snapshot:
+    snapshot = Sidecar(*policies).source.connect(node("web"), lambda deltas: None).snapshot()
+    assert snapshot is not None
+    return snapshot
+
+
+class Proxy:
+    """A client and its session. The methods return the names of the listeners that were sent."""
+
+    def __init__(self, *policies: Json, features: Iterable[str] = (TCP_FEATURE, HTTP_FEATURE)) -> None:
+        self.envoy = FakeEnvoy("default.web", {"features": list(features)})
+        self.reconnect(*policies)
+
+    def reconnect(self, *policies: Json) -> set[str]:
+        self.session = DeltaSession()
+        first, *others = self.envoy.hello()
+        effects = self.session.receive(first, 0) + self.session.update(snapshot_with(*policies), (), 0)
+        for request in others:
+            effects += self.session.receive(request, 0)
+        return self.deliver(effects)
+
+    def change(self, *policies: Json) -> set[str]:
+        return self.deliver(self.responses_to(*policies))
+
+    def responses_to(self, *policies: Json) -> list[Effect]:
+        snapshot = snapshot_with(*policies)
+        deltas = [Delta(type_url, tuple(resources.values()), ()) for type_url, resources in snapshot.items()]
+        return self.session.update(snapshot, deltas, 0)
+
+    def deliver(self, effects: list[Effect]) -> set[str]:
+        self.envoy.received.clear()
+        while effects:
+            effect = effects.pop(0)
+            for request in self.envoy.receive(effect.data) if isinstance(effect, Send) else ():
+                effects += self.session.receive(request, 0)
+        return {name for type_url, names, _ in self.envoy.received if type_url == LISTENER for name in names}
+
+
+def by_tags(*callers: str) -> Json:
+    """A caller that begins with "-" is denied."""
+    return permission(
+        "p", {name.lstrip("-"): "Deny" if name.startswith("-") else "Allow" for name in callers}
+    )
+
+
+def by_identity(*callers: str) -> Json:
+    default: Json = {}
+    for name in callers:
+        match = {
+            "type": "Prefix" if name == "*" else "Exact",
+            "value": f"spiffe://default/{name.strip('-*')}",
+        }
+        default.setdefault("deny" if name.startswith("-") else "allow", []).append({"spiffeID": match})
+    return policy("MeshTrafficPermission", "p", rules=[{"default": default}])
+
+
+@pytest.mark.parametrize("form", [by_tags, by_identity])
+@pytest.mark.parametrize("how", [Proxy.change, Proxy.reconnect])
+@pytest.mark.parametrize(("fewer", "more"), [("a", "a b"), ("a", "*"), ("* -a", "*"), ("a -c", "a b -c")])
+def test_only_taking_access_away_replaces_a_chain(form: Any, how: Any, fewer: str, more: str) -> None:
+    proxy = Proxy(form(*fewer.split()))
+    for _ in range(2):
+        assert how(proxy, form(*more.split())) == set()
+        assert how(proxy, form(*fewer.split())) == INBOUNDS
+    proxy.reconnect(form(*fewer.split()))
+    assert proxy.envoy.received == []
+
+
+@pytest.mark.parametrize("form", [by_tags, by_identity])
+def test_a_redundant_permission_can_be_deleted(form: Any) -> None:
+    assert Proxy(form("*", "a")).change(form("*")) == set()
+
+
+def test_a_chain_is_replaced_only_after_the_denial_was_accepted() -> None:
+    proxy = Proxy(by_tags("a", "b"))
+    responses = proxy.responses_to(by_tags("a"))
+    assert [response.type_url for response in responses if isinstance(response, Send)] == [FILTER]
+    assert proxy.deliver(responses) == INBOUNDS
+
+
+def test_a_permission_counts_as_soon_as_it_was_sent() -> None:
+    proxy = Proxy(by_tags("a"))
+    unacknowledged = proxy.responses_to(by_tags("a", "b"))
+    assert proxy.deliver(unacknowledged + proxy.responses_to(by_tags("a"))) == INBOUNDS
+
+
+def test_a_denial_that_was_withheld_and_undone_closes_nothing() -> None:
+    proxy = Proxy(by_tags("a", "b"))
+    proxy.session.withhold(lambda type_url, name: True)
+    proxy.change(by_tags("a"))
+    assert proxy.session.differences(FILTER)
+    proxy.change(by_tags("a", "b"))
+    assert not proxy.session.differences(FILTER)
+    assert not proxy.session.differences(LISTENER)
+
+
+def test_large_permissions_are_only_compared_within_a_stream() -> None:
+    callers = [f"caller-with-a-long-name-{number}" for number in range(600)]
+    proxy = Proxy(by_identity(*callers[2:]))
+    assert proxy.reconnect(by_identity(*callers[2:])) == set()
+    assert proxy.change(by_identity(*callers[1:])) == set()
+    assert proxy.reconnect(by_identity(*callers)) == INBOUNDS
+
+
+@pytest.mark.parametrize("version", ["unknown", "1~~eJwDAAAAAAE=", "1~~\N{SECTION SIGN}"])
+def test_an_unreadable_version_counts_as_more_access(version: str) -> None:
+    proxy = Proxy(by_tags("a"))
+    proxy.envoy.versions[FILTER] = dict.fromkeys(proxy.envoy.versions[FILTER], version)
+    assert proxy.reconnect(by_tags("a")) >= INBOUNDS
+
+
+def test_more_audiences_and_claim_values_take_nothing_away() -> None:
+    def jwt(audiences: str, roles: str) -> Json:
+        provider = {
+            "issuer": "https://login.test",
+            "audiences": list(audiences),
+            "jwks": {"inline": FIXED_JWKS},
+        }
+        default = {"providers": [provider], "allow": [{"claims": [{"name": "role", "values": list(roles)}]}]}
+        return policy("MeshJWT", "users", rules=[{"default": default}])
+
+    proxy = Proxy(by_tags("*"), jwt("a", "x"))
+    assert proxy.change(by_tags("*"), jwt("ab", "xy")) == set()
+    assert proxy.change(by_tags("*"), jwt("b", "xy")) == {HTTP_IN}
+    assert proxy.change(by_tags("*"), jwt("b", "y")) == {HTTP_IN}
+
+
+def test_an_older_envoy_gets_its_http_listeners_whole() -> None:
+    assert Proxy(by_tags("a"), features=[TCP_FEATURE]).change(by_tags("a", "b")) == {HTTP_IN}
+    assert Proxy(by_tags("a"), features=[]).change(by_tags("a", "b")) == INBOUNDS
+
+
+def test_a_filter_is_never_removed() -> None:
+    proxy = Proxy(by_tags("a"))
+    snapshot = {**snapshot_with(by_tags("a")), LISTENER: {}}
+    responses = proxy.session.update(snapshot, [Delta(LISTENER, (), (TCP_IN,))], 0)
+    assert TCP_IN in map(listener_of, proxy.envoy.subscribed[FILTER])
+    assert [response.type_url for response in responses if isinstance(response, Send)] == [LISTENER]
+
+
+def test_each_kind_of_policy_is_changed_with_open_connections() -> None:
+    assert set(ROWS) == set(policies_with(lambda kind: True))
