@@ -161,6 +161,7 @@ class Deployment:
             "type": "Dataplane",
             "mesh": MESH,
             "name": proxy.name,
+            "labels": {"role": proxy.name.removeprefix(f"{self._prefix}-")},
             "networking": {"address": proxy.address, **networking},
         }
         proxy.token = await self.harness.token_for(cluster, proxy.document)

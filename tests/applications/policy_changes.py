@@ -32,11 +32,11 @@ class Row:
 
 
 def _to(default: Json) -> Json:
-    return {"to": [{"targetRef": _MESH, "default": default}]}
+    return {"targetRef": _MESH, "to": [{"targetRef": _MESH, "default": default}]}
 
 
 def _rules(default: Json) -> Json:
-    return {"rules": [{"default": default}]}
+    return {"targetRef": _MESH, "rules": [{"default": default}]}
 
 
 def _both_ways(default: Json) -> list[Json]:
@@ -44,7 +44,7 @@ def _both_ways(default: Json) -> list[Json]:
 
 
 def _with_gateway(default: Json) -> list[Json]:
-    return [_rules(default), {"targetRef": {"kind": "MeshGateway", "name": GATEWAY}, **_to(default)}]
+    return [_rules(default), _to(default) | {"targetRef": {"kind": "MeshGateway", "name": GATEWAY}}]
 
 
 def _access_log(deployment: Deployment, version: int) -> list[Json]:
@@ -83,9 +83,9 @@ def _http_route(deployment: Deployment, version: int) -> list[Json]:
 
 def _jwt(deployment: Deployment, version: int) -> list[Json]:
     providers = [ISSUER.provider(), Issuer("https://another.test").provider()][:version]
-    host = {"kind": "Dataplane", "labels": {"kuma.io/display-name": deployment.host.name}}
+    host = {"kind": "Dataplane", "labels": {"role": "host"}}
     return [
-        {"targetRef": host | {"sectionName": server.name}, **_rules({"providers": providers})}
+        _rules({"providers": providers}) | {"targetRef": host | {"sectionName": server.name}}
         for server in (NODE, GRPC)
     ]
 
@@ -134,11 +134,11 @@ def _metric(deployment: Deployment, version: int) -> list[Json]:
 
 
 def _opa(deployment: Deployment, version: int) -> list[Json]:
-    host = {"kind": "Dataplane", "labels": {"kuma.io/display-name": deployment.host.name}}
+    host = {"kind": "Dataplane", "labels": {"role": "host"}}
     return [
         {
             "targetRef": host,
-            "default": modules("package app\nallow := true", authConfig={"timeout": f"{version}m"}),
+            "default": modules("package app\nallow := true", authConfig={"timeout": f"{30 * version}s"}),
         }
     ]
 
