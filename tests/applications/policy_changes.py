@@ -44,7 +44,10 @@ def _both_ways(default: Json) -> list[Json]:
 
 
 def _with_gateway(default: Json) -> list[Json]:
-    return [_rules(default), _to(default) | {"targetRef": {"kind": "MeshGateway", "name": GATEWAY}}]
+    return [
+        _rules(default) | {"targetRef": {"kind": "Dataplane"}},
+        _to(default) | {"targetRef": {"kind": "MeshGateway", "name": GATEWAY}},
+    ]
 
 
 def _access_log(deployment: Deployment, version: int) -> list[Json]:
