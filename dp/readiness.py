@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from dp.host.notification import notify
 from dp.http.client import Address, Failed, request
 from dp.http.messages import Request, ServerResponse
 from dp.reports import REJECTED
 
 TIMEOUT_S = 1.0
 HEADERS = {"x-powered-by": "raftmesh"}
+# While the old Envoy serves, the proxy is ready. This header then has PENDING, or the reason why it was not replaced.
+HANDOVER_HEADER = "x-raftmesh-handover"
+PENDING = "pending"
 
 
 @dataclass(slots=True)
@@ -19,6 +24,7 @@ class Readiness:
 
     refusal: why the control planes refuse the proxy, "" if they do not. problem: why Envoy gets no traffic although
     it is live, "" if it does; None until that is known. awaits_opa: whether a MeshOPA applies, and OPA is starting.
+    handover: the value of HANDOVER_HEADER, "" for none.
     """
 
     awaits: Callable[[], str] = lambda: ""
@@ -27,6 +33,12 @@ class Readiness:
     refusal: str = ""
     problem: str | None = None
     awaits_opa: Callable[[], bool] = bool
+    handover: str = PENDING
+
+    def finish_handover(self, failure: str) -> None:
+        """Publish the result of replacing a former runner's Envoy, also in `systemctl status`."""
+        self.handover = re.sub("[^ -~]", " ", failure)[:1000]
+        notify(f"STATUS={self.handover}".encode())
 
     def is_live(self) -> bool:
         """Return whether Envoy has opened its listeners, and goes on serving."""
@@ -62,4 +74,5 @@ class Readiness:
                 )
         except Failed:
             return ServerResponse(503, "envoy not ready", headers=HEADERS)
-        return ServerResponse(response.status, response.body, headers=HEADERS)
+        headers = {**HEADERS, HANDOVER_HEADER: self.handover} if self.handover else HEADERS
+        return ServerResponse(response.status, response.body, headers=headers)

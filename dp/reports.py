@@ -29,6 +29,7 @@ log = logging.getLogger("raftmesh.dp")
 
 PATH: Final = "/runner/report"
 RUN_ID: Final = "runId"  # in the metadata of Envoy's node
+PREDECESSORS: Final = "predecessors"  # also there: the run IDs of the Envoys that it replaces (ADR 151)
 SECRET_FILE: Final = "run.secret"
 # The next control plane is asked as well if one has not answered within this time.
 HEDGE_S: Final = 0.3
@@ -52,16 +53,27 @@ def run_id_of(secret: str) -> str:
 
 def with_new_run_id(bootstrap: Mapping[str, Any], directory: Path) -> dict[str, Any]:
     """The bootstrap of a new Envoy. The secret stays in the directory, for a runner that takes that Envoy over."""
-    secret, node = secrets.token_hex(32), bootstrap.get("node", {})
+    secret = secrets.token_hex(32)
     try:
         write_private(directory / SECRET_FILE, secret.encode())
     except RunnerError as error:
         log.warning("%s; this proxy cannot deregister when it stops", error)
         return dict(bootstrap)
-    return {
-        **bootstrap,
-        "node": {**node, "metadata": {**node.get("metadata", {}), RUN_ID: run_id_of(secret)}},
-    }
+    return with_metadata(bootstrap, {RUN_ID: run_id_of(secret)})
+
+
+def with_metadata(bootstrap: Mapping[str, Any], added: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the bootstrap with more node metadata."""
+    node = bootstrap.get("node", {})
+    return {**bootstrap, "node": {**node, "metadata": {**node.get("metadata", {}), **added}}}
+
+
+def current_run_id(directory: Path) -> str:
+    """Return the run ID of the serving Envoy; "" if a release without run IDs started it."""
+    try:
+        return run_id_of((directory / SECRET_FILE).read_text())
+    except OSError:
+        return ""
 
 
 class Recorded(NamedTuple):

@@ -117,11 +117,12 @@ async def _serve(options: Options, signals: Signals) -> None:
 
         bootstrap = await race(fetch(), stopping)
         if not isinstance(bootstrap, Bootstrap):
+            await launcher.drain_left(stopping.result())
             return
         await redirection.confirm()
         address, config = admin_address(bootstrap.config), parse_bootstrap(bootstrap.config)
         if cache is not None:
-            config = await stack.enter_async_context(relay.run_relay(cache, bootstrap, options))
+            config = await stack.enter_async_context(relay.run_relay(cache, bootstrap, options, launcher))
         elif options.ca_file:
             trusted = TrustedCa(options)
             config = trusted.attach(config)
@@ -129,6 +130,8 @@ async def _serve(options: Options, signals: Signals) -> None:
         async with services(options, directory, bootstrap, address, redirection, readiness) as opa_problem:
             readiness.envoy = address
             stopping.add_done_callback(lambda _: setattr(readiness, "is_stopping", True))
+            await launcher.hand_over(config, stopping)
+            readiness.finish_handover(launcher.failure)
             admin, report = Admin(address), partial(setattr, readiness, "refusal")
             refusal = watch_refusals(log_path, admin, credential.remedy, report)
             reports = Reports(
@@ -142,6 +145,7 @@ async def _serve(options: Options, signals: Signals) -> None:
             stack.callback(watching.cancel)
             start = partial(launcher.start, config)
             await _run_envoy(options, start, admin, refusal, signals, reports.say_goodbye)
+            await launcher.handovers.wait(stopping.result())
 
 
 async def _run_envoy(

@@ -105,7 +105,7 @@ def _opa(
         return str
     from dp.opa.agent import Agent
 
-    agent = Agent(opa, directory)
+    agent = Agent(opa, directory, outlives_runner=options.keep_envoy)
     stack.push_async_callback(agent.close)
     receivers[OPA_PATH] = agent.update
     readiness.awaits_opa = agent.is_starting

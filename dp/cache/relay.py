@@ -17,12 +17,14 @@ from functools import partial
 from typing import Any, Final
 
 from dp.cache.bootstrap import RETRY_S_MAX, ControlPlanes, control_planes_in, point_at_relay, report_headers
-from dp.cache.mirror import Replay, epoch_note
+from dp.cache.mirror import Replay, Request, epoch_note
 from dp.cache.store import Cache
 from dp.control_plane import Bootstrap
-from dp.envoy.admin import Admin, admin_address, parse_bootstrap
+from dp.envoy.admin import parse_bootstrap
+from dp.envoy.launcher import Launcher
 from dp.http.client import Failed
 from dp.options import Options
+from dp.reports import RUN_ID
 from dp.rpc import UNAVAILABLE, Channel, Method, RpcError, Stream, serve_grpc, tcp, tls
 from mesh.tasks.concurrency import race
 
@@ -60,6 +62,29 @@ class Relay:
         self._replays_next = False
         self._patience_s = PATIENCE_S
         self._last_code = ""
+
+    async def dispatch(self, is_outgoing: Callable[[str], bool], envoy: Stream) -> None:
+        """Serve a stream of ADS. The cache follows one Envoy, so one that is being replaced bypasses it.
+
+        Args:
+            is_outgoing: Returns whether the Envoy with a run ID is being replaced.
+        """
+        first = await envoy.recv_message()
+        if first is None:
+            return
+        run_id = Request.FromString(first).node.metadata.fields[RUN_ID].string_value
+        envoy = _Rewound(first, envoy)
+        del first  # it may have megabytes
+        if not is_outgoing(run_id):
+            await self.configuration(envoy)
+            return
+
+        async def is_reinstated() -> None:
+            while is_outgoing(run_id):
+                await asyncio.sleep(POLL_S)
+
+        async with self._connect(ADS) as control_plane:
+            await race(_copy(envoy, control_plane), _copy(control_plane, envoy), is_reinstated())
 
     async def configuration(self, envoy: Stream) -> None:
         """Serve a stream of ADS. Raises RpcError."""
@@ -147,6 +172,20 @@ class Relay:
             await asyncio.sleep(POLL_S)
 
 
+class _Rewound:
+    """A stream whose first message is received again."""
+
+    def __init__(self, first: bytes, stream: Stream) -> None:
+        self._unread = [first]
+        self._stream = stream
+
+    async def recv_message(self) -> bytes | None:
+        return self._unread.pop() if self._unread else await self._stream.recv_message()
+
+    async def send_message(self, message: bytes) -> None:
+        await self._stream.send_message(message)
+
+
 async def _copy(source: Stream, target: Stream, changed: Callable[[bytes], bytes | None] = bytes) -> None:
     while (message := await source.recv_message()) is not None:
         if (message := changed(message)) is not None:
@@ -155,13 +194,15 @@ async def _copy(source: Stream, target: Stream, changed: Callable[[bytes], bytes
 
 
 @contextlib.asynccontextmanager
-async def run_relay(cache: Cache, bootstrap: Bootstrap, options: Options) -> AsyncIterator[Mapping[str, Any]]:
+async def run_relay(
+    cache: Cache, bootstrap: Bootstrap, options: Options, launcher: Launcher
+) -> AsyncIterator[Mapping[str, Any]]:
     """Run a relay inside the block. Yields the bootstrap with which Envoy uses it. Raises BadInput."""
     config, socket = parse_bootstrap(bootstrap.config), str(options.work_dir / SOCKET)
     upstream = Upstream(control_planes_in(config, options.cp_addresses), options)
     cache.bootstrap = bootstrap
-    relay = Relay(cache, upstream.stream, Admin(admin_address(bootstrap.config)).is_initialized)
-    methods: dict[str, Method] = {ADS: relay.configuration}
+    relay = Relay(cache, upstream.stream, launcher.is_initialized)
+    methods: dict[str, Method] = {ADS: partial(relay.dispatch, launcher.is_outgoing)}
     methods |= {each: partial(relay.reports, each) for each in REPORTS}
     methods |= {each: partial(upstream.call, each, report_headers(config)) for each in CALLS}
     with contextlib.closing(upstream):

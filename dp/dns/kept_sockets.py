@@ -7,14 +7,14 @@ https://www.freedesktop.org/software/systemd/man/latest/sd_pid_notify_with_fds.h
 
 from __future__ import annotations
 
-import contextlib
 import os
 import socket
-from collections.abc import Iterator, Sequence, Set
+from collections.abc import Iterator, Set
 from typing import Final
 
 from dp.dns.server import listening_sockets
 from dp.errors import Busy
+from dp.host.notification import notify
 
 FIRST: Final = 3
 _KEEP: Final = b"FDSTORE=1\nFDNAME=dns"
@@ -34,7 +34,7 @@ class KeptSockets:
         for sock in needless:
             sock.close()
         if needless:
-            _notify(_FORGET, ())
+            notify(_FORGET, ())
         unkept, errors = list(self.sockets) if needless else [], []
         for address, port in sorted(wanted - {each.getsockname()[:2] for each in self.sockets}):
             try:
@@ -45,7 +45,7 @@ class KeptSockets:
                 self.sockets += sockets
                 unkept += sockets
         if unkept:
-            _notify(_KEEP, unkept)
+            notify(_KEEP, unkept)
         if errors:
             raise errors[0]
 
@@ -60,13 +60,3 @@ def _inherited() -> Iterator[socket.socket]:
         for descriptor in range(FIRST, FIRST + int(os.environ.get("LISTEN_FDS", "0"))):
             os.set_inheritable(descriptor, False)  # by Envoy
             yield socket.socket(fileno=descriptor)
-
-
-def _notify(message: bytes, sockets: Sequence[socket.socket]) -> None:
-    """Without systemd, or if it refuses, they end with the runner."""
-    path = os.environ.get("NOTIFY_SOCKET", "")
-    if not path:
-        return
-    with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
-        systemd.connect(f"\0{path[1:]}" if path.startswith("@") else path)
-        socket.send_fds(systemd, [message], [each.fileno() for each in sockets])

@@ -51,6 +51,12 @@ class Admin:
         response = await request_async(self._address, method, path, timeout_s=REQUEST_TIMEOUT_S)
         return response.status, response.text
 
+    async def statistics(self, pattern: str) -> dict[str, int]:
+        """Return the used counters and gauges whose names match a regular expression. Raises Failed."""
+        _, text = await self.request("GET", f"/stats?usedonly&filter={pattern}")
+        pairs = (line.rpartition(": ") for line in text.splitlines())
+        return {name: int(value) for name, _, value in pairs if value.isdecimal()}
+
     async def is_initialized(self) -> bool:
         """Return whether Envoy has got its first configuration; it may be draining since. Raises Failed."""
         _, state = await self.request("GET", "/ready")

@@ -2,7 +2,7 @@
 
     envoy.json: {"pid": 4711, "started": 812345, "request": "…", "address": "10.0.0.8", "applications": […]}
 
-`request` identifies what the runner was asked to run: an Envoy for other settings is stopped instead.
+`request` identifies what the runner was asked to run: an Envoy for other settings is replaced (handover.py).
 """
 
 from __future__ import annotations

@@ -25,12 +25,16 @@ GOODBYE_S: Final = 3.0
 # After the goodbye, Envoy serves until nothing has arrived for this long.
 QUIET_S: Final = 1.5
 NOTICE_S_MAX: Final = 3.0
+# After its deadline, a replaced Envoy has this long to complete the HTTP requests in progress.
+LAST_REQUESTS_S: Final = 5.0
 _ARRIVED: Final = "^listener\\..*\\.downstream_(cx_total|rq_completed)$"
 _NOT_FOR_CALLERS: Final = ("outbound:", "kuma:", "_kuma:", "direct_access")
 _OF_ADDRESS: Final = re.compile(r"listener\.(.*?_\d+)\.")
 _ACTIVE: Final = "^listener\\..*\\.downstream_cx_active$"
 # Listeners of the proxy itself: its admin interface, and what this runner and Prometheus ask it.
 _OWN: Final = re.compile(r"listener\.(admin|_?kuma|.*\.sock|system_)")
+# These clusters have streams that never end.
+_OWN_CLUSTER: Final = re.compile(r"cluster\.(ads_cluster|access_log_sink|_?kuma|system_)")
 
 
 Goodbye = Callable[[float], Awaitable[bool]]
@@ -79,6 +83,35 @@ async def _drained(admin: Admin, exited: asyncio.Future[int], drain_time_s: floa
         if open_connections(statistics) == 0:
             return
         await asyncio.wait({exited}, timeout=DRAIN_POLL_S)
+
+
+async def finish_connections(admin: Admin, deadline: float, is_running: Callable[[], bool]) -> int:
+    """Wait until an Envoy without listeners may be stopped. Returns the number of connections that are still open."""
+    connections = 0
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(deadline + LAST_REQUESTS_S - time.monotonic()):
+            while is_running():
+                with contextlib.suppress(Failed):  # a busy Envoy must not lose its connections
+                    _, statistics = await admin.request("GET", f"/stats?filter={_ACTIVE}")
+                    connections = open_connections(statistics)
+                    if not connections:
+                        break
+                    # Envoy does not close idle connections, so a request may begin just before the deadline.
+                    if time.monotonic() >= deadline and not await _has_requests(admin):
+                        break
+                await asyncio.sleep(DRAIN_POLL_S)
+    return connections
+
+
+async def _has_requests(admin: Admin) -> bool:
+    """Return whether an HTTP request is in progress. With lean statistics, only the clusters count those."""
+    values = await admin.statistics(r"^cluster\..*\.upstream_(rq_active|cx_http[12]_total)$")
+    http_clusters = {name.rpartition(".")[0] for name in values if name.endswith("_total")}
+    return any(
+        values.get(f"{cluster}.upstream_rq_active")
+        for cluster in http_clusters
+        if not _OWN_CLUSTER.match(cluster)
+    )
 
 
 async def _until(condition: Awaitable[bool], exited: asyncio.Future[int], deadline: float) -> bool:

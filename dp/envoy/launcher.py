@@ -1,24 +1,34 @@
-"""Starts Envoy with its bootstrap, or takes over the one that a former runner left."""
+"""Starts Envoy with its bootstrap, or adopts or replaces the one that a former runner left."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import time
 from collections.abc import Callable, Mapping
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
 from dp.control_plane import Bootstrap, bootstrap_request, fetch_bootstrap, fetch_or_cached, redirection_of
 from dp.envoy import log_file
-from dp.envoy.adoption import Adopted, left_running, record, request_id
-from dp.envoy.process import STANDARD_INPUT, Envoy, command_line, envoy_version, find_envoy
+from dp.envoy.admin import Admin, admin_address
+from dp.envoy.admin_port import with_shared_admin_port
+from dp.envoy.adoption import Adopted, Running, left_running, record, request_id
+from dp.envoy.draining import drain
+from dp.envoy.handover import POLL_S, Handovers, claim_connections
+from dp.envoy.process import STANDARD_INPUT, Envoy, command_line, envoy_version, find_envoy, forbid_core_dump
 from dp.envoy.reconnection import add_retry_policy
 from dp.envoy.stats_tags import faster
 from dp.envoy.token_file import can_read_token, reading_token
-from dp.errors import BootstrapRefused
+from dp.errors import BootstrapRefused, RunnerError
+from dp.http.client import Failed
+from dp.opa.left_agents import stop_agents
 from dp.options import Options, check_resource
-from dp.reports import with_new_run_id
+from dp.reports import Reports, current_run_id, with_metadata, with_new_run_id
+from dp.versions import installed_version
 from dp.workdir import write_bootstrap
 
 log = logging.getLogger("raftmesh.dp")
@@ -26,6 +36,8 @@ log = logging.getLogger("raftmesh.dp")
 
 # A control plane that responds later has a problem, and the Dataplane may have one, too.
 PROMPT_S = 1.0
+# How long a runner asks for a new bootstrap while an Envoy serves without its metrics and access logs.
+REPLACEMENT_S = 10.0
 
 Declare = Callable[[Mapping[str, Any] | None], Options]
 
@@ -33,6 +45,16 @@ Declare = Callable[[Mapping[str, Any] | None], Options]
 def _overrides(options: Options) -> object:
     """What a bootstrap request says about the ports for redirected traffic."""
     return redirection_of(options) if options.redirection and options.overrides_dataplane else None
+
+
+async def _claim_when_live(envoy: Envoy, bootstrap: Bootstrap) -> None:
+    """Prepare an Envoy for its handover now: on hosts with Yama, only its parent can reach its sockets."""
+    admin = Admin(admin_address(bootstrap.config))
+    while not await admin.is_live():
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(envoy.wait(), POLL_S)
+            return
+    await claim_connections(envoy.pid, admin)
 
 
 class Process(Protocol):
@@ -47,21 +69,34 @@ class Process(Protocol):
 
 
 class Launcher:
-    """output: descriptors for Envoy's standard output and error."""
+    """Provides the Envoy that the runner supervises.
+
+    Args:
+        output: Descriptors for Envoy's standard output and error.
+
+    Attributes:
+        failure: Why the Envoy of a former runner was not replaced although it should have been; otherwise "".
+    """
 
     def __init__(self, options: Options, directory: Path, output: tuple[int, int]) -> None:
+        self.failure = ""
+        self.handovers = Handovers(options, directory)
         self._options = options
         self._directory = directory
         self._output = output
         self._binary = find_envoy(options.envoy_path)
         self._version = ""
         self._request = ""
-        self._adopted: Adopted | None = None
+        self._serving: Process | None = None
+        self._to_replace: Running | None = None
+        self._replaced_run_id = ""
+        self._claiming: asyncio.Task[None] | None = None
         self._bootstrap: Bootstrap | None = None
         self._loaded: Envoy | None = None
 
     async def __aenter__(self) -> Launcher:
         """Let Envoy load, which is half of its start, while the control plane is asked. Raises EnvoyFailed."""
+        await self.handovers.recover()
         if left_running(self._directory) is None:
             self._loaded = await self._load()
         return self
@@ -69,41 +104,137 @@ class Launcher:
     async def __aexit__(self, *error: object) -> None:
         if self._loaded is not None:
             await self._loaded.stop()
+        if self._claiming is not None:
+            self._claiming.cancel()
+        await self.handovers.close()
+        if left_running(self._directory) is None:
+            await stop_agents(self._directory)
 
     async def bootstrap(self, declare: Declare, cached: Bootstrap | None = None) -> Bootstrap:
         """Return the bootstrap of a control plane, or that of the Envoy that goes on. Raises RunnerError.
 
         declare: returns the options for a Dataplane's networking. cached: for the case that no control plane answers.
         """
-        self._version = envoy_version(self._binary)
         running = left_running(self._directory)
         known = running or cached
-        self._use(declare(known.networking if known else None))
-        if running is not None and self._options.keep_envoy and running.request == self._request:
-            log.info("envoy: adopting process %d, which a previous runner started", running.pid)
-            self._adopted = Adopted(running.pid)
-            self._bootstrap = running.bootstrap(self._directory)
-            return self._bootstrap
-        fetched = await fetch_or_cached(self._options, self._version, cached) if cached else None
-        fetched, asked = fetched or await self._fetched(), self._options
+        options = declare(known.networking if known else None)
+        is_serving = running is not None and await self._admin_of(running).is_live()
+        timeout_s = options.bootstrap_timeout_s
+        if is_serving:
+            timeout_s = min(timeout_s, REPLACEMENT_S)
+        try:
+            self._version = envoy_version(self._binary)
+            self._use(options)
+            if running is not None and options.keep_envoy and running.request == self._request:
+                return self._adopt(running)
+            self._bootstrap = await self._new_bootstrap(declare, cached, timeout_s)
+        except RunnerError as error:
+            if running is None or not is_serving or left_running(self._directory) is None:
+                raise
+            self._fail(running, error)
+            self._options = declare(running.networking)
+            return self._adopt(running)
+        if running is not None and is_serving and self._can_run_beside(running, self._bootstrap):
+            self._to_replace = running
+            self._replaced_run_id = current_run_id(self._directory)
+        else:
+            await self.drain_left(options.drain_time_s)
+            write_bootstrap(self._directory, self._bootstrap.config)
+        return self._bootstrap
+
+    def _adopt(self, running: Running) -> Bootstrap:
+        log.info("envoy: adopting process %d, which a previous runner started", running.pid)
+        self._serving = Adopted(running.pid)
+        self._request = running.request
+        self._bootstrap = running.bootstrap(self._directory)
+        return self._bootstrap
+
+    async def _new_bootstrap(self, declare: Declare, cached: Bootstrap | None, timeout_s: float) -> Bootstrap:
+        asked = self._options
+        fetched = await fetch_or_cached(asked, self._version, cached) if cached else None
+        fetched = fetched or await self._fetched(timeout_s)
         self._use(declare(fetched.networking))
         if fetched is not cached and _overrides(self._options) != _overrides(asked):
-            fetched = await self._fetched()  # the stored Dataplane was not known before
-        self._bootstrap = fetched._replace(config=faster(fetched.config))
-        if running is not None:
-            await Adopted(running.pid).stop()
-        write_bootstrap(self._directory, self._bootstrap.config)
-        return self._bootstrap
+            fetched = await self._fetched(timeout_s)  # the stored Dataplane was not known before
+        config = faster(fetched.config)
+        if self._options.keep_envoy:
+            config = with_shared_admin_port(config, self._directory)
+        return fetched._replace(config=config)
+
+    def _admin_of(self, running: Running) -> Admin:
+        return Admin(admin_address(running.bootstrap(self._directory).config))
+
+    def _can_run_beside(self, running: Running, bootstrap: Bootstrap) -> bool:
+        address = admin_address(bootstrap.config)
+        if address.path and address == admin_address(running.bootstrap(self._directory).config):
+            return True
+        log.warning(
+            "envoy: two processes cannot share an admin interface on a TCP port, so the old one is drained before the "
+            "new one starts; with --keep-envoy, later restarts replace it in place"
+        )
+        return False
+
+    def _fail(self, running: Running, error: Exception) -> None:
+        self.failure = f"Envoy was not replaced, and process {running.pid} serves on: {error}"
+        log.error("%s", self.failure)
+
+    async def drain_left(self, drain_time_s: float) -> None:
+        """Drain and stop the Envoy that a former runner left, if there is one."""
+        running = left_running(self._directory)
+        if running is None:
+            return
+        envoy = Adopted(running.pid)
+        forbid_core_dump(envoy.pid)
+        exited = asyncio.ensure_future(envoy.wait())
+        try:
+            await drain(self._admin_of(running), exited, drain_time_s, Reports(self._options).say_goodbye)
+        finally:
+            await envoy.stop()
+
+    async def hand_over(self, config: Mapping[str, Any], stopping: asyncio.Future[float]) -> None:
+        """Replace the Envoy of a former runner, if it has other settings or versions. Sets `failure` if that fails."""
+        running = self._to_replace
+        if running is None:
+            return
+        assert self._bootstrap is not None
+        try:
+            envoy = await self._load()
+            commit = partial(record, self._directory, envoy.pid, self._request, self._bootstrap)
+            await self.handovers.replace(
+                running, envoy, self._bootstrap, self._completed(config), commit, stopping
+            )
+            self._serving = envoy
+        except (RunnerError, Failed, OSError) as error:
+            # If the old Envoy has exited meanwhile, `start` makes an ordinary start.
+            if left_running(self._directory) is not None:
+                self._fail(running, error)
+                self._serving = Adopted(running.pid)
+        finally:
+            self._to_replace = None
+
+    def is_outgoing(self, run_id: str) -> bool:
+        """Return whether an Envoy has been replaced, or is about to be."""
+        if self._to_replace is not None and run_id == self._replaced_run_id:
+            return True
+        return run_id in self.handovers.draining_run_ids()
+
+    async def is_initialized(self) -> bool:
+        """Return whether the newest Envoy has got its first configuration. Raises Failed."""
+        assert self._bootstrap is not None
+        admin = self.handovers.successor or Admin(admin_address(self._bootstrap.config))
+        return await admin.is_initialized()
 
     def _use(self, options: Options) -> None:
         self._options = options
         if options.keep_envoy:
             relayed = {"relayed": True} if options.cache_dir else {}
-            self._request = request_id(bootstrap_request(options, "", self._version) | relayed)
+            command = {"command": command_line(self._binary, STANDARD_INPUT, options)}
+            self._request = request_id(bootstrap_request(options, "", self._version) | relayed | command)
 
-    async def _fetched(self) -> Bootstrap:
+    async def _fetched(self, timeout_s: float) -> Bootstrap:
         """The control plane's response. If there is none, the error may be in the Dataplane: BadInput names it."""
-        fetching = asyncio.ensure_future(fetch_bootstrap(self._options, self._version, time.monotonic))
+        options = replace(self._options, bootstrap_timeout_s=timeout_s)
+        fetching = asyncio.ensure_future(fetch_bootstrap(options, self._version, time.monotonic))
         try:
             await asyncio.wait({fetching}, timeout=PROMPT_S)
             is_refused = fetching.done() and isinstance(fetching.exception(), BootstrapRefused)
@@ -116,12 +247,24 @@ class Launcher:
     async def start(self, config: Mapping[str, Any]) -> Process:
         """Start Envoy, except the first time if it runs. config: its bootstrap. Raises EnvoyFailed."""
         assert self._bootstrap is not None
-        if self._adopted is not None:
-            envoy, self._adopted = self._adopted, None
+        if self._serving is not None:
+            envoy, self._serving = self._serving, None
             return envoy
         prepared, self._loaded = self._loaded or await self._load(), None
         if self._options.keep_envoy:  # before it serves: without a bootstrap, it ends with this runner
+            write_bootstrap(self._directory, self._bootstrap.config)  # a failed handover has left the old one
             record(self._directory, prepared.pid, self._request, self._bootstrap)
+            self._claiming = asyncio.create_task(_claim_when_live(prepared, self._bootstrap))
+        prepared.configure(with_new_run_id(self._completed(config), self._directory))
+        return prepared
+
+    def _completed(self, config: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Return the bootstrap with the changes that depend on the versions of the runner and Envoy."""
+        # A cached bootstrap has the versions of the time before an upgrade.
+        versions = dict(config.get("node", {}).get("metadata", {}).get("version", {}))
+        for program, version in (("kumaDp", installed_version("raftmesh")), ("envoy", self._version)):
+            versions[program] = {**versions.get(program, {}), "version": version}
+        config = with_metadata(config, {"version": versions})
         if can_read_token(self._version):
             config = reading_token(add_retry_policy(config), str(self._options.current_token_path))
         elif self._options.cache_dir is None:
@@ -130,8 +273,7 @@ class Launcher:
                 "set --cache-dir",
                 self._version,
             )
-        prepared.configure(with_new_run_id(config, self._directory))
-        return prepared
+        return config
 
     async def _load(self) -> Envoy:
         command = command_line(self._binary, STANDARD_INPUT, self._options)

@@ -5,7 +5,7 @@
     raftmesh-dp-rules.service, .path  renew the rules when resolv.conf has changed, or Docker has started
 
 If only the runner is killed, Envoy and the redirection go on, and the next runner takes over both. So for `systemctl
-restart` it is killed: no request fails, unless Envoy must be restarted, too, because of other settings or versions.
+restart` it is killed: no request fails, even if Envoy is replaced because of other settings or versions (ADR 150).
 https://www.freedesktop.org/software/systemd/man/latest/systemd.service.html
 """
 

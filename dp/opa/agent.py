@@ -22,6 +22,7 @@ from pathlib import Path
 from dp.envoy.process import STOP_GRACE_S, dying_with_parent
 from dp.http.client import Address, Failed, request_async
 from dp.opa import rego
+from dp.opa.left_agents import record_agent, stop_agents
 from dp.workdir import socket_in
 from mesh.tasks.backoff import Backoff
 from mesh.tasks.concurrency import race
@@ -42,12 +43,17 @@ _VARIABLES = ("OPA_", "SSL_CERT_", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "TZ"
 class Agent:
     """The OPA of one proxy.
 
+    Args:
+        outlives_runner: Whether it keeps deciding if the runner is killed, until the next runner has its own.
+
     Attributes:
         problem: Why it does not decide as the policies say; "" if it does.
     """
 
-    def __init__(self, opa: str, work_dir: Path) -> None:
+    def __init__(self, opa: str, work_dir: Path, *, outlives_runner: bool = False) -> None:
         self.problem = ""
+        self._work_dir = work_dir
+        self._outlives_runner = outlives_runner
         self._opa = opa
         self._files = work_dir / "opa"
         self._socket = socket_in(work_dir, "opa")
@@ -79,6 +85,7 @@ class Agent:
 
     async def _run(self) -> None:
         backoff = Backoff(BACKOFF_FIRST_S, BACKOFF_MAX_S)
+        await self._changed.wait()  # until then, the OPA of a former runner may be deciding
         while True:
             self._changed.clear()
             try:
@@ -141,10 +148,12 @@ class Agent:
             cwd=self._files,
             env={name: value for name, value in os.environ.items() if name.upper().startswith(_VARIABLES)},
             stdin=subprocess.DEVNULL,
-            preexec_fn=dying_with_parent(),
+            preexec_fn=None if self._outlives_runner else dying_with_parent(),
             start_new_session=True,
         )
         try:
+            if self._outlives_runner:
+                record_agent(self._work_dir, process.pid)
             yield process
         except BaseException:
             await _stop(process)
@@ -154,6 +163,7 @@ class Agent:
         previous, self._process = self._process, successor
         if previous is not None:
             await _stop(previous)
+        await stop_agents(self._work_dir, except_pid=successor.pid if successor else 0)
 
     async def _watch(self, backoff: Backoff) -> None:
         """Raise OSError when OPA has exited or hangs."""

@@ -180,7 +180,7 @@ class RunFlags:
     keep_envoy: bool = flag(
         "--keep-envoy",
         is_flag=True,
-        help="if this runner is killed, Envoy keeps running, and the next runner adopts it",
+        help="if this runner is killed, Envoy keeps running, and the next runner adopts or replaces it",
     )
     envoy_component_log_level: str = _flag(
         "--envoy-component-log-level",

@@ -33,6 +33,10 @@ if TYPE_CHECKING:
 
 READINESS_PORT = 9902
 PAUSE_MIN_S = 0.01
+_AFTER_FAILED_HANDOVER = (
+    "Correct that and restart the proxy again, or go back to the former version and settings. To replace Envoy "
+    "anyway, stop the proxy and start it"
+)
 ANSWER_S = 5.0
 # Discovery for Prometheus, proxies, diagnostics, the API (HTTP and HTTPS), other replicas, zones.
 CONTROL_PLANE_PORTS = (5676, 5678, 5680, 5681, 5682, 5683, 5685)
@@ -135,6 +139,8 @@ def install(service: str, flags: InstallFlags, output: str) -> None:
         if not is_there:
             remove()
         raise
+    if failure := _wait_until_ready(Address(port=READINESS_PORT), "/ready", ANSWER_S):
+        raise CommandError(f"{failure}. {_AFTER_FAILED_HANDOVER}")
     show(
         output,
         installation.dataplane,
@@ -327,9 +333,28 @@ def _local(url: str) -> tuple[Address, str]:
 )
 @click.option("--unix-socket", type=FILE, default="", help="ask this socket for /ready instead of --url")
 @click.option("--pid", default=0, help="stop waiting if this process has exited")
-def wait(url: str, timeout_s: float, pause_s: float, request_s: float, unix_socket: str, pid: int) -> None:
+@click.option(
+    "--upgraded", is_flag=True, help="fail if the old Envoy serves on because a restart could not replace it"
+)
+def wait(
+    url: str, timeout_s: float, pause_s: float, request_s: float, unix_socket: str, pid: int, upgraded: bool
+) -> None:
     """Wait until the proxy of this host is ready."""
     address, path = (Address(path=unix_socket), "/ready") if unix_socket else _local(url)
+    failure = _wait_until_ready(address, path, timeout_s, pause_s, request_s, pid)
+    if failure and upgraded:
+        raise CommandError(f"{failure}. {_AFTER_FAILED_HANDOVER}")
+    if failure:
+        # Not an error by default: the unit runs this command, and systemd would stop the Envoy that serves.
+        print(f"warning: {failure}", file=sys.stderr)
+
+
+def _wait_until_ready(
+    address: Address, path: str, timeout_s: float, pause_s: float = 0.2, request_s: float = 1.0, pid: int = 0
+) -> str:
+    """Wait for the proxy and its handover. Returns why the old Envoy was not replaced, or "". Raises CommandError."""
+    from dp.readiness import HANDOVER_HEADER, PENDING
+
     deadline, reason = time.monotonic() + timeout_s, ""
     with Progress() as progress:
         while time.monotonic() < deadline:
@@ -337,9 +362,13 @@ def wait(url: str, timeout_s: float, pause_s: float, request_s: float, unix_sock
                 raise CommandError(f"the proxy, process {pid}, has exited; see its log")
             try:
                 response = request(address, "GET", path, timeout_s=request_s or timeout_s)
-                if response.status == 200:
-                    return
-                reason = response.text.strip()
+                handover = response.headers.get(HANDOVER_HEADER, "")
+                if response.status != 200:
+                    reason = response.text.strip()
+                elif handover == PENDING:
+                    reason = "the new Envoy has not taken over yet"
+                else:
+                    return handover
             except Failed as error:
                 reason = str(error)
             progress.show(f"waiting for the proxy: {reason}")

@@ -294,10 +294,29 @@ async def test_envoy_goes_on_when_its_runner_is_killed(proxy: Proxy) -> None:
     await runner.wait()
     left = proxy.envoy()
     runner = await proxy.run()  # for which an old Envoy must not stay
-    assert left and proxy.envoy() != left
+    await until(lambda: proxy.envoy() not in (0, left), runner)
     runner.kill()
     await runner.wait()
     await until(lambda: proxy.envoy() == 0)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("drain_time", ["50s", "0s"])
+async def test_a_replaced_envoy_completes_its_request(proxy: Proxy, drain_time: str) -> None:
+    """Also shortly after its deadline: the request may have just begun on a connection that was idle."""
+    runner = await proxy.run("--keep-envoy")
+    old = proxy.envoy()
+    asking = await proxy.slow_request()
+    runner.kill()
+    await runner.wait()
+    runner = await proxy.run("--keep-envoy", "--concurrency=2", f"--drain-time={drain_time}")
+    assert runner.stderr is not None
+    await asyncio.wait_for(runner.stderr.readuntil(b"envoy is live"), PATIENCE_S)
+    for _ in range(20):
+        assert (await proxy.get()).text == "ok"
+    proxy.application.released.set()
+    assert (await asking).text == "ok"
+    await until(lambda: proxy.envoy() not in (0, old), runner)
 
 
 async def test_access_logs_reach_the_output_of_whichever_runner_supervises_envoy(proxy: Proxy) -> None:
