@@ -89,11 +89,16 @@ def _ports(type_url: str, names: Collection[str], proxy: Resource) -> Iterator[i
 
 
 def continue_subscription(
-    stream: DiscoverySubscription, last: DiscoverySubscription | None, *, may_listen: bool
+    stream: DiscoverySubscription,
+    last: DiscoverySubscription | None,
+    *,
+    may_listen: bool,
+    is_successor: bool = False,
 ) -> DiscoverySubscription:
     """Return a stream with the state in which it is first recorded.
 
     last: the proxy's newest stream so far. may_listen: the client has a configuration, or is no Envoy.
+    is_successor: another Envoy serves on its machine, even if that one has no stream at the moment.
     """
     if last is not None and (
         last.id == stream.id or (last.run_id == stream.run_id and (last.run_id or may_listen))
@@ -109,7 +114,7 @@ def continue_subscription(
             duplicate=last.duplicate,
         )
     # An Envoy that starts beside one that serves must not take that one's traffic away.
-    is_served = last is not None and not last.disconnect_time and not last.state
+    is_served = last is not None and (is_successor or not last.disconnect_time) and not last.state
     return stream if may_listen or is_served else replace(stream, state="starting")
 
 

@@ -11,7 +11,7 @@ import msgspec
 import orjson
 
 from cp.proxies.lifecycle.reported_admin import reported_admin
-from dp.reports import RUN_ID
+from dp.reports import PREDECESSORS, RUN_ID
 from mesh.kinds.observability.insights import Version
 from mesh.proxies.credential import Credential
 from mesh.proxies.types import KIND_OF_TYPE, PROXYLESS_FEATURE, SIDECAR, type_in
@@ -46,6 +46,18 @@ class NodeIdentity:
     @property
     def key(self) -> ResourceKey:
         return ResourceKey(self.kind, self.mesh, self.name)
+
+    @property
+    def is_successor(self) -> bool:
+        """Whether this is a new Envoy that starts beside the serving one, in order to replace it (ADR 151)."""
+        return not self.may_listen and bool(self.metadata.get(PREDECESSORS))
+
+    def is_predecessor_of(self, metadata: Mapping[str, Any] | None) -> bool:
+        """Return whether the Envoy with this node metadata replaces this one."""
+        run_ids = (metadata or {}).get(PREDECESSORS)
+        # Without a run ID, only its configuration tells the replaced Envoy from a later one.
+        is_identified = bool(self.run_id) or self.may_listen
+        return is_identified and isinstance(run_ids, list) and self.run_id in run_ids
 
     @property
     def recorded(self) -> dict[str, Any] | None:

@@ -87,6 +87,8 @@ from xds.config_source import StreamRefused
 ADMISSION_S = 5.0
 # Connects and disconnects within this time are written together.
 GATHER_S = 0.05
+# Within this time, a runner stops a new Envoy that rejects listeners, and the old one serves on (ADR 151).
+HANDOVER_S = 10.0
 
 
 class Report(NamedTuple):
@@ -144,6 +146,11 @@ class Registration:
         """Return whether the stream may be recorded as that of its proxy."""
         is_waiting = self.waits_until is not None and now < self.waits_until
         return not (self.is_doubted or self.refused or is_waiting)
+
+    def probation_end(self, now: float) -> float | None:
+        """Return the time until which its refused ports do not count; None if they do, or there are none."""
+        end = self.begun_at + HANDOVER_S
+        return end if self.proxy.is_successor and self.listening.refused and now < end else None
 
     def refuse(self, refused: StreamRefused) -> None:
         """End the stream, whether it is open or waits for admission."""
@@ -374,7 +381,9 @@ class ServedProxies:
 
     def _present(self, streams: _Streams, insight: Resource | None, view: View, now: float) -> Result:
         """The missing records of a proxy with an open stream."""
-        registration = next(stream for stream in reversed(streams.open.values()) if stream.is_eligible(now))
+        registration = self._stream_to_record(streams, insight, now)
+        if registration is None:
+            return None
         proxy, last = registration.proxy, newest(insight)
         stored = view.get(*proxy.key)
         # The stream that superseded this one has ended, and may have left a different Dataplane behind.
@@ -394,9 +403,9 @@ class ServedProxies:
         spec = kept = replace(old, registered_version=version)
         if not registration.recorded or not self._is_served(last, streams):
             spec = self._connected(spec, registration, view)
-        spec = _with_report(_with_listening(spec, registration), registration, view)
+        spec = _with_report(_with_listening(spec, registration, now), registration, view)
         if spec is kept:
-            return None
+            return registration.probation_end(now)
         write = Put(Key(*insight_key(proxy.key)), _encoded(proxy.key, spec))
         unchanged = _unchanged(proxy.key, insight)
         if planned is not None:
@@ -404,6 +413,26 @@ class ServedProxies:
             return Writes((*planned.writes, write), guards, "proxy registration", actor)
         cause = "proxies acknowledged" if registration.recorded else "proxies connected"
         return Writes((write,), (unchanged, Exists(Key(*proxy.key))), cause)
+
+    def _stream_to_record(
+        self, streams: _Streams, insight: Resource | None, now: float
+    ) -> Registration | None:
+        """Return the newest eligible stream. Those of replaced Envoys are admitted without a record."""
+        last = newest(insight)
+        recorded_metadata = None
+        if insight is not None and self._is_served(last, streams):
+            recorded_metadata = insight.spec.metadata
+        chosen = None
+        for stream in streams.open.values():
+            if not stream.is_eligible(now):
+                continue
+            is_other_run = last is not None and last.run_id != stream.proxy.run_id
+            if is_other_run and stream.proxy.is_predecessor_of(recorded_metadata):
+                # It reconnects while it drains, and must not bring back its former Dataplane and version.
+                stream.current = True
+            else:
+                chosen = stream
+        return chosen
 
     def _is_served(self, last: DiscoverySubscription | None, streams: _Streams) -> bool:
         """Whether the newest stream in the log is open, on this worker or another one."""
@@ -415,7 +444,10 @@ class ServedProxies:
         """The insight with the stream as the newest: it has begun, or was closed in the log by mistake."""
         status = registration.report.status if registration.report else DiscoverySubscriptionStatus()
         last = spec.subscriptions[-1] if spec.subscriptions else None
-        stream = continue_subscription(registration.stream, last, may_listen=registration.proxy.may_listen)
+        proxy = registration.proxy
+        stream = continue_subscription(
+            registration.stream, last, may_listen=proxy.may_listen, is_successor=proxy.is_successor
+        )
         if duplicate_address(registration.proxy, view):
             stream = replace(
                 stream, duplicate=None
@@ -502,10 +534,14 @@ def _unchanged(proxy: ResourceKey, insight: Resource | None) -> Guard:
     )
 
 
-def _with_listening(spec: Insight, registration: Registration) -> Insight:
+def _with_listening(spec: Insight, registration: Registration, now: float) -> Insight:
     """The insight with what the stream shows about listeners, if it is the newest stream and that has changed."""
     *earlier, last = spec.subscriptions
-    stream = with_listening(last, registration.listening) if last.id == registration.stream.id else last
+    listening = registration.listening
+    if earlier and registration.probation_end(now) is not None:
+        # The old Envoy still serves at all ports but those that it has refused itself.
+        listening = listening._replace(refused=listening.refused.intersection(earlier[-1].refused_ports))
+    stream = with_listening(last, listening) if last.id == registration.stream.id else last
     return spec if stream == last else replace(spec, subscriptions=(*earlier, stream))
 
 

@@ -201,6 +201,9 @@ class Client:
             {"node": {"id": node.id, "metadata": dict(node.metadata)}, "typeUrl": CLUSTER},
             msg("envoy.service.discovery.v3.DeltaDiscoveryRequest")(),
         )
+        if node.version:  # which makes it a new Envoy
+            version = request.node.user_agent_build_version.version
+            version.major_number, version.minor_number, version.patch = map(int, node.version.split("."))
         self.stream.on_message(request.SerializeToString())
 
     @property

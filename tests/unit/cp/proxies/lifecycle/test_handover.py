@@ -1,0 +1,88 @@
+"""Two Envoys of one proxy are connected while one replaces the other (ADR 151). In virtual time."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+
+from cp.proxies.lifecycle.listening import Listening
+from cp.proxies.lifecycle.served_proxies import HANDOVER_S
+from mesh.proxies.serving import NONE_CLOSED, closed_ports_in
+from tests.support.cp.proxies.world import Client, World, node
+from tests.support.virtualtime import run
+from xds.config_source import NodeInfo
+
+OLD = node(service="old", runId="a" * 32)
+NEW = replace(node(service="new", runId="b" * 32, predecessors=["a" * 32]), version="1.40.2")
+
+
+async def connect(world: World, who: NodeInfo, at: int = 0) -> Client:
+    client = world.connect_as(who, at)
+    await asyncio.sleep(1)
+    assert client.is_open
+    return client
+
+
+def service(world: World) -> str:
+    dataplane = world.dataplane()
+    assert dataplane is not None
+    return str(dataplane.spec.networking.inbound[0].tags["kuma.io/service"])
+
+
+@pytest.mark.parametrize("at", [0, 1])
+def test_a_replaced_envoy_reconnects_and_leaves_without_a_write(at: int) -> None:
+    async def story() -> None:
+        async with World(2) as world:
+            old = await connect(world, OLD)
+            await connect(world, NEW)
+            index = world.live.index
+            old.cut()
+            old = await connect(world, OLD, at)
+            old.cut()
+            await asyncio.sleep(1)
+            assert (service(world), world.live.index) == ("new", index)
+            world.check()
+
+    run(story())
+
+
+@pytest.mark.parametrize("at", [0, 1])
+def test_the_old_envoy_is_recorded_again_if_the_new_one_is_given_up(at: int) -> None:
+    async def story() -> None:
+        async with World(2) as world:
+            new = await connect(world, NEW)
+            await connect(world, OLD, at)
+            new.cut()
+            await asyncio.sleep(1)
+            assert service(world) == "old"
+            world.check()
+
+    run(story())
+
+
+def test_the_proxy_keeps_its_traffic_while_the_old_envoy_has_no_stream() -> None:
+    async def story() -> None:
+        async with World() as world:
+            (await connect(world, OLD)).cut()
+            await asyncio.sleep(1)
+            await connect(world, NEW)
+            assert closed_ports_in(world.insight()) == NONE_CLOSED
+
+    run(story())
+
+
+def test_ports_that_the_new_envoy_refuses_count_only_if_it_stays() -> None:
+    async def story() -> None:
+        async with World() as world:
+            await connect(world, OLD)
+            new = await connect(world, NEW)
+            refusing = Listening(has_started=True, has_responded=True, refused=frozenset({10000}))
+            world.replicas[0].registrar.listens(new.stream.peer, refusing)
+            await asyncio.sleep(1)
+            assert 10000 not in closed_ports_in(world.insight())
+            await asyncio.sleep(HANDOVER_S)
+            assert 10000 in closed_ports_in(world.insight())
+
+    run(story())
