@@ -23,6 +23,7 @@ from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.inspection.attachments import HEADING, affected_text, attached_text
 from raftmesh.cli.inspection.inspect_tables import SPARE, TABLES, Row
+from raftmesh.cli.inspection.outdated import OUTDATED, outdated_text
 from raftmesh.cli.inspection.proxy_parts import ASPECTS, Part, is_about_a_part, part_text
 from raftmesh.cli.names import NAMESPACE, complete_names, label_of, mesh_option, stored_name
 from raftmesh.cli.output import is_terminal, render
@@ -79,7 +80,7 @@ class InspectFlags:
 def inspectable() -> list[str]:
     """Return the values that WHAT accepts, sorted."""
     kinds = [kind.arg for kind in KINDS.values() if kind.is_policy or kind.name == "MeshGateway"]
-    return sorted([*_LISTS, *_PROXIES, *kinds])
+    return sorted([*_LISTS, OUTDATED, *_PROXIES, *kinds])
 
 
 def _complete_what(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
@@ -91,7 +92,7 @@ def _complete_what(ctx: click.Context, param: click.Parameter, incomplete: str) 
     "kind_name",
     metavar="WHAT",
     shell_complete=_complete_what,
-    help="dataplanes, zones, zone-ingresses, zone-egresses, meshes, services; "
+    help="dataplanes, zones, zone-ingresses, zone-egresses, meshes, services, outdated-proxies (of all meshes); "
     "with a NAME: dataplane, meshgateway or a policy such as meshtimeout",
 )
 @click.argument("name", default="", shell_complete=complete_names(), help="the name of the resource")
@@ -113,11 +114,18 @@ def inspect(
 ) -> None:
     """Show the state of proxies, zones, meshes and services, and the policies that apply."""
     client = connection.client(at=at)
+    if kind_name == OUTDATED:
+        if name or flags.tags or flags.gateway or flags.ingress:
+            raise CommandError(f"inspect {OUTDATED}: covers all proxies; omit NAME and the filters")
+        sys.stdout.write(outdated_text(client, output))
+        return
     if kind_name in _LISTS and not name:
         sys.stdout.write(_list(client, kind_name, mesh, flags, output))
         return
     if not name:
-        raise CommandError(f"inspect {kind_name} needs a NAME; lists: {', '.join(sorted(_LISTS))}")
+        raise CommandError(
+            f"inspect {kind_name} needs a NAME; lists: {', '.join(sorted([*_LISTS, OUTDATED]))}"
+        )
     if output == "name":
         raise CommandError("-o name: applies only to lists; omit NAME")
     output = "table" if output == "wide" else output
