@@ -202,7 +202,7 @@ largest: setup ## serve the largest valid resources of every kind, in all shapes
 
 .PHONY: outages
 outages: setup ## cause outages of a live control plane under traffic: [ARGS="load-balancer-away --keep"]
-	$(BIN)/python -m chaos.outages $(ARGS)
+	$(WITH_OPA) $(BIN)/python -m chaos.outages $(ARGS)
 
 .PHONY: crossings
 crossings: setup opa ## as root, test all triples of destination, identity and policy, then broken builds: [ARGS=--verbose]

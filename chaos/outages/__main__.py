@@ -19,6 +19,7 @@ from functools import partial
 
 from chaos.harness import kit
 from chaos.outages import trial
+from chaos.outages.promises import UpgradesFailNoRequest
 from chaos.trials import conduct
 
 SCENARIO_S = 900.0
@@ -52,7 +53,7 @@ def _parsed(arguments: Sequence[str] | None) -> argparse.Namespace:
 
 
 def _prepare() -> int:
-    for make in (kit.clock_library, kit.former_build):
+    for make in (kit.clock_library, kit.former_build, kit.former_envoy):
         try:
             asyncio.run(make())
         except kit.Unavailable as error:
@@ -72,6 +73,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         print(f"cannot create the namespaces: {reason}", file=sys.stderr)
         return 2
     names = options.names or [name for name, each in known.items() if each.is_quick or not options.quick]
+    if any(known[name].promise is UpgradesFailNoRequest for name in names):
+        _prepare()  # scenarios have no network from which to install an Envoy
     trials = [(name, options.build) for name in names]
     if options.judge or not options.names:
         trials += [(name, build) for name in names for build in known[name].broken]

@@ -19,6 +19,10 @@ class VersionsAgree(Violation):
     """A replica served from a log that it does not understand, or an upgrade or its way back cost requests."""
 
 
+class UpgradesFailNoRequest(Violation):
+    """Replacing a runner or its Envoy cost a request, left an Envoy behind, or failed without saying why."""
+
+
 class StepsAreAcknowledged(Violation):
     """A step of a switch of mTLS was taken before every live proxy had applied the one before, or waited in silence."""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import os
 import pkgutil
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -11,6 +12,7 @@ from pathlib import Path
 from chaos.guarantees import Violation
 from chaos.harness.isolation import isolated
 from chaos.harness.kit import Unavailable
+from chaos.harness.machines import PROXY_UID
 from chaos.outages import scenarios
 from chaos.outages.rig import Rig
 from chaos.processes.namespaces import Network
@@ -24,26 +26,34 @@ SKIPPED = "skipped"
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """broken: by name, builds that must violate the promise in it. is_quick: whether `make test-all` runs it."""
+    """broken: by name, builds that must violate the promise in it. is_quick: whether `make test-all` runs it.
+
+    needs_root: whether its proxies run as their own user, as transparent proxying requires.
+    """
 
     name: str
     promise: type[Violation]
     play: Play
     broken: Mapping[str, Patches]
     is_quick: bool
+    needs_root: bool = False
 
 
 _DECLARED: dict[str, Scenario] = {}
 
 
 def scenario(
-    promise: type[Violation], *, broken: Mapping[str, Patches] | None = None, quick: bool = False
+    promise: type[Violation],
+    *,
+    broken: Mapping[str, Patches] | None = None,
+    quick: bool = False,
+    needs_root: bool = False,
 ) -> Callable[[Play], Play]:
     """Declare a function as a scenario; `load_balancer_away` is called load-balancer-away."""
 
     def declare(play: Play) -> Play:
         name = play.__name__.replace("_", "-")
-        _DECLARED[name] = Scenario(name, promise, play, broken or {}, quick)
+        _DECLARED[name] = Scenario(name, promise, play, broken or {}, quick, needs_root)
         return play
 
     return declare
@@ -67,15 +77,24 @@ def outcomes(
     trials: Sequence[tuple[str, str]], jobs: int = 0, options: Sequence[str] = ()
 ) -> Iterator[Outcome]:
     """The outcome of each (scenario, build), in order; "" is the correct build."""
-    commands = [
-        python("chaos.outages", name, f"--build={build}", "--inside", *options) for name, build in trials
-    ]
-    return outcomes_of([isolated(each) for each in commands], jobs)
+    commands = []
+    for name, build in trials:
+        command = python("chaos.outages", name, f"--build={build}", "--inside", *options)
+        commands.append(isolated(command, all_users=declared()[name].needs_root and os.geteuid() == 0))
+    return outcomes_of(commands, jobs)
 
 
 def break_build(name: str, build: str) -> None:
     """Make this process one of a scenario's broken builds."""
     apply(declared()[name].broken[build])
+
+
+def _open_to_proxy_user(directory: Path) -> None:
+    try:
+        os.chown(directory, -1, PROXY_UID)
+    except OSError:
+        raise Unavailable("it needs root") from None
+    directory.chmod(0o750)
 
 
 async def play(chosen: Scenario, build: str, directory: Path) -> str:
@@ -84,6 +103,8 @@ async def play(chosen: Scenario, build: str, directory: Path) -> str:
     async with Network(0) as network:
         rig = Rig(directory, network, chosen.promise, environ)
         try:
+            if chosen.needs_root:
+                _open_to_proxy_user(directory)
             measured = await chosen.play(rig)
             return "; ".join(filter(None, (await rig.verdict(), measured)))
         except Unavailable as error:

@@ -22,6 +22,7 @@ class Process:
         self.name = name
         self.log_path = log_path
         self.command = list(command)
+        self.inherited: list[int] = []  # file descriptors
         self._process: asyncio.subprocess.Process | None = None
 
     async def start(self) -> None:
@@ -32,6 +33,7 @@ class Process:
                 stdout=log,
                 stderr=subprocess.STDOUT,
                 start_new_session=True,
+                pass_fds=self.inherited,
                 env={**os.environ, "PYTHONUNBUFFERED": "1"},
             )
 

@@ -86,12 +86,8 @@ async def _is_deleted(rig: Rig, cluster: Cluster, proxy: Proxy) -> None:
     await until(f"the Dataplane of {proxy.name} is deleted", has_gone)
 
 
-@scenario(SilenceIsNotDeath)
-async def gateways_stop(rig: Rig) -> None:
-    """One of two builtin gateways that another mesh calls is started and stopped, twice. Then a delegated one stops."""
-    cluster = await rig.cluster(size=1)
-    await asyncio.gather(rig.mesh(cluster), rig.mesh(cluster, "other"))
-    edge, listener = {SERVICE: "edge"}, {"port": BORDER_PORT, "protocol": "HTTP", "crossMesh": True}
+async def put_gateway(cluster: Cluster, listener: Json) -> None:
+    """Let the gateways of the service "edge" send all requests to "backend"."""
     everything = [{"path": {"type": "PathPrefix", "value": "/"}}]
     rule = {"matches": everything, "default": {"backendRefs": [{"kind": "MeshService", "name": "backend"}]}}
     await cluster.put(
@@ -99,7 +95,7 @@ async def gateways_stop(rig: Rig) -> None:
             "type": "MeshGateway",
             "mesh": MESH,
             "name": "edge",
-            "selectors": [{"match": edge}],
+            "selectors": [{"match": {SERVICE: "edge"}}],
             "conf": {"listeners": [listener]},
         },
         _of_mesh(
@@ -109,6 +105,15 @@ async def gateways_stop(rig: Rig) -> None:
             to=[{"targetRef": {"kind": "Mesh"}, "rules": [rule]}],
         ),
     )
+
+
+@scenario(SilenceIsNotDeath)
+async def gateways_stop(rig: Rig) -> None:
+    """One of two builtin gateways that another mesh calls is started and stopped, twice. Then a delegated one stops."""
+    cluster = await rig.cluster(size=1)
+    await asyncio.gather(rig.mesh(cluster), rig.mesh(cluster, "other"))
+    edge, listener = {SERVICE: "edge"}, {"port": BORDER_PORT, "protocol": "HTTP", "crossMesh": True}
+    await put_gateway(cluster, listener)
     builtin = {"inbound": [], "gateway": {"type": "BUILTIN", "tags": edge}}
     delegated = {"inbound": [], "gateway": {"type": "DELEGATED", "tags": {SERVICE: "front"}}}
     outbound = [{"port": FIRST_OUTBOUND_PORT, "tags": {**edge, "kuma.io/mesh": MESH}}]

@@ -137,8 +137,11 @@ def test_a_service_on_a_bare_machine(capsys: pytest.CaptureFixture[str]) -> None
             vm.run("kill -9 $(systemctl show --property MainPID --value raftmesh-dp)")
             vm.until("systemctl is-active raftmesh-dp")
             vm.run("systemctl restart raftmesh-dp")
+            envoy = vm.run("cat /run/raftmesh-dp/envoy.json")
+            vm.run(f"{install} --no-peer-access")  # another Dataplane needs another Envoy
+            assert vm.run("cat /run/raftmesh-dp/envoy.json") != envoy
         assert int(found[0]) > 10 and found[1] == "0", found
-        say(f"the proxy was killed and restarted during {found[0]} requests")
+        say(f"the proxy was killed, restarted and replaced during {found[0]} requests")
 
         web.until("test -s /var/lib/raftmesh-dp/configuration")
         docker("kill", cp.name)
