@@ -153,5 +153,11 @@ async def test_every_bootstrap_equals_its_golden() -> None:
             static, *of_gateway = golden["layeredRuntime"]["layers"]
             if not of_gateway:
                 static["staticLayer"]["overload.premature_reset_total_stream_count"] = 2**32 - 1
+            # Envoy offers TLS 1.3 to the control plane.
+            for cluster in golden["staticResources"]["clusters"]:
+                if socket := cluster.get("transportSocket"):
+                    socket["typedConfig"]["commonTlsContext"]["tlsParams"]["tlsMaximumProtocolVersion"] = (
+                        "TLSv1_3"
+                    )
             score.check(path.name, await answer(golden, ca(golden)), add_retry_policy(golden))
     score.finish()

@@ -52,6 +52,7 @@ _DECLARED: dict[str, tuple[Any, ...]] = {
     r"/route/retryPolicy": ({"retryOn": "refused-stream", "numRetries": 3},),
     # What only holds such fields. HTTP/1.1 is Envoy's default for a cluster.
     r"/(commonHttpProtocolOptions|upstreamConnectionOptions|tlsParams|responseHeadersToRemove)": ({}, []),
+    r"/transportSocketMatches/.*/commonTlsContext": ({},),
     r"/(explicitHttpConfig(/httpProtocolOptions)?|typedExtensionProtocolOptions)": ({},),
     _POOL: ({"@type": "type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions"},),
 }

@@ -427,7 +427,7 @@ def _control_planes(p: Parameters, name: str) -> dict[str, Any]:
         "typedConfig": {
             "@type": TYPE + "extensions.transport_sockets.tls.v3.UpstreamTlsContext",
             "commonTlsContext": {
-                "tlsParams": {"tlsMinimumProtocolVersion": "TLSv1_2"},
+                "tlsParams": {"tlsMinimumProtocolVersion": "TLSv1_2", "tlsMaximumProtocolVersion": "TLSv1_3"},
                 "validationContextSdsSecretConfig": {"name": "cp_validation_ctx"},
             },
             "sni": p.addresses[0][0],

@@ -13,7 +13,7 @@ from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, Fields, named_extension, serialized
 from xds.envoy.messages import cluster
 from xds.envoy.messages.collectors import otel_collector
-from xds.envoy.messages.sockets import SOCKET, TLS
+from xds.envoy.messages.sockets import SOCKET, TLS, version_range
 from xds.envoy.observability.otel_pipes import Pipes
 from xds.envoy.policies import trace
 from xds.envoy.resources.backends import Item
@@ -64,7 +64,9 @@ def _encoded(collector: CollectorCluster) -> Encoded:
 
 def _tls_match(host: str) -> Draft:
     """TLS for all endpoints. The server name is only sent for a host name."""
-    fields: Draft = {"allow_renegotiation": True}
+    # No user has asked for renegotiation here, so it is no reason to stop at TLS 1.2, where it remains possible.
+    context = {"tls_params": version_range("TLSAuto", "TLS13")}
+    fields: Draft = {"allow_renegotiation": True, "common_tls_context": context}
     if not _is_address(host):
         fields["sni"] = host
     return {

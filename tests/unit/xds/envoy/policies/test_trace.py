@@ -61,6 +61,7 @@ def test_a_collector_behind_https(host: str, names: dict[str, str]) -> None:
     assert provider(sidecar, HTTP_OUT)["collectorHostname"] == host
     (match,) = sidecar.cluster("meshtrace:zipkin")["transportSocketMatches"]
     socket = match["transportSocket"]["typedConfig"]
+    assert socket.pop("commonTlsContext") == {"tlsParams": {"tlsMaximumProtocolVersion": "TLSv1_3"}}
     assert {key: socket[key] for key in socket if key != "@type"} == {"allowRenegotiation": True} | names
     assert "transportSocketMatches" not in traced(ZIPKIN).cluster("meshtrace:zipkin")
 
