@@ -19,6 +19,7 @@ M = TypeVar("M", bound=Machine)
 
 MESH = "default"
 STRICT_MTLS = {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}
+HIDING_KINDS = ["MeshRetry", "MeshCircuitBreaker"]  # their default policies would hide failed requests
 IN_A_ROW = 8  # requests that must succeed before traffic counts
 
 
@@ -112,12 +113,12 @@ class MeshHarness:
         return cluster
 
     async def mesh(self, cluster: Cluster, name: str = MESH, **fields: Any) -> None:
-        """Create a mesh with strict mTLS, the permission "allow-all", and no retries. fields: of the Mesh."""
+        """Create a mesh with strict mTLS, the permission "allow-all", and no HIDING_KINDS. fields: of the Mesh."""
         mesh = {
             "type": "Mesh",
             "name": name,
             "mtls": STRICT_MTLS,
-            "skipCreatingInitialPolicies": ["MeshRetry"],
+            "skipCreatingInitialPolicies": HIDING_KINDS,
         }
         await cluster.put({**mesh, **fields}, permission("allow-all", {"*": "Allow"}, name))
         if await cluster.names(f"/meshes/{name}/meshretries"):

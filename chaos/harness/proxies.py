@@ -7,6 +7,7 @@ import contextlib
 import os
 import socket
 from collections.abc import Mapping, Sequence
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 
@@ -92,6 +93,7 @@ class Proxy(Machine):
     options: list[str]
     kuma_dp = ""  # the program of Kuma's runner, to run instead of `dp run`; it takes one control plane
     registers_itself = True  # otherwise its Dataplane must be written beforehand
+    status = 200  # of the responses of its application
     _application: asyncio.Server | None = None
 
     async def redirect(
@@ -161,10 +163,10 @@ class Proxy(Machine):
         return [each["port"] for each in outbounds if each.get("tags", {}).get("kuma.io/service") in names]
 
     async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        response = f"HTTP/1.1 200 OK\r\nContent-Length: {len(self.name)}\r\n\r\n{self.name}".encode()
         with contextlib.closing(writer), contextlib.suppress(OSError, EOFError, asyncio.CancelledError):
             while True:
                 request = await reader.readuntil(b"\r\n\r\n")
-                writer.write(response)
+                head = f"HTTP/1.1 {self.status} {HTTPStatus(self.status).phrase}"
+                writer.write(f"{head}\r\nContent-Length: {len(self.name)}\r\n\r\n{self.name}".encode())
                 if b"connection: close" in request.lower():
                     return

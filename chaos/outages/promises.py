@@ -29,3 +29,7 @@ class StepsAreAcknowledged(Violation):
 
 class ClocksDoNoHarm(Violation):
     """A replica whose clock is off cost a proxy its certificate or its stream, or did not report its clock."""
+
+
+class BadInstancesAreAvoided(Violation):
+    """A caller kept using a bad instance, left a healthy one, or avoided one that `doctor` did not name."""

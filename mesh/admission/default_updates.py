@@ -19,6 +19,7 @@ from mesh.documents.codec import decode
 from mesh.documents.json_form import plain
 from mesh.formats.durations import canonical
 from mesh.kinds.mesh import Mesh
+from mesh.policy.fallbacks import FALLBACKS, is_fallback_policy
 from mesh.resource import Resource
 
 _LISTS = ("to", "from", "rules")
@@ -49,9 +50,13 @@ def _configs(documents: Iterable[Json]) -> dict[_Scope, Json]:
     }
 
 
+def _is_fallback(document: Json) -> bool:
+    return is_fallback_policy(document["type"], document["mesh"], document["name"])
+
+
 _OLD = _configs(kuma_default_policies(""))
-_NEW = _configs(default_documents("", is_3_0=False))
-KINDS = sorted({scope.kind for scope in _NEW})
+_NEW = _configs(document for document in default_documents("", is_3_0=False) if not _is_fallback(document))
+KINDS = sorted({scope.kind for scope in _NEW} | FALLBACKS.keys())
 
 
 def _targets_mesh(part: Mapping[str, Any]) -> bool:
@@ -67,7 +72,9 @@ def _default_entries(kind: str, spec: Mapping[str, Any]) -> Iterator[tuple[_Scop
 
 
 def _is_default(policy: Resource) -> bool:
-    return is_default_policy(policy.kind, policy.mesh, policy.display_name)
+    """Return whether a policy is a default one with an ancestor in Kuma, which the fallback policies lack."""
+    key = (policy.kind, policy.mesh, policy.display_name)
+    return is_default_policy(*key) and not is_fallback_policy(*key)
 
 
 def _normalized(value: Any) -> Any:
@@ -121,14 +128,18 @@ def updated_defaults(mesh: Resource[Mesh], policies: Sequence[Resource]) -> list
         if updated.spec != policy.spec:
             updates.append(updated)
 
-    names = {policy.display_name for policy in defaults}
+    names = {(policy.kind, policy.display_name) for policy in policies}
     covered = {scope for policy in defaults for scope, _ in _entries(policy.kind, plain(policy.spec))}
     for document in default_documents(mesh.name, is_3_0=mesh.spec.is_3_0):
         # Only a kind that is named counts as a choice. Migrations and exports write "*" into every Mesh.
         is_skipped = document["type"] in mesh.spec.skip_creating_initial_policies
-        if is_skipped or document["name"] in names or covered.issuperset(_configs([document])):
+        if is_skipped or (document["type"], document["name"]) in names:
             continue
-        if created := _created(mesh, decode(document), policies):
+        if _is_fallback(document):
+            updates.append(decode(document))  # it overrides no policy of a user
+        elif covered.issuperset(_configs([document])):
+            continue
+        elif created := _created(mesh, decode(document), policies):
             updates.append(created)
     return updates
 

@@ -14,6 +14,7 @@ from mesh.formats.durations import parse_ns
 from mesh.kinds.mesh import Mesh, MeshServicesMode
 from mesh.kinds.security.accessrole import AccessKind
 from mesh.naming import RETRIABLE_HEADER
+from mesh.policy.fallbacks import CIRCUIT_BREAKER, FALLBACKS, LOAD_BALANCING
 from mesh.records import ADMINISTRATORS_BOUND
 from mesh.resource import Resource
 
@@ -128,11 +129,35 @@ _RETRY = {
         }
     ),
 }
+_OUTLIER_DETECTION = {
+    "interval": "5s",
+    "baseEjectionTime": "5s",
+    # When more than half are ejected, Envoy uses all instances again (panic mode). With a lower limit, an error that
+    # all instances share would put the whole load on those that remain.
+    "maxEjectionPercent": 100,
+    "splitExternalAndLocalErrors": True,
+    # If three of ten requests fail at every instance, chance ejects one after about 240,000 requests.
+    "detectors": {"totalFailures": {"consecutive": 10}, "localOriginFailures": {"consecutive": 3}},
+}
+# With Envoy's two choices, one slow instance of five still gets more than 5 % of the requests.
+_LEAST_REQUEST = {"type": "LeastRequest", "leastRequest": {"choiceCount": 4}}
+
+
+def _fallback_policy(kind: str, config: Mapping[str, Any]) -> tuple[str, str, dict[str, Any]]:
+    prefix, section = FALLBACKS[kind]
+    return kind, prefix, {"targetRef": {"kind": "Mesh"}, "to": for_mesh({section: config})}
+
+
+_FALLBACK_POLICIES = (
+    _fallback_policy(CIRCUIT_BREAKER, _OUTLIER_DETECTION),
+    _fallback_policy(LOAD_BALANCING, _LEAST_REQUEST),
+)
 _POLICIES: tuple[tuple[str, str, dict[str, Any]], ...] = (
     ("MeshTimeout", "mesh-timeout-all", _TIMEOUTS),
     ("MeshTimeout", "mesh-gateways-timeout-all", _GATEWAY_TIMEOUTS),
     ("MeshCircuitBreaker", "mesh-circuit-breaker-all", _CIRCUIT_BREAKER),
     ("MeshRetry", "mesh-retry-all", _RETRY),
+    *_FALLBACK_POLICIES,
 )
 # Kuma 3.0 has no gateways, no `proxyTypes` and no `from`, and a policy has either `to` or `rules`.
 # The names are those of the builds of Kuma 3.0 that still created initial policies.
@@ -149,6 +174,7 @@ _POLICIES_3_0: tuple[tuple[str, str, dict[str, Any]], ...] = (
     ),
     ("MeshCircuitBreaker", "mesh-circuit-breaker-all", _CIRCUIT_BREAKER),
     ("MeshRetry", "mesh-retry-all", _RETRY),
+    *_FALLBACK_POLICIES,
 )
 
 

@@ -232,6 +232,10 @@ CODES: dict[str, tuple[Severity, str]] = {
         "check that a service has this address, that reachableBackends includes it, and that the proxies are connected",
     ),
     "health-checks-failing": ("error", "correct the check, or make the application pass it"),
+    "instance-avoided": (
+        "warning",
+        "check its application and the network to it, or replace it; callers use it again when it has recovered",
+    ),
     "instances-ejected": (
         "error",
         "find out why they failed in the application's log, or lower maxEjectionPercent; they return after "

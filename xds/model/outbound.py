@@ -23,6 +23,7 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
     the client, which determines versions and ciphers for both directions. client_tags: tags of the client that health
     checks contain. remote: whether other zones may have endpoints.
     log_dirs: in which health checks may write logs. checked: whether silent endpoints get traffic.
+    fallbacks: the kinds whose fallback policy is active in `configs`.
     """
 
     name: str
@@ -36,6 +37,7 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
     remote: bool = False
     log_dirs: tuple[str, ...] = ()
     checked: bool = False
+    fallbacks: tuple[str, ...] = ()
     caps_rto: bool = False  # see Client
 
 

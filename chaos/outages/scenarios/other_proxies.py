@@ -9,7 +9,7 @@ from typing import Any
 
 from chaos.commands import run
 from chaos.harness.clusters import Cluster
-from chaos.harness.mesh import MESH
+from chaos.harness.mesh import HIDING_KINDS, MESH
 from chaos.harness.proxies import BORDER_PORT, FIRST_OUTBOUND_PORT, INBOUND_PORTS, TCP, Proxy
 from chaos.outages.promises import SilenceIsNotDeath
 from chaos.outages.rig import Rig
@@ -41,7 +41,7 @@ async def _mesh_with_identity(cluster: Cluster) -> None:
             "type": "Mesh",
             "name": MESH,
             "meshServices": {"mode": "Exclusive"},
-            "skipCreatingInitialPolicies": ["MeshRetry"],
+            "skipCreatingInitialPolicies": HIDING_KINDS,
         },
         _of_mesh(
             "MeshIdentity",

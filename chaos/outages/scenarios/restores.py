@@ -11,7 +11,7 @@ import time
 from collections.abc import Awaitable, Callable
 
 from chaos.harness.clusters import POLL_S, Cluster
-from chaos.harness.mesh import MESH, STRICT_MTLS, permission
+from chaos.harness.mesh import HIDING_KINDS, MESH, STRICT_MTLS, permission
 from chaos.harness.proxies import Proxy
 from chaos.harness.traffic import request
 from chaos.outages.promises import NeverBackwards
@@ -165,7 +165,7 @@ async def empty_start(rig: Rig) -> None:
     async def are_held() -> bool:
         return await held(cluster) == {"web-1": "differs", "backend-1": "differs"}
 
-    await cluster.put({"type": "Mesh", "name": MESH, "skipCreatingInitialPolicies": ["MeshRetry"]})
+    await cluster.put({"type": "Mesh", "name": MESH, "skipCreatingInitialPolicies": HIDING_KINDS})
     await watch_until(rig, "both proxies are held", are_held)
     await rig.mesh(cluster)
     await rig.watch(45)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from chaos.harness import kit
-from chaos.harness.mesh import MESH, STRICT_MTLS
+from chaos.harness.mesh import HIDING_KINDS, MESH, STRICT_MTLS
 from chaos.outages.promises import ClocksDoNoHarm, StepsAreAcknowledged
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
@@ -29,7 +29,7 @@ async def mtls_switch_with_a_stalled_stream(rig: Rig) -> None:
         rig.proxy(cluster, "backend-1", via=await cluster.followers()),
     )
     await rig.traffic(web, "backend", backend)
-    mesh = {"type": "Mesh", "name": MESH, "skipCreatingInitialPolicies": ["MeshRetry"]}
+    mesh = {"type": "Mesh", "name": MESH, "skipCreatingInitialPolicies": HIDING_KINDS}
     for number, fields in enumerate(({}, {"mtls": STRICT_MTLS}), 1):
         async with rig.cut([backend], cluster.replicas):
             await cluster.put(mesh | fields)

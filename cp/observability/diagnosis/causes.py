@@ -28,6 +28,7 @@ from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED
 from cp.observability.traffic.failures import CALLER, TIMEOUTS, Reason, describe, grpc_name
 from cp.write.denied_traffic import denies_everything
 from mesh.health.diagnostic import diagnostic
+from mesh.policy.fallbacks import is_fallback_policy
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.proxyless import unfollowed
 from mesh.proxies.selection import is_redirected
@@ -183,6 +184,8 @@ def _taken_out(symptom: Symptom) -> ProbableCause | None:
         ),
     ):
         if setting := symptom.evidence.setting(kind, path, symptom.source, symptom.target):
+            if is_fallback_policy(kind, setting.policy.mesh, setting.policy.display_name):
+                continue  # it never leaves a caller without instances
             cause = symptom.by_policy(code, message, setting, kind)
             cause.suspects = any_of(cause.suspects, symptom.of_servers)
             cause.is_configured, cause.is_inferred = False, True

@@ -15,6 +15,7 @@ from http import HTTPStatus
 from msgspec.structs import replace
 
 from cp.observability.diagnosis import state
+from cp.observability.diagnosis.avoided_instances import avoided_instances
 from cp.observability.diagnosis.causes import OF_DESTINATION, cause_of, client_errors, no_response
 from cp.observability.diagnosis.chains import PASSED_ON, fails_for_it, fold_chains
 from cp.observability.diagnosis.changes import Noted
@@ -67,7 +68,9 @@ def diagnose(evidence: Evidence, of_state: Iterable[Diagnostic]) -> list[Diagnos
     causes = fold_chains(evidence, state.fold(evidence, causes))
     causes.sort(key=lambda each: (-each.failed, each.problem.severity != "error"))
     problems = [problem for each in causes if (problem := _problem(evidence, each))]
-    return by_urgency([*_by_change(problems), *state.silence(evidence)])
+    return by_urgency(
+        [*_by_change(problems), *avoided_instances(evidence, problems), *state.silence(evidence)]
+    )
 
 
 def needs_usual_latency(traffic: Summary) -> bool:

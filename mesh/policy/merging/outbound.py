@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from mesh.policy.fallbacks import without_replaced
 from mesh.policy.matching.destination import Destination, resolve
 from mesh.policy.merging.merge import hash_matches, merge_configs
 from mesh.policy.metadata import kri, with_section
@@ -111,6 +112,7 @@ def _resource_rule(kind: str, destination: Destination, entries: Sequence[Entry]
 def merge_entries(kind: str, entries: Sequence[Entry]) -> Rule:
     """Merge sorted elements into one rule, with their origins."""
     spend(4 * len(entries))
+    entries = without_replaced(kind, entries)
     configs = merge_configs(kind, [entry.config for entry in entries])
     origins = tuple(dict.fromkeys(entry.source for entry in entries))
     by_matches: dict[str, Source] = {}

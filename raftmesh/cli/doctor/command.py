@@ -199,6 +199,7 @@ def _of_cluster(
             results += [*_check_patterns(newest, mesh), *pods.of_cluster(newest, mesh)]
             results += _check_loading(newest, mesh)
             results += problems.chosen_hazards(newest, mesh)
+            results += problems.missing_outlier_detection(newest, mesh)
         except CommandError as error:
             results.append(_unanswered(mesh or "meshes", "proxies", error))
     return results

@@ -10,6 +10,7 @@ from urllib.parse import quote
 from mesh.errors import closest
 from mesh.health.diagnostic import Change, Diagnosis, Diagnostic, Diagnostics, FailingCall
 from mesh.health.status import hazards
+from mesh.policy.fallbacks import CIRCUIT_BREAKER
 from raftmesh.cli.doctor.results import CheckResult, decode_response
 from raftmesh.cli.tables import age
 from raftmesh.client.client import Client
@@ -105,6 +106,20 @@ def chosen_hazards(client: Client, mesh: str) -> Iterator[CheckResult]:
                 if finding["code"] in hazards.HAZARD_CODES and finding["severity"] == "info":
                     message = f"{kind} {status['name']} {finding['message']}"
                     yield CheckResult(f"{status['mesh']}/{status['name']}", finding["code"], "ok", message)
+
+
+def missing_outlier_detection(client: Client, mesh: str) -> Iterator[CheckResult]:
+    """Yield a row with advice for each mesh in which no policy decides on outlier detection. mesh: "" for all."""
+    for document in client.list("Mesh"):
+        name = document["name"]
+        if mesh not in ("", name) or CIRCUIT_BREAKER in document.get("skipCreatingInitialPolicies", ()):
+            continue
+        entries = (
+            to for policy in client.list(CIRCUIT_BREAKER, mesh=name) for to in policy["spec"].get("to", ())
+        )
+        if not any("outlierDetection" in entry.get("default", {}) for entry in entries):
+            message = f"callers keep using a bad instance; to change that, run raftmesh mesh update-defaults --mesh {name}"
+            yield CheckResult(name, "no-outlier-detection", "ok", message)
 
 
 def of_service(client: Client, mesh: str, service: str, caller: str = "") -> list[CheckResult]:

@@ -35,10 +35,10 @@ from raftmesh.client.models import Put
 def update_defaults(
     mesh: str, is_dry_run: bool, yes: bool, reason: str, output: str, connection: Connection
 ) -> None:
-    """Update the default retries, timeouts and limits of a mesh.
+    """Update the default retries, timeouts, limits and load balancing of a mesh.
 
-    The new ones neither repeat an executed request nor cut a response. Your edits are kept, and missing default
-    policies are created. It shows the plan first, and `raftmesh undo` reverts it.
+    The new ones neither repeat an executed request nor cut a response, and they avoid a bad instance. Your edits are
+    kept, and missing default policies are created. It shows the plan first, and `raftmesh undo` reverts it.
     """
     reason_headers(reason)
     client = connection.client()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from mesh.policy.fallbacks import CIRCUIT_BREAKER, LOAD_BALANCING
 from mesh.resource import ZONE_TAG
 from xds import types
 from xds.encode import encode, with_version
@@ -62,10 +63,13 @@ def eds(name: str, tls: UpstreamTls | None, *, http2: bool | None = True) -> Dra
     return draft
 
 
-def with_checks(plain: Encoded) -> Encoded:
+def with_checks(plain: Encoded, fallbacks: tuple[str, ...] = ()) -> Encoded:
     """The cluster with the assignment in which silent endpoints get traffic, and a check of which of them answer.
 
     Its version begins with that of `plain`. A cluster that a patch has given other endpoints stays as it is.
+
+    Args:
+        fallbacks: The kinds whose fallback policy is active. They yield to these checks as to any others (ADR 152).
     """
     message: Any = parse(msg(CLUSTER), plain.body)
     source = message.eds_cluster_config
@@ -73,6 +77,11 @@ def with_checks(plain: Encoded) -> Encoded:
         return plain
     source.service_name = plain.name + CHECKED
     set_checks(message)
+    if CIRCUIT_BREAKER in fallbacks:
+        message.ClearField("outlier_detection")
+        if LOAD_BALANCING in fallbacks and message.lb_policy == message.LEAST_REQUEST:
+            message.ClearField("lb_policy")
+            message.ClearField("least_request_lb_config")
     checked = encode(types.CLUSTER, plain.name, message)
     return with_version(types.CLUSTER, checked, plain.version + VARIANT_MARK + checked.version)
 

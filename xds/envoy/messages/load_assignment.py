@@ -33,6 +33,8 @@ def locality_assignment(cluster: str, endpoints: Iterable[Endpoint], place: Clie
         return encode_assignment(cluster, localities, _policy(factor))
     heard, total = _sizes(localities), _sizes([*localities, *silent])
     last_resort = _at_priority(max(heard) + 1, silent) if heard else silent
+    if heard and place.ejects_by_default:
+        last_resort = []  # each ejection would move traffic to these endpoints, which are probably dead
     unchecked = encode_assignment(cluster, [*localities, *last_resort], _policy(factor))
     if not _needs_checks(heard, total, place):
         return unchecked

@@ -23,6 +23,9 @@ TCP_KEEPALIVE = {
     "keepalive_probes": wrap_value(3),
 }
 HTTP2_KEEPALIVE = {"interval": seconds(10), "timeout": seconds(20)}
+# A caller sends new requests to a dead instance until a ping has timed out, so it gives up sooner. The timeout outlasts
+# TCP's fifth retransmission, and every frame that arrives extends it.
+CALLER_KEEPALIVE = {"interval": seconds(4), "timeout": seconds(7)}
 # TCP keepalive pauses while data is unacknowledged. With TCP_RTO_MAX_MS at 2 s, Linux gives up retransmitting after
 # about 27 s instead of 15 minutes. TCP_USER_TIMEOUT would also close the connection of a peer that only stops reading.
 RTO_MAX = {"level": 6, "name": 44, "int_value": 2000}
@@ -242,7 +245,7 @@ def complete_proxy_pool(draft: Draft, flow_control: FlowControl, *, pings: bool)
     """
     _complete_pool(draft, flow_control, seconds(POOL_IDLE_S))
     if pings and (http2 := _http2_options(draft)) is not None:
-        http2["connection_keepalive"] = HTTP2_KEEPALIVE
+        http2["connection_keepalive"] = CALLER_KEEPALIVE
 
 
 def complete_server_pool(draft: Draft, flow_control: FlowControl) -> None:

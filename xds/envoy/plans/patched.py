@@ -143,7 +143,7 @@ def patched_resource(ctx: Context, query: Query, type_url: str, origin: str, pat
     patched = _patched(type_url, plain.name, origin, proto.to_json(message), patch)
     if patched is not None and plain.split is not None:
         return encode_listener(patched.name, patched.body, plain.split.options)
-    return with_checks(patched) if patched is not None and is_checked else patched
+    return with_checks(patched, value.fallbacks) if patched is not None and is_checked else patched
 
 
 @derivation

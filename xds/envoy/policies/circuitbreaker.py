@@ -16,7 +16,7 @@ from mesh.kinds.traffic.meshcircuitbreaker import (
     PolicyConfig,
     SuccessRate,
 )
-from xds.envoy.draft import Draft, duration, wrap_value
+from xds.envoy.draft import Draft, duration, seconds, wrap_value
 from xds.envoy.messages import cluster
 from xds.envoy.policies import hooks
 from xds.model.external_service import External
@@ -26,12 +26,25 @@ from xds.model.outbound import Backend
 
 _LIMITS = ("max_connections", "max_connection_pools", "max_pending_requests", "max_retries", "max_requests")
 _ENFORCED = 100
+_ENVOY_BASE_EJECTION_S = 30
+# Each ejection lasts longer than the one before. With Envoy's limit, a recovered instance would wait for five minutes.
+# This one also keeps a failure within the 30 s that `doctor` looks back.
+FALLBACK_EJECTION_MAX_S = 20
 
 
 @hooks.CLUSTER.register(KIND)
 def edit_backend(draft: Draft, backend: Backend | External) -> None:
     """Set the limits and outlier detection of a destination."""
     _edit(draft, config_of(KIND, backend.configs))
+    if isinstance(backend, Backend) and KIND.name in backend.fallbacks and "outlier_detection" in draft:
+        _limit_ejection_time(draft["outlier_detection"])
+
+
+def _limit_ejection_time(detection: Draft) -> None:
+    base = detection.get("base_ejection_time", seconds(_ENVOY_BASE_EJECTION_S))
+    # A user may have raised the base, and Envoy rejects a limit below it.
+    is_longer = base["seconds"] >= FALLBACK_EJECTION_MAX_S
+    detection["max_ejection_time"] = base if is_longer else seconds(FALLBACK_EJECTION_MAX_S)
 
 
 @hooks.INBOUND_CLUSTER.register(KIND)

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from mesh import naming
+from mesh.policy.fallbacks import CIRCUIT_BREAKER, INACTIVE
 from mesh.policy.matching.destination import may_be_tag, resolve_backend
 from mesh.policy.metadata import Meta, with_section
 from mesh.proxies.coverage import has_issuing_identity
@@ -37,6 +38,7 @@ from xds.envoy.resources.external_service import (
 )
 from xds.envoy.resources.outbound import backend_cluster
 from xds.model.external_service import External
+from xds.model.fallbacks import activate_fallbacks
 from xds.model.identity import tls
 from xds.model.identity.server_identities import answering, service_certified, service_ids
 from xds.model.identity.server_names import server_names
@@ -54,7 +56,7 @@ from xds.model.inputs.facts import (
     pairs,
 )
 from xds.model.inputs.localities import ClientLocality
-from xds.model.inputs.other_zones import other_zones, remote_protocols
+from xds.model.inputs.other_zones import is_in_other_zones, other_zones, remote_protocols
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.outbound import Backend
 from xds.model.telemetry import TelemetrySource
@@ -84,6 +86,7 @@ class Profile(msgspec.Struct, frozen=True, cache_hash=True):
     of the own zone even without a policy. kafka: whether Envoy supports the protocol. is_3_0: the rules of Kuma 3.0
     apply. log_dirs: in which policies may write logs.
     direct: the external services that name it as a client that connects to them itself.
+    proxyless: whether it is a gRPC library, and not Envoy.
     """
 
     mesh: str
@@ -109,6 +112,7 @@ class Profile(msgspec.Struct, frozen=True, cache_hash=True):
     log_dirs: tuple[str, ...] = ()
     direct: tuple[str, ...] = ()
     caps_rto: bool = False  # see Client
+    proxyless: bool = False
 
 
 def cluster_name(facts: Destination, port: DestinationPort, profile: Profile) -> str:
@@ -234,8 +238,24 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
         remote=kind == "MeshMultiZoneService" or facts.zone not in ("", profile.zone),
     )
     place = replace(locality_of(profile, policies), zone_first=True)
+    if not external and not backend.remote:
+        backend, place = _with_fallbacks(profile, backend, place)
     query = assignments.assignment.query(backend.name, kind, profile.mesh, name, port_number, place)
     return eds_items(ctx, backend, query)
+
+
+def _with_fallbacks(
+    profile: Profile, backend: Backend, place: ClientLocality
+) -> tuple[Backend, ClientLocality]:
+    """Activate the fallback policies for a destination whose endpoints are all instances in the client's zone.
+
+    A zone proxy stands for many instances, so the errors of one of them must not eject it.
+    """
+    if profile.proxyless:
+        return backend, place  # gRPC has neither these detectors nor a panic mode
+    configs, kinds = activate_fallbacks(backend.configs, backend.protocol)
+    backend = msgspec.structs.replace(backend, configs=configs, fallbacks=kinds)
+    return backend, replace(place, ejects_by_default=CIRCUIT_BREAKER in kinds)
 
 
 def eds_items(ctx: Context, backend: Backend, assignment: Query) -> tuple[Item, Item]:
@@ -377,7 +397,10 @@ def service_backend_items(ctx: Context, profile: Profile, name: str, tags: Pairs
         client_tags=_client_tags(profile, policies, protocol),
         remote=bool(other_zones(ctx, profile.zone)),
     )
-    query = assignments.service_assignment.query(name, profile.mesh, tags, locality_of(profile, policies))
+    place = locality_of(profile, policies)
+    if not is_in_other_zones(ctx, profile.mesh, service, profile.zone):
+        backend, place = _with_fallbacks(profile, backend, place)
+    query = assignments.service_assignment.query(name, profile.mesh, tags, place)
     return eds_items(ctx, backend, query)
 
 
@@ -388,7 +411,8 @@ def locality_of(profile: Profile, policies: KindConfigs) -> ClientLocality:
     cross_zone = profile.security is not None
     ejects = detects_outliers(policies)
     if awareness is None:
-        zone_first = profile.zone_first or config is not None
+        # As in Kuma, any policy of this kind makes a client prefer its zone. The fallback policy does not.
+        zone_first = profile.zone_first or (config is not None and config.keys() != {INACTIVE})
         return ClientLocality(profile.zone, zone_first=zone_first, cross_zone=cross_zone, ejects=ejects)
     near = (awareness.get("localZone") or {}).get("affinityTags") or ()
     wanted = {tag["key"] for tag in near}

@@ -42,7 +42,7 @@ def backend_cluster(ctx: Context, backend: Backend) -> Encoded:
     if backend.tls is not None and backend.tls.sni_by_zone:
         cluster.set_sni_by_zone(draft, backend.tls.sni_by_zone)
     plain = encode(CLUSTER, backend.name, serialized(cluster.CLUSTER, draft))
-    return cluster.with_checks(plain) if backend.checked else plain
+    return cluster.with_checks(plain, backend.fallbacks) if backend.checked else plain
 
 
 def _flow_control(backend: Backend) -> transparency.FlowControl:

@@ -37,6 +37,7 @@ class ClientLocality:
     awareness: JSON of `localityAwareness`, "" without a policy. zone_first: without a policy, use other zones only if
     the client's zone is unavailable. cross_zone: whether the client has a certificate, without which it cannot reach
     other zones. tags: of the client. ejects: whether it has outlier detection, and so may fail over at any time.
+    ejects_by_default: whether it has the fallback outlier detection instead, which must not cause a failover.
     """
 
     zone: str = ""
@@ -45,6 +46,7 @@ class ClientLocality:
     cross_zone: bool = False
     tags: Pairs = ()
     ejects: bool = False
+    ejects_by_default: bool = False
 
 
 def localities_of(endpoints: Iterable[Endpoint], place: ClientLocality) -> list[LocalityEndpoints]:

@@ -393,6 +393,12 @@ def remote_services(ctx: Context, mesh: str, own: str) -> tuple[str, ...]:
 
 
 @derivation
+def is_in_other_zones(ctx: Context, mesh: str, service: str, own: str) -> bool:
+    """Return whether the ingress of another zone offers a service that is known by tags."""
+    return any(_offers_of(ctx, mesh, own, service))
+
+
+@derivation
 def remote_protocols(ctx: Context, mesh: str, service: str) -> tuple[tuple[str, bool], ...]:
     """(protocol, whether only silent proxies have it) of a service, as the ingresses of all zones report them."""
     protocols = {

@@ -17,6 +17,7 @@ import msgspec
 
 from mesh.admission.initial_timeouts import flag_timeouts
 from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.policy.fallbacks import deactivate_fallback
 from mesh.policy.matching.destination import resolve
 from mesh.policy.matching.proxy import Proxy, item_of, proxy_in
 from mesh.policy.matching.targetref import find_route, match_policies, ordered_policies
@@ -147,7 +148,9 @@ def match_all(ctx: Context, proxy: Proxy, shadow: bool) -> Matched:
 def policy_of(ctx: Context, kind: str, mesh: str, name: str) -> Item | None:
     """Return one policy."""
     resource = ctx.get(kind, mesh, name)
-    return None if resource is None else flag_timeouts(resolve_backends(ctx, item_of(resource)))
+    if resource is None:
+        return None
+    return deactivate_fallback(flag_timeouts(resolve_backends(ctx, item_of(resource))))
 
 
 def _items(ctx: Context, kind: str, mesh: str, names: Names) -> list[Item]:

@@ -23,8 +23,11 @@ async def test_the_update_ends_the_warnings_and_can_be_undone(api: Api, cli: Cli
     assert 'http.requestTimeout: "15s" -> "0s"' in planned.out, planned.err
     assert await problem_codes(api) == {"repeats-requests", "cuts-streams"}
 
-    assert "wrote 4 policies" in (await cli(*UPDATE, "--yes", api=api)).out
+    assert "no-outlier-detection" in (await cli("doctor", api=api)).out
+
+    assert "wrote 6 policies" in (await cli(*UPDATE, "--yes", api=api)).out
     assert await problem_codes(api) == set()
+    assert "no-outlier-detection" not in (await cli("doctor", api=api)).out
     assert "nothing to do" in (await cli(*UPDATE, api=api)).out
 
     await cli("undo", "--yes", api=api)
@@ -35,7 +38,7 @@ async def test_a_mesh_of_kuma_3_0_gets_policies_without_a_warning(api: Api, cli:
     await api.put("/meshes/default", MIGRATED | {"compatibility": "3.0"})
     ran = await cli(*UPDATE, "--yes", "-o", "json", api=api)
     results = json.loads(ran.out)["results"]
-    assert [result["outcome"] for result in results] == ["created"] * 4
+    assert [result["outcome"] for result in results] == ["created"] * 6
     assert not any(result.get("warnings") for result in results)
 
 

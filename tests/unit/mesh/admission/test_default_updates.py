@@ -15,6 +15,7 @@ from mesh.documents.codec import decode
 from mesh.resource import Resource
 
 KUMA = kuma_default_policies("default")
+FALLBACKS = default_documents("default", is_3_0=False)[-2:]
 
 
 def edited(documents: list[dict[str, Any]], old: str = "", new: str = "") -> list[Resource]:
@@ -42,11 +43,11 @@ def test_the_user_of_a_new_mesh_may_choose_one_of_kumas_values() -> None:
 def test_a_new_field_does_not_override_a_users_policy(present: list[dict[str, Any]]) -> None:
     entry = {"targetRef": {"kind": "Mesh"}, "default": {"http": {"retryOn": ["5xx"]}}}
     own = {"type": "MeshRetry", "mesh": "default", "name": "retries", "spec": {"to": [entry]}}
-    http = updated_defaults(default_mesh(), edited([*present, own]))[-1].spec.to[0].default.http
+    http = updated_defaults(default_mesh(), edited([*present, own, *FALLBACKS]))[-1].spec.to[0].default.http
     assert (http.retry_on, http.num_retries) == (None, 2)
 
 
-@pytest.mark.parametrize(("skipped", "count"), [("*", 4), ("MeshRetry", 3)])
+@pytest.mark.parametrize(("skipped", "count"), [("*", 6), ("MeshRetry", 5), ("MeshCircuitBreaker", 4)])
 def test_missing_policies_are_created_in_the_form_of_the_mesh(skipped: str, count: int) -> None:
     mesh = {"type": "Mesh", "name": "m", "compatibility": "3.0", "skipCreatingInitialPolicies": [skipped]}
     updates = updated_defaults(decode(mesh), [])
@@ -59,8 +60,13 @@ def test_a_retry_policy_with_few_of_kumas_values_gets_safe_conditions(http: dict
     entry = {"targetRef": {"kind": "Mesh"}, "default": {"http": http}}
     retry = {**KUMA[-1], "spec": {"to": [entry]}}
     updates = updated_defaults(default_mesh(), edited([*KUMA[:-1], retry]))
-    assert updates[-1].kind == "MeshRetry"
-    updated = updates[-1].spec.to[0].default.http
+    assert updates[3].kind == "MeshRetry"
+    updated = updates[3].spec.to[0].default.http
     assert list(updated.retry_on) == ["ConnectFailure", "RefusedStream"]
     assert updated.num_retries == http["numRetries"]
     assert updated_defaults(default_mesh(), updates) == []
+
+
+def test_a_mesh_of_an_earlier_build_gets_the_fallback_policies() -> None:
+    earlier = default_policies(default_mesh())[:-2]
+    assert updated_defaults(default_mesh(), earlier) == edited(FALLBACKS)

@@ -697,3 +697,26 @@ def test_missing_responses_do_not_become_usual_while_calls_are_too_few_for_a_pro
     assert not problems(edges, usual=usual)
     assert baselines_to_keep(traffic, usual, since=BEGAN) == (usual if is_kept else {})
     assert not baselines_to_keep(traffic, usual, since=NOW + 1)
+
+
+def with_second_instance(edges: dict[Edge, Values], own: Values) -> list[Diagnostic]:
+    """Return the problems of a default mesh in which b-1 serves ten calls a second in 10 ms, and b-2 serves `own`."""
+    inbound = Values(0, NOW, 10, serves=[target.addressed() for _, target in call("ab")])
+    inbound.instances = {"b-1": Values(0, NOW, 10, timed=10, latency_us=100_000), "b-2": own}
+    edges = edges | {(Source("default", "b"), Target(INBOUND, "default", "b", zone="east")): inbound}
+    return problems(
+        edges, proxy("b-2", b="Ready"), insight("b-2"), *default_documents("default", is_3_0=False)
+    )
+
+
+def test_an_ejected_instance_is_named_until_it_serves_again() -> None:
+    edges = call("ab", ERROR._replace(instance="b-2"), 0.3, last_error=NOW - 20)
+    (problem,) = with_second_instance(edges, Values(0, NOW, 0.3, 0.3))
+    assert (problem.code, problem.name, problem.instances) == ("instance-avoided", "b", ("b-2",))
+    assert not with_second_instance(edges, Values(0, NOW, 8, 0.3))
+
+
+def test_an_instance_with_few_calls_is_named_only_if_it_is_slow() -> None:
+    (problem,) = with_second_instance({}, Values(0, NOW, 0.3, timed=0.3, latency_us=900_000))
+    assert (problem.code, problem.name, problem.instances) == ("instance-avoided", "b", ("b-2",))
+    assert not with_second_instance({}, Values(0, NOW, 0.3, timed=0.3, latency_us=3_000))

@@ -136,3 +136,10 @@ def test_a_patch_for_websocket_replaces_the_default(tmp_path: Path) -> None:
     sidecar = Sidecar(policy("MeshProxyPatch", "websocket", default={"appendModifications": [change]}))
     assert sidecar.manager(HTTP_IN)["upgradeConfigs"] == [{"upgradeType": "WebSocket", "enabled": False}]
     sidecar.validate(tmp_path)
+
+
+def test_a_caller_gives_up_a_dead_connection_in_about_ten_seconds() -> None:
+    keepalive = pool(Sidecar(), HTTP_CLUSTER)["explicitHttpConfig"]["http2ProtocolOptions"][
+        "connectionKeepalive"
+    ]
+    assert sum(int(keepalive[name].removesuffix("s")) for name in ("interval", "timeout")) <= 11

@@ -1,0 +1,144 @@
+"""With the default policies, callers leave a bad instance by themselves, and only a bad one (ADR 152)."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections import Counter
+from collections.abc import Sequence
+
+from chaos.harness.clusters import POLL_S, START_S, Cluster
+from chaos.harness.mesh import MESH, STRICT_MTLS, permission
+from chaos.harness.proxies import Proxy, get
+from chaos.outages.promises import BadInstancesAreAvoided
+from chaos.outages.rig import Rig
+from chaos.outages.trial import scenario
+from chaos.trials import Patches, until
+from xds.model.fallbacks import Activated
+
+REQUESTS = 300
+LEFT_S = 15.0
+"""The promise is about ten seconds; the rest is for a loaded machine."""
+
+NO_FALLBACKS: Patches = {
+    "xds.envoy.resources.backends:activate_fallbacks": lambda original: lambda configs, _: Activated(configs)
+}
+EJECTS_INGRESSES: Patches = {
+    "xds.envoy.resources.backends:is_in_other_zones": lambda original: lambda *_: False
+}
+
+
+async def _default_mesh(cluster: Cluster) -> None:
+    await cluster.put(
+        {"type": "Mesh", "name": MESH, "mtls": STRICT_MTLS}, permission("allow-all", {"*": "Allow"})
+    )
+
+
+async def _start(rig: Rig, instances: int) -> tuple[Cluster, Proxy, list[Proxy]]:
+    """Return a control plane, a caller, and the instances that it reaches."""
+    cluster = await rig.cluster(size=1)
+    await _default_mesh(cluster)
+    starting = (rig.proxy(cluster, f"backend-{number + 1}") for number in range(instances))
+    web, *backends = await asyncio.gather(rig.proxy(cluster, "web-1", calls=["backend"]), *starting)
+    await _until_all_respond(web, backends)
+    return cluster, web, backends
+
+
+async def _responders(web: Proxy, count: int = REQUESTS) -> Counter[str]:
+    """Send HTTP requests, and count them by the instance that responded, with whatever status."""
+    port = web.ports_of("backend")[0]
+    return Counter([(await get(web, port))[1] for _ in range(count)])
+
+
+async def _until_all_respond(web: Proxy, backends: Sequence[Proxy]) -> None:
+    async def all_respond() -> bool:
+        try:
+            return set(await _responders(web, 20)) == {backend.name for backend in backends}
+        except OSError:
+            return False  # the caller does not know the protocol of the service yet
+
+    await until("all instances respond", all_respond, START_S, POLL_S)
+
+
+def _check_even(rig: Rig, responders: Counter[str], backends: Sequence[Proxy], when: str) -> None:
+    counts = [responders[backend.name] for backend in backends]
+    rig.check(sum(counts) == responders.total(), f"{when}, requests reached no instance: {responders}")
+    rig.check(min(counts) > sum(counts) / len(counts) / 2, f"{when}, the load is uneven: {responders}")
+
+
+@scenario(BadInstancesAreAvoided, broken={"no-fallbacks": NO_FALLBACKS}, quick=True)
+async def instances_respond_with_errors(rig: Rig) -> str:
+    """Without a control plane, one of two instances responds with 500, and recovers. Then every third request fails
+    at both, and then all do."""
+    cluster, web, backends = await _start(rig, 2)
+    await cluster.kill()
+    bad = backends[0]
+    bad.status = 500
+    failed = (await _responders(web))[bad.name]
+    rig.check(failed <= REQUESTS / 10, f"the bad instance got {failed} of {REQUESTS} requests")
+    bad.status = 200
+    await _until_all_respond(web, backends)
+
+    for statuses in ((200, 200, 500), (500, 500, 500)):
+        responders: Counter[str] = Counter()
+        for status in statuses * (REQUESTS // len(statuses)):
+            for backend in backends:
+                backend.status = status
+            responders += await _responders(web, 1)
+        _check_even(rig, responders, backends, f"with the statuses {statuses} everywhere")
+    return f"{failed} of {REQUESTS} failed at the bad instance"
+
+
+async def _until_named(cluster: Cluster, instance: Proxy, code: str = "") -> None:
+    async def is_named() -> bool:
+        problems = (await cluster.call("GET", "/problems"))["items"]
+        return any(
+            problem.get("instances") == [instance.name] and code in ("", problem["code"])
+            for problem in problems
+        )
+
+    await until(f"doctor names {instance.name}", is_named, START_S, 1)
+
+
+@scenario(BadInstancesAreAvoided)
+async def instance_is_cut_from_its_caller(rig: Rig) -> str:
+    """All packets between a caller and one of two instances are dropped, while both reach the control plane."""
+    cluster, web, backends = await _start(rig, 2)
+    lost = backends[0]
+    traffic = await rig.traffic(web, "backend", *backends, ports=web.ports_of("backend")[:1])
+    async with rig.cut([web], [lost]):
+        cut_at = time.monotonic()
+        traffic.excused.append((cut_at - LEFT_S, cut_at + LEFT_S))
+        await rig.watch(3 * LEFT_S)
+        await _until_named(cluster, lost)
+    await traffic.served_by(lost)
+    failed_at = [request.sent_at for request in traffic.requests if not request.served_by]
+    return f"requests failed for {max(failed_at, default=cut_at) - cut_at:.1f} s"
+
+
+@scenario(BadInstancesAreAvoided)
+async def doctor_names_an_ejected_instance(rig: Rig) -> None:
+    """One of two instances responds with 500 for so long that its caller seldom tries it."""
+    cluster, web, backends = await _start(rig, 2)
+    traffic = await rig.traffic(web, "backend", *backends, ports=web.ports_of("backend")[:1])
+    traffic.excused.append((0, math.inf))
+    backends[0].status = 500
+    await _until_named(cluster, backends[0], "instance-avoided")
+
+
+@scenario(BadInstancesAreAvoided, broken={"ejecting-ingresses": EJECTS_INGRESSES})
+async def bad_instance_behind_an_ingress(rig: Rig) -> None:
+    """A service has instances in two zones, and the remote one responds with 500. Its ingress keeps its share."""
+    global_ = await rig.cluster("global", 1, {"mode": "global"})
+    await _default_mesh(global_)
+    east, west = await asyncio.gather(rig.zone("east", global_), rig.zone("west", global_))
+    web, local, remote, _ = await asyncio.gather(
+        rig.proxy(east, "web-1", calls=["backend"]),
+        rig.proxy(east, "backend-1"),
+        rig.proxy(west, "backend-2"),
+        rig.proxy(west, "ingress-west"),
+    )
+    await _until_all_respond(web, [local, remote])
+    remote.status = 500
+    _check_even(rig, await _responders(web), [local, remote], "with errors behind the ingress")

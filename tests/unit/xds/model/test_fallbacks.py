@@ -1,0 +1,92 @@
+"""Where the default outlier detection and least-request balancing apply. chaos/outages shows their effect."""
+
+from __future__ import annotations
+
+import copy
+from typing import Any
+
+import pytest
+
+from mesh.admission.defaults import default_documents
+from tests.support.xds.envoy.policies.sidecar import HTTP_CLUSTER, TCP_CLUSTER, Sidecar, to
+from tests.support.xds.envoy.worlds import MTLS, TRANSPARENT, Json, dataplane, mesh, node, rendered, view_of
+from tests.support.xds.model.other_zones import everywhere, far_service, ingress
+from tests.support.xds.model.silent_endpoints import silent
+from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.types import CLUSTER, ENDPOINT
+
+FALLBACKS = default_documents("default", is_3_0=False)[-2:]
+HTTP = {"kuma.io/protocol": "http"}
+INSTANCES = [dataplane(f"api-{n}", service="api", address=f"10.0.0.{n}", tags=HTTP) for n in (1, 2, 3)]
+
+
+def config(*documents: Any) -> Json:
+    """Return the configuration of a caller in the zone `near`."""
+    outbound = [{"port": 10001, "tags": {"kuma.io/service": "api"}}]
+    caller = dataplane("web", 8080, networking=TRANSPARENT | {"outbound": outbound})
+    source = DerivedConfigSource(view_of([mesh(mtls=MTLS), caller, *documents], "near"), zone="near")
+    return rendered(source.connect(node("web"), lambda deltas: None).snapshot())
+
+
+@pytest.mark.parametrize("is_3_0", [False, True])
+def test_http_gets_both_policies_and_tcp_keeps_round_robin(is_3_0: bool) -> None:
+    sidecar = Sidecar(*default_documents("default", is_3_0=is_3_0))
+    http = sidecar.cluster(HTTP_CLUSTER)
+    assert http["lbPolicy"] == "LEAST_REQUEST"
+    assert http["outlierDetection"]["maxEjectionTime"] == "20s"
+    assert "outlierDetection" in sidecar.cluster(TCP_CLUSTER)
+    assert "lbPolicy" not in sidecar.cluster(TCP_CLUSTER)
+
+
+@pytest.mark.parametrize(
+    "own",
+    [
+        to("MeshLoadBalancingStrategy", {"loadBalancer": {"type": "RingHash"}}, name="zzz"),
+        to("MeshHealthCheck", {"http": {}}),
+        to("MeshCircuitBreaker", {"outlierDetection": {"disabled": True}}),
+    ],
+)
+def test_both_policies_yield(own: Json) -> None:
+    assert Sidecar(own, *FALLBACKS).cluster(HTTP_CLUSTER) == Sidecar(own).cluster(HTTP_CLUSTER)
+
+
+def test_a_users_outlier_detection_inherits_nothing() -> None:
+    own = to("MeshCircuitBreaker", {"outlierDetection": {"detectors": {"totalFailures": {"consecutive": 3}}}})
+    alone = config(*INSTANCES, own)[CLUSTER]["api"]["outlierDetection"]
+    assert config(*INSTANCES, own, *FALLBACKS)[CLUSTER]["api"]["outlierDetection"] == alone
+
+
+def test_a_longer_ejection_time_raises_its_limit() -> None:
+    edited = copy.deepcopy(FALLBACKS[0])
+    edited["spec"]["to"][0]["default"]["outlierDetection"]["baseEjectionTime"] = "1m"
+    assert Sidecar(edited).cluster(HTTP_CLUSTER)["outlierDetection"]["maxEjectionTime"] == "60s"
+
+
+def test_a_service_with_instances_in_another_zone_is_unchanged() -> None:
+    offer = {"mesh": "default", "instances": 2, "tags": {"kuma.io/service": "api", **HTTP}}
+    documents = [*INSTANCES, ingress("in") | {"availableServices": [offer]}]
+    with_fallbacks = config(*documents, *FALLBACKS)
+    without = config(*documents)
+    assert len(without[ENDPOINT]["api"]["endpoints"]) == 2
+    assert with_fallbacks[ENDPOINT]["api"] == without[ENDPOINT]["api"]
+    assert with_fallbacks[CLUSTER]["api"] == without[CLUSTER]["api"]
+
+
+def test_remote_and_external_services_are_unchanged() -> None:
+    spec = {"match": {"port": 80, "protocol": "http"}, "endpoints": [{"address": "10.2.0.1", "port": 80}]}
+    external = {"type": "MeshExternalService", "mesh": "default", "name": "pay", "spec": spec}
+    external["status"] = {"vip": {"ip": "242.0.0.1"}}
+    clusters = config(far_service(), everywhere(), external, *FALLBACKS)[CLUSTER]
+    ejects = ["outlierDetection" in cluster for name, cluster in clusters.items() if "svc_" in name]
+    assert ejects == [False] * 3
+
+
+def test_an_ejection_moves_no_traffic_to_a_silent_instance() -> None:
+    degraded = config(*INSTANCES, silent("api-3"), *FALLBACKS)
+    assert [len(locality["lbEndpoints"]) for locality in degraded[ENDPOINT]["api"]["endpoints"]] == [2]
+    assert degraded[CLUSTER]["api"] == config(*INSTANCES, *FALLBACKS)[CLUSTER]["api"]
+
+
+def test_both_policies_yield_to_the_checks_of_a_silent_majority() -> None:
+    documents = [*INSTANCES, silent("api-2"), silent("api-3")]
+    assert config(*documents, *FALLBACKS)[CLUSTER]["api"] == config(*documents)[CLUSTER]["api"]
