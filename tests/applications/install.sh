@@ -4,7 +4,7 @@ set -euo pipefail
 
 packages=(
     postgresql mariadb-server redis-server etcd-server etcd-client mosquitto mosquitto-clients nats-server
-    nginx haproxy gunicorn uvicorn python3-websockets python3-redis python3-psycopg2 node-ws
+    nginx libnginx-mod-http-echo haproxy gunicorn uvicorn python3-websockets python3-redis python3-psycopg2 node-ws
     libhttpclient5-java libokhttp-java curl apache2-utils nghttp2-client nftables
 )
 command -v node >/dev/null || packages+=(nodejs)

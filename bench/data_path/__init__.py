@@ -1,0 +1,1 @@
+"""What sidecars cost, and what they do about a bad instance."""

@@ -1,0 +1,47 @@
+"""Profiles a request by ablation, because Envoy's binary has no symbols.
+
+Each ablation is a service in the same two Envoys, from whose listeners a MeshProxyPatch removes one feature.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from bench.data_path.meshes import BenchMesh
+from chaos.harness.mesh import MESH
+
+
+class Ablation(NamedTuple):
+    """A feature, as paths in the HTTP connection managers of the two sidecars."""
+
+    feature: str
+    at_caller: tuple[str, ...] = ()
+    at_server: tuple[str, ...] = ()
+
+
+ABLATIONS = {
+    "no-caller-stats": Ablation("the caller's statistics", ("/accessLog/1", "/accessLog/0")),
+    "no-server-stats": Ablation("the server's statistics", (), ("/accessLog/0",)),
+    "no-attempts": Ablation("the loggers of attempts", ("/httpFilters/1/typedConfig/upstreamLog",)),
+    "no-tap": Ablation("the idle loggers of tap", ("/accessLog/2",), ("/accessLog/1",)),
+    "no-upgrade-pool": Ablation("the filter that pools WebSockets apart", ("/httpFilters/0",)),
+}
+
+
+def ablation_patch(mesh: BenchMesh) -> dict[str, Any]:
+    """Return the MeshProxyPatch for all ablations."""
+    modifications = []
+    for service, ablation in ABLATIONS.items():
+        outbound = {"listenerName": f"outbound:127.0.0.1:{mesh.outbound_port(service)}"}
+        inbound = {"origin": "inbound", "listenerTags": {"kuma.io/service": service}}
+        for listener, paths in ((outbound, ablation.at_caller), (inbound, ablation.at_server)):
+            if paths:
+                modifications.append(_removal(listener, paths))
+    spec = {"default": {"appendModifications": modifications}}
+    return {"type": "MeshProxyPatch", "mesh": MESH, "name": "ablations", "spec": spec}
+
+
+def _removal(listener: dict[str, Any], paths: tuple[str, ...]) -> dict[str, Any]:
+    match = {"name": "envoy.filters.network.http_connection_manager", **listener}
+    patches = [{"op": "remove", "path": path} for path in paths]
+    return {"networkFilter": {"operation": "Patch", "match": match, "jsonPatches": patches}}

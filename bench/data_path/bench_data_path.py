@@ -1,0 +1,254 @@
+"""Real Envoys with mTLS and the default policies, under this build, a former one and Kuma (KUMA_CP, KUMA_DP).
+
+RAFTMESH_BENCH_CASES names some of the cases, separated by commas. docs/benchmarks.md describes them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import os
+import random
+import shutil
+import statistics
+import subprocess
+import sys
+import tempfile
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+
+from bench.data_path import load
+from bench.data_path.ablation import ABLATIONS, ablation_patch
+from bench.data_path.meshes import ECHO_MODULE, BenchMesh, System
+from bench.harness import Figure, Report, digits, percentile
+from chaos.harness import kit
+from chaos.harness.isolation import isolated
+from chaos.harness.machines import THIS_BUILD
+from chaos.processes.namespaces import Network
+
+OURS = "raftmesh"
+KUMA = "Kuma"
+FORMER = "d1564a98"
+# The cases in one zone, with their numbers of instances. Memory comes first, because Envoy reuses what it has freed.
+INSTANCES = {"memory": 1, "cpu": 1, "large": 1, "slow": 5, "failing": 5, "dropped": 2}
+DEFAULT_CASES = (*INSTANCES, "zones")
+ROUND_TRIP_S = 0.05
+REQUESTS_PER_TURN = 1000
+
+Meshes = Mapping[str, BenchMesh]
+
+
+def run(report: Report) -> None:
+    if os.geteuid() or not (ECHO_MODULE.exists() and shutil.which("h2load") and shutil.which("curl")):
+        report.note(
+            "left out: it needs root, and Debian's nginx, libnginx-mod-http-echo, nghttp2-client and curl"
+        )
+        return
+    cases = os.environ.get("RAFTMESH_BENCH_CASES", ",".join(DEFAULT_CASES)).split(",")
+    if unknown := set(cases) - {*DEFAULT_CASES, "profile"}:
+        sys.exit(
+            f"RAFTMESH_BENCH_CASES: {min(unknown)!r} is unknown; use {', '.join(DEFAULT_CASES)} or profile"
+        )
+    with tempfile.TemporaryDirectory(prefix="bench-") as directory:
+        command = [sys.executable, "-m", __name__, directory, "quick" if report.quick else "full", *cases]
+        subprocess.run(isolated(command, all_users=True), check=True)
+        saved = json.loads(Path(directory, "data_path.json").read_text())
+    report.figures += [Figure(**figure) for figure in saved["figures"]]
+    report.notes += saved["notes"]
+
+
+class Benchmark:
+    """Runs cases inside the private network."""
+
+    def __init__(self, report: Report, directory: Path, network: Network) -> None:
+        self._report = report
+        self._directory = directory
+        self._network = network
+        self._has_missed_cpu_target = False
+
+    async def run(self, cases: Sequence[str]) -> None:
+        systems = await self._systems()
+        if services := {case: count for case, count in INSTANCES.items() if case in cases}:
+            await self._in_one_zone(systems, services)
+        if "zones" in cases:
+            await self._across_zones(systems)
+        if "profile" in cases or self._has_missed_cpu_target:
+            await self._profile(systems[0])
+
+    async def _systems(self) -> list[System]:
+        systems = [System(OURS, THIS_BUILD)]
+        try:
+            systems.append(System(FORMER, await kit.former_build(FORMER)))
+        except kit.Unavailable as error:
+            self._report.note(f"{FORMER} is left out: {error}")
+        if os.environ.get("KUMA_CP") and os.environ.get("KUMA_DP"):
+            systems.append(System(KUMA, [os.environ["KUMA_CP"]], os.environ["KUMA_DP"]))
+        else:
+            self._report.note("KUMA_CP or KUMA_DP is not set: Kuma is left out")
+        return systems
+
+    @contextlib.asynccontextmanager
+    async def _mesh(self, system: System, name: str, services: Mapping[str, int]) -> AsyncIterator[BenchMesh]:
+        mesh = BenchMesh(system, self._directory / f"{system.name}-{name}", self._network, services)
+        async with contextlib.AsyncExitStack() as stack:
+            stack.push_async_callback(mesh.close)
+            yield mesh
+
+    async def _in_one_zone(self, systems: Sequence[System], services: Mapping[str, int]) -> None:
+        cases = {
+            "memory": self._memory,
+            "cpu": self._cpu,
+            "large": self._large,
+            "slow": self._slow,
+            "failing": self._failing,
+            "dropped": self._dropped,
+        }
+        async with contextlib.AsyncExitStack() as stack:
+            meshes = {}
+            for system in systems:
+                meshes[system.name] = await stack.enter_async_context(self._mesh(system, "local", services))
+            await asyncio.gather(*(mesh.start() for mesh in meshes.values()))
+            for case in services:
+                await cases[case](meshes)
+
+    # --- cases ------------------------------------------------------------------------------------
+
+    async def _memory(self, meshes: Meshes) -> None:
+        gained = {name: await load.paused_download_mb(mesh, "memory") for name, mesh in meshes.items()}
+        self._compare("sidecar memory for a paused download", gained, "MB", KUMA, 1 / 5)
+
+    async def _cpu(self, meshes: Meshes) -> None:
+        used = await self._cpu_us(meshes, "cpu", "1kB", REQUESTS_PER_TURN, turns=60)
+        self._has_missed_cpu_target = self._compare(
+            "sidecar CPU for a request of 1 kB", used, "us", KUMA, 1.05
+        )
+
+    async def _large(self, meshes: Meshes) -> None:
+        used = await self._cpu_us(meshes, "large", "1MB", 80, turns=30)
+        self._compare("sidecar CPU for a response of 1 MB", used, "us", KUMA, 1)
+
+    async def _slow(self, meshes: Meshes) -> None:
+        means = {}
+        p95s = {}
+        for name, mesh in meshes.items():
+            responses = await load.at_fixed_rate(mesh, "slow", "slow", self._scaled(15))
+            if responses.failed:
+                self._report.note(f"{responses.failed} requests failed under {name}, and have no latency")
+            means[name] = statistics.mean(responses.latencies_ms)
+            p95s[name] = percentile(responses.latencies_ms, 0.95)
+        self._compare("one of five is slow, mean latency", means, "ms", KUMA, 1 / 3)
+        self._compare("one of five is slow, p95 latency", p95s, "ms", KUMA, 1 / 10)
+
+    async def _failing(self, meshes: Meshes) -> None:
+        outcomes = await self._side_by_side(meshes, "failing", "failing", 60)
+        self._compare("one of five responds with 500, failed", _failed_percent(outcomes), "%", KUMA, 1 / 10)
+
+    async def _dropped(self, meshes: Meshes) -> None:
+        # The control plane still reaches the instance, so only the caller can notice.
+        async with contextlib.AsyncExitStack() as stack:
+            for mesh in meshes.values():
+                await stack.enter_async_context(mesh.harness.cut([mesh.caller], mesh.servers[:1]))
+            outcomes = await self._side_by_side(meshes, "dropped", "healthy", 120)
+        self._compare("one of two gets no packets, failed", _failed_percent(outcomes), "%", FORMER, 1 / 10)
+        delayed = {
+            name: 100 * sum(latency > 1000 for latency in responses.latencies_ms) / responses.sent
+            for name, responses in outcomes.items()
+        }
+        self._compare("one of two gets no packets, served after more than 1 s", delayed, "%", FORMER)
+
+    async def _across_zones(self, systems: Sequence[System]) -> None:
+        throughputs = {}
+        for system in systems:
+            async with self._mesh(system, "zones", {"remote": 1}) as mesh:
+                await mesh.start_across_zones(ROUND_TRIP_S)
+                downloads = [await load.download_mb_per_s(mesh, "remote") for _ in range(self._scaled(2))]
+                throughputs[system.name] = max(downloads)
+        self._compare("one download across zones, 50 ms round trip", throughputs, "MB/s", KUMA)
+
+    async def _profile(self, system: System) -> None:
+        services = dict.fromkeys(("whole", *ABLATIONS), 1)
+        async with self._mesh(system, "profile", services) as mesh:
+            await mesh.start([ablation_patch(mesh)])
+            measure = partial(load.cpu_per_request_us, mesh, path="1kB", count=REQUESTS_PER_TURN)
+            used = await _in_turns(list(services), measure, self._scaled(40))
+        for service, ablation in ABLATIONS.items():
+            saved = used["whole"] - used[service]
+            self._report.figure(f"profile, {ablation.feature}", saved, "us", used["whole"], "a request")
+
+    # --- measuring and reporting ------------------------------------------------------------------
+
+    def _scaled(self, amount: int) -> int:
+        return max(amount // 10, 1) if self._report.quick else amount
+
+    async def _cpu_us(
+        self, meshes: Meshes, service: str, path: str, count: int, turns: int
+    ) -> dict[str, float]:
+        async def measure(name: str) -> float:
+            return await load.cpu_per_request_us(meshes[name], service, path, count)
+
+        return await _in_turns(list(meshes), measure, self._scaled(turns))
+
+    async def _side_by_side(
+        self, meshes: Meshes, service: str, path: str, duration_s: int
+    ) -> dict[str, load.Responses]:
+        """Load all systems at once, which saves minutes. A count of failures does not depend on the machine's load."""
+        runs = (load.at_fixed_rate(mesh, service, path, self._scaled(duration_s)) for mesh in meshes.values())
+        return dict(zip(meshes, await asyncio.gather(*runs), strict=True))
+
+    def _compare(
+        self, case: str, values: Mapping[str, float], unit: str, baseline: str, target: float = 0
+    ) -> bool:
+        """Report the value of each system, and return whether ours has missed its target.
+
+        Args:
+            target: The highest acceptable ratio to the baseline; 0 if there is none.
+        """
+        base = values.get(baseline)
+        for name, value in values.items():
+            self._report.figure(
+                f"{case}, {name}", value, unit, None if name == baseline else base, f"{baseline}'s"
+            )
+        if not target:
+            return False
+        heading = f"target for {case}, at most {digits(target)} x of {baseline}'s"
+        if base is None or self._report.quick:
+            self._report.note(f"{heading}: not judged, which needs a full run with {baseline}")
+            return False
+        is_missed = values[OURS] > target * base
+        self._report.note(f"{heading}: {'MISSED' if is_missed else 'met'}")
+        return is_missed
+
+
+async def _in_turns(
+    names: list[str], measure: Callable[[str], Awaitable[float]], turns: int
+) -> dict[str, float]:
+    """Return the typical measurement for each name.
+
+    The machine's speed drifts by more than the differences of interest. So the turns are short and shuffled, and each
+    measurement is compared with the mean of its own turn.
+    """
+    means = []
+    ratios: dict[str, list[float]] = {name: [] for name in names}
+    for _ in range(turns):
+        values = {name: await measure(name) for name in random.sample(names, len(names))}
+        means.append(statistics.mean(values.values()))
+        for name, value in values.items():
+            ratios[name].append(value / means[-1])
+    return {name: statistics.median(ratios[name]) * statistics.median(means) for name in names}
+
+
+def _failed_percent(outcomes: Mapping[str, load.Responses]) -> dict[str, float]:
+    return {name: 100 * responses.failed / responses.sent for name, responses in outcomes.items()}
+
+
+async def _run_isolated(directory: str, length: str, *cases: str) -> None:
+    report = Report("data_path", quick=length == "quick", results=Path(directory))
+    async with Network(0) as network:
+        await Benchmark(report, Path(directory), network).run(cases)
+    report.save()
+
+
+if __name__ == "__main__":
+    asyncio.run(_run_isolated(*sys.argv[1:]))

@@ -1,0 +1,204 @@
+"""The meshes of the data-path benchmark: the same machines under each system, with mTLS and its default policies."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import yaml
+
+from chaos.fault_proxy import FaultProxy, Misbehaviour
+from chaos.harness.clusters import KDS_PORT, POLL_S, START_S, Cluster
+from chaos.harness.mesh import MESH, STRICT_MTLS, MeshHarness, permission
+from chaos.harness.proxies import BORDER_PORT, FIRST_OUTBOUND_PORT, INBOUND_PORTS, Proxy
+from chaos.harness.traffic import request
+from chaos.processes.namespaces import Network
+from chaos.trials import until
+
+ECHO_MODULE = Path("/usr/lib/nginx/modules/ngx_http_echo_module.so")
+NGINX_PORT = 8081
+FILES = {"1kB": 1_000, "1MB": 1_000_000, "200MB": 200_000_000}
+_NGINX = """
+load_module {module};
+daemon off;
+master_process off;
+user root;
+pid {home}/nginx.pid;
+events {{ worker_connections 4096; }}
+http {{
+    access_log off;
+    sendfile on;
+    keepalive_requests 1000000;
+    server {{
+        listen 127.0.0.1:{port};
+        root {home};
+        location = / {{ return 200 {name}; }}
+        location /healthy {{ {healthy} }}
+        location /slow {{ {slow} }}
+        location /failing {{ {failing} }}
+    }}
+}}
+"""
+_HEALTHY = "echo_sleep 0.01; echo ok;"
+
+
+class System(NamedTuple):
+    """A control plane with its runner.
+
+    Attributes:
+        program: The command that runs `raftmesh` or kuma-cp.
+        kuma_dp: The path of kuma-dp, if the system is Kuma.
+    """
+
+    name: str
+    program: Sequence[str]
+    kuma_dp: str = ""
+
+
+class BenchMesh:
+    """One caller, and servers with nginx. The first server is the bad instance for the paths /slow and /failing.
+
+    Args:
+        services: The number of instances of each service. Each case has its own, so that no ejection outlasts it.
+    """
+
+    cluster: Cluster
+    caller: Proxy
+    servers: list[Proxy]
+
+    def __init__(
+        self, system: System, directory: Path, network: Network, services: Mapping[str, int]
+    ) -> None:
+        directory.mkdir()
+        self.system = system
+        self.harness = MeshHarness(directory, network, build=system.program)
+        self._services = services
+        self._link: FaultProxy | None = None
+
+    def inbound_port(self, service: str) -> int:
+        return INBOUND_PORTS[0] + list(self._services).index(service)
+
+    def outbound_port(self, service: str) -> int:
+        return FIRST_OUTBOUND_PORT + list(self._services).index(service)
+
+    def url(self, service: str, path: str) -> str:
+        return f"http://127.0.0.1:{self.outbound_port(service)}/{path}"
+
+    def envoy_pids(self) -> list[int]:
+        """Return the Envoys of the caller and of the first server."""
+        pids = (*self.caller.pids(), *self.servers[0].pids())
+        return [pid for pid in pids if Path(f"/proc/{pid}/exe").resolve().name == "envoy"]
+
+    async def start(self, policies: Sequence[Mapping[str, Any]] = ()) -> None:
+        """Start all machines in one zone. Raises RigFailed."""
+        self.cluster = await self._start_cluster("cp", {})
+        await self._create_mesh()
+        await self.cluster.put(*policies)
+        await self._start_proxies(self.cluster, self.cluster)
+
+    async def start_across_zones(self, round_trip_s: float) -> None:
+        """Start the servers in another zone than the caller, behind a link with a delay. Raises RigFailed."""
+        self.cluster = await self._start_cluster("global", {"mode": "global"})
+        await self._create_mesh()
+        east, west = await asyncio.gather(self._start_zone("east"), self._start_zone("west"))
+        ingress = await self._add_proxy(west, "ingress-west")
+        self._link = FaultProxy((ingress.address, BORDER_PORT), Misbehaviour(delay_s=round_trip_s / 2))
+        address = self.harness.network.client_address
+        port = await self._link.start(address)
+        ingress.document["networking"] |= {"advertisedAddress": address, "advertisedPort": port}
+        await asyncio.gather(ingress.start(), self._start_proxies(east, west))
+
+    async def close(self) -> None:
+        if self._link is not None:
+            await self._link.close()
+        await self.harness.close()
+
+    async def _create_mesh(self) -> None:
+        mesh = {"type": "Mesh", "name": MESH, "mtls": STRICT_MTLS}
+        await self.cluster.put(mesh, permission("allow-all", {"*": "Allow"}))
+
+    async def _start_cluster(self, name: str, settings: Mapping[str, Any]) -> Cluster:
+        cluster = await self.harness.cluster(name, 1, settings, start=not self.system.kuma_dp)
+        if self.system.kuma_dp:
+            # Kuma has the same settings, and ignores those of Raft.
+            (replica,) = cluster.replicas
+            config = replica.directory / "config.yaml"
+            config.write_text(yaml.safe_dump(replica.settings))
+            replica.environ |= {"HOME": str(replica.directory), "KUMA_REPORTS_ENABLED": "false"}
+            await replica.launch("run", f"--config-file={config}")
+        return cluster
+
+    async def _start_zone(self, name: str) -> Cluster:
+        if self.system.kuma_dp:
+            address = f"grpcs://{self.cluster.replicas[0].address}:{KDS_PORT}"
+            link = {"name": name, "globalAddress": address, "kds": {"rootCaFile": str(self.cluster.ca_path)}}
+            zone = await self._start_cluster(name, {"multizone": {"zone": link}})
+            zone.issuer = self.cluster
+        else:
+            zone = await self.harness.zone(name, self.cluster)
+        await until(f"{name} has the mesh", lambda: zone.names("/meshes"), START_S, POLL_S)
+        return zone
+
+    async def _add_proxy(self, cluster: Cluster, name: str) -> Proxy:
+        proxy = await self.harness.proxy(cluster, name, start=False)
+        proxy.kuma_dp = self.system.kuma_dp
+        return proxy
+
+    async def _start_proxies(self, caller_zone: Cluster, server_zone: Cluster) -> None:
+        numbers = range(max(self._services.values()))
+        self.servers = await asyncio.gather(*(self._start_server(server_zone, number) for number in numbers))
+        self.caller = await self._add_proxy(caller_zone, "caller")
+        self.caller.document["networking"]["outbound"] = [
+            {"port": self.outbound_port(service), "tags": {"kuma.io/service": service}}
+            for service in self._services
+        ]
+        await self.caller.start()
+        for service in self._services:
+            await self._until_all_serve(service)
+
+    async def _start_server(self, cluster: Cluster, number: int) -> Proxy:
+        server = await self._add_proxy(cluster, f"server-{number}")
+        server.document["networking"]["inbound"] = [
+            {
+                "port": self.inbound_port(service),
+                "serviceAddress": "127.0.0.1",
+                "servicePort": NGINX_PORT,
+                "tags": {"kuma.io/service": service, "kuma.io/protocol": "http"},
+            }
+            for service, instances in self._services.items()
+            if number < instances
+        ]
+        server.token = await self.harness.token_for(cluster, server.document)
+        await _start_nginx(server, is_bad=number == 0)
+        await server.start()
+        return server
+
+    async def _until_all_serve(self, service: str) -> None:
+        missing = {server.name for server in self.servers[: self._services[service]]}
+
+        async def all_served() -> bool:
+            missing.discard((await request(self.caller, self.outbound_port(service))).served_by)
+            return not missing
+
+        await until(f"all instances of {service} serve under {self.system.name}", all_served, START_S, 0.05)
+
+
+async def _start_nginx(server: Proxy, *, is_bad: bool) -> None:
+    for name, size in FILES.items():
+        with (server.directory / name).open("wb") as file:
+            file.truncate(size)
+    config = server.directory / "nginx.conf"
+    config.write_text(
+        _NGINX.format(
+            module=ECHO_MODULE,
+            home=server.directory,
+            port=NGINX_PORT,
+            name=server.name,
+            healthy=_HEALTHY,
+            slow="echo_sleep 0.5; echo ok;" if is_bad else _HEALTHY,
+            failing="return 500;" if is_bad else _HEALTHY,
+        )
+    )
+    await server.spawn("nginx", "nginx", "-e", "stderr", "-c", str(config))
