@@ -17,7 +17,8 @@ from chaos.outages.trial import scenario
 from chaos.trials import Patches, until
 from xds.model.fallbacks import Activated
 
-REQUESTS = 300
+REQUESTS = 150
+FAILED_MAX = 50  # ten for each ejection; on a loaded machine, the first ones may end before they are noticed
 LEFT_S = 15.0
 """The promise is about ten seconds; the rest is for a loaded machine."""
 
@@ -75,8 +76,10 @@ async def instances_respond_with_errors(rig: Rig) -> str:
     await cluster.kill()
     bad = backends[0]
     bad.status = 500
-    failed = (await _responders(web))[bad.name]
-    rig.check(failed <= REQUESTS / 10, f"the bad instance got {failed} of {REQUESTS} requests")
+    failed = 0
+    while more := (await _responders(web, 20))[bad.name]:
+        failed += more
+        rig.check(failed <= FAILED_MAX, f"the bad instance still gets requests after {failed} errors")
     bad.status = 200
     await _until_all_respond(web, backends)
 
@@ -87,7 +90,7 @@ async def instances_respond_with_errors(rig: Rig) -> str:
                 backend.status = status
             responders += await _responders(web, 1)
         _check_even(rig, responders, backends, f"with the statuses {statuses} everywhere")
-    return f"{failed} of {REQUESTS} failed at the bad instance"
+    return f"{failed} failed at the bad instance"
 
 
 async def _until_named(cluster: Cluster, instance: Proxy, code: str = "") -> None:

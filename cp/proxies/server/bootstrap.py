@@ -68,6 +68,7 @@ _COUNTING_SINCE = {STATS_FEATURE: (1, 38), SCOPED_STATS_FEATURE: (1, 39)}
 _LEAN_SINCE = _COUNTING_SINCE[SCOPED_STATS_FEATURE]
 # HTTP needs the filter that runs a list of other filters, and Lua VMs that listeners share.
 _DISCOVERY_SINCE = {TCP_FEATURE: (1, 38), HTTP_FEATURE: (1, 40)}
+_PENDING_REQUESTS_SINCE = (1, 39)
 
 TOKEN_REQUIRED = (
     "dataplaneToken: is required; generate a token with `raftmesh generate dataplane-token -f DATAPLANE_FILE "
@@ -200,6 +201,7 @@ class Bootstrap:
             gateway_connections_max=self._settings.gateway_connections_max,
             heap_bytes_max=(request.resources and request.resources.max_heap_size_bytes) or 0,
             fail_over=bool(request.cp_addresses),
+            counts_pending_requests=request.envoy >= _PENDING_REQUESTS_SINCE,
             metadata=metadata_of(request),
         )
         sidecar: dict[str, Any] = {

@@ -29,6 +29,7 @@ from xds.model.inputs.client import LEAN_FEATURE
 from xds.server.stat_reports import INTERVAL_HEADER, NODE_HEADER, TYPE_HEADER
 from xds.types import LATENCY_BOUNDS_MS, STAT_SCOPE
 
+COUNT_PENDING_REQUESTS = "envoy.reloadable_features.least_request_lb_count_pending_requests"
 TYPE = "type.googleapis.com/envoy."
 NAMING_FEATURE = "feature-unified-resource-naming"
 DNS_FEATURE = "feature-embedded-dns"
@@ -81,6 +82,7 @@ class Parameters:
     metadata: entries of node.metadata in addition to those derived from the other fields.
     token_path: the file from which Envoy reads its token (reloadable); if it is "", `token` is sent.
     stats_interval_s: how often it sends the statistics of its traffic; 0 for never.
+    counts_pending_requests: whether its Envoy has COUNT_PENDING_REQUESTS. It logs an error for an unknown flag.
     """
 
     mesh: str
@@ -102,6 +104,7 @@ class Parameters:
     gateway_connections_max: int = 50_000
     heap_bytes_max: int = 0
     fail_over: bool = False
+    counts_pending_requests: bool = False
     metadata: Mapping[str, Any] = field(default_factory=dict)
 
     @property
@@ -270,6 +273,9 @@ def _runtime(p: Parameters) -> list[dict[str, Any]]:
         # Envoy takes a few hundred early cancellations for a flood, and closes the connection. Between proxies, they
         # come from ordinary clients with short timeouts, and the connection carries other requests, too (ADR 144).
         limits["overload.premature_reset_total_stream_count"] = 4294967295
+    if p.counts_pending_requests:
+        # Otherwise an instance that answers no packet has no active request, and least-request balancing prefers it.
+        limits[COUNT_PENDING_REQUESTS] = True
     layers: list[dict[str, Any]] = [{"name": "kuma", "staticLayer": limits}]
     if p.builtin_gateway:
         name = "gateway.listeners"

@@ -118,7 +118,7 @@ def missing_outlier_detection(client: Client, mesh: str) -> Iterator[CheckResult
             to for policy in client.list(CIRCUIT_BREAKER, mesh=name) for to in policy["spec"].get("to", ())
         )
         if not any("outlierDetection" in entry.get("default", {}) for entry in entries):
-            message = f"callers keep using a bad instance; to change that, run raftmesh mesh update-defaults --mesh {name}"
+            message = f"callers keep using a bad instance; run raftmesh mesh update-defaults --mesh {name}"
             yield CheckResult(name, "no-outlier-detection", "ok", message)
 
 

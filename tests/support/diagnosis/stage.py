@@ -212,6 +212,8 @@ class Stage:
         await self.top.start_control_plane()
         for mesh, settings in MESHES.items():
             await self.top.call("PUT", f"/meshes/{mesh}", {"type": "Mesh", "name": mesh, **settings})
+            # An ejection would outlast the shortened window of the diagnosis. chaos/outages tests that case.
+            await self.top.call("DELETE", f"/meshes/{mesh}/meshcircuitbreakers/zz-outlier-detection-{mesh}")
             await Scene(self, "", mesh).allow_all()
         await Scene(self, "", "identity").write("MeshIdentity", "identity", IDENTITY)
         for name in (WEST, EAST):

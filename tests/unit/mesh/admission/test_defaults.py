@@ -16,6 +16,8 @@ def test_policies_of_a_new_mesh() -> None:
         ("MeshTimeout", "mesh-gateways-timeout-all-default"),
         ("MeshCircuitBreaker", "mesh-circuit-breaker-all-default"),
         ("MeshRetry", "mesh-retry-all-default"),
+        ("MeshCircuitBreaker", "zz-outlier-detection-default"),
+        ("MeshLoadBalancingStrategy", "zz-least-request-default"),
     ]
     view = View.of([mesh])
     assert all(validate(item, view) == [] for item in (mesh, *policies))
@@ -25,7 +27,11 @@ def test_policies_can_be_skipped() -> None:
     none = resource({"type": "Mesh", "name": "m", "skipCreatingInitialPolicies": ["*"]})
     assert default_policies(none) == []
     some = resource({"type": "Mesh", "name": "m", "skipCreatingInitialPolicies": ["MeshTimeout"]})
-    assert [p.kind for p in default_policies(some)] == ["MeshCircuitBreaker", "MeshRetry"]
+    assert {p.kind for p in default_policies(some)} == {
+        "MeshCircuitBreaker",
+        "MeshRetry",
+        "MeshLoadBalancingStrategy",
+    }
 
 
 def test_hostname_generators() -> None:

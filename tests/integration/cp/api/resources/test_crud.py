@@ -67,7 +67,7 @@ async def test_a_new_mesh_has_its_default_policies_in_one_event(api: Api) -> Non
     assert names == ["mesh-gateways-timeout-all-default", "mesh-timeout-all-default"]
     commit = (api.worker.live.history.after(created.index - 1))[0]
     assert {event.index for event in commit.events} == {created.index}
-    assert len(commit.events) == 5
+    assert len(commit.events) == 7
     again = await api.delete("/meshes/default")
     assert again.status == 200
     assert (await api.get("/meshtimeouts")).json["total"] == 0

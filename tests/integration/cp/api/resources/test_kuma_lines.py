@@ -113,4 +113,4 @@ async def test_certificates_without_effect_on_metrics_are_named(api: Api, line: 
 async def test_a_new_mesh_has_default_policies_on_both_lines(api: Api, line: str) -> None:
     await api.put("/meshes/default", MESH | {"compatibility": line})
     kinds = ("meshtimeouts", "meshretries", "meshcircuitbreakers")
-    assert sum([(await api.get(f"/meshes/default/{kind}")).json["total"] for kind in kinds]) == 4
+    assert sum([(await api.get(f"/meshes/default/{kind}")).json["total"] for kind in kinds]) == 5

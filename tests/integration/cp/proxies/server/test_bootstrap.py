@@ -390,3 +390,23 @@ async def test_a_proxy_has_lean_statistics_if_its_envoy_and_the_cluster_can(
     answer = await config(lean, version={"envoy": {"version": envoy}}, features=[LEAN_FEATURE])
     assert Client(frozenset(answer["node"]["metadata"]["features"])).lean_stats == is_lean
     assert ("statsMatcher" in answer["statsConfig"], "deferredStatOptions" in answer) == (is_lean, is_lean)
+
+
+@pytest.mark.parametrize(("envoy", "has_flag"), [("1.38.2", False), ("1.39.3", True)])
+async def test_least_request_counts_pending_requests_if_envoy_can(
+    certificate: bytes, envoy: str, has_flag: bool
+) -> None:
+    answer = await config(
+        Settings(cert_pem=certificate, listen_port=5678), version={"envoy": {"version": envoy}}
+    )
+    flags = answer["layeredRuntime"]["layers"][0]["staticLayer"]
+    assert any(flag.endswith("count_pending_requests") for flag in flags) == has_flag
+
+
+async def test_envoy_offers_tls_1_2_and_1_3_to_the_control_plane(certificate: bytes) -> None:
+    answer = await config(Settings(cert_pem=certificate, listen_port=5678))
+    (ads,) = (
+        cluster for cluster in answer["staticResources"]["clusters"] if cluster["name"] == "ads_cluster"
+    )
+    versions = ads["transportSocket"]["typedConfig"]["commonTlsContext"]["tlsParams"]
+    assert versions == {"tlsMinimumProtocolVersion": "TLSv1_2", "tlsMaximumProtocolVersion": "TLSv1_3"}
