@@ -21,7 +21,8 @@ def with_kuma_policies(documents: list[Json]) -> Iterator[Json]:
     """Yield the documents, with the policies that Kuma creates after each Mesh."""
     for document in documents:
         skipped = document.get("skipCreatingInitialPolicies") or []
-        yield document
+        # Some of our default policies have no namesake in Kuma that would overwrite them.
+        yield document | {"skipCreatingInitialPolicies": ["*"]} if document["type"] == "Mesh" else document
         if document["type"] == "Mesh" and "*" not in skipped:
             yield from (
                 policy for policy in kuma_default_policies(document["name"]) if policy["type"] not in skipped

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import aiohttp
 
+from mesh.admission.defaults import default_documents
 from mesh.registry import KINDS
 from tests.support.mesh.kinds.policies.verdicts import VERDICTS
 
@@ -19,3 +20,14 @@ async def test_policy_verdicts(kuma: str) -> None:
             named = {each["field"] for each in answer.get("invalid_parameters", ())} - {""}
             assert (response.status >= 400, named) == (refused is not None, refused or set()), document
             assert len(answer.get("warnings", ())) == len(warnings), document
+
+
+async def test_kuma_accepts_the_default_policies(kuma: str) -> None:
+    mesh = f"{kuma}/meshes/default"
+    async with aiohttp.ClientSession() as session:
+        await session.put(mesh, json={"type": "Mesh", "name": "default"})
+        for is_3_0 in (False, True):
+            for document in default_documents("default", is_3_0=is_3_0):
+                address = f"{mesh}/{KINDS[document['type']].path}/{document['name']}"
+                async with session.put(address, json=document) as response:
+                    assert response.ok, await response.text()

@@ -167,4 +167,4 @@ async def test_kinds_of_policies_can_be_left_out(make_api: ApiFactory) -> None:
     mesh = {"type": "Mesh", "name": "m", "skipCreatingInitialPolicies": ["MeshTimeout", "MeshRetry"]}
     assert (await api.put("/meshes/m", mesh)).status == 201
     there = {(resource.kind, resource.name) for resource in api.worker.live.view if resource.mesh == "m"}
-    assert there == {("MeshCircuitBreaker", "mesh-circuit-breaker-all-m")}
+    assert {kind for kind, _ in there} == {"MeshCircuitBreaker", "MeshLoadBalancingStrategy"}
