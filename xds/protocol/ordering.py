@@ -105,6 +105,8 @@ def removal_wait(type_url: str, subscriptions: Mapping[str, Subscription], snaps
     """For how long, at most, removals of this type wait for what may still refer to them; 0: not at all."""
     wait = 0.0
     for other in REMOVED_AFTER.get(type_url, ()):
+        if other == FILTER and FILTER not in snapshot:  # this client gets its listeners whole
+            continue
         referring = subscriptions.get(other)
         if referring is not None and referring.started:
             if referring.is_outdated(snapshot.get(other, _NOTHING)):

@@ -6,7 +6,7 @@ from xds.encode import encode
 from xds.envoy.proxies.resource_layers import Change, Layer, Stack, snapshot_of
 from xds.envoy.resources.backends import Item
 from xds.envoy.resources.transparent_proxy import passthrough_cluster
-from xds.types import CLUSTER, LISTENER, SEND_ORDER
+from xds.types import CLUSTER, FILTER, LISTENER, SEND_ORDER
 
 ONE, TWO = passthrough_cluster.query("inbound", 4, False), passthrough_cluster.query("inbound", 6, False)
 
@@ -54,7 +54,7 @@ def test_a_snapshot_is_live() -> None:
     snapshot = snapshot_of([layer])
     layer.put((LISTENER, "l"), encode(LISTENER, "l", b""))
     assert list(snapshot[LISTENER]) == ["l"]
-    assert set(SEND_ORDER) <= set(snapshot)
+    assert set(SEND_ORDER) - {FILTER} <= set(snapshot)
 
 
 def test_deltas_are_in_the_order_of_sending() -> None:
