@@ -30,11 +30,18 @@ from chaos.fake_envoy import references
 from tests.support.xds import frames as wire
 from tests.support.xds.ads_frames import HEADERS, SETTINGS
 from tests.support.xds.frames import Frames, Messages, field, fields, frame, grpc_message, payload
+from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
 from xds.limits import FRAME_BYTES
 from xds.proto import serialize, struct
 from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET
 
-FEATURES = ["feature-delta-grpc", "feature-dynamic-routes", "feature-strict-inbound-ports"]
+FEATURES = [
+    "feature-delta-grpc",
+    "feature-dynamic-routes",
+    "feature-strict-inbound-ports",
+    TCP_FEATURE,
+    HTTP_FEATURE,
+]
 READ_BYTES = 1 << 18
 
 

@@ -267,7 +267,8 @@ class World:
     def equals_full(self) -> None:
         """What each proxy was given, event by event, is what a build from scratch gives."""
         for connection in self.worker.connections:
-            node, snapshot = connection.stream.node, connection.stream.snapshot()
+            node, handle = connection.stream.node, connection.stream.handle
+            snapshot = None if handle is None else handle.snapshot()
             assert node is not None and snapshot is not None
             zone = self.worker.config.multizone.zone.name
             demand = demand_of(connection.stream.handle)

@@ -17,6 +17,8 @@ _OF_CLUSTERS = (
     # Features that no policy uses.
     r"circuit_breakers\.high\.\w+|lb_(local_cluster|recalculate_zone|subsets|zone)_\w+",
     r"ssl\.(fail_verify_cert_hash|no_certificate|ocsp_\w+|session_reused)",
+    # Every cluster of a new mesh has outlier detection. The active and the total number of its ejections are kept.
+    r"outlier_detection\.ejections_(total|overflow|detected_\w+|(enforced_)?(consecutive|failure|local|success)_\w+)",
     # Equal for all clusters; the listeners and the server report them, too.
     r"ssl\.certificate\..*|\w+_context_secrets_not_ready",
 )

@@ -26,6 +26,7 @@ from cp.auth import tokens
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.paths import FIXTURES
 from xds import proto
+from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
 from xds.model.inputs.client import LEAN_FEATURE, SCOPED_STATS_FEATURE, STATS_FEATURE
 from xds.server.ads_server import DELTA_METHOD, HEALTH_METHOD, HEALTH_SERVICE, SERVICE
 from xds.types import LISTENER
@@ -33,7 +34,8 @@ from xds.types import LISTENER
 RECORDINGS = sorted((FIXTURES / "runners").glob("*.json"))
 PEM = tokens.new_key()
 IMPLIED = {"feature-delta-grpc", "feature-unified-resource-naming", "feature-embedded-dns"}
-COUNTING = {STATS_FEATURE, SCOPED_STATS_FEATURE, LEAN_FEATURE}
+# Our bootstrap decides on these.
+ADDED = {STATS_FEATURE, SCOPED_STATS_FEATURE, LEAN_FEATURE, TCP_FEATURE, HTTP_FEATURE, "feature-delta-grpc"}
 STORED = {
     "type": "Dataplane",
     "mesh": "default",
@@ -118,10 +120,8 @@ async def test_a_runner_of_kuma_is_served(api: Api, tmp_path: Path, path: Path) 
     ((method, first),) = recorded["first"].items()
     features = set(first["node"]["metadata"]["features"])
     is_3 = recorded["bootstrap"]["version"]["kumaDp"]["version"].startswith("3.")
-    assert set(config["node"]["metadata"]["features"]) == features | COUNTING | (IMPLIED if is_3 else set())
-    assert config["dynamicResources"]["adsConfig"]["apiType"] == (
-        "DELTA_GRPC" if method == DELTA_METHOD else "GRPC"
-    )
+    assert set(config["node"]["metadata"]["features"]) == features | ADDED | (IMPLIED if is_3 else set())
+    assert config["dynamicResources"]["adsConfig"]["apiType"] == "DELTA_GRPC"
     assert metadata(config["node"]) == metadata(first["node"])
 
     kind = "Delta" if method == DELTA_METHOD else ""
