@@ -128,6 +128,7 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
             "envoy": {"version": envoy_version, "build": ""},
         },
         "dynamicMetadata": dict(options.dynamic_metadata),
+        "drainTimeSeconds": int(options.drain_time_s),
         "features": list(FEATURES),
         "operatingSystem": os.uname().sysname.lower(),
         "workdir": str(options.work_dir),

@@ -23,10 +23,11 @@ from msgspec.structs import replace
 from cp.auth.access import Access
 from cp.guards import limits
 from cp.guards.changes import GUARD_ACTOR, guard_of, later_change, operations_for, record, rights_of, undo_of
-from cp.guards.measurement import Period, exact_window_s, query_of
+from cp.guards.measurement import Period, drained_since, exact_window_s, query_of
 from cp.guards.scope import overlaps
 from cp.guards.verdict import ANY_CALLER, Verdict
 from cp.limits import REASON_BYTES_MAX
+from cp.observability.drains.counts import last_drained
 from cp.observability.traffic.service import Traffic
 from cp.problems import Problem
 from cp.restore.epoch import first_index
@@ -136,8 +137,7 @@ class Guards:
 
     async def _check(self, guard_id: str, guard: Guard, watched: GuardPlan, run: _Run, now: float) -> Result:
         elapsed_s = now - run.began_at
-        # The first report after a change also has calls from before it.
-        verdict, gap = await self._measure(guard, watched, elapsed_s - watched.interval_s)
+        verdict, gap = await self._measure(guard, watched, elapsed_s)
         view = self._live.view
         if (
             guard_of(view, guard_id) != guard
@@ -151,6 +151,7 @@ class Guards:
             guard,
             message=verdict.message if verdict.is_harmful else gap or verdict.message,
             evidence=verdict.evidence[: limits.EVIDENCE_MAX],
+            drained=verdict.drained,
             elapsed_s=round(elapsed_s, 1),
             watched_s=round(min(run.watched_s, guard.duration_s), 1),
         )
@@ -170,9 +171,11 @@ class Guards:
         run.saved_at = now
         return self._writes(Plan(view, (), self._config, own=True), guard_id, guard, "progress")
 
-    async def _measure(self, guard: Guard, watched: GuardPlan, window_s: float) -> tuple[Verdict, str]:
+    async def _measure(self, guard: Guard, watched: GuardPlan, elapsed_s: float) -> tuple[Verdict, str]:
+        # The first report after a change also has calls from before it.
+        window_s = elapsed_s - watched.interval_s
         if window_s < 1:
-            return Verdict(), ""
+            return Verdict(drained=guard.drained), ""
         end = self._traffic.clock()
         window_s = exact_window_s(end, window_s)
         summary = await self._traffic.summary(query_of(watched, end, window_s))
@@ -183,7 +186,12 @@ class Guards:
             period = Period(summary, end, window_s, view, watched, guard.canary)
             return period.verdict(guard.index, pause_s, is_global=is_global)
 
-        return await asyncio.to_thread(evaluate)
+        verdict, gap = await asyncio.to_thread(evaluate)
+        drained = guard.drained
+        if last_drained(summary) > end - elapsed_s:
+            # The saved number stays if a replica has lost its counts.
+            drained = max(drained, await drained_since(self._traffic, watched, end - elapsed_s))
+        return verdict._replace(drained=drained), gap
 
     def _waits_for_newer(
         self, view: View, guard: Guard, verdict: Verdict, waited_s: float, interval_s: float

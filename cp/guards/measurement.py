@@ -15,8 +15,10 @@ from cp.guards import limits
 from cp.guards.scope import is_within
 from cp.guards.verdict import ANY_CALLER, HARM, Counted, Verdict, baseline_of, compare_calls, in_order
 from cp.guards.versions import version_of
+from cp.observability.drains.counts import count_drained
 from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Query, Target, Values
-from cp.observability.traffic.failures import describe
+from cp.observability.traffic.failures import Reason, describe
+from cp.observability.traffic.joining import may_be_drained
 from cp.observability.traffic.limits import RECENT_S, STEP_S
 from cp.observability.traffic.service import Traffic
 from cp.observability.traffic.summary import Summary
@@ -61,9 +63,14 @@ class Period:
             if not is_within(scope, call):
                 continue
             seconds = end - values.first_seen if 0 < end - values.first_seen < window_s else window_s
-            parts.append((call._replace(service=canary.service) if canary else call, values, seconds))
+            # A caller may report a closed stream before the other end reports that it has drained it.
+            is_recent = end - max(values.errors_by, values.errors_resumed) < 2 * plan.interval_s
+            undrained = _without_drained(values, expects_drain=is_recent and plan.drain_s is not None)
+            parts.append((call._replace(service=canary.service) if canary else call, undrained, seconds))
             for is_new, share in self._by_version(call.mesh, target, values):
-                (new if is_new else stable).append((call._replace(service=self._label), share, seconds))
+                (new if is_new else stable).append(
+                    (call._replace(service=self._label), _without_drained(share), seconds)
+                )
         self._known = {call for call, _, _ in parts} | {call for call, _ in plan.baseline}
         self.calls, self.new, self.stable = map(_counted, (parts, new, stable))
 
@@ -176,6 +183,40 @@ class Period:
                 reports = (self._summary.reporting["Dataplane", each.mesh, each.name] for each in counting)
                 observed[call] = min(self._window_s, fmean(each.observed_s for each in reports))
         return observed
+
+
+def _without_drained(values: Values, *, expects_drain: bool = False) -> Values:
+    """Return the calls that no drain has closed. An undo would not bring the others back, and may drain again."""
+    failures = []
+    drained_rate = 0.0
+    for failure, rate in values.failures:
+        if failure.reason == Reason.DRAINED or (expects_drain and may_be_drained(failure)):
+            drained_rate += rate
+        else:
+            failures.append((failure, rate))
+    if not drained_rate:
+        return values
+    rate = 0.0 if math.isclose(values.rate, drained_rate) else max(values.rate - drained_rate, 0.0)
+    return replace(
+        values, rate=rate, error_rate=max(values.error_rate - drained_rate, 0.0), failures=failures
+    )
+
+
+async def drained_since(traffic: Traffic, plan: GuardPlan, start: float) -> int:
+    """Return how many connections and streams of a guard's calls were drained since a time, in Unix seconds."""
+    end = traffic.clock()
+    # A count is spread over its report, and later over its minute, either of which may have begun earlier.
+    window_s = end - start + (2 * plan.interval_s if end - start <= RECENT_S else STEP_S)
+    summary = await traffic.summary(query_of(plan, end, window_s))
+    scope = frozenset(plan.scope)
+    return sum(
+        connections
+        for source, target, connections, reported_at in count_drained(summary, end, window_s)
+        if reported_at > start
+        and is_within(
+            scope, Call(source.mesh, ANY_CALLER if target.kind == INBOUND else source.name, target.name)
+        )
+    )
 
 
 def _unless_broken(evidence: Evidence) -> Evidence:

@@ -12,6 +12,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache
 
 from cp.guards.limits import CALLS_MAX
+from cp.observability.drains.announcements import predicted_drains
+from cp.observability.drains.proxies import drain_time_s, is_likely_to_drain, online_dataplanes
 from cp.observability.traffic.names import Names, source_of
 from cp.write.impact import Impact, ProxyChange, meshes_of
 from mesh.documents.codec import to_document
@@ -41,6 +43,20 @@ def scope_of(
         for view, paths in zip((before, after), impact.paths, strict=True):
             calls.update(_Proxies(view, paths, zone).calls(impact.proxies))
     return _within_limit(calls or {Call(mesh, "", "") for mesh in meshes_of(after, keys)})
+
+
+def longest_drain_s(view: View, keys: Sequence[ResourceKey], impact: Impact | None) -> int | None:
+    """Return how long after a change its drains close connections; None if it causes none.
+
+    Args:
+        impact: None if it is unknown, as on Global. Then the kinds of the resources decide.
+    """
+    if impact is None:
+        meshes = meshes_of(view, (key for key in keys if is_likely_to_drain(view, key)))
+        proxies = {dataplane.key for dataplane in online_dataplanes(view, meshes)}
+    else:
+        proxies = {proxy for proxy, _ in predicted_drains(view, *impact.resources)}
+    return max((drain_time_s(view, proxy) for proxy in proxies), default=None)
 
 
 def is_within(scope: frozenset[Call], call: Call) -> bool:

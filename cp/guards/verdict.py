@@ -14,6 +14,7 @@ from typing import NamedTuple, get_args
 from msgspec.structs import replace
 
 from cp.guards import limits
+from cp.observability.drains.counts import format_drained
 from cp.observability.traffic.edges import LATENCY_BOUNDS_MS
 from mesh.records.guards import Call, Evidence, Finding, Sample
 
@@ -34,9 +35,15 @@ class Counted(NamedTuple):
 
 
 class Verdict(NamedTuple):
-    """evidence: worst first."""
+    """The result of a comparison.
+
+    Attributes:
+        evidence: Worst first.
+        drained: The connections and streams that drains have closed. They are not in the evidence.
+    """
 
     evidence: tuple[Evidence, ...] = ()
+    drained: int = 0
 
     @property
     def is_harmful(self) -> bool:
@@ -56,6 +63,12 @@ class Verdict(NamedTuple):
     @property
     def message(self) -> str:
         """The reason of the verdict, as a clause."""
+        if not self.drained:
+            return self._comparison()
+        others = self._comparison() if self.evidence else "no other affected call has ended"
+        return f"a drain closed {format_drained(self.drained)}; {others}"
+
+    def _comparison(self) -> str:
         if not self.evidence:
             return "no affected call was made"
         if not self.is_harmless:

@@ -18,7 +18,7 @@ import asyncio
 import functools
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Literal, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from cp.limits import IMPACT_IDLE_S, IMPACT_PROXIES_MAX
 from cp.runtime.settings.schema import Config
@@ -36,10 +36,12 @@ from raftstore.types import DeleteScope, Key
 from xds.config_source import NodeInfo
 from xds.envoy.explain.paths import Paths
 from xds.envoy.proxies.derived_config import DerivedConfigSource, ProxyStream
-from xds.types import Delta
+from xds.types import Delta, Encoded
 
 ResourceOp = Literal["add", "change", "remove"]
 Name = tuple[str, str]  # type URL, name
+Resources = Mapping[ResourceKey, Mapping[Name, Encoded | None]]
+"""The changed Envoy resources of each proxy; None for one that is absent."""
 _OF_PATHS = frozenset(
     (
         "Mesh",
@@ -74,11 +76,13 @@ class Impact(NamedTuple):
     """Changed proxies, in the order of their keys. left_out: number of proxies that were not examined.
 
     paths: of calls, before and after the change, if they were asked for and a proxy changes.
+    resources: the changed Envoy resources, before and after the change.
     """
 
     proxies: tuple[ProxyChange, ...]
     left_out: int
     paths: tuple[Paths, Paths] | None = None
+    resources: tuple[Resources, Resources] = ({}, {})
 
 
 @dataclass
@@ -91,14 +95,14 @@ class _Followed:
     def notify(self, deltas: Sequence[Delta]) -> None:
         self.deltas += deltas
 
-    def take(self) -> dict[Name, str | None]:
-        """name -> version of each changed resource; None if it is gone."""
-        versions: dict[Name, str | None] = {}
+    def take(self) -> dict[Name, Encoded | None]:
+        """Return each changed resource by its name; None if it is gone."""
+        resources: dict[Name, Encoded | None] = {}
         for delta in self.deltas:
-            versions |= {(delta.type_url, each.name): each.version for each in delta.upserts}
-            versions |= dict.fromkeys(((delta.type_url, name) for name in delta.removed), None)
+            resources |= {(delta.type_url, resource.name): resource for resource in delta.upserts}
+            resources |= dict.fromkeys(((delta.type_url, name) for name in delta.removed), None)
         self.deltas = []
-        return versions
+        return resources
 
 
 class Derivation:
@@ -140,12 +144,16 @@ class Derivation:
         added = self._added(after, changes) if only is None else []
         paths = self._paths() if with_paths and forward else None
         self._move(base, back)
-        differences = _compared(forward, self._take_all())
+        backward = self._take_all()
+        differences = _compared(forward, backward)
         gone = [
             ProxyChange(key, "remove", ()) for key, new in changes if new is None and key in self._followed
         ]
         return Impact(
-            tuple(sorted([*differences, *added, *gone])), left_out, (self._paths(), paths) if paths else None
+            tuple(sorted([*differences, *added, *gone])),
+            left_out,
+            (self._paths(), paths) if paths else None,
+            (backward, forward),
         )
 
     def paths(self, meshes: Iterable[str]) -> Paths:
@@ -202,37 +210,42 @@ class Derivation:
             added.append(ProxyChange(key, "add", tuple(resources)))
         return added
 
-    def _take_all(self) -> dict[ResourceKey, dict[Name, str | None]]:
+    def _take_all(self) -> Resources:
         changed = ((key, followed.take()) for key, followed in self._followed.items())
         return {key: names for key, names in changed if names}
 
 
+def node_metadata(view: View, proxy: ResourceKey) -> Mapping[str, Any]:
+    """Return the node metadata that a proxy reported when it last connected to any replica."""
+    insight = view.get(INSIGHT_OF_KIND[proxy.kind], proxy.mesh, proxy.name)
+    return {} if insight is None else insight.spec.metadata or {}
+
+
 def _node(resource: Resource, view: View) -> NodeInfo:
-    """The node metadata that a proxy reported when it last connected to any replica."""
-    insight = view.get(INSIGHT_OF_KIND[resource.kind], resource.mesh, resource.name)
-    metadata = dict((getattr(insight.spec, "metadata", None) if insight is not None else None) or {})
+    metadata = dict(node_metadata(view, resource.key))
     metadata["dataplane.proxyType"] = TYPE_OF_KIND[resource.kind]
     return NodeInfo(f"{resource.mesh}.{resource.name}", metadata=metadata)
 
 
-def _compared(
-    forward: Mapping[ResourceKey, Mapping[Name, str | None]],
-    back: Mapping[ResourceKey, Mapping[Name, str | None]],
-) -> list[ProxyChange]:
+def _compared(forward: Resources, back: Resources) -> list[ProxyChange]:
     differences = []
     for key, names in forward.items():
         before = back.get(key, {})
         resources = [
-            ResourceChange(*name, _op(before.get(name), version))
-            for name, version in sorted(names.items())
-            if before.get(name) != version
+            ResourceChange(*name, _op(before.get(name), after))
+            for name, after in sorted(names.items())
+            if _version(before.get(name)) != _version(after)
         ]
         if resources:
             differences.append(ProxyChange(key, "change", tuple(resources)))
     return differences
 
 
-def _op(before: str | None, after: str | None) -> ResourceOp:
+def _version(resource: Encoded | None) -> str | None:
+    return None if resource is None else resource.version
+
+
+def _op(before: Encoded | None, after: Encoded | None) -> ResourceOp:
     return "add" if before is None else "remove" if after is None else "change"
 
 
@@ -263,6 +276,11 @@ def _differs(old: Resource | None, new: Resource | None) -> bool:
 def may_end_calls(kind: str) -> bool:
     """Return whether a kind can change the paths of calls: their routes, endpoints, certificates or permissions."""
     return kind in _OF_PATHS or KINDS[kind].is_destination
+
+
+def may_change_listeners(kind: str) -> bool:
+    """Return whether a kind can change listeners, and so close their connections."""
+    return may_end_calls(kind) or KINDS[kind].is_policy
 
 
 def meshes_of(view: View, keys: Iterable[ResourceKey]) -> set[str]:

@@ -162,12 +162,18 @@ class ResourceWebhooks:
         review = Review(list(with_warnings(made.results, made.view, is_single=True)))
         await complete_review(lambda mesh: True, self._context, made, review)
         is_operator = request.namespace in ("", self._config.system_namespace)
-        if review.ended and not (request.is_verified and is_operator):
-            ended = (
+        if request.is_verified and is_operator:
+            return list(review.warnings_document().get("warnings", ()))
+        warnings = list(replace(review, ended=[], drains=[]).warnings_document().get("warnings", ()))
+        if review.ended:
+            warnings.append(
                 f"calls seen in the last days would fail ({len(review.ended)}); `raftmesh plan` lists them"
             )
-            return [*replace(review, ended=[]).warnings_document().get("warnings", ()), ended]
-        return list(review.warnings_document().get("warnings", ()))
+        if review.drains:
+            warnings.append(
+                "open connections would be closed when the drain time ends; `raftmesh plan` lists them"
+            )
+        return warnings
 
     async def _advice(self, obj: Json, key: ResourceKey) -> list[str]:
         """The warnings that only concern Kubernetes."""

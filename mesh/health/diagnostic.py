@@ -276,6 +276,10 @@ CODES: dict[str, tuple[Severity, str]] = {
         "warning",
         "watch them with raftmesh tap, and check the routes, the callers' credentials and the application's log",
     ),
+    "connections-drained": (
+        "warning",
+        "check that the clients have reconnected; raftmesh plan says beforehand whether a change closes connections",
+    ),
     "authority-expiring": ("warning", _ROTATE),
     "admin-ca-expiring": ("warning", "delete this secret; the control plane creates a new one"),
     "token-expiring": ("warning", _REPLACE),

@@ -93,6 +93,7 @@ class Guard(_Value, frozen=True, kw_only=True):
             proxies reported.
         step: The position in `canary.steps`, or PREPARING; 0 without a canary.
         aborted_by: The user who has asked to undo it now.
+        drained: The connections and streams of its calls that drains have closed.
     """
 
     state: State = "watching"
@@ -111,6 +112,7 @@ class Guard(_Value, frozen=True, kw_only=True):
     watched_s: float = 0.0
     evidence: tuple[Evidence, ...] = ()
     aborted_by: Author | None = None
+    drained: int = 0
 
 
 class Content(_Value, frozen=True):
@@ -128,6 +130,7 @@ class GuardPlan(_Value, frozen=True, kw_only=True):
         undo: Reverts the first change.
         steps: Of a canary, the routes of each step; retreat: those that take all traffic from the new version.
         new_service: Of a canary, the name by which routes call the new version.
+        drain_s: The longest drain time of the proxies that the change drains; None if it drains none.
     """
 
     scope: tuple[Call, ...]
@@ -137,3 +140,4 @@ class GuardPlan(_Value, frozen=True, kw_only=True):
     steps: tuple[tuple[Content, ...], ...] = ()
     retreat: tuple[Content, ...] = ()
     new_service: str = ""
+    drain_s: int | None = None

@@ -131,6 +131,7 @@ class Guard(_Model, frozen=True):
         index: The log index of the change.
         resources: The `type`, `mesh` and `name` of each resource that it may write.
         evidence: The worst calls, at most 10.
+        drained: The connections and streams that drains have closed meanwhile.
     """
 
     id: str
@@ -145,6 +146,7 @@ class Guard(_Model, frozen=True):
     watched_seconds: float
     resources: tuple[dict[str, str], ...]
     canary: Canary | None = None
+    drained: int = 0
     evidence: tuple[Evidence, ...] = ()
 
 
@@ -160,7 +162,7 @@ class Written(_Model, frozen=True):
 
     Attributes:
         guard: If one was asked for, and the transaction changed something.
-        ended_calls: As in `Plan`, as far as the limited check of a write has come.
+        ended_calls, drains: As in `Plan`, as far as the limited check of a write has come.
     """
 
     index: int
@@ -169,6 +171,7 @@ class Written(_Model, frozen=True):
     ended_calls: tuple[dict[str, Any], ...] = ()
     ended_calls_total: int = 0
     ended_calls_reason: str = ""
+    drains: tuple[dict[str, str], ...] = ()
 
 
 class EnvoyChange(_Model, frozen=True):
@@ -198,6 +201,7 @@ class Plan(_Model, frozen=True):
         without_identity: The proxies that would have no identity: `mesh`, `name`, `plainText`, `reason`.
         ended_calls: The calls of the last week that would fail, each with a `message`.
         ended_calls_reason: Why `ended_calls` is incomplete, or "".
+        drains: The open connections that would be closed: `mesh`, `reason`, `message`.
     """
 
     index: int
@@ -210,6 +214,7 @@ class Plan(_Model, frozen=True):
     ended_calls: tuple[dict[str, Any], ...] = ()
     ended_calls_total: int = 0
     ended_calls_reason: str = ""
+    drains: tuple[dict[str, str], ...] = ()
 
     @property
     def has_changes(self) -> bool:

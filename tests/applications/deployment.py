@@ -113,6 +113,15 @@ class Deployment:
             if isinstance(machine, Proxy):
                 await until(f"{machine.name} has drained", partial(is_drained, machine), START_S, 0.2)
 
+    async def listener_updates(self) -> int:
+        """Return how often the proxies have replaced or removed a listener."""
+        updates = 0
+        for machine in self._machines:
+            if isinstance(machine, Proxy):
+                counters = await machine.admin("/stats?filter=listener_manager.listener_(modified|removed)")
+                updates += sum(map(int, re.findall(r": (\d+)", counters)))
+        return updates
+
     async def until_applied(self) -> None:
         """Wait until all Dataplanes have what was written so far: until they have a cluster that is written now."""
         self._markers += 1

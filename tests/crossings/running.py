@@ -172,8 +172,10 @@ async def _has_no_warning(scenes: Sequence[Scene]) -> None:
         if (problem["type"], problem["code"]) == ("Mesh", "cuts-streams"):
             return False  # these meshes skip the default policies
         meshes = {each["callerMesh"] for each in problem.get("calls", ())}
-        return problem["severity"] != "unknown" and (
-            problem["type"] != "Zone" or not meshes or world.mesh in meshes
+        return (
+            problem["severity"] != "unknown"
+            and problem["code"] != "connections-drained"
+            and (problem["type"] != "Zone" or not meshes or world.mesh in meshes)
         )
 
     async def is_silent() -> bool:

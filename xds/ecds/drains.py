@@ -2,15 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from enum import StrEnum
-from typing import Any
+from typing import Any, NamedTuple
 
+from mesh import naming
 from xds.ecds.access import is_revoked
 from xds.ecds.stream import split_for
 from xds.proto import msg_of_url, serialize
 from xds.types import LISTENER, Encoded
 
+DRAIN_TIME = "drainTimeSeconds"
+"""The entry of the node metadata with a proxy's drain time. Only our own runner reports it."""
+DEFAULT_DRAIN_TIME_S = 30
+# A proxy can claim any drain time, and guards wait for it.
+_DRAIN_TIME_S_MAX = 600
+_INBOUND = 1  # envoy.config.core.v3.TrafficDirection
+_INBOUND_PASSTHROUGHS = frozenset(
+    naming.passthrough_name("inbound", version, unified=unified)
+    for version in (4, 6)
+    for unified in (False, True)
+)
 # Envoy updates a listener in place if only these fields change, and then only drains the chains that are gone.
 _CHAIN_FIELDS = ("filter_chains", "default_filter_chain", "filter_chain_matcher")
 
@@ -19,7 +31,7 @@ class DrainReason(StrEnum):
     """Why open connections are closed when the proxy's drain time ends."""
 
     REMOVED = "removed"
-    """The listener is removed."""
+    """The listener is removed, or some of its filter chains."""
     ACCESS = "access"
     """Some client loses access. Envoy cannot single out its connections, so those of the other clients close, too."""
     TRANSPORT = "transport"
@@ -28,6 +40,40 @@ class DrainReason(StrEnum):
     """A setting of the whole listener changes, such as its tags."""
     FILTERS = "filters"
     """The protocol changes, or a filter that this proxy does not get by discovery."""
+
+
+class Drain(NamedTuple):
+    """A listener that closes connections.
+
+    Attributes:
+        is_passthrough: It takes the redirected connections for which there is no other listener.
+    """
+
+    reason: DrainReason
+    address: str
+    port: int
+    is_inbound: bool
+    is_passthrough: bool
+
+
+def drain_time_in(metadata: Mapping[str, Any]) -> int:
+    """Return the drain time of a node in seconds."""
+    text = str(metadata.get(DRAIN_TIME))[:10]
+    return min(int(text), _DRAIN_TIME_S_MAX) if text.isdecimal() else DEFAULT_DRAIN_TIME_S
+
+
+def predict_drain(before: Encoded, after: Encoded | None, features: Collection[str]) -> Drain | None:
+    """Return the drain that replacing a listener causes; None if it closes no connection of an application."""
+    # The other listeners serve the proxy's own endpoints, such as metrics and DNS.
+    if before.split is None and before.name not in _INBOUND_PASSTHROUGHS:
+        return None
+    reason = drain_reason(before, after, features)
+    if reason is None:
+        return None
+    listener = msg_of_url(LISTENER).FromString(before.body)
+    socket = listener.address.socket_address
+    is_inbound = listener.traffic_direction == _INBOUND
+    return Drain(reason, socket.address, socket.port_value, is_inbound, listener.use_original_dst.value)
 
 
 def drain_reason(before: Encoded, after: Encoded | None, features: Collection[str]) -> DrainReason | None:
@@ -40,8 +86,12 @@ def drain_reason(before: Encoded, after: Encoded | None, features: Collection[st
         return DrainReason.REMOVED
     if _takes_access_away(before, after) and split_for(before, features) is not None:
         return DrainReason.ACCESS
-    old = _served(before, features)
-    new = _served(after, features)
+    served = _served(before, features), _served(after, features)
+    if served[0].version == served[1].version:
+        return None
+    old, new = (msg_of_url(LISTENER).FromString(listener.body) for listener in served)
+    if _transports(new) < _transports(old):
+        return DrainReason.REMOVED
     if not _transports(old) <= _transports(new) or old.listener_filters != new.listener_filters:
         return DrainReason.TRANSPORT
     keeps_chains = set(map(serialize, _chains(old))) <= set(map(serialize, _chains(new)))
@@ -61,9 +111,9 @@ def _takes_access_away(before: Encoded, after: Encoded) -> bool:
     return any(is_revoked(old[name], access) for name, access in after.split.access.items() if name in old)
 
 
-def _served(listener: Encoded, features: Collection[str]) -> Any:
+def _served(listener: Encoded, features: Collection[str]) -> Encoded:
     split = split_for(listener, features)
-    return msg_of_url(LISTENER).FromString(listener.body if split is None else split.listener.body)
+    return listener if split is None else split.listener
 
 
 def _chains(listener: Any) -> list[Any]:

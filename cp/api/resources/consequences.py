@@ -14,6 +14,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
+import msgspec
 from aiohttp import web
 
 from cp.api.context import Context
@@ -30,6 +31,8 @@ from cp.limits import (
     CHECK_S_MAX,
     CHECK_WORK_MAX,
 )
+from cp.observability.drains.announcements import Announcement, announce_drains
+from cp.observability.drains.proxies import is_likely_to_drain, online_dataplanes
 from cp.observability.traffic.coverage import gaps
 from cp.observability.traffic.edges import Query
 from cp.observability.traffic.ended_calls import ended_calls, proxies_to_examine
@@ -37,7 +40,7 @@ from cp.observability.traffic.limits import CALLS_DEFAULT_S, ENDED_CALLS_MAX
 from cp.observability.traffic.reachability import Reachability
 from cp.observability.traffic.summary import Summary
 from cp.write.hooks import with_warnings
-from cp.write.impact import Impact, Impacts, effective_changes, may_end_calls, meshes_of
+from cp.write.impact import Impact, Impacts, effective_changes, may_change_listeners, may_end_calls, meshes_of
 from cp.write.operations import Result
 from cp.write.plan import Plan
 from cp.zones.queries.ended_calls import ended_in_zones
@@ -65,15 +68,28 @@ _BUSY = f"this replica is busy with other writes; {_PLAN}"
 
 @dataclass
 class Review:
-    """The results of a write with their warnings, and the calls that it ends. unchecked: why more calls may end."""
+    """The results of a write with their warnings, and the calls that it ends.
+
+    Attributes:
+        unchecked: Why more calls may end.
+        drains: The open connections that it closes.
+    """
 
     results: list[Result]
     ended: list[Json] = field(default_factory=list)
     unchecked: list[str] = field(default_factory=list)
+    drains: list[Announcement] = field(default_factory=list)
+
+    @property
+    def concerns_calls(self) -> bool:
+        """Whether `calls_document` has anything to say."""
+        return bool(self.ended or self.unchecked or self.drains)
 
     def calls_document(self) -> Json:
         """Return the members of a response that are about calls."""
         body: Json = {"endedCalls": self.ended[:ENDED_CALLS_MAX], "endedCallsTotal": len(self.ended)}
+        if self.drains:
+            body["drains"] = msgspec.to_builtins(self.drains)
         return body | ({"endedCallsReason": "; ".join(self.unchecked)} if self.unchecked else {})
 
     def warnings_document(self) -> Json:
@@ -82,6 +98,7 @@ class Review:
         warnings += [each["message"] for each in self.ended[:ENDED_CALLS_MAX]]
         if (more := len(self.ended) - ENDED_CALLS_MAX) > 0:
             warnings.append(f"{more} more calls would fail")
+        warnings += [drain.message for drain in self.drains]
         if self.unchecked:
             warnings.append(f"not everything was checked: {'; '.join(self.unchecked)}")
         return {"warnings": warnings} if warnings else {}
@@ -140,17 +157,21 @@ async def review_plan(
     if not with_proxies or not (changes := effective_changes(made)):
         return review, None
     if context.config.mode == "global":
-        if made.base.count("Dataplane") and any(may_end_calls(key.kind) for key, _ in changes):
+        if made.base.count("Dataplane") and any(may_change_listeners(key.kind) for key, _ in changes):
             seen, meshes = await _seen(sees, context, made.base, changes)
-            review.ended, review.unchecked = await ended_in_zones(
+            review.ended, review.drains, review.unchecked = await ended_in_zones(
                 context.zones, seen, made.base, changes, meshes
             )
-            review.unchecked += await asyncio.to_thread(lambda: list(gaps(seen, made.base, meshes, "")))
+            if any(may_end_calls(key.kind) for key, _ in changes):
+                review.unchecked += await asyncio.to_thread(lambda: list(gaps(seen, made.base, meshes, "")))
         return review, None
     seen, meshes = await _seen(sees, context, made.base, changes)
     impacts = context.state(Impacts, context.live, context.config)
-    impact = await impacts.of(made.base, changes, with_paths=bool(seen.edges))
-    review.ended = await asyncio.to_thread(_ended, context, seen, impact, made.base, changes)
+    has_traffic = bool(seen.edges) or any(online_dataplanes(made.base, meshes))
+    impact = await impacts.of(made.base, changes, with_paths=has_traffic)
+    review.ended, review.drains = await asyncio.to_thread(
+        _effects, context, seen, impact, made.base, changes, meshes
+    )
     if any(each.op != "add" for each in impact.proxies):
         zone = context.config.multizone.zone.name
         review.unchecked = await asyncio.to_thread(lambda: list(gaps(seen, made.base, meshes, zone)))
@@ -254,37 +275,60 @@ def _with_statuses(
 async def _add_calls(
     sees: Sees, context: Context, review: Review, made: Plan, limit_s: float, *, is_asked: bool
 ) -> None:
-    """Add the ended calls of a limited number of proxies. is_asked: by the client, not by default."""
+    """Add the ended calls and the drains of a limited number of proxies. is_asked: by the client, not by default."""
     view = made.base
-    if not view.count("Dataplane") or not any(may_end_calls(each.key.kind) for each in review.results):
+    if not view.count("Dataplane"):
+        return
+    # This comes first because it is cheaper than comparing the resources.
+    if not any(_needed_checks(context, view, (result.key for result in review.results), is_asked=is_asked)):
         return
     changes = effective_changes(made)
-    harmful = [key for key, _ in changes if may_end_calls(key.kind)]
-    if not any(key.kind != "Dataplane" or (is_asked and view.get(*key)) for key in harmful):
-        return
-    if context.traffic.unavailable:
+    checks_calls, checks_drains = _needed_checks(
+        context, view, (key for key, _ in changes), is_asked=is_asked
+    )
+    if not checks_calls and not checks_drains:
         return
     if context.config.mode == "global":
         seen, meshes = await _seen(sees, context, view, changes, min(limit_s / 2, ZONE_TIMEOUT_S))
-        review.ended, unchecked = await ended_in_zones(
+        # A write to a mesh with a zone of Kuma would always have a warning.
+        review.unchecked += seen.warnings if is_asked and checks_calls else ()
+        if not seen.edges and not checks_drains:
+            return
+        review.ended, review.drains, unchecked = await ended_in_zones(
             context.zones, seen, view, changes, meshes, limit_s / 2
         )
-        # A write to a mesh with a zone of Kuma would always have a warning.
-        review.unchecked += [*(seen.warnings if is_asked else ()), *unchecked]
+        review.unchecked += unchecked if checks_calls or review.drains else ()
         return
     seen, meshes = await _seen(sees, context, view, changes, min(limit_s, CHECK_S) / 2)
-    review.unchecked += seen.warnings
+    review.unchecked += seen.warnings if checks_calls else ()
     checks = context.state(_Checks, context)
-    if not seen.edges:
+    if not seen.edges and not checks_drains:
         return
     if checks.derivations >= CHECK_DERIVATIONS_MAX:
         review.unchecked.append(_BUSY)
         return
     proxies = await asyncio.to_thread(proxies_to_examine, view, meshes, changes, seen, CHECK_PROXIES_MAX)
     impact = await checks.impact(view, changes, proxies)
-    review.ended = await asyncio.to_thread(_ended, context, seen, impact, view, changes)
-    if (total := sum(view.count("Dataplane", mesh) for mesh in meshes)) > len(proxies):
+    review.ended, review.drains = await asyncio.to_thread(
+        _effects, context, seen, impact, view, changes, meshes
+    )
+    total = sum(view.count("Dataplane", mesh) for mesh in meshes)
+    # Without this condition, every write of a policy to a large mesh would have a warning.
+    if total > len(proxies) and (checks_calls or review.drains):
         review.unchecked.append(f"only {len(proxies)} of {total} proxies were examined; {_PLAN}")
+
+
+def _needed_checks(
+    context: Context, view: View, keys: Iterable[ResourceKey], *, is_asked: bool
+) -> tuple[bool, bool]:
+    """Return whether a write of some resources is checked for calls that end, and whether for drains."""
+    checked = [key for key in keys if key.kind != "Dataplane" or (is_asked and view.get(*key))]
+    checks_calls = not context.traffic.unavailable and any(may_end_calls(key.kind) for key in checked)
+    if is_asked:
+        draining = [key for key in checked if may_change_listeners(key.kind)]
+    else:
+        draining = [key for key in checked if is_likely_to_drain(view, key)]
+    return checks_calls, any(online_dataplanes(view, meshes_of(view, draining)))
 
 
 async def _seen(
@@ -303,11 +347,15 @@ async def _seen(
     return seen, meshes
 
 
-def _ended(
-    context: Context, seen: Summary, impact: Impact, view: View, changes: Sequence[Change]
-) -> list[Json]:
+def _effects(
+    context: Context, seen: Summary, impact: Impact, view: View, changes: Sequence[Change], meshes: set[str]
+) -> tuple[list[Json], list[Announcement]]:
+    """Return the calls that would fail, and the drains in some meshes."""
     if impact.paths is None:
-        return []
-    zone, (after, _) = context.config.multizone.zone.name, view.with_changes(view.index, changes)
-    old, new = impact.paths
-    return ended_calls(seen, Reachability(view, old, zone), Reachability(after, new, zone), zone)
+        return [], []
+    zone = context.config.multizone.zone.name
+    before = Reachability(view, impact.paths[0], zone)
+    after = Reachability(view.with_changes(view.index, changes)[0], impact.paths[1], zone)
+    return ended_calls(seen, before, after, zone), announce_drains(
+        before, *impact.resources, seen, meshes, zone
+    )

@@ -59,7 +59,7 @@ async def dry_run(request: web.Request, context: Context, operations: list[Opera
     elif with_proxies:
         body |= {"proxies": [], "proxiesTotal": 0}
         body |= {"proxiesReason": ON_GLOBAL} if context.config.mode == "global" else {}
-    if impact is not None or review.ended or review.unchecked:
+    if impact is not None or review.concerns_calls:
         body |= review.calls_document()
     return body
 

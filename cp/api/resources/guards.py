@@ -22,7 +22,14 @@ from cp.api.requests.kinds import allowed_for, may_see_proxies
 from cp.api.requests.parameters import seconds
 from cp.api.resources.consequences import CHECK
 from cp.api.resources.crud import origin_of
-from cp.api.resources.transactions import BODY, IF_UNCHANGED, WRITTEN, read_operations, write_transaction
+from cp.api.resources.transactions import (
+    BODY,
+    CONSEQUENCES,
+    IF_UNCHANGED,
+    WRITTEN,
+    read_operations,
+    write_transaction,
+)
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, DURATION, NUMBER, READ, TEXT, TIME, WRITE, array, obj, one_of, query
 from cp.auth.login.local_admin import is_local
@@ -32,7 +39,7 @@ from cp.guards import limits
 from cp.guards.canary import CanaryPlan, plan_canary
 from cp.guards.changes import all_guards, guard_of, operations_for, record, undo_of
 from cp.guards.measurement import with_baseline
-from cp.guards.scope import scope_of
+from cp.guards.scope import longest_drain_s, scope_of
 from cp.guards.start import TITLE, add_guard, changed_keys, new_id
 from cp.guards.versions import TITLE as CANARY_TITLE
 from cp.guards.versions import Versions
@@ -70,6 +77,7 @@ _GUARD = obj(
         "resources": array(obj({"type": TEXT, "mesh": TEXT, "name": TEXT})),
         "canary": {"type": ["object", "null"]},
         "evidence": array(ANYTHING),
+        "drained": NUMBER,
     }
 )
 _Name = Annotated[str, Meta(min_length=1, max_length=253, pattern=r"^[!-~]+$")]
@@ -86,7 +94,7 @@ class _NewCanary(msgspec.Struct, forbid_unknown_fields=True):
     "POST /guards",
     right=Right.WRITE,
     tag="history",
-    response=obj(WRITTEN, {"guard": _GUARD}),
+    response=obj(WRITTEN, {"guard": _GUARD, **CONSEQUENCES}),
     parameters=(
         query("duration", DURATION, "how long to watch the calls (default: 2m)"),
         IF_UNCHANGED,
@@ -114,7 +122,10 @@ async def commit_guarded(request: web.Request, context: Context) -> web.Response
             trial.base, changes, with_paths=True
         )
     scope = await asyncio.to_thread(scope_of, trial.base, trial.view, keys, impact, zone)
-    guard_id, amend = await _new_guard(request, context, origin, GuardPlan(scope=scope), None)
+    drain_s = await asyncio.to_thread(longest_drain_s, trial.base, keys, impact)
+    guard_id, amend = await _new_guard(
+        request, context, origin, GuardPlan(scope=scope, drain_s=drain_s), None
+    )
     body = await write_transaction(request, context, operations, origin, amend)
     if guard := guard_of(context.live.view, guard_id):
         body["guard"] = _document(request, context, guard_id, guard)
@@ -248,6 +259,9 @@ async def _new_guard(
     if duration_s < (least_s := limits.REPORTS_MIN * watched.interval_s):
         reason = f"must be at least {format_s(least_s)}, because proxies report every {format_s(watched.interval_s)}"
         raise bad_parameter("duration", reason)
+    if watched.drain_s is not None:
+        # Only after the drain does it show whether the callers can connect again.
+        duration_s = min(max(duration_s, watched.drain_s + least_s), limits.DURATION_S_MAX)
     guard = Guard(
         author=_author(request, context),
         reason=origin.cause,
@@ -295,4 +309,5 @@ def _document(request: web.Request, context: Context, guard_id: str, guard: Guar
         "resources": [dict(zip(("type", "mesh", "name"), each.key, strict=True)) for each in guard.resources],
         "canary": msgspec.to_builtins(guard.canary),
         "evidence": msgspec.to_builtins(evidence),
+        "drained": guard.drained,
     }

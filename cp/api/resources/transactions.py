@@ -57,6 +57,12 @@ _OPERATION = obj(
 )
 _RESULT = obj({"type": TEXT, "mesh": TEXT, "name": TEXT, "outcome": TEXT}, {"warnings": array(TEXT)})
 WRITTEN = {"index": NUMBER, "results": array(_RESULT)}
+CONSEQUENCES = {
+    "endedCalls": array(ANYTHING),
+    "endedCallsTotal": NUMBER,
+    "endedCallsReason": TEXT,
+    "drains": array(obj({"mesh": TEXT, "reason": TEXT, "message": TEXT})),
+}
 BODY = {"anyOf": [obj({"operations": array(_OPERATION)}), array(ANYTHING)]}
 IF_UNCHANGED = query("ifUnchangedSince", MOMENT, "fail with 412 if one of the resources has changed since")
 
@@ -65,9 +71,7 @@ IF_UNCHANGED = query("ifUnchangedSince", MOMENT, "fail with 412 if one of the re
     "POST /transactions",
     right=Right.WRITE,
     tag="history",
-    response=obj(
-        WRITTEN, {"endedCalls": array(ANYTHING), "endedCallsTotal": NUMBER, "endedCallsReason": TEXT}
-    ),
+    response=obj(WRITTEN, CONSEQUENCES),
     parameters=(
         query("dryRun", FLAG, "return what would change, without writing"),
         IF_UNCHANGED,
@@ -112,7 +116,7 @@ async def write_transaction(
     written = await context.resources.write(operations, origin, allowed_for(request, context), amend)
     review = await review_write(request, context, written.plan, written.results, check_s)
     body = {"index": written.index, "results": [_result(each) for each in review.results]}
-    return body | (review.calls_document() if review.ended or review.unchecked else {})
+    return body | (review.calls_document() if review.concerns_calls else {})
 
 
 def operations_of(documents: list[Any]) -> list[Operation]:

@@ -30,7 +30,9 @@ from cp.observability.diagnosis.destinations import routed_to
 from cp.observability.diagnosis.evidence import Evidence
 from cp.observability.diagnosis.problems import baselines_to_keep, diagnose, needs_usual_latency
 from cp.observability.diagnosis.selection import Selection
+from cp.observability.drains.counts import Drained, count_drained, last_drained
 from cp.observability.traffic.edges import Edge, Query, Values
+from cp.observability.traffic.limits import DRAINS_LISTED_S
 from cp.observability.traffic.summary import Summary
 from cp.problems import bad_parameter
 from cp.runtime.reconciliation.stalls import Stalls
@@ -76,6 +78,8 @@ class Diagnostician:
         self._changes_index = 0
         self._traffic, self._usual = Summary(0.0, 0.0), dict[Edge, Values]()
         self._traffic_until = self._usual_until = 0.0
+        self._drained: list[Drained] = []
+        self._drains_counted_until = 0.0
         self._stalled: list[Diagnostic] = []
         self._view: View | None = None
         self._problems = Problems()
@@ -123,9 +127,22 @@ class Diagnostician:
             if await asyncio.to_thread(needs_usual_latency, self._traffic):
                 self._usual = await self._usual_traffic() | self._usual
                 self._usual_until = time.monotonic() + (LARGE_USUAL_FRESH_S if is_large else USUAL_FRESH_S)
+        await self._count_drains()
         # However many ask, a worker spends at most a third of its time on this, unless it is overloaded.
         rest_s = max(LARGE_FRESH_S if is_large else FRESH_S, 2 * (time.monotonic() - began))
         self._traffic_until = time.monotonic() + min(rest_s, FRESH_S_MAX)
+
+    async def _count_drains(self) -> None:
+        """Update the drained connections. The workers are only asked when a proxy has reported new ones."""
+        now = self._context.traffic.clock()
+        start = now - DRAINS_LISTED_S
+        newest = last_drained(self._traffic)
+        if newest > max(start, self._drains_counted_until):
+            query = Query(start, window_s=DRAINS_LISTED_S, at=now, finds_degraded=True)
+            summary = await self._context.traffic.summary(query)
+            self._drained = await asyncio.to_thread(list, count_drained(summary, now, DRAINS_LISTED_S))
+            self._drains_counted_until = newest
+        self._drained = [edge for edge in self._drained if edge.reported_at > start]
 
     async def _usual_traffic(self) -> dict[Edge, Values]:
         """The hour before the window, which an outage in the window has not made worse; of newer edges, all of it."""
@@ -148,7 +165,9 @@ class Diagnostician:
     ) -> Problems:
         of_state = diagnose_state(self._context, view, topology, time.time_ns() // 1_000_000, expiring)
         of_state = by_urgency([*self._stalled, *of_state])
-        evidence = Evidence(view, topology, own_zone(self._context), traffic, self._window_s, usual, changes)
+        evidence = Evidence(
+            view, topology, own_zone(self._context), traffic, self._window_s, usual, changes, self._drained
+        )
         failing = sum(bool(each.error_rate) for each in traffic.edges.values())
         since = traffic.now - self._window_s
         calls = sum(each > since for callers in traffic.last_calls().values() for each in callers.values())

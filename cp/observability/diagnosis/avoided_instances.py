@@ -42,6 +42,8 @@ def _failing(evidence: Evidence) -> Iterator[Diagnostic]:
     for (source, target), values in evidence.traffic.outbounds():
         rates = served[target.addressed()]
         for failure, rate in (*values.failures, *values.retried):
+            if failure.reason == Reason.DRAINED:
+                continue  # it is no fault of the instance
             if not failure.instance or failure.via or _calls(evidence, rate) < CALLS_MIN:
                 continue
             if not _is_avoided(failure.instance, rates) or not _reports(evidence, target, failure.instance):

@@ -10,6 +10,7 @@ from functools import cached_property
 from typing import Any, NamedTuple, TypeVar
 
 from cp.observability.diagnosis.changes import Noted, causes_among
+from cp.observability.drains.counts import Drained
 from cp.observability.traffic.edges import TAGGED, Edge, Source, Target, Values
 from cp.observability.traffic.summary import Summary
 from mesh.health.diagnostic import Diagnostic
@@ -122,6 +123,7 @@ class Evidence:
             the degraded ones.
         usual: The same during the last hour; it is only needed if `needs_usual_latency` says so.
         changes: The oldest first.
+        drained: The connections that drains have closed in the last minutes.
     """
 
     view: View
@@ -131,6 +133,7 @@ class Evidence:
     window_s: float
     usual: Mapping[Edge, Values] = field(default_factory=dict)
     changes: Sequence[Noted] = ()
+    drained: Sequence[Drained] = ()
     _changes_read: int = 0
     _sections: dict[object, list[dict[str, Any]]] = field(default_factory=dict)
     _known: dict[object, Any] = field(default_factory=dict)

@@ -20,6 +20,7 @@ from cp.observability.diagnosis.causes import OF_DESTINATION, cause_of, client_e
 from cp.observability.diagnosis.chains import PASSED_ON, fails_for_it, fold_chains
 from cp.observability.diagnosis.changes import Noted
 from cp.observability.diagnosis.destinations import dead_ends
+from cp.observability.diagnosis.drains import drained_connections
 from cp.observability.diagnosis.evidence import (
     Call,
     Evidence,
@@ -69,7 +70,12 @@ def diagnose(evidence: Evidence, of_state: Iterable[Diagnostic]) -> list[Diagnos
     causes.sort(key=lambda each: (-each.failed, each.problem.severity != "error"))
     problems = [problem for each in causes if (problem := _problem(evidence, each))]
     return by_urgency(
-        [*_by_change(problems), *avoided_instances(evidence, problems), *state.silence(evidence)]
+        [
+            *_by_change(problems),
+            *avoided_instances(evidence, problems),
+            *drained_connections(evidence),
+            *state.silence(evidence),
+        ]
     )
 
 
@@ -185,6 +191,8 @@ def _is_out_of_step(evidence: Evidence, cause: ProbableCause, values: Values, in
 
 def _is_usual(evidence: Evidence, edge: Edge, failure: Failure, rates: Rates) -> bool:
     """Whether a healthy mesh has such failures, too. Anybody can send a gateway what is not HTTP."""
+    if failure.reason == Reason.DRAINED:
+        return True  # drains.py reports it
     if failure.reason == Reason.REQUEST_REJECTED:
         return edge[0].kind != "Service" and failure.status != HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE
     return failure.reason == Reason.CANCELLED and (

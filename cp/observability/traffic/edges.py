@@ -95,6 +95,7 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
         identities: Input of the join: the SPIFFE IDs of the caller.
         requested: The share of each other destination that the caller addressed, and from which a route led here.
         errors_resumed: The end of the first report with errors after their last pause; 0 if they never paused.
+        last_drained: The end of the newest report with a connection that the source's proxies have drained.
     """
 
     first_seen: float
@@ -122,6 +123,7 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
     identities: list[str] = []
     requested: list[tuple[Target, float]] = []
     errors_resumed: float = 0.0
+    last_drained: float = 0.0
 
     def add(self, other: Values) -> None:
         """Add what another worker knows, or another edge. `other` is neither changed nor shared."""
@@ -136,6 +138,7 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
         if other.last_error:
             self.last_error = max(self.last_error, other.last_error)
             self.errors_resumed = max(self.errors_resumed, other.errors_resumed)
+            self.last_drained = max(self.last_drained, other.last_drained)
         if other.errors_since:
             self.errors_since = min(self.errors_since or other.errors_since, other.errors_since)
         if other.errors_by:

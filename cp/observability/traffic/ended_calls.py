@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 
+from cp.observability.drains.proxies import is_online, online_dataplanes
 from cp.observability.traffic.coverage import period
 from cp.observability.traffic.edges import Edge, Source, Target, Values, edge_document, timestamp
 from cp.observability.traffic.reachability import Reachability
@@ -25,6 +26,8 @@ from xds.envoy.explain.paths import DENIED, GATEWAY, NO_ENDPOINTS, Caller, Upstr
 
 UNREACHABLE = "unreachable"
 _WORDS_MAX = 1_000
+# So many proxies are examined for drains if neither the change nor a call names one.
+_SAMPLE_MAX = 10
 _CONSEQUENCES = {
     DENIED: "would be denied",
     NO_ENDPOINTS: "would find no endpoint",
@@ -78,10 +81,14 @@ def proxies_to_examine(
     chosen: dict[tuple[str, bytes], ResourceKey] = {}
     for mesh, name in dict.fromkeys(chain(first, (end for pair, _ in ends for end in pair))):
         for dataplane in islice(_instances(view, mesh, name), count_max):
-            chosen.setdefault((mesh, shape_of(view, dataplane)), dataplane.key)
+            shape = mesh, shape_of(view, dataplane)
+            # Only a connected instance shows whether connections are closed.
+            if shape not in chosen or not is_online(view, chosen[shape]):
+                chosen[shape] = dataplane.key
         if len(chosen) >= count_max:
             break
-    return list(chosen.values())[:count_max]
+    sample = (dataplane.key for dataplane in islice(online_dataplanes(view, meshes), _SAMPLE_MAX))
+    return list(chosen.values() or sample)[:count_max]
 
 
 def _names_in(view: View, resource: Resource) -> Iterator[str]:

@@ -45,6 +45,8 @@ class Reason(StrEnum):
     RATE_LIMITED = "rate-limited"
     RATE_LIMITER_FAILED = "rate-limiter-failed"
     FAULT_INJECTED = "fault-injected"
+    # A proxy on the way has replaced a listener or a filter chain, and its drain time has ended.
+    DRAINED = "drained"
     # Behind the destination's proxy.
     APPLICATION_REFUSED = "application-refused"
     APPLICATION_UNREACHABLE = "application-unreachable"
@@ -127,6 +129,7 @@ _WORDING: dict[str, str] = {
     Reason.RATE_LIMITED: "rejected by a rate limit",
     Reason.RATE_LIMITER_FAILED: "the rate limit service did not respond in time",
     Reason.FAULT_INJECTED: "aborted by fault injection",
+    Reason.DRAINED: "closed by a drain, after a change of the proxy's listener",
     Reason.APPLICATION_REFUSED: "the application refused the connection{at}",
     Reason.APPLICATION_UNREACHABLE: "the application is unreachable{at}",
     Reason.APPLICATION_CLOSED: "the application closed the connection{at} without a complete response",

@@ -11,7 +11,8 @@ from functools import lru_cache
 from typing import NamedTuple, Protocol
 
 from cp.observability.traffic.edges import INBOUND, ZONE_PROXIES, Edge, Shares, Target, Values, added_up
-from cp.observability.traffic.failures import CALLER, TIMEOUTS, Failure, Reason, is_cut
+from cp.observability.traffic.failures import CALLER, DESTINATION, TIMEOUTS, Failure, Reason, is_cut
+from cp.observability.traffic.limits import DRAIN_SKEW_S
 
 # What a caller knows of a failure that the other end may know better: by its status, and without a response.
 _RESPONSES = (Reason.APPLICATION_ERROR, Reason.GRPC_ERROR, Reason.UNKNOWN)
@@ -22,6 +23,7 @@ _HANDSHAKES = (
 )  # fmt: skip
 # Requests that had not ended at the other end when it reported, or ended there because the caller gave up.
 _NO_CAUSE = (Reason.CANCELLED, Reason.UNKNOWN)
+_DRAIN = Failure(Reason.DRAINED.value, seen_by=DESTINATION)
 _ROUNDING = 1e-9
 _KEPT = 10_000  # many callers have the same failures
 
@@ -74,7 +76,7 @@ def _ends(edges: Mapping[Edge, Values], kinds: Sequence[str]) -> dict[Target, li
     """By addressed destination, the ends at which something failed."""
     ends: dict[Target, list[_End]] = defaultdict(list)
     for (source, target), values in edges.items():
-        if not values.failures:
+        if not values.failures and not values.last_drained:
             continue
         if target.kind == INBOUND:
             for served in values.serves:
@@ -94,8 +96,23 @@ def _join(edges: Mapping[Edge, Values], ends: Mapping[Target, list[_End]]) -> No
             for end in ends.get(target.addressed(), ())
             if not (end.zone and target.zone) or end.zone == target.zone
         ]
+        is_burst = any(_coincides_with_drain(values, end.values) for end in serving)
         for version, each in (("", values), *values.versions.items()) if serving else ():
-            _Join(serving, values.identities, version).explain(each, is_tcp=target.protocol == "tcp")
+            _Join(serving, values.identities, version).explain(
+                each, is_tcp=target.protocol == "tcp", is_burst=is_burst
+            )
+
+
+def _coincides_with_drain(caller: Values, other_end: Values) -> bool:
+    """Return whether a caller's latest failures began and ended at about the time of the other end's last drain."""
+    began = max(caller.errors_by, caller.errors_resumed)
+    drained = other_end.last_drained
+    return drained > 0 and began >= drained - DRAIN_SKEW_S and caller.last_error <= drained + DRAIN_SKEW_S
+
+
+def may_be_drained(failure: Failure) -> bool:
+    """Return whether a caller sees a drain at the other end as this failure."""
+    return failure.reason == Reason.CONNECTION_CLOSED and failure.seen_by == CALLER
 
 
 def _use_attempts(values: Values, *, has_retries: bool) -> None:
@@ -152,10 +169,14 @@ class _Join:
             if self._may_concern(end, cause) and (not version or cause.version in ("", version))
         ]
 
-    def explain(self, values: Values, *, is_tcp: bool) -> None:
-        """Replace the vague reasons, and count as errors what the caller took for successes."""
-        failures = list(self._explained(values.failures))
-        values.retried = added_up(self._explained(values.retried))
+    def explain(self, values: Values, *, is_tcp: bool, is_burst: bool) -> None:
+        """Replace the vague reasons, and count as errors what the caller took for successes.
+
+        Args:
+            is_burst: The failures coincide with a drain at the other end.
+        """
+        failures = list(self._explained(self._with_drains(values.failures, is_burst)))
+        values.retried = added_up(self._explained(self._with_drains(values.retried, is_burst)))
         hidden = self._closed(values) if is_tcp else self._rejected(values)
         values.failures = added_up([*failures, *hidden])
         if hidden:
@@ -178,6 +199,25 @@ class _Join:
             return not any(each in end.values.callers for each in self._identities)
         return not cause.peer or cause.peer in self._identities
 
+    def _with_drains(self, shares: Shares, is_burst: bool) -> Shares:
+        """Attribute closed streams to a drain, but not more than it has closed, so that it hides no outage."""
+        drained_rate = sum(rate for cause, rate in self._causes if cause.reason == Reason.DRAINED)
+        if not drained_rate and not is_burst:
+            return shares
+        closed = [(failure, rate) for failure, rate in shares if may_be_drained(failure)]
+        unexplained = [(failure, rate) for failure, rate in shares if not may_be_drained(failure)]
+        closed_rate = sum(rate for _, rate in closed)
+        # The ends report at different times, so a window can have less of a burst at one end than at the other.
+        has_other_cause = any(self._causes_of(failure) for failure, _ in closed)
+        if drained_rate >= (1 - _ROUNDING) * closed_rate or (is_burst and not has_other_cause):
+            drained_rate = closed_rate
+        else:
+            unexplained += _spread(closed_rate - drained_rate, closed)
+        drained = [
+            (_combined(failure, _DRAIN), rate) for failure, rate in _spread(drained_rate, closed) if rate
+        ]
+        return drained + unexplained
+
     def _explained(self, shares: Shares) -> Iterator[tuple[Failure, float]]:
         for failure, rate in shares:
             causes = self._causes_of(failure) if failure.seen_by == CALLER else []
@@ -199,6 +239,9 @@ class _Join:
             causes = [(cause, rate) for cause, rate in self._causes if cause.reason == Reason.CIRCUIT_OPEN]
         else:
             return []
+        causes = [
+            (cause, rate) for cause, rate in causes if cause.reason != Reason.DRAINED
+        ]  # see _with_drains
         if failure.instance and not failure.via:
             return [each for each in causes if each[0].instance in ("", failure.instance)]
         return causes

@@ -76,3 +76,8 @@ SLOW_MS = 500.0
 SERIES_MAX = 1_000
 PROXIES_LISTED_MAX = 100
 ENDED_CALLS_MAX = 100
+
+# `doctor` lists drained connections for this long, because people ask minutes after they have lost one.
+DRAINS_LISTED_S = 600.0
+# The two ends of a drained stream report it at most this far apart.
+DRAIN_SKEW_S = LARGE_ZONE_INTERVAL_S

@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 
 from mesh.formats.log_formats import LOG_DIR
+from xds.ecds.drains import DEFAULT_DRAIN_TIME_S, DRAIN_TIME
 
 
 class BootstrapError(Exception):
@@ -62,6 +63,7 @@ class BootstrapRequest(_Camel):
     version: _Version | None = None
     ca_cert: str | None = None
     dynamic_metadata: dict[str, str] | None = None
+    drain_time_seconds: int = DEFAULT_DRAIN_TIME_S
     dns_port: int | None = None
     readiness_port: int | None = None
     app_probe_proxy_disabled: bool | None = None
@@ -121,6 +123,8 @@ def metadata_of(request: BootstrapRequest) -> dict[str, Any]:
         metadata["version"]["dependencies"] = version.dependencies
     if request.access_log_dir:
         metadata[LOG_DIR] = request.access_log_dir
+    if request.drain_time_seconds != DEFAULT_DRAIN_TIME_S:
+        metadata[DRAIN_TIME] = str(request.drain_time_seconds)
     if request.dns_port:
         metadata["dataplane.dns.port"] = str(request.dns_port)
     if request.readiness_port:

@@ -44,6 +44,7 @@ export function planDetails(plan) {
       endedCallsTotal ? `${count(endedCallsTotal, "call")} would be blocked` : "No observed calls would be blocked",
     ),
     endedCalls.map((each) => notice("error", each.message)),
+    (plan.drains ?? []).map(({ message }) => notice("warning", message)),
     endedCallsReason && empty(`Not all calls were checked: ${endedCallsReason}.`),
     h("h3", `${count(proxiesTotal, "proxy", "proxies")} would be reconfigured`),
     proxies.slice(0, PROXIES_SHOWN).map(proxyChange),
@@ -98,7 +99,7 @@ export function applyForm(plan, done, suggestedReason = "") {
 }
 
 /** The confirmation of a write, with its warnings. It takes the focus from the form that it replaces. */
-export function applied({ index, results, endedCalls = [] }) {
+export function applied({ index, results, endedCalls = [], drains = [] }) {
   const actions = h(
     "div.actions",
     linkButton(href("change", { undo: index, at: null }), "Undo"),
@@ -107,6 +108,7 @@ export function applied({ index, results, endedCalls = [] }) {
   const attributes = { key: `applied ${index}`, role: "status", tabindex: -1, created: (element) => element.focus() };
   const warnings = [
     ...endedCalls.map(({ message }) => notice("error", message)),
+    ...drains.map(({ message }) => notice("warning", message)),
     ...results.flatMap(({ type, name, warnings = [] }) =>
       warnings.map((each) => notice("warning", `${type} ${name}: ${each}`))
     ),

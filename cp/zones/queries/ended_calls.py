@@ -7,14 +7,17 @@ zones, with the names in their certificates, which the zone checks against the p
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Annotated, Any, Literal
 
 import msgspec
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 
 from cp.limits import CHECK_DERIVATIONS_MAX, CHECK_PROXIES_MAX
+from cp.observability.drains.announcements import ANNOUNCEMENTS_MAX, Announcement, announce_drains
+from cp.observability.drains.proxies import online_dataplanes
 from cp.observability.traffic.edges import Edge, Query, Source, Target
 from cp.observability.traffic.ended_calls import call_document, ending_calls, proxies_to_examine
 from cp.observability.traffic.limits import CALLS_DEFAULT_S
@@ -72,6 +75,7 @@ class _Result(Struct):
     ended: Annotated[list[_Call], Meta(max_length=ROWS_MAX)] = []
     denied: Annotated[set[int], Meta(max_length=ROWS_MAX)] = set()
     left_out: int = 0
+    drains: Annotated[list[Announcement], Meta(max_length=ANNOUNCEMENTS_MAX)] = []
 
 
 # --- Global --------------------------------------------------------------------------------------
@@ -84,16 +88,19 @@ async def ended_in_zones(
     changes: Sequence[Change],
     meshes: Collection[str],
     within_s: float | None = None,
-) -> tuple[list[dict[str, Any]], list[str]]:
-    """Return the calls that would fail, as the API shows them, and why more may. seen: Global's Summary."""
+) -> tuple[list[dict[str, Any]], list[Announcement], list[str]]:
+    """Return the calls that would fail, as the API shows them, the drains, and why more may. seen: Global's Summary."""
     calls = [(zone, edge, values) for zone, each in seen.zones.items() for edge, values in each.calls()]
     received = {zone: [call for call in calls if call[0] != zone == call[1][1].zone] for zone in seen.zones}
 
     def checks() -> Iterator[tuple[str, _Check]]:
         (after, differing), certificates = view.with_changes(view.index, changes), _certificates(view, meshes)
+        running = {(dataplane.zone, dataplane.mesh) for dataplane in online_dataplanes(view, meshes)}
         for zone, summary in seen.zones.items():
+            with_calls = {source.mesh for source, _ in summary.edges}
+            own = sorted(mesh for mesh in meshes if mesh in with_calls or (zone, mesh) in running)
             rules = ToZone(Receiver(name=zone, is_kuma=False))
-            if summary.edges and (forward := _copies(rules, view, after, differing)):
+            if own and (forward := _copies(rules, view, after, differing)):
                 back = _copies(rules, after, view, differing)
                 callers = [
                     (
@@ -102,7 +109,6 @@ async def ended_in_zones(
                     )
                     for origin, (source, target), _ in received[zone]
                 ]
-                own = sorted({edge[0].mesh for edge in summary.edges}.intersection(meshes))
                 yield zone, _Check(own, forward, back, callers, within_s is not None)
 
     queries = dict(await asyncio.to_thread(list, checks()))
@@ -130,7 +136,14 @@ async def ended_in_zones(
         for zone, each in known.items()
         if each.left_out > 0
     ]
-    return ended, unchecked
+    return ended, list(_drains_of(known, meshes)), unchecked
+
+
+def _drains_of(results: Mapping[str, _Result], meshes: Collection[str]) -> Iterator[Announcement]:
+    for zone, result in results.items():
+        for drain in result.drains:
+            if not drain.mesh or drain.mesh in meshes:
+                yield replace(drain, message=f"in zone {zone}, {drain.message}")
 
 
 def _copies(rules: ToZone, before: View, after: View, differing: Changes) -> _Copies:
@@ -201,6 +214,10 @@ class ZoneChecks:
             states = [Reachability(*each, self._zone) for each in zip(views, impact.paths, strict=True)]
             before, after = reversed(states) if is_applied else states
             result.ended, result.denied = await asyncio.to_thread(self._compare, check, seen, before, after)
+            old, new = reversed(impact.resources) if is_applied else impact.resources
+            result.drains = await asyncio.to_thread(
+                announce_drains, before, old, new, seen, check.meshes, self._zone
+            )
         return msgspec.json.encode(result)
 
     async def _impact(

@@ -43,7 +43,15 @@ _ROW_BYTES_MAX, _ROWS_BYTES_MAX, _REPORT_BYTES_MAX = 256 << 10, 12 << 20, 24 << 
 _WARNINGS_MAX, _TEXT_CHARS_MAX = 10, 300
 _NUMBER_MAX = 1e12
 _RATES = ("rate", "error_rate", "retried_rate", "latency_us", "timed", "active")
-_TIMES = ("first_seen", "last_seen", "errors_since", "errors_by", "errors_resumed", "last_error")
+_TIMES = (
+    "first_seen",
+    "last_seen",
+    "errors_since",
+    "errors_by",
+    "errors_resumed",
+    "last_error",
+    "last_drained",
+)
 _SHARES = ("failures", "retried", "attempts", "suspects")
 _DEPTH_MAX = 2
 # The join compares each failure of a destination with each of its callers in all zones.

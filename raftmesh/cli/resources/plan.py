@@ -120,10 +120,11 @@ def effect_lines(planned: Plan) -> Iterator[str]:
 
 
 def ended_call_warnings(planned: Plan) -> Iterator[str]:
-    """Yield a sentence for each call that would fail."""
+    """Yield a sentence for each call that would fail, and for the open connections that would be closed."""
     yield from (call["message"] for call in planned.ended_calls)
     if (more := planned.ended_calls_total - len(planned.ended_calls)) > 0:
         yield f"{more} more calls would fail"
+    yield from (drain["message"] for drain in planned.drains)
 
 
 def proxy_lines(planned: Plan) -> Iterator[str]:

@@ -47,13 +47,40 @@ class Changes:
 
     async def step(self, name: str, *documents: Json, closes: frozenset[str] = frozenset()) -> None:
         """Write documents, or delete them if the name begins with "delete". Afterwards, all connections are open."""
-        for document in documents:
-            if name.startswith("delete"):
-                await self.deployment.cluster.issuer.call("DELETE", path_of(document))
-            else:
-                await self.deployment.write(document)
+        updates = await self.deployment.listener_updates()
+        announced = await self.write("DELETE" if name.startswith("delete") else "PUT", *documents)
         await self.expect(name, closes)
+        if documents and closes and not announced:
+            self._surprises.append(f"{name} did not announce its drain")
+        # A listener without one of our connections may drain, too, so only Envoy can refute an announcement.
+        if announced and updates == await self.deployment.listener_updates():
+            self._surprises.append(f"{name} drained nothing, but announced {announced}")
         await self.connections.open()
+
+    async def write(self, method: str, *documents: Json) -> list[str]:
+        """PUT or DELETE documents, and return the drains that the responses announce."""
+        warnings = []
+        for document in documents:
+            # On a busy machine, the default of one second is too short for the check.
+            path = f"{path_of(document)}?check=30s"
+            response = await self.deployment.cluster.issuer.call(
+                method, path, document if method == "PUT" else None
+            )
+            warnings += response.get("warnings", ())
+        return [warning for warning in warnings if "when the drain time ends" in warning]
+
+    async def until_diagnosed(self, policy: Json, connections: int) -> None:
+        """Wait until the problems attribute this many drained connections to a policy, and blame nobody else."""
+
+        async def is_diagnosed() -> bool:
+            problems = (await self.deployment.cluster.issuer.call("GET", "/problems"))["items"]
+            return not any(problem.get("calls") for problem in problems) and any(
+                problem["message"].startswith(f"had {connections} open connections")
+                and (problem.get("change") or {}).get("name") == policy["name"]
+                for problem in problems
+            )
+
+        await until("the drain is diagnosed", is_diagnosed, PATIENCE_S, 1.0)
 
 
 @contextlib.asynccontextmanager
@@ -120,9 +147,11 @@ async def denial(call: Call) -> str:
         return AS_EXPECTED
     async with _changes(_deployment(call, "denial")) as changes:
         policy = _denial(call.deployment.path)
-        for _ in range(2):
-            await changes.deployment.write(policy)
+        for is_first in (True, False):
+            assert await changes.write("PUT", policy), "the denial did not announce its drain"
             await changes.expect("a denial", ALL)
+            if is_first:
+                await changes.until_diagnosed(policy, len(ALL))
             await changes.deployment.cluster.issuer.call("DELETE", path_of(policy))
             await changes.expect("its deletion", ALL)
             await changes.connections.open()

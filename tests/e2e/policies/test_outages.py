@@ -127,6 +127,8 @@ class Catalogue:
         found = [
             (name, each) for name, zone in zones for each in (await zone.call("GET", "/problems"))["items"]
         ]
+        # Staging an outage may drain a listener, and that stays listed for minutes.
+        found = [(zone, problem) for zone, problem in found if problem["code"] != "connections-drained"]
         self.blamed |= {
             (zone, each["code"], each.get("service", "")): each
             for zone, each in found

@@ -99,9 +99,10 @@ async def test_global_taps_a_service_in_its_zone(zones: TwoZones) -> None:
 async def test_a_denial_in_another_zone_is_foreseen_and_then_explained(zones: TwoZones) -> None:
     await traffic(zones, zones.top, lambda each: each["edges"])
     harmless = await zones.top.call("POST", PLAN, [DENIAL | {"name": "web2", "spec": ALLOWED}])
-    assert harmless["endedCalls"] == []
+    assert harmless["endedCalls"] == [] and "drains" not in harmless
     planned = await zones.top.call("POST", PLAN, [DENIAL])
     assert [each["message"][: len(ENDED)] for each in planned["endedCalls"]] == [ENDED]
+    assert planned["drains"][0]["message"].startswith("in zone east, open connections to backend:")
     assert ENDED in str(await zones.top.call("PUT", f"{PATH}?check=20s", DENIAL))
 
     def is_denied(found: Json) -> bool:

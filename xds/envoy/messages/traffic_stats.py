@@ -116,7 +116,7 @@ def _of_attempts(counting: Counting, side: str) -> tuple[Any, ...]:
 @lru_cache(maxsize=64)
 def _of_connections(counting: Counting, side: str, name: str) -> tuple[Any, ...]:
     """`cx`: connections, when they close. `dial`: those that failed, with their addresses."""
-    why = f"%CONNECTION_TERMINATION_DETAILS% {_UPSTREAM_FAILURE}"
+    why = f"%CONNECTION_TERMINATION_DETAILS% %DOWNSTREAM_LOCAL_CLOSE_REASON% {_UPSTREAM_FAILURE}"
     why += f" downstream:{_DOWNSTREAM_FAILURE}" if side in (INBOUND, ZONE) else ""
     why += f" unanswered:{_UNANSWERED}" if side == OUTBOUND else ""
     closed = _logger(counting, {"counters": [_counter("cx", f"{_head(side, name)};{_OF_CONNECTION};{why}")]})

@@ -15,6 +15,8 @@ _OF_PROXIES, _GRPC_OF_PROXIES = frozenset({502, 503, 504}), frozenset({14})
 _POLICY = re.compile(r"matched_policy\[kri_[^_]*_[^_]*_[^_]*_([\w.-]{0,63}?)_([a-z0-9.-]{1,253})_")
 # The details of a response to a request that Envoy cannot pass on as it is.
 _UNACCEPTABLE = ("upgrade_failed", "low_version", "missing_host_header", "http1.")
+# Envoy's local close reasons at the end of the drain of a filter chain, and of a whole listener.
+_DRAINED = ("filter_chain_is_being_removed", "purging_socket_that_have_not_progressed_to_connections")
 
 # In each table the first match counts.
 _BY_FLAG = (
@@ -97,6 +99,11 @@ class Logged(NamedTuple):
     attempts: int
     details: str
 
+    @property
+    def is_drained(self) -> bool:
+        """Whether this proxy closed the connection at the end of a drain."""
+        return any(reason in self.details for reason in _DRAINED)
+
     @staticmethod
     def parse(status: str, grpc: str, flags: str, attempts: str, details: str) -> Logged:
         """Return the fields of a series; what is not a number of at most three digits counts as absent."""
@@ -164,6 +171,8 @@ def of_handshake(logged: Logged, details: str) -> Reason | None:
 def _of_proxy(logged: Logged) -> Reason | None:
     """The reason if this proxy responded by itself, or ended the call."""
     details = logged.details
+    if logged.is_drained:
+        return Reason.DRAINED
     if "rbac_access_denied" in details:
         return Reason.TOKEN_DENIED if "matched_policy[meshjwt]" in details else Reason.DENIED
     if details.startswith("jwt_authn_access_denied"):

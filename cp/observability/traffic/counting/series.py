@@ -32,7 +32,7 @@ _OF_CALLERS = frozenset({
     Reason.OPA_DENIED, Reason.OPA_FAILED,
     Reason.DENIED, Reason.RATE_LIMITED, Reason.FAULT_INJECTED, Reason.CALLER_NOT_TRUSTED, Reason.CALLER_WITHOUT_MTLS,
     Reason.SERVER_NOT_TRUSTED, Reason.TOKEN_REJECTED, Reason.TOKEN_DENIED, Reason.KEYS_UNAVAILABLE,
-    Reason.RATE_LIMITER_FAILED,
+    Reason.RATE_LIMITER_FAILED, Reason.DRAINED,
 })  # fmt: skip
 
 
@@ -83,7 +83,8 @@ class Reader(NamedTuple):
             return []
         side, named, cluster, endpoint, peer, logged = ("" if each == "-" else each for each in fields)
         is_held = side == sides.PASSTHROUGH and (peer if kind == "dial" else named) in _HOLDING_CHAINS
-        outcome = _outcome(kind, side, logged, has_cluster=bool(cluster), is_named=bool(named))
+        has_upstream = bool(endpoint if side == sides.INBOUND else cluster)
+        outcome = _outcome(kind, side, logged, has_upstream=has_upstream, is_named=bool(named))
         if outcome is None or (is_held and cluster):  # once released, its destination's listener counts it
             return []
         if is_held and outcome.failure is not None:
@@ -198,7 +199,7 @@ class Reader(NamedTuple):
 
 
 @lru_cache(maxsize=1_000)
-def _outcome(kind: str, side: str, text: str, *, has_cluster: bool, is_named: bool) -> Outcome | None:
+def _outcome(kind: str, side: str, text: str, *, has_upstream: bool, is_named: bool) -> Outcome | None:
     """None if the statistic adds nothing to what others count. text: the fields of Logged."""
     if len(fields := text.split(";", len(Logged._fields) - 1)) < len(Logged._fields):
         return None
@@ -213,8 +214,10 @@ def _outcome(kind: str, side: str, text: str, *, has_cluster: bool, is_named: bo
             logged, logged.details.partition("downstream:")[2]
         ):
             return None
+        if logged.is_drained and not has_upstream:
+            return None  # an HTTP connection, whose open streams are counted as requests
         outcome = outcomes.of_connection(logged, is_inbound=is_inbound)
-        if not has_cluster and not is_inbound and outcome.shares != FAILURES:  # it had no TCP proxy
+        if not has_upstream and not is_inbound and outcome.shares != FAILURES:  # it had no TCP proxy
             failure = Failure(Reason.UNKNOWN_DESTINATION.value)
             return Outcome(failure=failure, shares=FAILURES) if side == sides.OUTBOUND and is_named else None
     else:

@@ -38,6 +38,7 @@ from cp.observability.traffic.edges import (
     added_up,
     union,
 )
+from cp.observability.traffic.failures import Reason
 
 Totals = dict[int, Counter[Outcome]]
 """By row, the counts of each outcome without its facts."""
@@ -56,6 +57,7 @@ class Table:
         self._errors_since, self._errors_by = array("d"), array("d")  # the first report of a run of errors
         self._errors_resumed = array("d")  # the first report after a pause within that run
         self._last_notable = array("d")  # see Series.notable
+        self._last_drained = array("d")
         self._totals: Totals = {}
         self._counts = Counts(lambda sums: _add_totals(self._totals, sums))
         self._series: dict[Source, WeakValueDictionary[Key, Series]] = {}  # they live as long as their counts
@@ -118,15 +120,23 @@ class Table:
                     elif start - self._errors_until[row] > limits.ERROR_PAUSE_S:
                         self._errors_resumed[row] = end
                     self._errors_until[row] = end
+                    failure = series.key.outcome.failure
+                    if failure is not None and failure.reason == Reason.DRAINED:
+                        self._last_drained[row] = end
             elif count >= series.notable:
                 self._last_notable[row] = end
         self._counts.add(sample)
 
     def degraded(self, since: float) -> Iterator[Edge]:
-        """Yield the edges with a failure, a retry or a slow response in a report since a time."""
+        """Yield the edges with a failure, a retry or a slow response in a report since a time, or a recent drain."""
+        drained_since = max(since - limits.DRAINS_LISTED_S, 0.0)
         for source, rows in self._rows.items():
             for target, row in rows.items():
-                if self._last_error[row] >= since or self._last_notable[row] >= since:
+                if (
+                    self._last_error[row] >= since
+                    or self._last_notable[row] >= since
+                    or self._last_drained[row] > drained_since
+                ):
                     yield source, target
 
     def totals(self) -> Totals:
@@ -174,6 +184,7 @@ class Table:
         table._first, table._last, table._last_error = self._first[:], self._last[:], self._last_error[:]
         table._errors_since, table._errors_by = self._errors_since[:], self._errors_by[:]
         table._errors_resumed = self._errors_resumed[:]
+        table._last_drained = self._last_drained[:]
         return table
 
     def respond(
@@ -206,6 +217,7 @@ class Table:
                     by_row[series.row].active += level
             for row, values in by_row.items():
                 values.last_error = self._last_error[row]
+                values.last_drained = self._last_drained[row]
                 if values.error_rate and self._errors_since[row] <= end:
                     values.errors_since, values.errors_by = self._errors_since[row], self._errors_by[row]
                     values.errors_resumed = self._errors_resumed[row]
@@ -283,6 +295,7 @@ class Table:
             self._errors_by,
             self._errors_resumed,
             self._last_notable,
+            self._last_drained,
         )
         self._totals.pop(row, None)
         for column in times:

@@ -109,3 +109,11 @@ def test_a_change_after_which_most_calls_get_a_4xx_is_harmful() -> None:
 
     assert verdict(2).is_harmless and verdict(10).is_harmful
     assert "100.0% of 600 got a 4xx status from the application, against 0.0% of 600" in verdict(10).message
+
+
+@pytest.mark.parametrize(
+    ("reason", "is_harmful"), [(Reason.DRAINED, False), (Reason.CONNECTION_CLOSED, True)]
+)
+def test_drained_calls_are_no_reason_to_undo_a_change(reason: Reason, is_harmful: bool) -> None:
+    verdict, _ = judged({OUTBOUND: Values(1, NOW, rate=15, error_rate=5, failures=[(Failure(reason), 5)])})
+    assert verdict.is_harmful == is_harmful

@@ -15,7 +15,7 @@ from aiohttp import web
 
 from chaos import traffic_reports
 from dp.ports import free_ports
-from tests.support.policies.harness import DEADLINE_S, HOST, Seen, World
+from tests.support.policies.harness import DEADLINE_S, HOST, Seen, World, until
 from tests.support.xds.envoy.worlds import MTLS
 
 pytestmark = [pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
@@ -297,3 +297,65 @@ async def test_a_connection_that_stays_open_is_seen(shop: Shop) -> None:
     _, writer = await asyncio.open_connection(HOST, shop.ports["db"])
     with contextlib.closing(writer):
         await shop.shows("db", writer.drain, lambda each: each["active"] == 1 and not each["rate"])
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def idle_shop(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Shop]:
+    """A shop without the calls of the other tests, whose end a guard would take for harm."""
+    world = Shop(tmp_path_factory.mktemp("idle"))
+
+    async def both_report() -> bool:
+        return bool((await world.call("GET", "/traffic"))["proxies"] == 2)
+
+    try:
+        await world.start({"mtls": MTLS})
+        # The shortest duration of a guard depends on the interval of their reports.
+        await until("both sidecars report", both_report)
+        yield world
+    finally:
+        await world.close()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("reason", ["transport", "listener"])
+async def test_a_guard_counts_drained_connections_and_does_not_undo_the_change(
+    idle_shop: Shop, reason: str
+) -> None:
+    """Envoy has one close reason for the drain of a filter chain, and another for that of a whole listener."""
+    patch = {
+        "operation": "Patch",
+        "match": {"origin": "inbound"},
+        "value": "perConnectionBufferLimitBytes: 50000",
+    }
+    kind, spec = {
+        "transport": ("MeshTLS", {"rules": [{"default": {"tlsVersion": {"min": "TLS13"}}}]}),
+        "listener": ("MeshProxyPatch", {"default": {"appendModifications": [{"listener": patch}]}}),
+    }[reason]
+    reader, writer = await asyncio.open_connection(HOST, idle_shop.ports["db"])
+    with contextlib.closing(writer):
+        writer.write(b"hello\n")
+        assert await reader.readline()
+        async with grpc.aio.insecure_channel(f"{HOST}:{idle_shop.ports['rpc']}") as channel:
+            streams = [channel.unary_stream("/rpc/Call")(b"wait") for _ in range(5)]
+            await asyncio.gather(*(stream.read() for stream in streams))
+            change = {"type": kind, "mesh": "default", "name": reason, "spec": spec}
+            written = await idle_shop.call("POST", "/guards?duration=7s&check=30s", [change])
+            guard = written["guard"]
+
+            async def has_ended() -> bool:
+                guard.update(await idle_shop.call("GET", f"/guards/{guard['id']}"))
+                return bool(guard["state"] != "watching")
+
+            await until("the guard has ended", has_ended)
+    assert [drain["reason"] for drain in written["drains"]] == [reason]
+    assert (guard["state"], guard["drained"]) == ("inconclusive", 6), guard
+    assert guard["message"].startswith("a drain closed 6 open connections or streams; ")
+
+
+@pytest.mark.slow
+async def test_a_guard_lasts_for_the_drain_time_and_three_reports(idle_shop: Shop) -> None:
+    spec = {"rules": [{"default": {"deny": [WEB]}}]}
+    denial = {"type": "MeshTrafficPermission", "mesh": "default", "name": "guarded", "spec": spec}
+    written = await idle_shop.call("POST", "/guards?duration=3s", [denial])
+    await idle_shop.call("DELETE", "/meshes/default/meshtrafficpermissions/guarded")
+    assert written["guard"]["durationSeconds"] == idle_shop.drain_time_s + 3

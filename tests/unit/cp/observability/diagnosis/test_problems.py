@@ -12,6 +12,7 @@ from chaos.stored_resources import view_of
 from cp.observability.diagnosis.changes import Noted, causes_among, changes_in
 from cp.observability.diagnosis.evidence import Evidence
 from cp.observability.diagnosis.problems import baselines_to_keep, diagnose, needs_usual_latency
+from cp.observability.drains.counts import Drained
 from cp.observability.traffic.edges import INBOUND, TAGGED, Edge, Reporting, Source, Target, Values
 from cp.observability.traffic.failures import DESTINATION, Failure, Reason
 from cp.observability.traffic.summary import Summary
@@ -59,6 +60,7 @@ def problems(
     usual: dict[Edge, Values] | None = None,
     action: Any = "updated",
     deleted: tuple[Json, ...] = (),
+    drained: tuple[Drained, ...] = (),
 ) -> list[Diagnostic]:
     """Those of a mesh with a connected instance of each service. changes: the time, kind and name of each update.
 
@@ -89,7 +91,14 @@ def problems(
         began = Change(1, NOON, "updated", "Dataplane", "default", "a-1", "", False)
         noted = sorted([*noted, Noted(began, rejected_at, (), "rejects")], key=lambda each: each.time_s)
     evidence = Evidence(
-        view, topology, "east", Summary(0, NOW, edges=edges, reporting=reporting), 30, usual or {}, noted
+        view,
+        topology,
+        "east",
+        Summary(0, NOW, edges=edges, reporting=reporting),
+        30,
+        usual or {},
+        noted,
+        drained,
     )
     return diagnose(evidence, [*diagnose_topology(topology, NOW), *unreachable_external_services(view)])
 
@@ -174,7 +183,7 @@ def test_failures_that_resume_or_cease_need_the_report_of_the_destination(times:
         assert brief(problems(failing | ended | inbound)) == found
 
 
-@pytest.mark.parametrize("reason", [*Reason, "of-a-later-release"])
+@pytest.mark.parametrize("reason", [*sorted(set(Reason) - {Reason.DRAINED}), "of-a-later-release"])
 @pytest.mark.parametrize(
     "kind",
     [
@@ -720,3 +729,27 @@ def test_an_instance_with_few_calls_is_named_only_if_it_is_slow() -> None:
     (problem,) = with_second_instance({}, Values(0, NOW, 0.3, timed=0.3, latency_us=900_000))
     assert (problem.code, problem.name, problem.instances) == ("instance-avoided", "b", ("b-2",))
     assert not with_second_instance({}, Values(0, NOW, 0.3, timed=0.3, latency_us=3_000))
+
+
+@pytest.mark.parametrize(("age_s", "severity"), [(5, "warning"), (300, "info")])
+def test_a_drain_is_no_error_and_names_the_change_of_one_drain_time_earlier(
+    age_s: float, severity: str
+) -> None:
+    policies = [
+        {
+            "type": "MeshTLS",
+            "mesh": "default",
+            "name": name,
+            "spec": {"rules": [{"default": {"mode": "Strict"}}]},
+        }
+        for name in ("cause", "later")
+    ]
+    at = NOW - age_s
+    (problem,) = problems(
+        call("ab", Failure(Reason.DRAINED, seen_by=DESTINATION)),
+        *policies,
+        changes=((at - 33, "MeshTLS", "cause"), (at - 10, "MeshTLS", "later")),
+        drained=(Drained(Source("default", "b"), Target(INBOUND, "default", "b", port=80), 2, at),),
+    )
+    assert (brief([problem]), problem.detail) == ([f"{severity} connections-drained b"], "2 to b:80")
+    assert problem.change and problem.change.name == "cause"
