@@ -7,5 +7,6 @@ are sent by ECDS and RDS. Policies, MeshProxyPatch and inspection only see whole
     access.py      the clients that a filter admits, and whether a change takes access away
     conditions.py  the Boolean logic for that comparison
     stream.py      the resources of one stream; replaces a filter chain when access is taken away
+    retries.py     makes Envoy judge a rejected filter again
     drains.py      predicts which changes still close connections
 """

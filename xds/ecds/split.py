@@ -26,11 +26,11 @@ METADATA = "io.raftmesh.drain"
 
 _NETWORK = TYPE_PREFIX + "envoy.extensions.filters.network."
 _HTTP = TYPE_PREFIX + "envoy.extensions.filters.http."
-_MANAGER = _NETWORK + "http_connection_manager.v3.HttpConnectionManager"
-_TCP_PROXY = _NETWORK + "tcp_proxy.v3.TcpProxy"
+MANAGER = _NETWORK + "http_connection_manager.v3.HttpConnectionManager"
+TCP_PROXY = _NETWORK + "tcp_proxy.v3.TcpProxy"
 _CONNECTION_LIMIT = _NETWORK + "local_ratelimit.v3.LocalRateLimit"
 _NO_OP = _NETWORK + "set_filter_state.v3.Config"
-_HTTP_FILTERS = _HTTP + "filter_chain.v3.FilterChainConfig"
+HTTP_FILTERS = _HTTP + "filter_chain.v3.FilterChainConfig"
 _INBOUND = 1  # envoy.config.core.v3.TrafficDirection
 _WORK_PER_CHAIN = 30
 
@@ -117,9 +117,9 @@ class _Splitter:
             self._move_connection_limit(chain)
         self._move_rbac(chain)
         terminal = chain.filters[-1]
-        if terminal.typed_config.type_url == _TCP_PROXY:
+        if terminal.typed_config.type_url == TCP_PROXY:
             self._move_tcp_proxy(terminal)
-        elif terminal.typed_config.type_url == _MANAGER and self._options.http is not HttpDiscovery.NONE:
+        elif terminal.typed_config.type_url == MANAGER and self._options.http is not HttpDiscovery.NONE:
             self._split_manager(terminal)
         return tuple(self._authorizers)
 
@@ -185,7 +185,7 @@ class _Splitter:
     def _move_http_filters(self, manager: Any) -> None:
         """All filters before the router become one resource, so that they change at once and their number can vary."""
         *filters, router = manager.http_filters
-        config = msg_of_url(_HTTP_FILTERS)()
+        config = msg_of_url(HTTP_FILTERS)()
         for http_filter in filters:
             config.default_filter_chain.filters.add(
                 name=http_filter.name, typed_config=http_filter.typed_config
@@ -253,7 +253,7 @@ def _unavailable() -> bytes:
         {"name": "router", "typed_config": {"type_url": _HTTP + "router.v3.Router"}},
     ]
     one_request = {"max_requests_per_connection": {"value": 1}}
-    return serialize(msg_of_url(_MANAGER)(http_filters=filters, common_http_protocol_options=one_request))
+    return serialize(msg_of_url(MANAGER)(http_filters=filters, common_http_protocol_options=one_request))
 
 
 @cache

@@ -35,6 +35,7 @@ from typing import Any
 
 from mesh.naming import CA_SECRETS, IDENTITY_SECRETS
 from mesh.redaction import without_keys
+from xds.ecds.retries import as_new_attempt
 from xds.ecds.stream import FilterDiscovery
 from xds.limits import (
     ERROR_CHARS_MAX,
@@ -46,7 +47,7 @@ from xds.protocol.effects import Acked, Effect, Nacked, Opened, Refuse, Send
 from xds.protocol.node import node_info
 from xds.protocol.ordering import REJECTED_BECAUSE_OF, in_send_order
 from xds.protocol.status import StreamStatus
-from xds.protocol.subscription import Change, InFlight, ResponseContent, Subscription
+from xds.protocol.subscription import UNKNOWN, Change, InFlight, ResponseContent, Subscription
 from xds.protocol.waits import Waits
 from xds.questions import Question
 from xds.types import CLUSTER, ENDPOINT, FILTER, LISTENER, SECRET, Delta, Encoded, Snapshot
@@ -85,6 +86,7 @@ class Session(ABC):
         self._ordered: list[Subscription] = []
         self._snapshot: Snapshot | None = None
         self._discovery: FilterDiscovery | None = None
+        self._filters_have_caught_up = False
         self._nonces = 0
         self._doubts: Mapping[str, Collection[str]] = {}
         self._waits = Waits(self._subscriptions)
@@ -376,6 +378,8 @@ class Session(ABC):
                     before = len(subscription.dirty)
                     effects += self._send(subscription, now)
                     progress |= len(subscription.dirty) < before
+        if FILTER in self._subscriptions and self._subscriptions[FILTER].quiet():
+            self._filters_have_caught_up = True
         return effects
 
     def _send_certificates(self, now: float) -> list[Effect]:
@@ -439,9 +443,11 @@ class Session(ABC):
         clusters = content.upserts if subscription.type_url == CLUSTER else ()
         known = [resource for resource in clusters if resource.name in subscription.has]
         added = [resource for resource in clusters if resource.name not in subscription.has]
-        subscription.sent(content, nonce, now)
         if self._discovery is not None and subscription.type_url == FILTER:
             self._discovery.sent(content.upserts)
+            # With the time, because the nonces of the client's previous stream were the same.
+            content = self._with_new_attempts(subscription, content, f"{nonce}-{now}")
+        subscription.sent(content, nonce, now)
         data = self._frame(subscription, content, nonce)
         if data is None:
             subscription.take(nonce)
@@ -451,6 +457,17 @@ class Session(ABC):
             self._follow_up(known, added)
         names = tuple(resource.name for resource in content.upserts)
         return [Send(subscription.type_url, nonce, names, tuple(content.removed), data)]
+
+    def _with_new_attempts(
+        self, filters: Subscription, content: ResponseContent, attempt: str
+    ) -> ResponseContent:
+        """Vary the filters that the client may have rejected, on this stream or on its previous one."""
+        is_catching_up = filters.resumed and not self._filters_have_caught_up
+        upserts = []
+        for resource in content.upserts:
+            may_be_rejected = is_catching_up or filters.has.get(resource.name) == UNKNOWN
+            upserts.append(as_new_attempt(resource, attempt) if may_be_rejected else resource)
+        return ResponseContent(upserts, content.removed)
 
     def _follow_up(self, changed: Sequence[Encoded], added: Sequence[Encoded]) -> None:
         """Send the endpoints of changed clusters with them, and those of new clusters that have them already."""

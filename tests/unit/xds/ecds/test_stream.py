@@ -16,6 +16,7 @@ from tests.support.xds.envoy.policies.sidecar import HTTP_IN, TCP_IN, Sidecar
 from tests.support.xds.envoy.worlds import node, policy
 from xds.ecds.split import listener_of
 from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
+from xds.limits import RETRY_S_MAX
 from xds.protocol.delta import DeltaSession
 from xds.protocol.effects import Effect, Send
 from xds.types import FILTER, LISTENER, Delta, Snapshot
@@ -37,12 +38,12 @@ class Proxy:
         self.envoy = FakeEnvoy("default.web", {"features": list(features)})
         self.reconnect(*policies)
 
-    def reconnect(self, *policies: Json) -> set[str]:
+    def reconnect(self, *policies: Json, now: float = 0) -> set[str]:
         self.session = DeltaSession()
         first, *others = self.envoy.hello()
         effects = self.session.receive(first, 0) + self.session.update(snapshot_with(*policies), (), 0)
         for request in others:
-            effects += self.session.receive(request, 0)
+            effects += self.session.receive(request, now)
         return self.deliver(effects)
 
     def change(self, *policies: Json) -> set[str]:
@@ -166,3 +167,27 @@ def test_a_filter_is_never_removed() -> None:
 
 def test_each_kind_of_policy_is_changed_with_open_connections() -> None:
     assert set(ROWS) == set(policies_with(lambda kind: True))
+
+
+def test_a_rejected_filter_stays_rejected_although_envoy_skips_what_it_has_seen() -> None:
+    last_seen: dict[str, bytes] = {}
+
+    def judge(type_url: str, name: str, body: bytes) -> str | None:
+        is_skipped = last_seen.get(name) == body
+        last_seen[name] = body
+        return "unable to open file" if b"/dev/stdout" in body and not is_skipped else None
+
+    backend = {"type": "File", "file": {"path": "/dev/stdout"}}
+    log = policy("MeshAccessLog", "log", rules=[{"default": {"backends": [backend]}}])
+    proxy = Proxy()
+    proxy.envoy.judge = judge
+    proxy.change(log)
+    rejected = set(proxy.session.status.of(FILTER).rejections)
+    assert set(map(listener_of, rejected)) == INBOUNDS
+
+    for now in (1, 2):
+        proxy.reconnect(log, now=now)
+        assert set(proxy.session.status.of(FILTER).rejections) == rejected
+    for now in (1, 2):
+        proxy.deliver(proxy.session.tick(now * RETRY_S_MAX))
+        assert set(proxy.session.status.of(FILTER).rejections) == rejected
