@@ -49,7 +49,7 @@ REMOVED_AFTER: Mapping[str, tuple[str, ...]] = {
 # A rejected resource is tried again when one of these types is accepted.
 REJECTED_BECAUSE_OF: Mapping[str, tuple[str, ...]] = {
     CLUSTER: (CLUSTER, SECRET),
-    LISTENER: (LISTENER, CLUSTER, SECRET),
+    LISTENER: (LISTENER, CLUSTER, SECRET, FILTER),
     FILTER: (CLUSTER,),
     ROUTE: (CLUSTER,),
 }

@@ -16,7 +16,7 @@ from tests.support.xds.envoy.policies.sidecar import HTTP_IN, TCP_IN, Sidecar
 from tests.support.xds.envoy.worlds import node, policy
 from xds.ecds.split import listener_of
 from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
-from xds.limits import RETRY_S_MAX
+from xds.limits import RETRY_RELATED_S, RETRY_S_MAX
 from xds.protocol.delta import DeltaSession
 from xds.protocol.effects import Effect, Send
 from xds.types import FILTER, LISTENER, Delta, Snapshot
@@ -191,3 +191,12 @@ def test_a_rejected_filter_stays_rejected_although_envoy_skips_what_it_has_seen(
     for now in (1, 2):
         proxy.deliver(proxy.session.tick(now * RETRY_S_MAX))
         assert set(proxy.session.status.of(FILTER).rejections) == rejected
+
+
+def test_a_rejected_listener_is_retried_soon_after_a_filter_was_accepted() -> None:
+    """Envoy cannot replace a chain while it rejects one of its filters, so denied connections wait for this."""
+    proxy = Proxy(by_tags("a", "b"))
+    proxy.envoy.judge = lambda type_url, name, body: "a filter is invalid" if type_url == LISTENER else None
+    proxy.change(by_tags("a"))
+    proxy.change(by_tags("a", "c"))
+    assert proxy.deliver(proxy.session.tick(RETRY_RELATED_S)) == INBOUNDS
