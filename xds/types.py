@@ -59,7 +59,7 @@ class HttpDiscovery(Enum):
     FILTERS = auto()
     """Its HTTP filters and its routes."""
     MANAGER = auto()
-    """Also its own settings. All chains of such a listener drain together, so it does not suit independent ones."""
+    """All of it. All chains of such a listener drain together, so it does not suit independent ones."""
 
 
 class SplitOptions(NamedTuple):
@@ -96,8 +96,8 @@ class SplitListener:
     Attributes:
         listener: The part that remains.
         route_suffixes: The encoded fields to be added to a route configuration, by its name.
-        access: By the names of the filters that decide on access.
-        authorizers: For each chain, the filters of `access` that drain it when they take access away.
+        access: By the names of the filters and route configurations that decide on access.
+        authorizers: For each chain, the names in `access` that drain it when they take access away.
         has_http: Whether an HTTP connection manager was split.
         completed_routes: A cache: the version of a route configuration, and that configuration with its suffix.
     """

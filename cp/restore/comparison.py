@@ -49,7 +49,9 @@ class Difference(NamedTuple):
             ("mesh_ca:", "system_trust_bundle", "system_mtls_ca")
         ):
             what = f"the trusted CA ({what})"
-        elif self.type_url in (LISTENER, FILTER) and self.name.startswith(("inbound:", "self_inbound")):
+        elif self.type_url in (LISTENER, FILTER, ROUTE) and self.name.startswith(
+            ("inbound:", "self_inbound")
+        ):
             what += " (permissions, mTLS and other inbound policies)"
         return f"{what} would be {self.change}"
 

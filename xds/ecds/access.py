@@ -25,7 +25,7 @@ from xds.types import Access
 
 _FILTERS = TYPE_PREFIX + "envoy.extensions.filters."
 NETWORK_RBAC = _FILTERS + "network.rbac.v3.RBAC"
-_HTTP_RBAC = _FILTERS + "http.rbac.v3.RBAC"
+HTTP_RBAC = _FILTERS + "http.rbac.v3.RBAC"
 _JWT = _FILTERS + "http.jwt_authn.v3.JwtAuthentication"
 _EXT_AUTHZ = _FILTERS + "http.ext_authz.v3.ExtAuthz"
 _RULES = "envoy.config.rbac.v3.RBAC"
@@ -93,7 +93,7 @@ def admitted_by_http_filters(filters: Iterable[Any]) -> Condition:
 
 def admitted_by(config: Any) -> Condition:
     """Return the condition under which a client passes the filter with this `typed_config`."""
-    if config.type_url in (NETWORK_RBAC, _HTTP_RBAC):
+    if config.type_url in (NETWORK_RBAC, HTTP_RBAC):
         rbac = unpack_any(config)
         if rbac.HasField("matcher"):
             return _by_matcher(serialize(rbac.matcher))

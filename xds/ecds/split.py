@@ -1,12 +1,12 @@
 """Splits a finished listener into a constant part, its filters (ECDS) and its routes (RDS).
 
-    filter chain: [connection limit] [RBAC]... [tcp_proxy]
-    filter chain: [connection limit] [HTTP connection manager]
-                                       closer, [HTTP filters], router --> [routes]
+    TCP       [connection limit] [RBAC]... [tcp_proxy]
+    MANAGER   [connection limit] [HTTP connection manager, with a closer] --> [routes, with the permissions]
+    FILTERS   [connection limit] HTTP connection manager --> [HTTP filters] [routes]
 
 Each pair of brackets is a resource, named LISTENER/PART. A connection keeps the network filters with which it began,
-whereas HTTP filters and routes apply to its next request. The closer gracefully ends an HTTP connection whose
-connection manager is outdated, so that the client's next one has the current access logs and tracing.
+whereas the resources after an arrow apply to its next request. The closer gracefully ends an HTTP connection whose
+connection manager is outdated, so that the client's next connection has the current one.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from functools import cache
 from typing import Any
 
 from mesh.work import spend
-from xds.ecds.access import NETWORK_RBAC, access_of, admitted_by, admitted_by_http_filters
+from xds.ecds.access import HTTP_RBAC, NETWORK_RBAC, access_of, admitted_by, admitted_by_http_filters
 from xds.ecds.conditions import ALWAYS, NEVER, Condition, all_of, any_of
 from xds.encode import encode, version_of
 from xds.proto import TYPE_PREFIX, msg, msg_of_url, pack_any, serialize, unpack_any
@@ -31,6 +31,7 @@ TCP_PROXY = _NETWORK + "tcp_proxy.v3.TcpProxy"
 _CONNECTION_LIMIT = _NETWORK + "local_ratelimit.v3.LocalRateLimit"
 _NO_OP = _NETWORK + "set_filter_state.v3.Config"
 HTTP_FILTERS = _HTTP + "filter_chain.v3.FilterChainConfig"
+_PERMISSION_FILTERS = ("envoy.filters.http.rbac", "raftmesh.rbac.second")
 _INBOUND = 1  # envoy.config.core.v3.TrafficDirection
 _WORK_PER_CHAIN = 30
 
@@ -79,7 +80,7 @@ class _Splitter:
         self._route_suffixes: dict[str, bytes] = {}
         self._access: dict[str, Access] = {}
         self._has_http = False
-        # The current chain: the start of its names, and the filters that decide on access to it.
+        # The current chain: the start of its names, and the resources that decide on access to it.
         self._prefix = ""
         self._authorizers: list[str] = []
 
@@ -132,6 +133,9 @@ class _Splitter:
         )
         inline.name = name
         inline.config_discovery.CopyFrom(_config_discovery(type_url))
+        self._note_access(name, admitted)
+
+    def _note_access(self, name: str, admitted: Condition | None) -> None:
         if admitted is not None:
             self._access[name] = access_of(admitted)
             self._authorizers.append(name)
@@ -171,15 +175,12 @@ class _Splitter:
         if not _is_discoverable(manager):
             return
         self._has_http = True
-        moves_manager = self._options.http is HttpDiscovery.MANAGER
-        # The filters of an outbound decide nothing, and a proxy may have thousands of outbounds.
-        if self._is_inbound or not moves_manager:
-            self._move_http_filters(manager)
-        if manager.HasField("route_config"):
-            self._move_routes(manager)
-        if moves_manager:
+        if self._options.http is HttpDiscovery.MANAGER:
+            self._move_routes(manager, _permissions_to_routes(manager))
             self._move_manager(terminal, manager)
         else:
+            self._move_http_filters(manager)
+            self._move_routes(manager)
             terminal.typed_config.value = serialize(manager)
 
     def _move_http_filters(self, manager: Any) -> None:
@@ -199,8 +200,11 @@ class _Splitter:
         del manager.http_filters[:-1]
         manager.http_filters.insert(0, combined)
 
-    def _move_routes(self, manager: Any) -> None:
+    def _move_routes(self, manager: Any, admitted: Condition | None = None) -> None:
+        if not manager.HasField("route_config"):
+            return
         name = self._prefix + "routes"
+        self._note_access(name, admitted)
         manager.route_config.name = name
         self._routes[name] = encode(ROUTE, name, manager.route_config)
         manager.rds.CopyFrom(type(manager.rds)(config_source=_SOURCE, route_config_name=name))
@@ -214,7 +218,10 @@ class _Splitter:
         routes = manager.rds.route_config_name
         self._route_suffixes[routes] = self._route_suffixes.get(routes, b"") + suffix
         terminal.typed_config.value = serialize(manager)
-        self._move(terminal, "http")
+        # An outbound authorizes nobody, and a proxy may have thousands of them.
+        in_routes = _PERMISSION_FILTERS if routes in self._access else ()
+        inline = [http_filter for http_filter in manager.http_filters if http_filter.name not in in_routes]
+        self._move(terminal, "http", admitted_by_http_filters(inline) if self._is_inbound else None)
         terminal.config_discovery.default_config.CopyFrom(pack_any(placeholder))
 
 
@@ -228,17 +235,39 @@ def _is_discoverable(manager: Any) -> bool:
     return True
 
 
+def _permissions_to_routes(manager: Any) -> Condition | None:
+    """Let inline routes supply the rules of the RBAC filters, so that these also decide on open connections.
+
+    Returns the condition of those rules; None if the filters are not the one or two of a MeshTrafficPermission.
+    """
+    filters = manager.http_filters
+    positions = [at for at, http_filter in enumerate(filters) if http_filter.name == _PERMISSION_FILTERS[0]]
+    if not positions or positions[-1] - positions[0] > 1 or not manager.HasField("route_config"):
+        return None
+    configs = [filters[at].typed_config for at in positions]
+    if any(config.type_url != HTTP_RBAC for config in configs):
+        return None
+    admitted = all_of(map(admitted_by, configs))
+    for name, config in zip(_PERMISSION_FILTERS, configs, strict=False):
+        override = msg_of_url(HTTP_RBAC + "PerRoute")(rbac=unpack_any(config))
+        manager.route_config.typed_per_filter_config[name].CopyFrom(pack_any(override))
+    # The second filter only runs if the routes have rules for it.
+    del filters[positions[0] : positions[-1] + 1]
+    for number, name in enumerate(_PERMISSION_FILTERS):
+        constant = type(filters[0])(name=name, typed_config=_deny_all(), disabled=number > 0)
+        filters.insert(positions[0] + number, constant)
+    return admitted
+
+
 def _placeholder(manager: Any) -> Any:
     """Return a connection manager that responds with 503 until the real one has been accepted.
 
-    It starts the real one's subscriptions. Envoy only starts those while a listener warms up, and it ends the warm-up
+    It subscribes to the real one's routes. Envoy only does that while a listener warms up, and it ends the warm-up
     of all listeners as soon as it rejects any filter.
     """
     placeholder = type(manager).FromString(_unavailable())
     placeholder.stat_prefix = manager.stat_prefix
     placeholder.rds.CopyFrom(manager.rds)
-    if manager.http_filters[0].HasField("config_discovery"):
-        placeholder.http_filters.insert(1, manager.http_filters[0])
     return placeholder
 
 
@@ -265,6 +294,11 @@ def _config_discovery(type_url: str) -> Any:
 def _closer() -> Any:
     lua = msg_of_url(_HTTP + "lua.v3.Lua")
     return pack_any(lua(default_source_code={"inline_string": _CLOSER}, shared_vm_id="close"))
+
+
+@cache
+def _deny_all() -> Any:
+    return pack_any(msg_of_url(HTTP_RBAC)(rules={}))
 
 
 @cache

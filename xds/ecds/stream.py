@@ -1,13 +1,13 @@
 """The listeners, filters and routes of one stream with filter discovery. Pure.
 
 A connection is authorized once, when it begins. So a filter chain must be replaced when its clients lose access, and
-only then. That depends on what the proxy had before, which the proxy itself remembers: the version of a filter that
+only then. That depends on what the proxy had before, which the proxy itself remembers: the version of a resource that
 decides on access is
 
     HASH~GENERATION~ACCESS
 
 and Envoy presents it to whichever replica it connects to. The generation changes when access is taken away. Once the
-proxy has accepted that filter, the generation goes into its chain's metadata, and Envoy drains the former chain.
+proxy has accepted that resource, the generation goes into its chain's metadata, and Envoy drains the former chain.
 """
 
 from __future__ import annotations
@@ -25,6 +25,9 @@ TCP_FEATURE = "feature-filter-discovery"
 """The node feature of a proxy that gets listeners without HTTP split."""
 HTTP_FEATURE = "feature-http-filter-discovery"
 """The node feature of a proxy that gets the others split, too."""
+
+AUTHORIZING = (FILTER, ROUTE)
+"""The types of the resources that can decide on access."""
 
 _MARK = "~"
 _GENERATION_CHARS = 16
@@ -59,6 +62,11 @@ class _Grant(NamedTuple):
         return _Grant(version_of((self.generation + access.token).encode()), access)
 
 
+def has_generation(resource: Encoded) -> bool:
+    """Return whether a served resource decides on access."""
+    return _MARK in resource.version
+
+
 def _generation_in(version: str) -> str:
     return version.partition(_MARK)[2].partition(_MARK)[0][:_GENERATION_CHARS]
 
@@ -79,7 +87,7 @@ class FilterDiscovery:
         # By the name of the listener, and by the names of its route configurations.
         self._splits: dict[str, SplitListener] = {}
         self._route_owners: dict[str, SplitListener] = {}
-        # By the name of the filter.
+        # By the name of the filter or route configuration.
         self._presented: dict[str, str] = {}
         self._sent: dict[str, _Grant] = {}
         self._accepted_generations: dict[str, str] = {}
@@ -96,21 +104,21 @@ class FilterDiscovery:
                 update(name)
 
     def present(self, versions: Mapping[str, str]) -> None:
-        """Record the versions of the filters that the proxy has from an earlier stream."""
-        self._presented = dict(versions)
+        """Record the versions of the filters or routes that the proxy has from an earlier stream."""
+        self._presented |= versions
         for name, split in list(self._splits.items()):
             if split.access:
                 self._update_listener(name)
 
-    def sent(self, filters: Iterable[Encoded]) -> None:
-        """Record that the current versions of these filters were sent, so connections may begin under them."""
-        for resource in filters:
-            if _MARK in resource.version:
+    def sent(self, resources: Iterable[Encoded]) -> None:
+        """Record that the current versions of these resources were sent, so connections may begin under them."""
+        for resource in resources:
+            if has_generation(resource):
                 access = self._splits[listener_of(resource.name)].access[resource.name]
                 self._sent[resource.name] = _Grant(_generation_in(resource.version), access)
 
     def accepted(self, versions: Mapping[str, str]) -> None:
-        """Record that the proxy has applied these filters.
+        """Record that the proxy has applied these filters or routes.
 
         Only now may a chain be replaced: earlier, a denied client could get into the new one under the former rules.
         """
@@ -124,10 +132,10 @@ class FilterDiscovery:
             self._update_listener(name)
 
     def unsubscribed(self, names: Iterable[str]) -> None:
-        """Forget the filters whose last chain is gone."""
+        """Forget the resources whose last chain is gone."""
         for name in names:
             self._presented.pop(name, None)
-            if name not in self._served[FILTER]:
+            if not any(name in self._served[type_url] for type_url in AUTHORIZING):
                 self._sent.pop(name, None)
                 self._accepted_generations.pop(name, None)
 
@@ -160,7 +168,9 @@ class FilterDiscovery:
         self._splits[name] = split
         for part, resource in split.filters.items():
             access = split.access.get(part)
-            self._serve(FILTER, part, resource if access is None else self._with_grant(resource, access))
+            self._serve(
+                FILTER, part, resource if access is None else self._with_grant(FILTER, resource, access)
+            )
         for part in split.route_names:
             self._route_owners[part] = split
             self._update_routes(part)
@@ -180,9 +190,11 @@ class FilterDiscovery:
             routes = owner.routes.get(name, routes)
             if routes is not None and name in owner.route_suffixes:
                 routes = _with_suffix(routes, owner)
+            if routes is not None and name in owner.access:
+                routes = self._with_grant(ROUTE, routes, owner.access[name])
         self._serve(ROUTE, name, routes)
 
-    def _with_grant(self, resource: Encoded, access: Access) -> Encoded:
+    def _with_grant(self, type_url: str, resource: Encoded, access: Access) -> Encoded:
         name = resource.name
         if (version := self._presented.pop(name, None)) is not None:
             token = version.rpartition(_MARK)[2]
@@ -192,7 +204,7 @@ class FilterDiscovery:
             )
             self._accepted_generations[name] = _generation_in(version)
         generation = self._sent[name].followed_by(access).generation if name in self._sent else ""
-        return with_version(FILTER, resource, _MARK.join((resource.version, generation, access.token)))
+        return with_version(type_url, resource, _MARK.join((resource.version, generation, access.token)))
 
     def _with_generations(self, split: SplitListener) -> Encoded:
         accepted = self._accepted_generations

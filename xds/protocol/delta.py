@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from xds.ecds.stream import FilterDiscovery, discovery_features
+from xds.ecds.stream import AUTHORIZING, FilterDiscovery, discovery_features
 from xds.encode import delta_response, with_version
 from xds.limits import NAMES_PER_TYPE_MAX
 from xds.proto import msg, parse
@@ -18,7 +18,7 @@ from xds.protocol.effects import Effect
 from xds.protocol.session import EPOCH_CHARS_MAX, EPOCH_MARK, WILDCARD, WILDCARD_TYPES, ProtocolError, Session
 from xds.protocol.subscription import ResponseContent, Subscription
 from xds.questions import PREFIX, question_in
-from xds.types import CLUSTER, FILTER
+from xds.types import CLUSTER
 
 
 class DeltaSession(Session):
@@ -78,7 +78,7 @@ class DeltaSession(Session):
         if WILDCARD in dropped:
             subscription.unsubscribe_wildcard()
         subscription.unsubscribe(dropped - {WILDCARD})
-        if self._discovery is not None and subscription.type_url == FILTER:
+        if self._discovery is not None and subscription.type_url in AUTHORIZING:
             if first and subscription.has:
                 self._discovery.present(subscription.has)
                 self._note_split_changes()

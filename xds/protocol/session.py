@@ -36,7 +36,7 @@ from typing import Any
 from mesh.naming import CA_SECRETS, IDENTITY_SECRETS
 from mesh.redaction import without_keys
 from xds.ecds.retries import as_new_attempt
-from xds.ecds.stream import FilterDiscovery
+from xds.ecds.stream import AUTHORIZING, FilterDiscovery
 from xds.limits import (
     ERROR_CHARS_MAX,
     REQUEST_BYTES_MAX,
@@ -306,7 +306,7 @@ class Session(ABC):
 
     def _acked(self, subscription: Subscription, response: InFlight, now: float) -> Effect:
         subscription.acked(response)
-        if self._discovery is not None and subscription.type_url == FILTER:
+        if self._discovery is not None and subscription.type_url in AUTHORIZING:
             self._discovery.accepted(response.upserts)
             self._note_split_changes()
         status = self.status.of(subscription.type_url)
@@ -423,7 +423,7 @@ class Session(ABC):
         self._drop_withheld()  # endpoints may have been added to follow their cluster
         if self._is_withheld is not None and not subscription.dirty:
             return []  # an empty first response would start a new client without its resources
-        if type_url == LISTENER and waits.presented_filters(now):
+        if type_url == LISTENER and waits.generations(now):
             return []
         held, blocked = waits.removals(type_url, now), waits.blocked(type_url, now)
         content = subscription.next_content(
@@ -443,8 +443,9 @@ class Session(ABC):
         clusters = content.upserts if subscription.type_url == CLUSTER else ()
         known = [resource for resource in clusters if resource.name in subscription.has]
         added = [resource for resource in clusters if resource.name not in subscription.has]
-        if self._discovery is not None and subscription.type_url == FILTER:
+        if self._discovery is not None and subscription.type_url in AUTHORIZING:
             self._discovery.sent(content.upserts)
+        if self._discovery is not None and subscription.type_url == FILTER:
             # With the time, because the nonces of the client's previous stream were the same.
             content = self._with_new_attempts(subscription, content, f"{nonce}-{now}")
         subscription.sent(content, nonce, now)

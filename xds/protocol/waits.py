@@ -9,6 +9,7 @@ import math
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 
+from xds.ecds.stream import AUTHORIZING, has_generation
 from xds.limits import ANSWER_WAIT_S, FIRST_SECRET_WAIT_S, ORDER_WAIT_S, SWITCH_WAIT_S
 from xds.protocol.blocking import NOTHING_BLOCKED, Blocked
 from xds.protocol.clusters import listeners_needed_by
@@ -33,6 +34,7 @@ class Waits:
         self.parts_of: Callable[[str], Iterable[tuple[str, str]]] = lambda listener: ()
         self._subscriptions = subscriptions
         self._snapshot: Snapshot = {}
+        self._presents_until = math.inf
         # (type, what waits) -> since when.
         self._since: dict[tuple[str, str], float] = {}
         # Clusters that the client cannot use yet -> since when resources wait for them.
@@ -79,11 +81,20 @@ class Waits:
         """There was nothing to remove."""
         self._since.pop((type_url, "remove"), None)
 
-    def presented_filters(self, now: float) -> bool:
-        """Return whether listeners wait for the versions of the client's filters, which have their generations."""
-        is_expected = self._subscriptions[LISTENER].resumed and bool(self._snapshot.get(FILTER))
-        wait = ORDER_WAIT_S if is_expected and FILTER not in self._subscriptions else 0.0
-        return self._holds(LISTENER, "filters", wait, now)
+    def generations(self, now: float) -> bool:
+        """Return whether listeners wait for a reconnected client to present the versions with their generations."""
+        if not self._subscriptions[LISTENER].resumed or FILTER not in self._snapshot:
+            return False
+        self._presents_until = min(self._presents_until, now + ORDER_WAIT_S)
+        if now >= self._presents_until:
+            return False
+        for type_url in AUTHORIZING:
+            if type_url not in self._subscriptions and any(
+                map(has_generation, self._snapshot[type_url].values())
+            ):
+                self.look_again(LISTENER, self._presents_until)
+                return True
+        return False
 
     def first_response(self, subscription: Subscription, blocked: Blocked, now: float) -> bool:
         """Whether the first response of a type has to wait because a part of it does: Envoy is ready when it has it."""

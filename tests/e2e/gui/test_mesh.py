@@ -102,7 +102,7 @@ async def test_the_questions_about_a_broken_mesh(user: Visitor, shop: Shop, brow
     await user.open("service?name=billing")
     await user.sees("Is it safe to remove?", "Uncertain. No calls were seen")
     await user.open("proxy?name=backend-2&tab=Connections")
-    await user.sees("Rejected configuration", "rejected Listener.*unable to open file")
+    await user.sees("Rejected configuration", "rejected TypedExtensionConfig.*unable to open file")
     await every_view_fits_a_phone(user, shop, browser)
 
 

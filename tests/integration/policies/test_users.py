@@ -272,7 +272,7 @@ async def has_share(mesh: Shop, proxy: str, tokens: int) -> None:
     """Wait for a bucket in the configuration, because a request would take one of its tokens."""
 
     async def is_configured() -> bool:
-        _, text = await mesh.proxies[proxy].admin.request("GET", "/config_dump?resource=dynamic_listeners")
+        _, text = await mesh.proxies[proxy].admin.request("GET", "/config_dump")
         return f'"max_tokens": {tokens},' in json.dumps(json.loads(text))
 
     await until(f"{proxy} has a bucket of {tokens}", is_configured)

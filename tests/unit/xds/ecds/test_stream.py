@@ -19,7 +19,7 @@ from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
 from xds.limits import RETRY_RELATED_S, RETRY_S_MAX
 from xds.protocol.delta import DeltaSession
 from xds.protocol.effects import Effect, Send
-from xds.types import FILTER, LISTENER, Delta, Snapshot
+from xds.types import FILTER, LISTENER, ROUTE, Delta, Snapshot
 
 Json = dict[str, Any]
 INBOUNDS = {HTTP_IN, TCP_IN}
@@ -101,7 +101,7 @@ def test_a_redundant_permission_can_be_deleted(form: Any) -> None:
 def test_a_chain_is_replaced_only_after_the_denial_was_accepted() -> None:
     proxy = Proxy(by_tags("a", "b"))
     responses = proxy.responses_to(by_tags("a"))
-    assert [response.type_url for response in responses if isinstance(response, Send)] == [FILTER]
+    assert [response.type_url for response in responses if isinstance(response, Send)] == [FILTER, ROUTE]
     assert proxy.deliver(responses) == INBOUNDS
 
 
