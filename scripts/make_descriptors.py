@@ -213,6 +213,7 @@ def add_filter_discovery(files: dict[str, FileDescriptorProto]) -> None:
     file.dependency.append("envoy/config/core/v3/extension.proto")
     for message, name, label, type_name in (
         ("FilterChainConfig", "default_filter_chain", field.LABEL_OPTIONAL, f".{package}.FilterChain"),
+        ("FilterChainConfigPerRoute", "filter_chain", field.LABEL_OPTIONAL, f".{package}.FilterChain"),
         ("FilterChain", "filters", field.LABEL_REPEATED, ".envoy.config.core.v3.TypedExtensionConfig"),
     ):
         fields = file.message_type.add(name=message).field

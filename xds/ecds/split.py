@@ -1,7 +1,7 @@
 """Splits a finished listener into a constant part, its filters (ECDS) and its routes (RDS).
 
     TCP       [connection limit] [RBAC]... [tcp_proxy]
-    MANAGER   [connection limit] [HTTP connection manager, with a closer] --> [routes, with the permissions]
+    MANAGER   [connection limit] [HTTP connection manager, with a closer] --> [routes, with the HTTP filters]
     FILTERS   [connection limit] HTTP connection manager --> [HTTP filters] [routes]
 
 Each pair of brackets is a resource, named LISTENER/PART. A connection keeps the network filters with which it began,
@@ -11,6 +11,7 @@ connection manager is outdated, so that the client's next connection has the cur
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import cache
 from typing import Any
 
@@ -29,15 +30,17 @@ _HTTP = TYPE_PREFIX + "envoy.extensions.filters.http."
 MANAGER = _NETWORK + "http_connection_manager.v3.HttpConnectionManager"
 TCP_PROXY = _NETWORK + "tcp_proxy.v3.TcpProxy"
 _CONNECTION_LIMIT = _NETWORK + "local_ratelimit.v3.LocalRateLimit"
+_WITH_MATCHER = TYPE_PREFIX + "envoy.extensions.common.matching.v3.ExtensionWithMatcher"
 _NO_OP = _NETWORK + "set_filter_state.v3.Config"
 HTTP_FILTERS = _HTTP + "filter_chain.v3.FilterChainConfig"
 _PERMISSION_FILTERS = ("envoy.filters.http.rbac", "raftmesh.rbac.second")
+_ROUTE_FILTERS = "raftmesh.filters"
 _INBOUND = 1  # envoy.config.core.v3.TrafficDirection
 _WORK_PER_CHAIN = 30
 
 # Other filters, which only a MeshProxyPatch can add, may need their listener to warm up, as Wasm and OAuth2 do.
 _DISCOVERABLE_HTTP_FILTERS = (
-    TYPE_PREFIX + "envoy.extensions.common.matching.",
+    _WITH_MATCHER,
     *(
         f"{_HTTP}{name}."
         for name in (
@@ -176,7 +179,11 @@ class _Splitter:
             return
         self._has_http = True
         if self._options.http is HttpDiscovery.MANAGER:
-            self._move_routes(manager, _permissions_to_routes(manager))
+            admitted = None
+            # The filters of an outbound decide nothing, and a gateway's routes select filters by host name.
+            if self._is_inbound and manager.HasField("route_config"):
+                admitted = all_of([_permissions_to_routes(manager), _filters_to_routes(manager)])
+            self._move_routes(manager, admitted)
             self._move_manager(terminal, manager)
         else:
             self._move_http_filters(manager)
@@ -186,11 +193,7 @@ class _Splitter:
     def _move_http_filters(self, manager: Any) -> None:
         """All filters before the router become one resource, so that they change at once and their number can vary."""
         *filters, router = manager.http_filters
-        config = msg_of_url(HTTP_FILTERS)()
-        for http_filter in filters:
-            config.default_filter_chain.filters.add(
-                name=http_filter.name, typed_config=http_filter.typed_config
-            )
+        config = msg_of_url(HTTP_FILTERS)(default_filter_chain=_filter_list(filters))
         admitted = admitted_by_http_filters(filters)
         if self._options.restricts_destinations:
             hosts = (["opaque", host.name] for host in manager.route_config.virtual_hosts)
@@ -218,9 +221,9 @@ class _Splitter:
         routes = manager.rds.route_config_name
         self._route_suffixes[routes] = self._route_suffixes.get(routes, b"") + suffix
         terminal.typed_config.value = serialize(manager)
-        # An outbound authorizes nobody, and a proxy may have thousands of them.
         in_routes = _PERMISSION_FILTERS if routes in self._access else ()
         inline = [http_filter for http_filter in manager.http_filters if http_filter.name not in in_routes]
+        # An outbound authorizes nobody, and a proxy may have thousands of them.
         self._move(terminal, "http", admitted_by_http_filters(inline) if self._is_inbound else None)
         terminal.config_discovery.default_config.CopyFrom(pack_any(placeholder))
 
@@ -235,18 +238,18 @@ def _is_discoverable(manager: Any) -> bool:
     return True
 
 
-def _permissions_to_routes(manager: Any) -> Condition | None:
+def _permissions_to_routes(manager: Any) -> Condition:
     """Let inline routes supply the rules of the RBAC filters, so that these also decide on open connections.
 
-    Returns the condition of those rules; None if the filters are not the one or two of a MeshTrafficPermission.
+    The filters themselves stay, so that their statistics keep their names. Returns the condition of the moved rules.
     """
     filters = manager.http_filters
     positions = [at for at, http_filter in enumerate(filters) if http_filter.name == _PERMISSION_FILTERS[0]]
-    if not positions or positions[-1] - positions[0] > 1 or not manager.HasField("route_config"):
-        return None
+    if not positions or positions[-1] - positions[0] > 1:
+        return ALWAYS
     configs = [filters[at].typed_config for at in positions]
     if any(config.type_url != HTTP_RBAC for config in configs):
-        return None
+        return ALWAYS
     admitted = all_of(map(admitted_by, configs))
     for name, config in zip(_PERMISSION_FILTERS, configs, strict=False):
         override = msg_of_url(HTTP_RBAC + "PerRoute")(rbac=unpack_any(config))
@@ -257,6 +260,36 @@ def _permissions_to_routes(manager: Any) -> Condition | None:
         constant = type(filters[0])(name=name, typed_config=_deny_all(), disabled=number > 0)
         filters.insert(positions[0] + number, constant)
     return admitted
+
+
+def _filters_to_routes(manager: Any) -> Condition:
+    """Move the filters between the permissions and the router into the inline routes. Returns their condition."""
+    filters = manager.http_filters
+    names = [http_filter.name for http_filter in filters]
+    start = names.index(_PERMISSION_FILTERS[-1]) + 1 if _PERMISSION_FILTERS[-1] in names else 0
+    # Routes cannot hold a filter with a matcher, such as a limit for certain callers.
+    positions = [
+        at for at in range(start, len(filters) - 1) if filters[at].typed_config.type_url != _WITH_MATCHER
+    ]
+    moved = [filters[at] for at in positions]
+    admitted = admitted_by_http_filters(moved)
+    if moved:
+        config = msg_of_url(HTTP_FILTERS + "PerRoute")(filter_chain=_filter_list(moved))
+        manager.route_config.typed_per_filter_config[_ROUTE_FILTERS].CopyFrom(pack_any(config))
+    for at in reversed(positions):
+        del filters[at]
+    # It only runs if the routes have filters for it.
+    slot = type(filters[0])(name=_ROUTE_FILTERS, typed_config={"type_url": HTTP_FILTERS}, disabled=True)
+    filters.insert(min(positions, default=start), slot)
+    return admitted
+
+
+def _filter_list(filters: Sequence[Any]) -> dict[str, Any] | None:
+    """Return the fields of a FilterChain of HTTP filters, which must not be empty."""
+    entries = [
+        {"name": http_filter.name, "typed_config": http_filter.typed_config} for http_filter in filters
+    ]
+    return {"filters": entries} if entries else None
 
 
 def _placeholder(manager: Any) -> Any:

@@ -189,6 +189,9 @@ async def next_request(call: Call) -> str:
             await deployment.write(permission("allow-all", {"*": action}))
             await deployment.until_applied()
             assert await status() == expected, action
+        await deployment.write(resource("MeshJWT", "users", ROWS["MeshJWT"].specs(deployment, 1)[0]))
+        await deployment.until_applied()
+        assert await status() == 401
         return str(changes)
 
 
