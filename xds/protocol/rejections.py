@@ -19,7 +19,9 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from xds.limits import RETRY_RELATED_S, RETRY_S, RETRY_S_MAX
+from xds.protocol.blocking import Blocked
 from xds.protocol.status import Rejection
+from xds.types import Encoded
 
 
 class Rejections:
@@ -99,6 +101,19 @@ def rejected_names(names: Iterable[str], message: str) -> tuple[str, ...]:
     if len(names) == 1:
         return (names[0],)
     return named_in(names, message)
+
+
+def sharing_unopened_file(resources: Iterable[Encoded], message: str) -> tuple[str, ...]:
+    """Return the resources that name the file which the client could not open, if that is its error.
+
+    Envoy does not say which filter it rejects, and logs each rejection once for every filter that it has. So finding a
+    thousand filters with one mistyped access log by bisection would write millions of lines.
+    """
+    unopened = re.match(r"unable to open file '(.+)': ", message)
+    if unopened is None:
+        return ()
+    names_file = Blocked({unopened[1]: 0.0})
+    return tuple(resource.name for resource in resources if names_file(resource))
 
 
 def named_in(names: Iterable[str], message: str) -> tuple[str, ...]:

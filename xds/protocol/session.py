@@ -46,6 +46,7 @@ from xds.protocol.clusters import endpoints_of
 from xds.protocol.effects import Acked, Effect, Nacked, Opened, Refuse, Send
 from xds.protocol.node import node_info
 from xds.protocol.ordering import REJECTED_BECAUSE_OF, in_send_order
+from xds.protocol.rejections import sharing_unopened_file
 from xds.protocol.status import StreamStatus
 from xds.protocol.subscription import UNKNOWN, Change, InFlight, ResponseContent, Subscription
 from xds.protocol.waits import Waits
@@ -320,7 +321,8 @@ class Session(ABC):
         return Acked(subscription.type_url, tuple(response.upserts), response.removed, status.ack_seconds)
 
     def _nacked(self, subscription: Subscription, response: InFlight, message: str, now: float) -> Effect:
-        invalid = subscription.nacked(response, message, now)
+        sent = filter(None, map(self._resources(subscription.type_url).get, response.upserts))
+        invalid = subscription.nacked(response, message, now, sharing_unopened_file(sent, message))
         status = self.status.of(subscription.type_url)
         status.acked += response.answers - 1
         status.rejected += 1

@@ -404,14 +404,16 @@ class Subscription:
         if self.rejected.entries:
             self.rejected.drop((*response.upserts, *response.removed))
 
-    def nacked(self, response: InFlight, message: str, now: float) -> tuple[str, ...]:
-        """The response was rejected. Returns the names of the invalid resources, if known.
+    def nacked(
+        self, response: InFlight, message: str, now: float, known: tuple[str, ...] = ()
+    ) -> tuple[str, ...]:
+        """The response was rejected. Returns the invalid resources, if the message or `known` has them.
 
         Envoy applies the valid resources of a rejected response, but does not count their versions
         as received. So the valid ones are sent again without the invalid one, and until then nothing is
         assumed about what the client has: not even that it still has the previous version.
         """
-        invalid = rejected_names(response.upserts, message)
+        invalid = known or rejected_names(response.upserts, message)
         for name in invalid:
             version = response.upserts[name]
             self.rejected.add(name, version, message, now, kept=name in response.before)

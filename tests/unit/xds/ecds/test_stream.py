@@ -17,6 +17,7 @@ from tests.support.xds.envoy.worlds import node, policy
 from xds.ecds.split import listener_of
 from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
 from xds.limits import RETRY_RELATED_S, RETRY_S_MAX
+from xds.proto import msg, serialize
 from xds.protocol.delta import DeltaSession
 from xds.protocol.effects import Effect, Send
 from xds.types import FILTER, LISTENER, ROUTE, Delta, Snapshot
@@ -200,3 +201,21 @@ def test_a_rejected_listener_is_retried_soon_after_a_filter_was_accepted() -> No
     proxy.change(by_tags("a"))
     proxy.change(by_tags("a", "c"))
     assert proxy.deliver(proxy.session.tick(RETRY_RELATED_S)) == INBOUNDS
+
+
+def test_all_filters_with_an_unopened_file_are_rejected_at_once() -> None:
+    proxy = Proxy(by_tags("a"))
+    backend = {"type": "File", "file": {"path": "/absent/access.log"}}
+    log = policy(
+        "MeshAccessLog", "log", to=[{"targetRef": {"kind": "Mesh"}, "default": {"backends": [backend]}}]
+    )
+    response = proxy.responses_to(by_tags("a", "b"), log)[0]
+    assert isinstance(response, Send) and response.type_url == FILTER
+    error = {"message": "unable to open file '/absent/access.log': No such file or directory"}
+    request = msg("envoy.service.discovery.v3.DeltaDiscoveryRequest")
+    nack = request(type_url=FILTER, response_nonce=response.nonce, error_detail=error)
+
+    proxy.deliver(proxy.session.receive(serialize(nack), 0))
+
+    sent_again = [name for type_url, names, _ in proxy.envoy.received if type_url == FILTER for name in names]
+    assert list(map(listener_of, sent_again)) == [TCP_IN]
