@@ -136,8 +136,8 @@ _OUTLIER_DETECTION = {
     # all instances share would put the whole load on those that remain.
     "maxEjectionPercent": 100,
     "splitExternalAndLocalErrors": True,
-    # If three of ten requests fail at every instance, chance ejects one after about 240,000 requests.
-    "detectors": {"totalFailures": {"consecutive": 10}, "localOriginFailures": {"consecutive": 3}},
+    # If three of ten requests fail at every instance, chance ejects one after about 22,000 requests.
+    "detectors": {"totalFailures": {"consecutive": 8}, "localOriginFailures": {"consecutive": 3}},
 }
 # With Envoy's two choices, one slow instance of five still gets more than 5 % of the requests.
 _LEAST_REQUEST = {"type": "LeastRequest", "leastRequest": {"choiceCount": 4}}
