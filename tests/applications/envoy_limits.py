@@ -73,7 +73,8 @@ LIMITS = [
     Limit(
         "`listener_filters_timeout`",
         "15 s",
-        "unchanged at the HTTP and TLS ports of gateways; after 2 s, sidecars take a silent client for plain TCP",
+        "unchanged at the HTTP and TLS ports of gateways; after 2 s, sidecars take a silent client for plain TCP. "
+        "A MeshPassthrough then closes it, unless it allows `tcp` there, or HTTP with a `port`",
         "databases.mariadb-transaction",
     ),
     Limit("`delayed_close_timeout`", "1 s", _UNCHANGED, "http1.early-response"),

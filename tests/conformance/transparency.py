@@ -31,7 +31,7 @@ _DECLARED: dict[str, tuple[Any, ...]] = {
     r"/(maxRequestHeadersKb|maxResponseHeadersKb)": (64,),
     r"/maxHeadersCount": (2000,),
     r"/httpProtocolOptions/enableTrailers": (True,),
-    r"/applicationProtocols/\d+": ("http/1.0",),
+    r"/applicationProtocols": (["http/1.1", "h2c"], ["http/1.1", "h2c", "http/1.0"]),
     # A server may speak first behind a MeshPassthrough.
     r"outbound:passthrough:\w+/listenerFilters/\d+": (_ORIGINAL_DST,),
     r"outbound:passthrough:\w+/(listenerFiltersTimeout|continueOnListenerFiltersTimeout)": ("2s", True),

@@ -18,7 +18,9 @@ from chaos.trials import Patches, until
 from xds.model.fallbacks import Activated
 
 REQUESTS = 150
-FAILED_MAX = 50  # eight for each ejection; on a loaded machine, the first ones may end before they are noticed
+FAILED_MAX = (
+    50  # eight for each ejection; on a loaded machine, the first ones may end before they are noticed
+)
 LEFT_S = 15.0
 """The promise is about ten seconds; the rest is for a loaded machine."""
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import hashlib
 import json
@@ -54,6 +55,15 @@ async def body_until_close(call: Call) -> str:
 async def keep_alive(call: Call) -> str:
     """Three requests share a connection."""
     return (await call.fetch(*[call.url("/ok")] * 3, show="%{num_connects} ")).replace("ok", "")
+
+
+@scenario(NGINX, saw="200")
+async def preconnect(call: Call) -> str:
+    """A client connects some seconds before its first request, as browsers and some connection pools do."""
+    async with call.connection() as (reader, writer):
+        await asyncio.sleep(5)
+        writer.write(f"GET {call.target('/ok')} HTTP/1.1\r\nHost: app\r\nConnection: close\r\n\r\n".encode())
+        return statuses((await reader.read()).decode())
 
 
 @scenario(NODE, saw="201 202", executed=2)

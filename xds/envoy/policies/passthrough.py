@@ -98,6 +98,7 @@ def edit_passthrough(draft: Draft, passthrough: Passthrough) -> None:
     if passthrough.direction != "outbound" or not matches:
         return
     draft["filter_chains"] = _unambiguous([*_chains_by_address(matches), *_chains_by_host(matches)])
+    _let_http_clients_wait(draft["filter_chains"], matches)
     hcm.add_tls_inspector(draft)
     draft["listener_filters"].append(named_extension(HTTP_INSPECTOR_FILTER, HTTP_INSPECTOR))
     _let_servers_speak_first(draft, matches)
@@ -118,6 +119,18 @@ def _unambiguous(chains: Iterable[Draft]) -> list[Draft]:
     for chain in chains:
         by_key.setdefault(repr(sorted(chain["filter_chain_match"].items())), chain)
     return list(by_key.values())
+
+
+def _let_http_clients_wait(chains: Iterable[Draft], matches: Iterable[Match]) -> None:
+    """At a port without a match for plain TCP, take all plain text for HTTP.
+
+    A client may connect long before its first request, when the inspector has given up.
+    """
+    tcp_ports = {match.port for match in matches if match.protocol in ("tcp", SPEAKS_FIRST)}
+    for chain in chains:
+        condition = chain["filter_chain_match"]
+        if "destination_port" in condition and condition["destination_port"]["value"] not in tcp_ports:
+            condition.pop("application_protocols", None)
 
 
 def _let_servers_speak_first(draft: Draft, matches: Iterable[Match]) -> None:

@@ -215,3 +215,15 @@ def test_peers_reach_each_other_before_they_are_ready(size: int) -> None:
     listeners = source.connect(node("db-1"), lambda deltas: None).snapshot()[LISTENER]
     names = {name for name in listeners if name.startswith("direct_access")}
     assert names == {f"direct_access_10.0.0.{number}:5432" for number in range(2, size + 1)}
+
+
+def test_http_is_only_detected_at_a_port_that_also_allows_tcp() -> None:
+    """A client that is silent at first has no detected protocol, and must still find its chain."""
+    places = [
+        {"type": "Domain", "value": "www.example.com", "port": 80, "protocol": "http"},
+        {"type": "Domain", "value": "www.example.com", "port": 81, "protocol": "http"},
+        {"type": "IP", "value": "192.0.2.7", "port": 81, "protocol": "tcp"},
+    ]
+    chains = config(restricted("Matched", *places))[LISTENER][OUTBOUND]["filterChains"]
+    matches = [chain["filterChainMatch"] for chain in chains]
+    assert [match["destinationPort"] for match in matches if "applicationProtocols" in match] == [81]
