@@ -7,6 +7,7 @@ raise DecodeError if it is not valid protobuf.
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,6 +22,8 @@ Request, Response, Resource = (
 )
 
 WILDCARD_TYPES: Final = (".Cluster", ".Listener")
+_LISTENER: Final = "type.googleapis.com/envoy.config.listener.v3.Listener"
+_PART_TYPES: Final = (".TypedExtensionConfig", ".RouteConfiguration")
 # No resource has this version, so that the control plane sends it again, or removes it.
 UNKNOWN_VERSION: Final = "unknown"
 # What follows it in the version of a filter says whom its open connections may be from (xds/ecds/stream.py).
@@ -52,6 +55,54 @@ def epoch_note(resources: Resources) -> bytes:
     return bytes(note.SerializeToString())
 
 
+class _WarmingListeners:
+    """Keeps the former version of a listener in the cache until Envoy has the filters and routes of the new one.
+
+    Envoy acknowledges a listener before it has these parts, and starts no listener at all while one waits for a part.
+    """
+
+    def __init__(self, resources: Resources) -> None:
+        self._resources = resources
+        # By the name of the listener: its newest and its former version, and the parts that Envoy has asked for.
+        self._versions: dict[str, list[bytes]] = {}
+        self._parts: defaultdict[str, set[tuple[str, str]]] = defaultdict(set)
+
+    def replace(self, name: str, listener: bytes | None) -> None:
+        """Record that Envoy has acknowledged a listener, or its removal. Call it before the cache changes."""
+        if listener is None:
+            self._versions.pop(name, None)
+            self._parts.pop(name, None)
+            return
+        former = self._resources[_LISTENER].get(name)
+        self._versions[name] = [listener, former] if former else [listener]
+
+    def update(self, type_url: str, names: Iterable[str]) -> int:
+        """Cache the newest complete version of the listeners that these resources concern. Returns how many changed."""
+        if type_url == _LISTENER:
+            return sum(map(self._choose_version, names))
+        if not type_url.endswith(_PART_TYPES):
+            return 0
+        listeners = set()
+        for name in names:
+            # A part is named LISTENER/PART (xds/ecds/split.py).
+            listener = name.rpartition("/")[0]
+            self._parts[listener].add((type_url, name))
+            listeners.add(listener)
+        return sum(map(self._choose_version, listeners))
+
+    def _choose_version(self, name: str) -> bool:
+        if name not in self._versions:
+            return False
+        missing = [part.encode() for url, part in self._parts[name] if part not in self._resources[url]]
+        cached = self._resources[_LISTENER]
+        before = cached.pop(name, None)
+        for version in self._versions[name]:
+            if not any(part in version for part in missing):
+                cached[name] = version
+                break
+        return cached.get(name) != before
+
+
 class Mirror:
     """Follows one stream between Envoy and a control plane, and changes `resources` to what Envoy accepts.
 
@@ -65,6 +116,7 @@ class Mirror:
         self._unanswered: dict[tuple[str, str], dict[str, bytes | None]] = {}
         self._in_use: defaultdict[str, set[str]] = defaultdict(set)
         self._known_types: set[str] = set()
+        self._warming = _WarmingListeners(resources)
 
     def request(self, message: bytes) -> bytes:
         """Take a message of Envoy; returns what the control plane gets. That differs if Envoy has resources that are
@@ -77,7 +129,10 @@ class Mirror:
             is_partial = error.startswith(_PARTLY_REJECTED)
             changes = {name: changes[name] for name in changes if is_partial and f" {name}: " not in error}
         in_use.update(asked.resource_names_subscribe, asked.initial_resource_versions)
-        for name, resource in (changes | dict.fromkeys(asked.resource_names_unsubscribe)).items():
+        changes |= dict.fromkeys(asked.resource_names_unsubscribe)
+        for name, resource in changes.items():
+            if asked.type_url == _LISTENER:
+                self._warming.replace(name, resource)
             self.changes += have.get(name) != resource
             if resource is None:
                 have.pop(name, None)
@@ -85,6 +140,7 @@ class Mirror:
             else:
                 have[name] = resource
                 in_use.add(name)
+        self.changes += self._warming.update(asked.type_url, [*changes, *asked.resource_names_subscribe])
         if asked.initial_resource_versions:
             self._known_types.add(asked.type_url)
             self.changes += len(have.keys() - in_use)  # for `prune`

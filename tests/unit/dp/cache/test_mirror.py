@@ -4,7 +4,7 @@ import pytest
 
 from dp.cache.mirror import UNKNOWN_VERSION, Mirror, Replay, Resources
 from tests.support.dp.cache.messages import Request, Response, accept, request, response, versions_in
-from xds.types import LISTENER, ROUTE, SECRET
+from xds.types import FILTER, LISTENER, ROUTE, SECRET
 
 
 @pytest.fixture
@@ -65,3 +65,28 @@ def test_a_replay_adds_what_envoy_lacks(resources: Resources) -> None:
     assert replay.respond(request(LISTENER, response_nonce="cache")) is None
     assert respond(SECRET, resource_names_subscribe=["own", "missing"]) == (["own"], [])
     assert respond(ROUTE, resource_names_subscribe=["missing"]) == ([], ["missing"])
+
+
+@pytest.mark.parametrize("subscribes_first", [False, True])
+def test_a_listener_is_kept_once_it_has_its_filters(resources: Resources, subscribes_first: bool) -> None:
+    mirror = Mirror(resources)
+    mirror.response(response(LISTENER, body=b"a/tcp new/tcp", a="2", new="1"))
+    requests = [
+        request(LISTENER, response_nonce="1"),
+        request(FILTER, resource_names_subscribe=["a/tcp", "new/tcp"]),
+    ]
+    for message in reversed(requests) if subscribes_first else requests:
+        mirror.request(message)
+    assert versions_in(resources) == {"a": "1", "b": "1", "own": "1"}
+    accept(mirror, FILTER, body=b"", **{"a/tcp": "1"})
+    assert versions_in(resources) == {"a": "2", "a/tcp": "1", "b": "1", "own": "1"}
+
+
+def test_a_listener_is_dropped_if_no_version_has_its_filters(resources: Resources) -> None:
+    """Envoy ends the former listener when it rejects a filter of the new one."""
+    mirror = Mirror(resources)
+    accept(mirror, LISTENER, body=b"a/tcp", a="2")
+    accept(mirror, FILTER, body=b"", **{"a/tcp": "1"})
+    accept(mirror, LISTENER, body=b"a/http", a="3")
+    mirror.request(request(FILTER, resource_names_subscribe=["a/http"], resource_names_unsubscribe=["a/tcp"]))
+    assert versions_in(resources) == {"b": "1", "own": "1"}
