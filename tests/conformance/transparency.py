@@ -35,6 +35,9 @@ _DECLARED: dict[str, tuple[Any, ...]] = {
     # A server may speak first behind a MeshPassthrough.
     r"outbound:passthrough:\w+/listenerFilters/\d+": (_ORIGINAL_DST,),
     r"outbound:passthrough:\w+/(listenerFiltersTimeout|continueOnListenerFiltersTimeout)": ("2s", True),
+    # The host names of one gateway port have their own MeshJWT and MeshGlobalRateLimit.
+    r"/typedPerFilterConfig/[\w.]+:[^/]*": _ANY,
+    r"/typedPerFilterConfig": ({},),
     # Flow control, keepalive, and TLS 1.3.
     rf"{_FILTER}/http2ProtocolOptions(/.*)?": _ANY,
     rf"{_POOL}/explicitHttpConfig/http2ProtocolOptions/.*": _ANY,

@@ -41,6 +41,12 @@ def add_gateway_filters(filters: list[Draft], host: GatewayHost) -> None:
         filters.append(_filter(config, required(host.share)))
 
 
+@hooks.GATEWAY_HOST_FILTER_NAMES.register(KIND)
+def add_gateway_filter_names(names: list[str]) -> None:
+    """Name the filters that `add_gateway_filters` can add."""
+    names += [SERVICE_FILTER, SHARE_FILTER]
+
+
 @hooks.GATEWAY_LISTENER.register(KIND)
 def edit_gateway_listener(draft: Draft, listener: GatewayListener) -> None:
     """Move the limits behind the filters for the whole port, so that what those refuse does not count."""

@@ -93,6 +93,9 @@ GATEWAY_LISTENER: Hook[Draft, GatewayListener] = Hook()
 GATEWAY_HOST: Hook[list[Draft], GatewayHost] = Hook()
 """The HTTP filters that only run for one host name on a port of a builtin gateway."""
 
+GATEWAY_HOST_FILTER_NAMES: Hook[list[str]] = Hook()
+"""The names of all filters that GATEWAY_HOST can add."""
+
 SERVERS: Hook[list[Server], KindConfigs] = Hook()
 """The servers that the filters of an inbound or of a gateway's host name call, and which so need a cluster."""
 

@@ -47,6 +47,12 @@ def add_gateway_filters(filters: list[Draft], host: GatewayHost) -> None:
         filters += _filters(config)
 
 
+@hooks.GATEWAY_HOST_FILTER_NAMES.register(KIND)
+def add_gateway_filter_names(names: list[str]) -> None:
+    """Name the filters that `add_gateway_filters` can add."""
+    names += [AUTHN_FILTER, ALLOW_FILTER]
+
+
 @hooks.GATEWAY_LISTENER.register(KIND)
 def edit_gateway_listener(draft: Draft, listener: GatewayListener) -> None:
     """Close a TCP or TLS port if one of its host names requires tokens."""

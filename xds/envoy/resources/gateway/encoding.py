@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -27,7 +27,7 @@ from xds.envoy.messages.sockets import ALPN_MESH, downstream_socket, server_sock
 from xds.envoy.policies import hooks
 from xds.envoy.policies.faultinjection import TAGS_HEADER, tags_header
 from xds.envoy.resources.backends import GATEWAY_BUFFER_BYTES
-from xds.envoy.resources.gateway.hostnames import ANY_HOST
+from xds.envoy.resources.gateway.hostnames import ANY_HOST, normalize_hostname
 from xds.model.gateway import GatewayHost, GatewayListener
 from xds.model.inputs.facts import Pairs
 from xds.model.inputs.policy_config import KindConfigs
@@ -62,15 +62,15 @@ class Host(NamedTuple):
 @dataclass(frozen=True, slots=True)
 class Routes:
     """What a route configuration of a gateway depends on. tags: of the gateway. secure: served with TLS only.
-    sends_tags: some server may inject faults by the tags of its clients. filters: the names of the HTTP filters of
-    each listener's host name, if these share a filter chain."""
+    sends_tags: some server may inject faults by the tags of its clients. listeners: the host names of the listeners,
+    if there are several that share a filter chain."""
 
     name: str
     hosts: tuple[Host, ...]
     tags: Pairs
     secure: bool = False
     sends_tags: bool = False
-    filters: tuple[tuple[str, tuple[str, ...]], ...] = ()
+    listeners: tuple[str, ...] = ()
 
 
 @derivation
@@ -91,6 +91,9 @@ def gateway_routes(ctx: Context, value: Routes) -> Encoded:
         "ignore_port_in_host_matching": True,
         "validate_clusters": wrap_value(False),
     }
+    # The filters of all host names are turned off here, and each virtual host turns its own on again. Envoy updates
+    # routes and filters separately, so this also names those that no policy has added. An unknown one runs for all.
+    draft["typed_per_filter_config"] = _switch_filters(value.listeners, {"disabled": True})
     transparency.remove_retriable_mark(draft)
     if value.sends_tags:  # Envoy applies the removal above after the headers of routes
         draft["request_headers_to_add"] = [{"header": {"key": TAGS_HEADER, "value": tags_header(value.tags)}}]
@@ -107,9 +110,8 @@ def _virtual_host(value: Routes, host: Host) -> Draft:
     if host.misdirected:
         response = {"match": {"prefix": "/"}, "direct_response": {"status": MISDIRECTED_STATUS}}
         return draft | {"routes": [response]}
-    # Each filter runs unless it is turned off here, so routes that are older than the listener let nothing pass.
-    others = (name for listener, names in value.filters if listener != host.listener for name in names)
-    draft["typed_per_filter_config"] = {name: Typed(FILTER_CONFIG, {"disabled": True}) for name in others}
+    own = (listener for listener in value.listeners if normalize_hostname(listener) == host.listener)
+    draft["typed_per_filter_config"] = _switch_filters(own, {"config": {}})
     pairs = [pair for group in host.routes for pair in sorted(routes.route_drafts(group), key=_position)]
     return draft | {"routes": [_route(route, each, value, host) for route, each in pairs]}
 
@@ -199,10 +201,11 @@ def _host_filters(host: GatewayHost) -> list[Draft]:
     return [added | {"name": f"{added['name']}:{host.hostname}"} for added in filters]
 
 
-@derivation
-def filter_names(ctx: Context, host: GatewayHost) -> tuple[str, ...]:
-    """Return the names of the HTTP filters that policies add for one host name."""
-    return tuple(added["name"] for added in _host_filters(host))
+def _switch_filters(hostnames: Iterable[str], setting: Draft) -> Draft:
+    """Return one FilterConfig for each HTTP filter that policies can add for these host names."""
+    names: list[str] = []
+    hooks.GATEWAY_HOST_FILTER_NAMES.apply(names)
+    return {f"{name}:{hostname}": Typed(FILTER_CONFIG, setting) for hostname in hostnames for name in names}
 
 
 def _matching(value: GatewayListener, hostname: str) -> Draft:

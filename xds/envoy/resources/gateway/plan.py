@@ -22,7 +22,6 @@ from xds.envoy.resources.gateway.encoding import (
     RUNTIME_LAYER,
     Host,
     Routes,
-    filter_names,
     gateway_listener,
     gateway_routes,
     runtime_layer,
@@ -160,8 +159,8 @@ class _Planner:
             return replace(listener, splits=tuple(self._splits(entries))), items
         for host in listener.hosts:
             items += server_items(servers_of(host.configs), self.client)
-        shared = listener.hosts if listener.has_one_chain else ()
-        filters = tuple((normalize_hostname(host.hostname), filter_names(self.ctx, host)) for host in shared)
+        is_shared = listener.has_one_chain and len(entries) > 1
+        sharing = tuple(entry.hostname for entry in entries) if is_shared else ()
         route_configs = []
         for hostname, hosts in self._hosts(listener, entries):
             value = Routes(
@@ -170,7 +169,7 @@ class _Planner:
                 self.facts.tags,
                 listener.secure,
                 bool(self.profile.client_tags),
-                filters,
+                sharing,
             )
             route_configs.append((hostname, value.name))
             items.append(Item(ROUTE, value.name, gateway_routes.query(value)))

@@ -11,6 +11,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from tests.support.certificates import make_certificate
+from tests.support.policies.tokens import FIXED_JWKS
 from tests.support.xds.envoy.envoy_check import validate
 from tests.support.xds.envoy.worlds import (
     MTLS,
@@ -555,3 +556,25 @@ def test_a_gateway_sends_its_tags_if_faults_depend_on_them() -> None:
     routes = [route("MeshHTTPRoute", HTTP_RULES), faults]
     (found,) = config(documents({"port": 80, "protocol": "HTTP"}, routes=routes))[ROUTE].values()
     assert "&kuma.io/service=edge&" in found["requestHeadersToAdd"][0]["header"]["value"]
+
+
+def test_routes_do_not_change_with_the_filters_of_a_host_name() -> None:
+    """Envoy updates them separately, so the MeshJWT of one host name would briefly apply to the others."""
+    listeners = [
+        {"port": 80, "protocol": "HTTP", "hostname": name, "tags": {"host": name}} for name in ("a", "b")
+    ]
+    provider = {"issuer": "https://login.test", "audiences": ["shop"], "jwks": {"inline": FIXED_JWKS}}
+    jwt = policy(
+        "MeshJWT",
+        "users",
+        targetRef={"kind": "MeshGateway", "name": "edge", "tags": {"host": "a"}},
+        to=[{"targetRef": {"kind": "Mesh"}, "default": {"providers": [provider]}}],
+    )
+    public = documents(*listeners, routes=[route("MeshHTTPRoute", HTTP_RULES)])
+    protected = config([*public, jwt])
+    assert protected[ROUTE] == config(public)[ROUTE]
+    name = "envoy.filters.http.jwt_authn:a"
+    (routes,) = protected[ROUTE].values()
+    assert name in str(protected[LISTENER])
+    assert routes["typedPerFilterConfig"][name]["disabled"]
+    assert [host["name"] for host in routes["virtualHosts"] if name in host["typedPerFilterConfig"]] == ["a"]
