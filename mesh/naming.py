@@ -250,6 +250,8 @@ def ca_secret_name(mesh: str, *, unified: bool = False) -> str:
 
 
 TRUST_BUNDLE_SECRET = "system_trust_bundle"
+ALPN_CHECK = "raftmesh-check"
+"""The protocol that a liveness check offers in its TLS handshake."""
 RETRIABLE_HEADER = "x-raftmesh-retriable"
 """A proxy adds it to its own error response if the request can be sent again without harm."""
 NO_DESTINATION_INBOUND = "self_transparentproxy_no_destination_inbound"

@@ -26,6 +26,7 @@ from xds.types import Access
 _FILTERS = TYPE_PREFIX + "envoy.extensions.filters."
 NETWORK_RBAC = _FILTERS + "network.rbac.v3.RBAC"
 HTTP_RBAC = _FILTERS + "http.rbac.v3.RBAC"
+WITH_MATCHER = TYPE_PREFIX + "envoy.extensions.common.matching.v3.ExtensionWithMatcher"
 _JWT = _FILTERS + "http.jwt_authn.v3.JwtAuthentication"
 _EXT_AUTHZ = _FILTERS + "http.ext_authz.v3.ExtAuthz"
 _RULES = "envoy.config.rbac.v3.RBAC"
@@ -102,6 +103,12 @@ def admitted_by(config: Any) -> Condition:
         return _by_tokens(unpack_any(config))
     if config.type_url == _EXT_AUTHZ:
         return ["opaque", "authorized"]
+    if config.type_url == WITH_MATCHER:
+        wrapper = unpack_any(config)
+        by_filter = admitted_by(wrapper.extension_config.typed_config)
+        # The rest of the wrapper says which requests skip the filter.
+        wrapper.ClearField("extension_config")
+        return any_of([_opaque(wrapper), by_filter])
     return ALWAYS
 
 

@@ -117,8 +117,12 @@ def _served(listener: Encoded, features: Collection[str]) -> Encoded:
 
 
 def _chains(listener: Any) -> list[Any]:
-    """Return the chains that can have connections."""
-    return [chain for chain in (*listener.filter_chains, listener.default_filter_chain) if chain.filters]
+    """Return the chains that can have connections of applications."""
+    return [
+        chain
+        for chain in (*listener.filter_chains, listener.default_filter_chain)
+        if chain.filters and naming.ALPN_CHECK not in chain.filter_chain_match.application_protocols
+    ]
 
 
 def _transports(listener: Any) -> set[tuple[bytes, bytes]]:

@@ -16,7 +16,14 @@ from functools import cache
 from typing import Any
 
 from mesh.work import spend
-from xds.ecds.access import HTTP_RBAC, NETWORK_RBAC, access_of, admitted_by, admitted_by_http_filters
+from xds.ecds.access import (
+    HTTP_RBAC,
+    NETWORK_RBAC,
+    WITH_MATCHER,
+    access_of,
+    admitted_by,
+    admitted_by_http_filters,
+)
 from xds.ecds.conditions import ALWAYS, NEVER, Condition, all_of, any_of
 from xds.encode import encode, version_of
 from xds.proto import TYPE_PREFIX, msg, msg_of_url, pack_any, serialize, unpack_any
@@ -30,17 +37,17 @@ _HTTP = TYPE_PREFIX + "envoy.extensions.filters.http."
 MANAGER = _NETWORK + "http_connection_manager.v3.HttpConnectionManager"
 TCP_PROXY = _NETWORK + "tcp_proxy.v3.TcpProxy"
 _CONNECTION_LIMIT = _NETWORK + "local_ratelimit.v3.LocalRateLimit"
-_WITH_MATCHER = TYPE_PREFIX + "envoy.extensions.common.matching.v3.ExtensionWithMatcher"
 _NO_OP = _NETWORK + "set_filter_state.v3.Config"
 HTTP_FILTERS = _HTTP + "filter_chain.v3.FilterChainConfig"
 _PERMISSION_FILTERS = ("envoy.filters.http.rbac", "raftmesh.rbac.second")
 _ROUTE_FILTERS = "raftmesh.filters"
+_FILTER_SWITCH = "envoy.config.route.v3.FilterConfig"
 _INBOUND = 1  # envoy.config.core.v3.TrafficDirection
 _WORK_PER_CHAIN = 30
 
 # Other filters, which only a MeshProxyPatch can add, may need their listener to warm up, as Wasm and OAuth2 do.
 _DISCOVERABLE_HTTP_FILTERS = (
-    _WITH_MATCHER,
+    WITH_MATCHER,
     *(
         f"{_HTTP}{name}."
         for name in (
@@ -231,6 +238,9 @@ class _Splitter:
 def _is_discoverable(manager: Any) -> bool:
     if not manager.http_filters or manager.WhichOneof("route_specifier") not in ("route_config", "rds"):
         return False
+    # Routes cannot turn off a filter that is nested in another one.
+    if _FILTER_SWITCH.encode() in serialize(manager.route_config):
+        return False
     for http_filter in manager.http_filters:
         is_known = http_filter.typed_config.type_url.startswith(_DISCOVERABLE_HTTP_FILTERS)
         if not is_known or http_filter.disabled or http_filter.is_optional:
@@ -245,8 +255,11 @@ def _permissions_to_routes(manager: Any) -> Condition:
     """
     filters = manager.http_filters
     positions = [at for at, http_filter in enumerate(filters) if http_filter.name == _PERMISSION_FILTERS[0]]
-    if not positions or positions[-1] - positions[0] > 1:
+    if not positions:
         return ALWAYS
+    # Permissions have at most two filters, which are adjacent. Those of a patch must not get their rules.
+    while positions[-1] - positions[0] > 1:
+        filters[positions.pop()].name += ".patched"
     configs = [filters[at].typed_config for at in positions]
     if any(config.type_url != HTTP_RBAC for config in configs):
         return ALWAYS
@@ -269,10 +282,10 @@ def _filters_to_routes(manager: Any) -> Condition:
     start = names.index(_PERMISSION_FILTERS[-1]) + 1 if _PERMISSION_FILTERS[-1] in names else 0
     # Routes cannot hold a filter with a matcher, such as a limit for certain callers.
     positions = [
-        at for at in range(start, len(filters) - 1) if filters[at].typed_config.type_url != _WITH_MATCHER
+        at for at in range(start, len(filters) - 1) if filters[at].typed_config.type_url != WITH_MATCHER
     ]
     moved = [filters[at] for at in positions]
-    admitted = admitted_by_http_filters(moved)
+    admitted = all_of(admitted_by(http_filter.typed_config) for http_filter in moved)
     if moved:
         config = msg_of_url(HTTP_FILTERS + "PerRoute")(filter_chain=_filter_list(moved))
         manager.route_config.typed_per_filter_config[_ROUTE_FILTERS].CopyFrom(pack_any(config))
@@ -336,4 +349,4 @@ def _deny_all() -> Any:
 
 @cache
 def _disabled() -> Any:
-    return pack_any(msg("envoy.config.route.v3.FilterConfig")(disabled=True))
+    return pack_any(msg(_FILTER_SWITCH)(disabled=True))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from mesh.naming import ALPN_CHECK
 from mesh.policy.fallbacks import CIRCUIT_BREAKER, LOAD_BALANCING
 from mesh.resource import ZONE_TAG
 from xds import types
@@ -20,7 +21,7 @@ from xds.envoy.draft import (
     stat_name,
     wrap_value,
 )
-from xds.envoy.messages.sockets import ALPN_CHECK, ALPN_H2, ALPN_MESH, upstream_socket
+from xds.envoy.messages.sockets import ALPN_H2, ALPN_MESH, upstream_socket
 from xds.model.identity.tls import UpstreamTls
 from xds.model.inputs.facts import Pairs
 from xds.proto import msg, parse

@@ -13,7 +13,6 @@ TLS = "envoy.extensions.transport_sockets.tls.v3."
 SOCKET = "envoy.transport_sockets.tls"
 ALPN_MESH, ALPN_H2 = "kuma", "h2"
 # Offered by a health check that only asks whether the proxy is alive (ADR 140).
-ALPN_CHECK = "raftmesh-check"
 SPIRE_CLUSTER = "system_identity_sds-spire-agent"
 _VERSIONS = {
     "TLSAuto": "TLS_AUTO",

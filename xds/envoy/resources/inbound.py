@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from mesh.naming import contextual
+from mesh.naming import ALPN_CHECK, contextual
 from mesh.proxies.types import ORIGINAL_SOURCE_MARK
 from mesh.resource import SERVICE_TAG
 from xds.ecds.split import encode_listener
@@ -12,7 +12,7 @@ from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, copy_draft, named_extension, seconds, serialized, wrap_value
 from xds.envoy.messages import cluster, hcm, traffic_stats, transparency
-from xds.envoy.messages.sockets import ALPN_CHECK, ALPN_H2, ALPN_MESH, downstream_socket, offer_h2
+from xds.envoy.messages.sockets import ALPN_H2, ALPN_MESH, downstream_socket, offer_h2
 from xds.envoy.policies import callers, hooks, meshtls
 from xds.model.inbound import Inbound
 from xds.model.inputs.dataplanes import InboundFacts

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable
 from typing import Any
 
@@ -14,6 +15,7 @@ from tests.applications.policy_changes import ROWS
 from tests.support.policies.tokens import FIXED_JWKS
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, TCP_IN, Sidecar
 from tests.support.xds.envoy.worlds import node, policy
+from xds.ecds.access import HTTP_RBAC, WITH_MATCHER
 from xds.ecds.split import listener_of
 from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
 from xds.limits import RETRY_RELATED_S, RETRY_S_MAX
@@ -151,6 +153,48 @@ def test_more_audiences_and_claim_values_take_nothing_away() -> None:
     assert proxy.change(by_tags("*"), jwt("ab", "xy")) == set()
     assert proxy.change(by_tags("*"), jwt("b", "xy")) == {HTTP_IN}
     assert proxy.change(by_tags("*"), jwt("b", "y")) == {HTTP_IN}
+
+
+def patched(name: str, config: Json, *more: Json) -> Json:
+    """Return a MeshProxyPatch that adds an HTTP filter to the inbounds."""
+    added = {
+        "operation": "AddBefore",
+        "match": {"name": "envoy.filters.http.router", "origin": "inbound"},
+        "value": json.dumps({"name": name, "typedConfig": config}),
+    }
+    return policy("MeshProxyPatch", "patch", default={"appendModifications": [{"httpFilter": added}, *more]})
+
+
+def test_the_rbac_filter_of_a_patch_may_move_without_a_drain() -> None:
+    admin = {"permissions": [{"urlPath": {"path": {"prefix": "/admin"}}}], "principals": [{"any": True}]}
+    rules = {"action": "DENY", "policies": {"admin": admin}}
+    patch = patched("envoy.filters.http.rbac", {"@type": HTTP_RBAC, "rules": rules})
+    local = {"http": {"requestRate": {"num": 9, "interval": "1s"}}}
+    limit = policy(
+        "MeshRateLimit", "limit", targetRef={"kind": "Dataplane"}, rules=[{"default": {"local": local}}]
+    )
+    proxy = Proxy(by_tags("a"), patch)
+    assert proxy.change(by_tags("a"), patch, limit) == set()
+    assert proxy.change(by_tags("a"), patch) == set()
+
+
+def test_a_filter_with_a_matcher_can_take_access_away() -> None:
+    def wrapped(**rbac: Json) -> Json:
+        inner = {"name": "rbac", "typedConfig": {"@type": HTTP_RBAC, **rbac}}
+        return patched("wrapped", {"@type": WITH_MATCHER, "extensionConfig": inner})
+
+    assert HTTP_IN in Proxy(by_tags("a"), wrapped()).change(by_tags("a"), wrapped(rules={}))
+
+
+def test_a_filter_that_a_route_turns_off_is_not_nested() -> None:
+    switch = {"@type": "type.googleapis.com/envoy.config.route.v3.FilterConfig", "disabled": True}
+    host = {
+        "operation": "Patch",
+        "match": {},
+        "value": json.dumps({"typedPerFilterConfig": {"mine": switch}}),
+    }
+    proxy = Proxy(patched("mine", {"@type": HTTP_RBAC}, {"virtualHost": host}))
+    assert b"mine" in proxy.envoy.resources[LISTENER][HTTP_IN]
 
 
 def test_an_older_envoy_gets_its_http_listeners_whole() -> None:
