@@ -32,13 +32,14 @@ from cp.limits import (
     CHECK_WORK_MAX,
 )
 from cp.observability.drains.announcements import Announcement, announce_drains
-from cp.observability.drains.proxies import is_likely_to_drain, online_dataplanes
+from cp.observability.drains.proxies import is_likely_to_drain, online_dataplanes, online_zone_proxies
 from cp.observability.traffic.coverage import gaps
 from cp.observability.traffic.edges import Query
 from cp.observability.traffic.ended_calls import ended_calls, proxies_to_examine
 from cp.observability.traffic.limits import CALLS_DEFAULT_S, ENDED_CALLS_MAX
 from cp.observability.traffic.reachability import Reachability
 from cp.observability.traffic.summary import Summary
+from cp.restore.witnesses import held_proxies
 from cp.write.hooks import with_warnings
 from cp.write.impact import Impact, Impacts, effective_changes, may_change_listeners, may_end_calls, meshes_of
 from cp.write.operations import Result
@@ -63,6 +64,7 @@ CHECK = query(
     "how long to check which calls this ends and which policies have no effect, also for Dataplanes; 0s: not at all",
 )
 _PLAN = "`raftmesh plan` checks all"
+_HELD = "proxies that are held after a restore do not get this change yet; see `raftmesh cluster held`"
 _BUSY = f"this replica is busy with other writes; {_PLAN}"
 
 
@@ -308,10 +310,12 @@ async def _add_calls(
         review.unchecked.append(_BUSY)
         return
     proxies = await asyncio.to_thread(proxies_to_examine, view, meshes, changes, seen, CHECK_PROXIES_MAX)
-    impact = await checks.impact(view, changes, proxies)
+    impact = await checks.impact(view, changes, [*proxies, *online_zone_proxies(view)])
     review.ended, review.drains = await asyncio.to_thread(
         _effects, context, seen, impact, view, changes, meshes
     )
+    if (review.ended or review.drains) and any(key.mesh in meshes for key, _ in held_proxies(view)):
+        review.unchecked.append(_HELD)
     total = sum(view.count("Dataplane", mesh) for mesh in meshes)
     # Without this condition, every write of a policy to a large mesh would have a warning.
     if total > len(proxies) and (checks_calls or review.drains):

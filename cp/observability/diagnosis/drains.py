@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from cp.observability.diagnosis.changes import Noted
 from cp.observability.diagnosis.evidence import Evidence, any_of, of_service, service_name
 from cp.observability.drains.counts import Drained, format_drained
-from cp.observability.drains.proxies import DRAINING_KINDS, drain_time_s
+from cp.observability.drains.proxies import DRAINING_KINDS, ROUTE_KINDS, drain_time_s
 from cp.observability.traffic.coverage import format_names
-from cp.observability.traffic.edges import INBOUND, timestamp
+from cp.observability.traffic.edges import INBOUND, ZONE_PROXIES, timestamp
 from mesh.health.diagnostic import Change, Diagnostic, diagnostic
 from mesh.registry import POLICY_KINDS
 from xds.ecds.drains import DEFAULT_DRAIN_TIME_S
@@ -65,6 +65,11 @@ def _cause(evidence: Evidence, drained: Drained) -> Noted | None:
 
     def is_of_mesh(noted: Noted) -> bool:
         kind = noted.change.type
+        # A new mesh has no connections yet.
+        if kind == "Mesh" and noted.change.action == "created":
+            return False
+        if kind in ROUTE_KINDS:
+            return drained.source.kind in ZONE_PROXIES and noted.key.mesh == mesh
         return (
             kind in DRAINING_KINDS and kind not in POLICY_KINDS and (noted.key.mesh or noted.key.name) == mesh
         )

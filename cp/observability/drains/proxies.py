@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import islice
 
 from cp.write.impact import node_metadata
 from mesh.proxies.types import INSIGHT_OF_KIND
@@ -15,6 +16,9 @@ DRAINING_KINDS = frozenset(
     ("Mesh", "MeshGateway", "MeshIdentity", "MeshPassthrough", "MeshProxyPatch")
 ).union(policies_with(lambda kind: kind.protects))
 """The kinds that decide on access or transport, so that their changes can drain any proxy."""
+ROUTE_KINDS = ("MeshHTTPRoute", "MeshTCPRoute")
+"""A zone proxy has a filter chain for each subset of a service that these name."""
+_ZONE_PROXY_KINDS = ("ZoneIngress", "ZoneEgress")
 # These can make listeners whose filters are not all sent by discovery, so that any policy can drain them.
 _INLINING_KINDS = ("MeshGateway", "MeshPassthrough", "MeshProxyPatch")
 
@@ -22,6 +26,8 @@ _INLINING_KINDS = ("MeshGateway", "MeshPassthrough", "MeshProxyPatch")
 def is_likely_to_drain(view: View, key: ResourceKey) -> bool:
     """Return whether a change of a resource is worth a derivation that nobody has asked for."""
     if key.kind in DRAINING_KINDS:
+        return True
+    if key.kind in ROUTE_KINDS and any(map(view.count, _ZONE_PROXY_KINDS)):
         return True
     return KINDS[key.kind].is_policy and any(view.count(kind, key.mesh) for kind in _INLINING_KINDS)
 
@@ -38,6 +44,13 @@ def online_dataplanes(view: View, meshes: Iterable[str]) -> Iterator[Resource]:
         for insight in view.list("DataplaneInsight", mesh):
             if insight.spec.is_online and (dataplane := view.get("Dataplane", mesh, insight.name)):
                 yield dataplane
+
+
+def online_zone_proxies(view: View) -> Iterator[ResourceKey]:
+    """Yield one connected ZoneIngress and one ZoneEgress. The others have the same filter chains."""
+    for kind in _ZONE_PROXY_KINDS:
+        online = (proxy.key for proxy in view.list(kind) if is_online(view, proxy.key))
+        yield from islice(online, 1)
 
 
 def drain_time_s(view: View, proxy: ResourceKey) -> int:

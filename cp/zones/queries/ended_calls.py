@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from cp.limits import CHECK_DERIVATIONS_MAX, CHECK_PROXIES_MAX
 from cp.observability.drains.announcements import ANNOUNCEMENTS_MAX, Announcement, announce_drains
-from cp.observability.drains.proxies import online_dataplanes
+from cp.observability.drains.proxies import online_dataplanes, online_zone_proxies
 from cp.observability.traffic.edges import Edge, Query, Source, Target
 from cp.observability.traffic.ended_calls import call_document, ending_calls, proxies_to_examine
 from cp.observability.traffic.limits import CALLS_DEFAULT_S
@@ -205,7 +205,8 @@ class ZoneChecks:
             )
         if self._running >= CHECK_DERIVATIONS_MAX:
             raise CannotInspect("it is busy with other checks")
-        impact = await asyncio.shield(self._impact(view, changes, only))
+        examined = None if only is None else [*only, *online_zone_proxies(view)]
+        impact = await asyncio.shield(self._impact(view, changes, examined))
         result = _Result(left_out=impact.left_out)
         if only is not None:
             result.left_out = sum(view.count("Dataplane", mesh) for mesh in check.meshes) - len(only)

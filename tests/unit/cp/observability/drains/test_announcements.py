@@ -9,7 +9,7 @@ import pytest
 
 from cp.guards.scope import longest_drain_s
 from cp.observability.drains.announcements import Announcement, announce_drains
-from cp.observability.drains.proxies import is_likely_to_drain
+from cp.observability.drains.proxies import is_likely_to_drain, online_zone_proxies
 from cp.runtime.settings.schema import Config
 from cp.write.impact import Derivation, Impact
 from mesh.resource import ResourceKey
@@ -100,6 +100,18 @@ def test_an_ordinary_policy_is_only_checked_unasked_in_a_mesh_with_inline_filter
     assert not is_likely_to_drain(Zone().view, timeout)
     assert is_likely_to_drain(Zone(NO_PASSTHROUGH).view, timeout)
     assert is_likely_to_drain(Zone().view, timeout._replace(kind="MeshJWT"))
+
+
+def test_a_route_is_checked_unasked_at_one_connected_ingress() -> None:
+    ingresses = [
+        {"type": "ZoneIngress", "name": name, "networking": {"address": "10.0.0.9", "port": 10001}}
+        for name in "abc"
+    ]
+    subscriptions = connected("")["subscriptions"]
+    insights = [{"type": "ZoneIngressInsight", "name": name, "subscriptions": subscriptions} for name in "bc"]
+    view = Zone(*ingresses, *insights).view
+    assert is_likely_to_drain(view, ResourceKey("MeshTCPRoute", "default", "split"))
+    assert [proxy.name for proxy in online_zone_proxies(view)] == ["b"]
 
 
 @pytest.mark.parametrize(("reported", "expected"), [("5", 5), ("soon", 30), ("86400", 600)])
