@@ -124,7 +124,8 @@ _RETRY = {
                 "retryOn": ["ConnectFailure", "RefusedStream"],
                 "retriableResponseHeaders": [{"name": RETRIABLE_HEADER, "type": "Present"}],
                 "hostSelection": [{"predicate": "OmitPreviousHosts"}],
-                "hostSelectionMaxAttempts": 5,
+                # The instance that has failed has the fewest open requests, so of two it wins 15 of 16 draws.
+                "hostSelectionMaxAttempts": 100,
             },
         }
     ),

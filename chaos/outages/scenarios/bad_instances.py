@@ -43,7 +43,9 @@ async def _start(rig: Rig, instances: int) -> tuple[Cluster, Proxy, list[Proxy]]
     cluster = await rig.cluster(size=1)
     await _default_mesh(cluster)
     starting = (rig.proxy(cluster, f"backend-{number + 1}") for number in range(instances))
-    web, *backends = await asyncio.gather(rig.proxy(cluster, "web-1", calls=["backend"]), *starting)
+    backends = await asyncio.gather(*starting)
+    # A caller that starts first takes the service for TCP, and may still do so when the control plane is killed.
+    web = await rig.proxy(cluster, "web-1", calls=["backend"])
     await _until_all_respond(web, backends)
     return cluster, web, backends
 
