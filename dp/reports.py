@@ -43,7 +43,7 @@ FAILURES_MAX: Final = 3
 # After this time without a configuration, the runner asks why.
 START_S: Final = 5.0
 _NO_REPORTS: Final = "Kuma and older releases of raftmesh do not accept reports"
-REJECTED: Final = r"/stats?usedonly&type=Counters&filter=_manager\.[lc]ds\.update_rejected$"
+REJECTED: Final = r"/stats?usedonly&type=Counters&filter=(\.[lcr]ds|config_discovery)\..*update_rejected$"
 
 
 def run_id_of(secret: str) -> str:

@@ -24,7 +24,7 @@ from dp.envoy.reconnection import add_retry_policy
 from dp.envoy.stats_tags import FASTER
 from dp.envoy.token_file import TAP, token_filters
 from mesh.records.loading import DELTA_FEATURE
-from xds.envoy.messages.lean_stats import EXCLUDED, EXCLUDED_PREFIX
+from xds.envoy.messages.lean_stats import EXCLUDED
 from xds.model.inputs.client import LEAN_FEATURE
 from xds.server.stat_reports import INTERVAL_HEADER, NODE_HEADER, TYPE_HEADER
 from xds.types import LATENCY_BOUNDS_MS, STAT_SCOPE
@@ -162,8 +162,7 @@ def build(p: Parameters) -> dict[str, Any]:
             {"match": {"prefix": f"{STAT_SCOPE}."}, "buckets": buckets}
         ]
     if LEAN_FEATURE in p.features:
-        patterns: list[dict[str, Any]] = [{"safeRegex": {"regex": regex}} for regex in EXCLUDED]
-        patterns.append({"prefix": EXCLUDED_PREFIX})
+        patterns = [{"safeRegex": {"regex": regex}} for regex in EXCLUDED]
         config["statsConfig"]["statsMatcher"] = {"exclusionList": {"patterns": patterns}}
         config["deferredStatOptions"] = {"enableDeferredCreationStats": True}
         config.setdefault("clusterManager", {})["enableDeferredClusterCreation"] = True

@@ -22,10 +22,15 @@ _OF_CLUSTERS = (
     # Equal for all clusters; the listeners and the server report them, too.
     r"ssl\.certificate\..*|\w+_context_secrets_not_ready",
 )
-EXCLUDED = (rf"cluster\..*\.({'|'.join(_OF_CLUSTERS)})", r"http\..*\.rds\..*")
+# The subscriptions to filters and routes keep only their rejections, by which the runner knows that it is not ready.
+_OF_SUBSCRIPTIONS = (
+    r"config_\w+|init_fetch_timeout|update_(attempt|duration|empty|failure|success|time)|version\w*"
+)
+EXCLUDED = (
+    rf"cluster\..*\.({'|'.join(_OF_CLUSTERS)})",
+    rf"(extension_config_discovery|http\..*\.rds)\..*\.({_OF_SUBSCRIPTIONS})",
+)
 """Patterns for the bootstrap: the whole names of statistics that are not created."""
-EXCLUDED_PREFIX = "extension_config_discovery."
-"""The subscriptions to filters. The control plane reports their rejections."""
 
 _MATCHER = "envoy.config.metrics.v3.StatsMatcher"
 
