@@ -157,9 +157,9 @@ async def restore_before_a_new_signing_key(rig: Rig) -> None:
     traffic = await rig.traffic(web, "backend", former)
     backup = await cluster.backup()
     backend = await rig.proxy(cluster, "backend-2", start=False)
+    name, key = f"dataplane-token-signing-key-{MESH}-2", await cluster.raftmesh("generate", "signing-key")
     request = {"validFor": "60s", "mesh": MESH, "dataplane": backend.document}
     backend.token = await cluster.call("POST", "/tokens/dataplane", request)
-    name, key = f"dataplane-token-signing-key-{MESH}-2", await cluster.raftmesh("generate", "signing-key")
     await cluster.put({"type": "Secret", "mesh": MESH, "name": name, "data": key})
     await backend.start()
     await traffic.served_by(backend)

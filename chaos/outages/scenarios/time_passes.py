@@ -35,7 +35,7 @@ async def mtls_switch_with_a_stalled_stream(rig: Rig) -> None:
             await cluster.put(mesh | fields)
             await rig.watch(STALL_S)
             status = await cluster.raftmesh("mesh", "status")
-            rig.check("waits for backend-1" in status, f"the step does not say whom it waits for: {status}")
+            rig.check("waiting for backend-1" in status, f"the step does not say whom it waits for: {status}")
 
         async def has_ended(number: int = number) -> bool:
             return sum(each.log().count("have applied the mTLS mode") for each in cluster.replicas) >= number
