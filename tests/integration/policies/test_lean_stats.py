@@ -24,6 +24,7 @@ async def test_a_destination_has_few_statistics_until_it_is_called(mesh: Service
     assert {name for name in unused if not name.startswith("cluster.")} == {
         f"listener.{HOST}_{mesh.ports.backend}.downstream_cx_active",
         "http.NAME.no_route",
+        f"http.NAME.rds.outbound_{HOST}_{mesh.ports.backend}.update_rejected",
     }
     assert "cluster.NAME.membership_healthy" in unused and len(unused) <= 25, unused
 
