@@ -17,9 +17,11 @@ content would get different versions on different replicas.
 from __future__ import annotations
 
 import json
+import os
+import threading
 import zlib
 from collections.abc import Mapping
-from functools import cache
+from functools import cache, cached_property
 from pathlib import Path
 from typing import Any, cast
 
@@ -67,11 +69,33 @@ class _Files:
         return self._by_symbol[symbol]
 
 
-@cache
-def pool() -> descriptor_pool.DescriptorPool:
-    """Return the private pool. For protobuf helpers that take a `descriptor_pool` argument."""
-    data = zlib.decompress(_DESCRIPTORS.read_bytes())
-    return descriptor_pool.DescriptorPool(_Files(descriptor_pb2.FileDescriptorSet.FromString(data)))
+class _LockedPool:
+    """The private pool. Protobuf raises TypeError if two threads load the same file into it, so look-ups take turns.
+
+    It has the one method of a DescriptorPool that json_format calls.
+    """
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        # A trial runs in a fork, where the thread that holds the lock would not exist.
+        os.register_at_fork(
+            before=self._lock.acquire, after_in_parent=self._lock.release, after_in_child=self._lock.release
+        )
+
+    @cached_property
+    def _pool(self) -> descriptor_pool.DescriptorPool:
+        data = zlib.decompress(_DESCRIPTORS.read_bytes())
+        return descriptor_pool.DescriptorPool(_Files(descriptor_pb2.FileDescriptorSet.FromString(data)))
+
+    def message_class(self, full_name: str) -> type[Message]:
+        with self._lock:
+            return message_factory.GetMessageClass(self._pool.FindMessageTypeByName(full_name))
+
+    def FindMessageTypeByName(self, full_name: str) -> Any:
+        return self.message_class(full_name).DESCRIPTOR
+
+
+_POOL: Any = _LockedPool()
 
 
 @cache
@@ -82,10 +106,9 @@ def msg(full_name: str) -> type[Any]:
     because its fields are known at run time only.
     """
     try:
-        descriptor = pool().FindMessageTypeByName(full_name)
+        return cast("type[Any]", _POOL.message_class(full_name))
     except KeyError:
         raise UnknownMessage(f"{full_name}: no such message in Envoy's v3 API") from None
-    return cast("type[Any]", message_factory.GetMessageClass(descriptor))
 
 
 def msg_of_url(type_url: str) -> type[Any]:
@@ -138,7 +161,7 @@ def duration(seconds: float) -> Any:
 
 def to_json(message: Message) -> dict[str, Any]:
     """Return the message as proto3 JSON (camelCase), each Any opened as `{"@type": ...}`."""
-    return json_format.MessageToDict(message, descriptor_pool=pool())
+    return json_format.MessageToDict(message, descriptor_pool=_POOL)
 
 
 def from_json(full_name: str, value: Mapping[str, Any] | str) -> Any:
@@ -150,7 +173,7 @@ def from_json(full_name: str, value: Mapping[str, Any] | str) -> Any:
     message = msg(full_name)()
     document = json.loads(value) if isinstance(value, str) else dict(value)
     try:
-        return json_format.ParseDict(document, message, descriptor_pool=pool())
+        return json_format.ParseDict(document, message, descriptor_pool=_POOL)
     except json_format.ParseError as error:
         raise ValueError(f"not a {full_name}: {error}") from None
     except KeyError as error:  # an Any of a well-known type without its value

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import subprocess
 import sys
 
 import pytest
@@ -139,3 +140,23 @@ def test_json_accepts_field_names_of_the_proto_files() -> None:
 def test_json_with_an_unknown_field_names_it() -> None:
     with pytest.raises(ValueError, match=r"Cluster.*conectTimeout"):
         proto.from_json("envoy.config.cluster.v3.Cluster", {"conectTimeout": "2s"})
+
+
+def test_threads_can_load_the_same_messages_at_once() -> None:
+    """A plan derives in a thread, and once made the derivation of the whole mesh fail after a restart."""
+    script = f"""
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from xds import proto
+
+def load(number):
+    if number % 2:
+        for name in {NEEDED!r}:
+            proto.to_json(proto.msg("google.protobuf.Any")(type_url=proto.TYPE_PREFIX + name))
+    return tuple(map(proto.msg, {NEEDED!r}))
+
+sys.setswitchinterval(1e-6)
+with ThreadPoolExecutor(8) as threads:
+    assert len(set(threads.map(load, range(8)))) == 1
+"""
+    subprocess.run([sys.executable, "-c", script], check=True)
