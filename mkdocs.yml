@@ -99,6 +99,7 @@ nav:
     - tokens.md
     - end-users.md
     - roles.md
+    - security-profile.md
     - encryption.md
     - threat-model.md
     - SECURITY.md

@@ -275,7 +275,8 @@ class Worker:
         self.background.keep("view checks", self.context.view_check.run)
 
     async def _join_cluster(self) -> None:
-        await start_at_newest(self.store, self.live, ACTOR)
+        profile = self.config.defaults.security_profile
+        await start_at_newest(self.store, self.live, ACTOR, is_strict=profile != "compatible")
         await self.live.catch_up()
         self.background.keep("leadership", self.leadership.run)
 

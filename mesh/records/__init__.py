@@ -22,6 +22,8 @@ from mesh.records.values import Called, Epoch, Failure, JoinedName, JoinTokenUse
 # --- the cluster -------------------------------------------------------------------------------
 # The version that all replicas support (mesh/features.py).
 CLUSTER_VERSION = Record("cluster-version", int, cached=1)
+# Exists if the cluster was founded with the strict security profile (cp/runtime/settings/security_profile.py).
+STRICT_PROFILE = Record("strict-profile", bool)
 # The identity of Global, which its zones share. The name is Kuma's.
 CLUSTER_ID = Record("kuma-cluster-id", str, synced=True)
 # By the number of the restore epoch (cp/restore/epoch.py).

@@ -117,7 +117,9 @@ class Defaults(Section, frozen=True):
     skip_mesh_creation: do not create the mesh `default`. mesh_services_mode: its `meshServices.mode` when it is
     created with `compatibility` 2.14; Kuma's is `Disabled`. skip_hostname_generators: do not create the default
     HostnameGenerators. access_log_dirs: the directories in which policies may write logs on the hosts of proxies whose
-    runner names none, such as kuma-dp; `/` allows every file, as in Kuma."""
+    runner names none, such as kuma-dp; `/` allows every file, as in Kuma. security_profile: `strict` has safe defaults,
+    and `compatible` those of Kuma and of earlier releases (docs/security-profile.md); `auto` is `strict`, unless the
+    cluster was founded by an earlier release or with `compatible`."""
 
     compatibility: Literal["2.14", "3.0"] = "2.14"
     restrict_outbound: bool | None = None
@@ -125,6 +127,7 @@ class Defaults(Section, frozen=True):
     skip_mesh_creation: bool = False
     mesh_services_mode: Literal["Disabled", "Everywhere", "ReachableBackends", "Exclusive"] = "Exclusive"
     skip_hostname_generators: bool = False
+    security_profile: Literal["auto", "strict", "compatible"] = "auto"
 
 
 class StoreSettings(Section, frozen=True):

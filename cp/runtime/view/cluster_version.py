@@ -9,7 +9,7 @@ from cp.limits import CATCH_UP_RETRY_S, INDEX_WAIT_S
 from cp.runtime.view.live import LiveView
 from kds.submission import guard_unchanged, put_of
 from mesh.features import version_record
-from mesh.records import CLUSTER_VERSION
+from mesh.records import CLUSTER_VERSION, STRICT_PROFILE
 from mesh.view import View
 from raftstore import build
 from raftstore.errors import StoreError
@@ -22,6 +22,14 @@ def upgrade_txn(view: View, version: int, actor: str, cause: str) -> Txn:
     """Return the transaction that sets the version for views and for stores, unless it has changed since `view`."""
     writes = (put_of(version_record(version)), put_version(version))
     return Txn(writes, (guard_unchanged(view, CLUSTER_VERSION.key()),), actor=actor, cause=cause)
+
+
+def _founding_txn(view: View, actor: str, is_strict: bool) -> Txn:
+    """Return the first transaction of a cluster. It has the profile, so that no view has resources without it."""
+    txn = upgrade_txn(view, build.VERSION, actor, "a new cluster")
+    if not is_strict:
+        return txn
+    return Txn((*txn.writes, put_of(STRICT_PROFILE.resource(True))), txn.guards, actor=actor, cause=txn.cause)
 
 
 def target_of(status: Status) -> int:
@@ -41,14 +49,14 @@ def upgrade_blockers(status: Status) -> list[str]:
     ]
 
 
-async def start_at_newest(store: Store, live: LiveView, actor: str) -> None:
-    """Give a cluster without resources the newest version. Returns once the view is not empty."""
+async def start_at_newest(store: Store, live: LiveView, actor: str, *, is_strict: bool) -> None:
+    """Give a cluster without resources the newest version and its profile. Returns once the view is not empty."""
     while not len(live.view):
         await live.become_current(lambda: len(live.view) > 0)
         if len(live.view):
             return
         with contextlib.suppress(StoreError):
-            outcome = await store.submit(upgrade_txn(live.view, build.VERSION, actor, "a new cluster"))
+            outcome = await store.submit(_founding_txn(live.view, actor, is_strict))
             if await live.wait_for(outcome.index, INDEX_WAIT_S) and len(live.view):
                 return
         await asyncio.sleep(CATCH_UP_RETRY_S)

@@ -140,6 +140,7 @@ def chart_values(inventory: Inventory) -> dict[str, Any]:
     }
     # Kuma allows zone proxies in every namespace, and they must keep working. `doctor` warns of this value.
     settings["runtime.kubernetes.zoneProxyNamespaces"] = ["*"]
+    settings["defaults.securityProfile"] = "compatible"
     name = _Installation.of(inventory.config).name
     prefix = name.removesuffix("-control-plane")
     control_plane: dict[str, Any] = {

@@ -24,6 +24,7 @@ ALWAYS = {
     "dpServer.localAddresses": "always",
     "dpServer.limits.proxiesPerToken": 0,
     "defaults.accessLogDirs": ["/"],
+    "defaults.securityProfile": "compatible",
 }
 # Settings that describe the machine, or that the API of Kuma hides.
 _NOT_KEPT = ("environment", "general.workDir")

@@ -33,6 +33,7 @@ ON_DISK = [
     "restore-epoch.",
     "server-certificate-",
     "service-account-keys",
+    "strict-profile",
     "zone-link-allowed-deletions.",
     "zone-link-confirmed.",
     "zone-link-global",

@@ -56,6 +56,7 @@ async def test_the_values_have_kumas_zone_certificate_and_settings(
             "config": {
                 "xdsServer": {"dataplaneDeregistrationDelay": "30s"},
                 "runtime": {"kubernetes": {"zoneProxyNamespaces": ["*"]}},
+                "defaults": {"securityProfile": "compatible"},
                 "dpServer": {"additionalCertDir": CERTIFICATE_DIR},
             },
             "extraSecrets": [{"name": "old-tls-cert", "mountPath": CERTIFICATE_DIR}],

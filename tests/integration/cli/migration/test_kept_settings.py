@@ -41,7 +41,7 @@ def test_what_the_user_had_is_kept_and_defaults_are_omitted() -> None:
             "localAddresses": "always",
             "limits": {"proxiesPerToken": 0},
         },
-        "defaults": {"accessLogDirs": ["/"]},
+        "defaults": {"accessLogDirs": ["/"], "securityProfile": "compatible"},
         "multizone": {"zone": {"name": "east"}},
         "xdsServer": {"dataplaneDeregistrationDelay": "30s"},
         "diagnostics": {"interface": "0.0.0.0"},

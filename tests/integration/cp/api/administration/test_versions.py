@@ -14,6 +14,7 @@ from cp.auth import tokens
 from cp.controllers.initial_resources import provided_by
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
+from cp.runtime.settings.security_profile import is_strict
 from kds.link_status import permissions_of
 from mesh.documents.codec import decode
 from mesh.features import cluster_version, version_record
@@ -64,6 +65,21 @@ async def test_a_new_cluster_starts_at_the_newest_version() -> None:
     await worker.start()
     await worker.stop()
     assert version_of(store.state) == cluster_version(worker.live.view) == build.VERSION
+
+
+@pytest.mark.parametrize("profile", ["auto", "strict", "compatible"])
+@pytest.mark.parametrize("is_new", [True, False])
+async def test_only_a_new_cluster_is_strict_by_default(is_new: bool, profile: str) -> None:
+    store = MemoryStore()
+    if not is_new:
+        await store.submit(transaction_of({"type": "GlobalSecret", "name": "earlier"}))
+    config = load(None, ENVIRON | {"RAFTMESH_DEFAULTS_SECURITY_PROFILE": profile}).config
+    worker = Worker(config, store, generate=False)
+    await worker.start()
+    await worker.stop()
+    view = worker.live.view
+    assert is_strict(config, view) == (is_new if profile == "auto" else profile == "strict")
+    assert is_strict(load(None, {}).config, view) == (is_new and profile != "compatible")
 
 
 async def test_finishing_is_refused_while_a_voter_or_observer_is_older_or_unknown(

@@ -1,0 +1,15 @@
+"""The security profile: new installations get safe defaults, and others keep their behaviour (ADR 163)."""
+
+from __future__ import annotations
+
+from cp.runtime.settings.schema import Config
+from mesh.records import STRICT_PROFILE
+from mesh.records.record import HasRecords
+
+
+def is_strict(config: Config, reader: HasRecords) -> bool:
+    """Return whether the safe defaults apply: by `defaults.securityProfile`, or else by how the cluster was founded."""
+    profile = config.defaults.security_profile
+    if profile == "auto":
+        return STRICT_PROFILE.stored(reader) is not None
+    return profile == "strict"
