@@ -98,6 +98,7 @@ nav:
     - external-authorities.md
     - tokens.md
     - end-users.md
+    - audit.md
     - roles.md
     - security-profile.md
     - encryption.md

@@ -13,6 +13,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
 from cp.api.context import Context
+from cp.api.requests.auditing import audit_failure
 from cp.api.requests.auth import USER, Authorizer
 from cp.api.requests.consistency import INDEX
 from cp.api.requests.cors import Cors
@@ -109,6 +110,7 @@ def _around(
                 context.store.check_unlocked()  # while the worker stops
             response = preflight or await handler(request)
         except Exception as error:  # the catch-all: the client gets a response to every failure
+            audit_failure(request, context, error)
             if request.writer.output_size:
                 # A part of the response was sent: only closing the connection shows that it is incomplete.
                 if not isinstance(error, ConnectionError):

@@ -22,6 +22,7 @@ from cp.auth.renewal import NotRenewable, renew
 from cp.auth.token_keys import stream_verifier
 from cp.auth.tokens import ZONE, InvalidToken, key_id, token_in
 from cp.restore.lost_revocations import witness_against
+from cp.runtime.audit import RefusalLog
 from cp.runtime.provenance import wall_time
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
@@ -152,6 +153,7 @@ class Refusals:
         self._live = live
         self._clock = clock
         self._reported: dict[tuple[str, str], float] = {}
+        self._audit_log = RefusalLog()
         self.unrecorded: dict[str, str] = {}
 
     def note(self, zone: str, refused: CallRefused, client: str = "") -> bool:
@@ -159,6 +161,7 @@ class Refusals:
 
         client: its address.
         """
+        self._audit_log.record(client, f"link of zone {zone}", refused.detail)
         key, now = (zone[:NAME_CHARS_MAX], refused.code), self._clock()
         if now - self._reported.get(key, -REPORTED_EACH_S) < REPORTED_EACH_S:
             return False

@@ -17,6 +17,7 @@ import orjson
 from aiohttp import web
 
 from cp.api.context import Context
+from cp.api.requests.auditing import audit_refusal, audit_request
 from cp.api.requests.auth import while_authenticated
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, DURATION, NUMBER, TEXT, describe_json, describe_media, obj, one_of, ref
@@ -35,6 +36,7 @@ from mesh.features import cluster_version
 from mesh.formats.durations import parse_lifetime_s
 from raftstore.errors import StoreError
 from raftstore.membership.join_protocol import MESSAGE_BYTES_MAX
+from raftstore.state.membership_record import Refused
 
 log = logging.getLogger(__name__)
 
@@ -186,7 +188,11 @@ async def join_cluster(request: web.Request, context: Context) -> Any:
     The body is the request of raftstore/membership/join_protocol.py, which the join token authenticates.
     """
     body = await read_json(request, MESSAGE_BYTES_MAX)
-    return orjson.loads(await _operable(context).join(orjson.dumps(body).decode()))
+    try:
+        return orjson.loads(await _operable(context).join(orjson.dumps(body).decode()))
+    except Refused as refused:
+        audit_refusal(request, context, str(refused))
+        raise
 
 
 @route("POST /cluster/snapshot", right=Right.OPERATE, tag="cluster", response=obj({"index": NUMBER}))
@@ -219,6 +225,7 @@ async def download_backup(request: web.Request, context: Context) -> web.StreamR
         aclosing(cast(AsyncGenerator[bytes], store.backup())) as chunks,
     ):
         first = await anext(chunks)  # an error before the first chunk still gets an error response
+        audit_request(request, "backup")
         response = web.StreamResponse(headers={"Content-Type": "application/octet-stream"})
         await response.prepare(request)
         await response.write(first)

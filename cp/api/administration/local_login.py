@@ -15,9 +15,12 @@ from cp.api.schemas import FLAG, NUMBER, TEXT, obj, query
 from cp.auth.login.local_admin import SESSION_PREFIX, SESSION_S, InvalidLink, is_local
 from cp.auth.login.local_token import NONCE_BYTES, proof
 from cp.auth.rights import Right
+from cp.auth.tokens import unverified_claims
+from cp.auth.users import ADMIN
 from cp.net.request_body import read_json
 from cp.net.responses import json_response
 from cp.problems import Problem, bad_request
+from cp.runtime import audit
 
 TITLE = "Could not sign in"
 LINK_S = 120
@@ -84,9 +87,18 @@ async def create_session(request: web.Request, context: Context) -> web.Response
         case _:
             raise bad_request("code: must be the code of a sign-in link", TITLE)
     try:
-        return json_response({"token": context.local_admin.redeem(code, time.time())}, with_keys=True)
+        token = context.local_admin.redeem(code, time.time())
     except InvalidLink as error:
         raise Problem(403, TITLE, f"{error}; run `raftmesh gui` for a new link") from None
     except OSError as error:
         detail = f"cannot record the use of the link: {error.strerror or error}; sign in with a user token"
         raise Problem(503, TITLE, detail) from error
+    claims = {"Name": ADMIN.name, "jti": "local"} if is_local(token) else unverified_claims(token)
+    audit.record(
+        "sign-in",
+        user=claims.get("Name"),
+        credential=claims.get("jti"),
+        address=request.remote,
+        method="link",
+    )
+    return json_response({"token": token}, with_keys=True)

@@ -26,6 +26,7 @@ from cp.auth.tokens import LOGIN, USER, unverified_claims, user_claims
 from cp.net.request_body import read_documents
 from cp.net.responses import json_response
 from cp.problems import Problem, bad_request
+from cp.runtime import audit
 from cp.runtime.settings.api_server import Oidc
 from raftstore.net.slots import network_of
 
@@ -58,7 +59,6 @@ class _Logins:
             with self._quota.acquire(request.remote or ""):
                 yield self._provider
         except LoginRefused as refused:
-            log.info("login: refused for %s: %s", request.remote, refused)
             raise Problem(403, TITLE, str(refused)) from refused
         except ProviderFailed as error:
             log.warning("login: %s", error)
@@ -119,12 +119,8 @@ async def finish_login(request: web.Request, context: Context) -> web.Response:
     claims = user_claims(user.name, user.groups) | {"iss": LOGIN}
     valid_s = context.config.api_server.authn.oidc.token_lifetime
     token = await issued_token(context, USER, claims, valid_s)
-    log.info(
-        "login: %s from %s got the token with id %s",
-        user,
-        request.remote,
-        unverified_claims(token)["jti"],
-    )
+    token_id = unverified_claims(token)["jti"]
+    audit.record("sign-in", user=user.name, credential=token_id, address=request.remote, method="oidc")
     return json_response(
         {"token": token, "name": user.name, "groups": user.groups, "expiresInSeconds": int(valid_s)},
         with_keys=True,

@@ -21,7 +21,7 @@ from cp.api.requests.local_requests import ends_on_this_machine, foreign_page, n
 from cp.auth.login.local_admin import is_local
 from cp.auth.rights import Right
 from cp.auth.tokens import USER as USER_KEYS
-from cp.auth.tokens import InvalidToken, time_for
+from cp.auth.tokens import InvalidToken, time_for, unverified_claims
 from cp.auth.users import ADMIN, ANONYMOUS, AUTHENTICATED, User
 from cp.problems import Problem
 
@@ -74,6 +74,12 @@ def token_of(request: web.Request) -> str | None:
     """Return the bearer token; "" for an empty one, which must fail instead of making the client someone else."""
     scheme, _, token = request.headers.get("Authorization", "").strip().partition(" ")
     return token.strip() if scheme.lower() == "bearer" else None
+
+
+def token_id_of(request: web.Request) -> str:
+    """Return the ID of an authenticated request's token: "local" for the local token and its sessions, "" for none."""
+    token = token_of(request) or ""
+    return "local" if is_local(token) else str(unverified_claims(token).get("jti", ""))
 
 
 def _authenticate(request: web.Request, context: Context) -> User:

@@ -8,12 +8,13 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.encoding.documents import SeesKeys
+from cp.api.requests.auditing import audit_request
 from cp.api.requests.auth import user_of
 from cp.auth.roles import Edit
 from cp.problems import Problem
 from cp.write.checks import Allowed
 from mesh.kinds.removed import removed_kind
-from mesh.redaction import may_hold_keys
+from mesh.redaction import may_hold_keys, redact_resource
 from mesh.registry import KINDS, Kind, kind_by_path
 from mesh.resource import Resource, ResourceKey
 
@@ -60,7 +61,10 @@ def may_see_proxies(request: web.Request, context: Context, mesh: str) -> bool:
 
 def sees_keys(request: web.Request, context: Context) -> SeesKeys:
     """The function that decides whether key material in a readable resource is shown to this request's user: only if
-    they may read the Secrets of its mesh, too. For a Secret itself, the right to read it suffices."""
+    they may read the Secrets of its mesh, too. For a Secret itself, the right to read it suffices.
+
+    Each key that it discloses is written to the audit log.
+    """
     known: dict[str, bool] = {}
 
     def decide(resource: Resource) -> bool:
@@ -71,4 +75,10 @@ def sees_keys(request: web.Request, context: Context) -> SeesKeys:
             known[mesh] = may_see(request, context, KINDS["Secret"], ResourceKey("Secret", mesh, ""))
         return known[mesh]
 
-    return decide
+    def decide_and_audit(resource: Resource) -> bool:
+        is_shown = decide(resource)
+        if is_shown and (KINDS[resource.kind].admin_only or redact_resource(resource) is not resource):
+            audit_request(request, "secret-read", type=resource.kind, mesh=resource.mesh, name=resource.name)
+        return is_shown
+
+    return decide_and_audit

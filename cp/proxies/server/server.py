@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Protocol
 
 from aiohttp import web
+from aiohttp.typedefs import Handler, Middleware
 
 from cp.auth.pod_tokens import PodTokens
 from cp.auth.token_watch import TokenWatch
@@ -27,6 +28,7 @@ from cp.proxies.server.token_renewal import TokenRenewal
 from cp.proxies.server.token_watch import ProxyTokens
 from cp.proxies.server.xds_metrics import XdsMetrics
 from cp.restore.holds import Holds
+from cp.runtime.audit import RefusalLog
 from cp.runtime.metrics import Metrics
 from cp.runtime.provenance import wall_time
 from cp.runtime.settings.schema import Config
@@ -184,6 +186,7 @@ class Proxies:
         app = web.Application()
         app.add_routes(Bootstrap(settings, self._find, BootstrapAdmission(self._admission)).routes())
         app.add_routes(self._renewal.routes())
+        app.middlewares.append(_audit_refusals(RefusalLog()))
         app.add_routes(Enroller(self._config, self._store, self._live).routes())
         app.add_routes(RunnerReports(self._store, self._live, self._admission).routes())
         self._server = DpServer(
@@ -215,3 +218,16 @@ class Proxies:
 
     def _find(self, kind: str, mesh: str, name: str) -> Resource | None:
         return self._live.view.get(kind, mesh, name)
+
+
+def _audit_refusals(refusals: RefusalLog) -> Middleware:
+    """Return the middleware that writes refused credentials to the audit log."""
+
+    @web.middleware
+    async def audit(request: web.Request, handler: Handler) -> web.StreamResponse:
+        response = await handler(request)
+        if response.status in (401, 403) and isinstance(response, web.Response):
+            refusals.record(request.remote or "", f"{request.method} {request.path}", response.text or "")
+        return response
+
+    return audit

@@ -37,6 +37,7 @@ from cp.proxies.lifecycle.node_identity import NodeIdentity, key_of, proxy_of
 from cp.proxies.lifecycle.presence import insight_key, version_kept
 from cp.proxies.lifecycle.registration import is_stored
 from cp.proxies.lifecycle.reported_admin import is_loopback
+from cp.runtime.audit import RefusalLog
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from mesh.documents.codec import decode, to_document
@@ -93,11 +94,16 @@ class TokenAdmission:
         self._clock = clock
         self._renews = renews
         self._pods = pods
+        self._refusal_log = RefusalLog()
 
     async def admit(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
-        if not isinstance(headers, AdmittedHeaders):
-            await self.verify_pod(node, headers)
-        self.check(node, headers)
+        try:
+            if not isinstance(headers, AdmittedHeaders):
+                await self.verify_pod(node, headers)
+            self.check(node, headers)
+        except StreamRefused as refused:
+            self._refusal_log.record(node.address, f"stream of proxy {node.id}", str(refused))
+            raise
 
     def _pod_token(self, node: NodeInfo, headers: Mapping[str, str]) -> PodToken | None:
         """What the token claims, if it is needed and is that of a service account."""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from tests.support.cp.worker import OPEN, Answer, Api
 
 REMOTE = {"X-Forwarded-For": "10.0.0.1"}
@@ -41,3 +43,9 @@ async def user(api: Api, name: str, *groups: str) -> dict[str, str]:
     token = await api.call("POST", "/tokens/user", body)
     assert token.status == 200, token.text
     return REMOTE | {"Authorization": f"Bearer {token.text}"}
+
+
+def audited(caplog: pytest.LogCaptureFixture, event: str) -> list[dict[str, str]]:
+    """Return the fields of the audit log's lines for one event."""
+    lines = [vars(record)["audit"] for record in caplog.records if record.name == "cp.audit"]
+    return [line for line in lines if line["event"] == event]

@@ -1,0 +1,32 @@
+"""Writes the audit log's lines for requests to the API, with their user and address."""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from cp.api.context import Context
+from cp.api.requests.auth import USER, token_id_of
+from cp.auth.users import ANONYMOUS
+from cp.problems import Problem
+from cp.runtime import audit
+
+
+def audit_request(request: web.Request, event: str, **fields: object) -> None:
+    """Log an event that a request has caused."""
+    user = request.get(USER)
+    credential = token_id_of(request) if user else ""
+    audit.record(event, user=user and user.name, credential=credential, address=request.remote, **fields)
+
+
+def audit_refusal(request: web.Request, context: Context, reason: str) -> None:
+    """Log that a request lacked a credential or a right."""
+    user = request.get(USER, ANONYMOUS)
+    name = "" if user is ANONYMOUS else user.name
+    refusals = context.state(audit.RefusalLog)
+    refusals.record(request.remote or "", f"{request.method} {request.path}", reason, name)
+
+
+def audit_failure(request: web.Request, context: Context, error: Exception) -> None:
+    """Log the error of a request if it is a refusal."""
+    if isinstance(error, Problem) and error.status in (401, 403):
+        audit_refusal(request, context, error.detail)
