@@ -171,7 +171,7 @@ class Access:
         user lacks.
         """
         self.authorize_token(user, "GENERATE_USER_TOKEN")
-        if self._is_administrator(user):
+        if self.is_administrator(user):
             return
         if foreign := [group for group in wanted.groups if group not in user.groups]:
             raise access_denied(
@@ -222,13 +222,14 @@ class Access:
 
     def authorize_operation(self, user: User) -> None:
         """Authorize changing the cluster, and downloading a backup of it."""
-        if not self._is_administrator(user):
+        if not self.is_administrator(user):
             raise access_denied(user, "operate the cluster")
 
     def _by_roles(self, user: User) -> bool:
         return self._is_rbac or ready_roles.is_limited(user)
 
-    def _is_administrator(self, user: User) -> bool:
+    def is_administrator(self, user: User) -> bool:
+        """Return whether the user may operate the cluster."""
         if self._by_roles(user):
             return roles.may_everything(self._rules_of(user))
         return permits(self._static.admin_resources, user)

@@ -1,8 +1,8 @@
 """Renews the tokens of proxies and zones (ADR 59). Pure functions of a view and a time.
 
 A renewed token has the claims and the lifetime of its predecessor, and also its id (`jti`) and time of issue (`iat`).
-So whatever revokes one of them, by id or by name, revokes all: at every replica and zone, and without any record of
-renewals. It is signed with the newest key, and has the time of its renewal in the claim `Renewed`.
+So whatever revokes one of them, by id or by name, revokes all: at every replica and zone, and without reading the
+token's record. It is signed with the newest key, and has the time of its renewal in the claim `Renewed`.
 """
 
 from __future__ import annotations

@@ -12,7 +12,7 @@ Times are Unix seconds, names are percent-encoded. The first form is Kuma's, whi
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Any
@@ -52,6 +52,10 @@ class Revocations:
         """Return the list with one more token. expires_s: only from a verified token, as it ends the revocation."""
         expires = {} if expires_s is None else {token_id: expires_s}
         return replace(self, ids=self.ids | {token_id}, expires={**self.expires, **expires})
+
+    def with_ids(self, token_ids: Iterable[str]) -> Revocations:
+        """Return the list with these tokens."""
+        return replace(self, ids=self.ids.union(token_ids))
 
     def with_name(self, name: str, until_s: int) -> Revocations:
         """Return the list with all tokens that were issued for this name so far."""

@@ -43,6 +43,8 @@ LOGIN = "raftmesh-login"  # the claim `iss` of the tokens that users get by logg
 LOCAL = "local"
 # On a signing key that was copied from a zone which keeps it: the name of that zone.
 KNOWN_TO_ZONE = "raftmesh.io/known-to-zone"
+# In a zone under Global: the revoked proxy tokens that its own users had issued. KDS ignores names with this prefix.
+LOCAL_REVOCATIONS = ResourceKey("GlobalSecret", "", "user-token-revocations-issued")
 _LOCAL_KEY_ID = re.compile(LOCAL + r"-([0-9]{1,20})-([0-9]{1,20})")
 
 
@@ -80,7 +82,12 @@ class Keys:
 
     @property
     def revocation_lists(self) -> tuple[ResourceKey, ...]:
-        """The secrets that list revoked tokens. Users of Kuma keep that of a mesh in either kind of secret."""
+        """The secrets that list revoked tokens."""
+        return (*self.kuma_revocation_lists, LOCAL_REVOCATIONS)
+
+    @property
+    def kuma_revocation_lists(self) -> tuple[ResourceKey, ...]:
+        """The lists that Kuma reads, too. Its users keep that of a mesh in either kind of secret."""
         own = ResourceKey(self.kind, self.mesh, self.revocations)
         return (own, ResourceKey("GlobalSecret", "", self.revocations)) if self.mesh else (own,)
 
@@ -380,5 +387,10 @@ def _check_times(claims: Mapping[str, Any], now_s: float) -> None:
 
 def read_revocations(reader: Reader, keys: Keys) -> Revocations:
     """Return the revoked tokens of this type."""
-    secrets = (reader.get(*key) for key in keys.revocation_lists)
+    return read_lists(reader, keys.revocation_lists)
+
+
+def read_lists(reader: Reader, lists: Sequence[ResourceKey]) -> Revocations:
+    """Return the union of some revocation lists."""
+    secrets = (reader.get(*key) for key in lists)
     return parse(b",".join(secret.spec.value() for secret in secrets if secret is not None))

@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any
 
 from cp.auth import tokens
+from cp.auth.issued.records import record_of
 from cp.auth.users import ADMIN, ADMIN_GROUP
 from cp.pki.certificates.provisioned_cas import (
     admin_ca,
@@ -20,6 +21,7 @@ from cp.pki.certificates.provisioned_cas import (
     identity_cas,
 )
 from cp.restore.epoch import awaits_keys, new_epoch
+from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.reconciler import RetryLater
 from cp.runtime.settings.federation import is_federated, signs_dataplane_tokens
 from cp.runtime.settings.schema import Config
@@ -32,7 +34,7 @@ from mesh.kinds.mesh import MESH
 from mesh.kinds.security.accessrole import ACCESS_ROLE_BINDING
 from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.reader import Reader
-from mesh.records import ADMINISTRATORS_BOUND, CLUSTER_ID, KUBERNETES_COPIED
+from mesh.records import ADMINISTRATORS_BOUND, CLUSTER_ID, ISSUED_TOKEN, KUBERNETES_COPIED
 from mesh.resource import ORIGIN, ResourceKey
 
 ADMIN_TOKEN = "admin-user-token"
@@ -181,4 +183,6 @@ def _cluster_id(reader: Reader, now_s: float) -> list[dict[str, Any]]:
 def _admin_token(reader: Reader, now_s: float) -> list[dict[str, Any]]:
     claims = tokens.user_claims(ADMIN.name, [ADMIN_GROUP])
     token = tokens.issue(reader, tokens.USER, claims, int(now_s), tokens.TEN_YEARS_S)
-    return [{"type": "GlobalSecret", "name": ADMIN_TOKEN, "data": base64.b64encode(token.encode()).decode()}]
+    record = record_of(tokens.unverified_claims(token), (ACTOR,))
+    secret = {"type": "GlobalSecret", "name": ADMIN_TOKEN, "data": base64.b64encode(token.encode()).decode()}
+    return [secret, ISSUED_TOKEN.document(record, record.id)]

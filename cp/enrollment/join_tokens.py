@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from cp.auth.issued.records import issuers_of, record_of
 from cp.auth.proxy_binding import check_new, check_own, services_of
 from cp.auth.renewal import RENEWED
 from cp.auth.revocations import KEPT_S
@@ -31,7 +32,7 @@ from cp.auth.tokens import (
 )
 from kds.submission import guard_unchanged, put_of
 from mesh.reader import Reader
-from mesh.records import JOIN_TOKEN_USES, JOINED_NAME
+from mesh.records import ISSUED_TOKEN, JOIN_TOKEN_USES, JOINED_NAME
 from mesh.records.values import JoinedName, JoinTokenUses
 from mesh.resource import Resource
 from raftstore.types import Txn
@@ -127,16 +128,20 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
     holder = JoinedName(
         own["exp"], own["jti"], digest, str(uuid.uuid4()), revocations.issue_time(name, now_s)
     )
+    claims = _claims(join, name, holder, now_s)
     records = (
+        ISSUED_TOKEN.resource(record_of(claims, issuers_of(reader, own["jti"]), own["jti"]), holder.id),
         JOINED_NAME.resource(holder, name_digest),
         JOIN_TOKEN_USES.resource(JoinTokenUses(own["exp"], uses.count + 1), own["jti"]),
     )
+    # A revocation of the join token's issuer either finds the new record, or makes this transaction fail.
+    unchanged = (*(record.key for record in records), dataplane.key, *keys.revocation_lists)
     txn = Txn(
         writes=tuple(map(put_of, records)),
-        guards=tuple(guard_unchanged(reader, each.key) for each in (*records, dataplane)),
+        guards=tuple(guard_unchanged(reader, key) for key in unchanged),
         cause=f"{name} joins mesh {mesh}: use {uses.count + 1} of {join.uses} of the join token {own['jti']}",
     )
-    return Enrollment(signed_with_newest(reader, keys, _claims(join, name, holder, now_s)), txn)
+    return Enrollment(signed_with_newest(reader, keys, claims), txn)
 
 
 def expired_records(reader: Reader, now_s: float) -> Iterator[Resource]:

@@ -1,9 +1,10 @@
-"""Deletes the records of join tokens that have expired (cp/enrollment/join_tokens.py)."""
+"""Deletes the records of expired tokens (cp/enrollment/join_tokens.py, cp/auth/issued/retention.py)."""
 
 from __future__ import annotations
 
-from itertools import islice
+from itertools import chain, islice
 
+from cp.auth.issued.retention import obsolete_records
 from cp.enrollment.join_tokens import expired_records
 from cp.runtime.reconciliation.controller import Context, Controller, single_key
 from cp.runtime.reconciliation.reconciler import Result, Writes
@@ -18,12 +19,14 @@ def prune(context: Context, key: None, view: View, now: float) -> Result:
     """Delete the next batch of expired records."""
     if now < context.started_at + LOOK_S:  # the replicas may not have compared their clocks yet
         return context.started_at + LOOK_S
-    expired = list(islice(expired_records(view, context.live.clock.now()), DELETED_PER_TXN))
+    now_s = context.live.clock.now()
+    issued = obsolete_records(view, now_s, is_global=context.config.mode == "global")
+    expired = list(islice(chain(expired_records(view, now_s), issued), DELETED_PER_TXN))
     if not expired:
         return now + LOOK_S
     writes = tuple(Delete(Key(*record.key)) for record in expired)
     guards = tuple(VersionIs(Key(*record.key), record.version) for record in expired)
-    return Writes(writes, guards, "join tokens have expired", is_progress=True)
+    return Writes(writes, guards, "tokens have expired", is_progress=True)
 
 
-CONTROLLER = Controller(name="join-tokens", mode="zone", resync=single_key, reconcile=prune)
+CONTROLLER = Controller(name="expired-tokens", resync=single_key, reconcile=prune)

@@ -11,6 +11,8 @@ from typing import Any
 import grpc.aio
 from aiohttp import web
 
+from cp.auth.issued.renewals import record_renewal
+from cp.auth.tokens import token_in
 from cp.limits import STOP_TIMEOUT_S
 from cp.net.grpc_wakeup import Moved, unblock
 from cp.net.listener import DpServer, Relay
@@ -48,6 +50,8 @@ class ZoneServer:
     ) -> None:
         kds = config.multizone.global_.kds
         self._config = config
+        self._store = store
+        self._live = live
         self.reporter = Reporter(config, store, live, is_complete)
         app = web.Application(client_max_size=inspection.REQUEST_BYTES_MAX)
         app.add_routes([web.get("/", _hello), *inspection.routes(live, self.reporter.side)])
@@ -93,7 +97,12 @@ class ZoneServer:
                 yield link
 
         async def renew(context: Any) -> renewal.Renewed:
-            return self.reporter.side.renew_token(self._grpc.admitted(renewal.RENEW, context))
+            call = self._grpc.admitted(renewal.RENEW, context)
+            renewed = self.reporter.side.renew_token(call)
+            # The address is left out, because it changes with the zone's leader.
+            client = f"zone {call.zone}"
+            await record_renewal(self._store, self._live, token_in(call.headers), renewed.token, client)
+            return renewed
 
         events.register(server, admit, self._grpc.report)
         renewal.register(server, renew, self._grpc.report)

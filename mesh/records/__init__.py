@@ -17,6 +17,7 @@ from mesh.records.kubernetes import SourceStatus
 from mesh.records.links import Allowed, GlobalLink, Holder, LinkStatus, Position, Takeover
 from mesh.records.permissions import Permissions
 from mesh.records.record import Record
+from mesh.records.tokens import IssuedToken
 from mesh.records.values import Called, Epoch, Failure, JoinedName, JoinTokenUses, ServiceAccountKeys
 
 # --- the cluster -------------------------------------------------------------------------------
@@ -36,6 +37,8 @@ KEYS_RESTORED = Record("keys-restored.", bool)
 SERVER_CERTIFICATE = Record("server-certificate-", str)
 # By a hash of the key of the resource that cannot be derived (mesh/health/failures.py).
 FAILURE = Record("failure.", Failure, unreadable=None, cached=256)
+# By the id of a token: its claims, issuers and last renewal (cp/auth/issued/).
+ISSUED_TOKEN = Record("issued-token.", IssuedToken, unreadable=None)
 
 # --- guards ------------------------------------------------------------------------------------
 # By the id of a guard: its progress or outcome (cp/guards/).

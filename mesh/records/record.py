@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator
 from functools import lru_cache
+from itertools import takewhile
 from typing import Generic, Protocol, TypeVar, cast
 
 import msgspec
@@ -85,8 +87,10 @@ class Record(Generic[T]):
         return 0 if stored is None else stored.version
 
     def all(self, reader: Reader) -> list[Resource]:
-        """Return the resources that hold the records of this type, sorted by suffix. Scans the records of all types."""
-        return [each for each in reader.list(RECORD_KIND) if self.matches((RECORD_KIND, "", each.name))]
+        """Return the resources that hold the records of this type, sorted by suffix."""
+        records = reader.list(RECORD_KIND)
+        first = bisect_left(records, self.name, key=lambda record: record.name)
+        return list(takewhile(lambda record: self.matches(record.key), records[first:]))
 
     def suffixes(self, reader: Reader) -> list[str]:
         """Return the suffixes of `all` records."""

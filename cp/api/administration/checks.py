@@ -22,6 +22,7 @@ from cp.api.context import Context
 from cp.api.routing import route
 from cp.api.schemas import ANYTHING, TEXT, array, obj, one_of
 from cp.api.summaries.expirations import certificate_files, of_file
+from cp.auth.issued.renewals import copied_tokens
 from cp.auth.open_access import grants, is_loopback, summary
 from cp.auth.rights import Right
 from cp.net.api_types import Check, CheckStatus, ReplicaChecks
@@ -61,6 +62,7 @@ from raftstore.port import Status
 
 EXPIRES_NOW_S = 7 * 86_400
 LARGE_RESOURCES_MAX = 20
+COPIED_TOKENS_MAX = 20
 DISK_FREE_MIN = 1 << 30  # bytes; a log and its snapshots need a few hundred megabytes
 DISK_FREE_PART_MIN = 0.05
 
@@ -85,6 +87,7 @@ async def get_checks(context: Context) -> ReplicaChecks:
     checks = await asyncio.to_thread(lambda: list(checks_of_settings(context.config, context.live.view)))
     checks += await _checks_of_cluster(context)
     checks += await asyncio.to_thread(size_checks, context.live.view)
+    checks += await asyncio.to_thread(_token_checks, context.live.view, context.live.clock.now())
     return ReplicaChecks(
         id=context.config.raft.node_id,
         time=rfc3339(now_ms),
@@ -251,6 +254,18 @@ def size_checks(view: View) -> list[Check]:
             "sizes", "warning", f"{each.kind} {each.name} in mesh {each.mesh!r}: {error.field} {error.reason}"
         )
         for each, error in islice(large, LARGE_RESOURCES_MAX)
+    ]
+
+
+def _token_checks(view: View, now_s: float) -> list[Check]:
+    return [
+        Check(
+            "tokens",
+            "warning",
+            f"the {token.type} token of {token.name!r} was renewed twice, so it may have been copied; "
+            f"replace it, then run `raftmesh revoke token --id {token.id}`",
+        )
+        for token in copied_tokens(view, now_s)[:COPIED_TOKENS_MAX]
     ]
 
 

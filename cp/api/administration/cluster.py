@@ -17,11 +17,13 @@ import orjson
 from aiohttp import web
 
 from cp.api.context import Context
+from cp.api.issued_tokens.recording import record_issue
 from cp.api.requests.auditing import audit_refusal, audit_request
 from cp.api.requests.auth import while_authenticated
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, DURATION, NUMBER, TEXT, describe_json, describe_media, obj, one_of, ref
 from cp.auth.rights import Right
+from cp.auth.tokens import USER, read_revocations
 from cp.net.api_types import ClusterMember, ClusterStatus
 from cp.net.request_body import read_json, read_object
 from cp.net.responses import json_response
@@ -34,8 +36,9 @@ from cp.write.writer import Origin
 from mesh.errors import FieldError
 from mesh.features import cluster_version
 from mesh.formats.durations import parse_lifetime_s
+from mesh.records.tokens import IssuedToken
 from raftstore.errors import StoreError
-from raftstore.membership.join_protocol import MESSAGE_BYTES_MAX
+from raftstore.membership.join_protocol import MESSAGE_BYTES_MAX, parse_token
 from raftstore.state.membership_record import Refused
 
 log = logging.getLogger(__name__)
@@ -178,7 +181,11 @@ async def create_join_token(request: web.Request, context: Context) -> Json:
         valid_s = parse_lifetime_s(_string(body, "validFor") or TOKEN_VALID_FOR)
     except ValueError as error:
         raise not_valid(TITLE, [FieldError("validFor", str(error))]) from error
-    return {"token": await operable.token(voter, node_id, valid_s, replaces)}
+    token = await operable.token(voter, node_id, valid_s, replaces)
+    now_s = int(context.live.clock.now())
+    record = IssuedToken(parse_token(token).id, "replica", now_s, int(now_s + valid_s), name=node_id)
+    await record_issue(request, context, record)
+    return {"token": token}
 
 
 @route("POST /cluster/join", right=Right.JOIN_TOKEN, tag="cluster", body=ANYTHING)
@@ -188,7 +195,10 @@ async def join_cluster(request: web.Request, context: Context) -> Any:
     The body is the request of raftstore/membership/join_protocol.py, which the join token authenticates.
     """
     body = await read_json(request, MESSAGE_BYTES_MAX)
+    token_id = str(body.get("token")) if isinstance(body, dict) else ""
     try:
+        if token_id in read_revocations(context.live.view, USER).ids:
+            raise Refused("the join token is revoked; create another with `raftmesh cluster token`")
         return orjson.loads(await _operable(context).join(orjson.dumps(body).decode()))
     except Refused as refused:
         audit_refusal(request, context, str(refused))

@@ -16,9 +16,11 @@ from aiohttp import web
 
 from cp.api.administration.tokens import issued_token
 from cp.api.context import Context
+from cp.api.issued_tokens.recording import record_login
 from cp.api.requests.quota import Quota
 from cp.api.routing import Json, route
 from cp.api.schemas import FLAG, NUMBER, TEXT, array, describe_json, obj
+from cp.auth.issued.records import record_of
 from cp.auth.login.identity import LoginRefused
 from cp.auth.login.provider import Pending, Provider, ProviderFailed
 from cp.auth.rights import Right
@@ -119,8 +121,9 @@ async def finish_login(request: web.Request, context: Context) -> web.Response:
     claims = user_claims(user.name, user.groups) | {"iss": LOGIN}
     valid_s = context.config.api_server.authn.oidc.token_lifetime
     token = await issued_token(context, USER, claims, valid_s)
-    token_id = unverified_claims(token)["jti"]
-    audit.record("sign-in", user=user.name, credential=token_id, address=request.remote, method="oidc")
+    record = record_of(unverified_claims(token))
+    await record_login(request, context, record)
+    audit.record("sign-in", user=user.name, credential=record.id, address=request.remote, method="oidc")
     return json_response(
         {"token": token, "name": user.name, "groups": user.groups, "expiresInSeconds": int(valid_s)},
         with_keys=True,

@@ -16,19 +16,35 @@ from cp.api.context import Context
 from cp.api.requests.auth import token_of, user_of
 from cp.api.resources.crud import origin_of
 from cp.api.routing import Json, route
-from cp.api.schemas import TEXT, array, obj, one_of
+from cp.api.schemas import FLAG, TEXT, array, obj, one_of
+from cp.auth.issued.records import keys_of, usable_tokens_of
+from cp.auth.ready_roles import MESH_OWNER, PREFIX
 from cp.auth.revocations import ID, Revocations
 from cp.auth.rights import Right
-from cp.auth.tokens import LOGIN, SKEW_S, USER, ZONE, Keys, of_dataplanes, read_revocations, unverified_claims
+from cp.auth.tokens import (
+    LOCAL_REVOCATIONS,
+    LOGIN,
+    SKEW_S,
+    USER,
+    ZONE,
+    Keys,
+    of_dataplanes,
+    read_lists,
+    unverified_claims,
+)
+from cp.auth.users import ADMIN, ADMIN_GROUP
 from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX
 from cp.net.request_body import read_object
 from cp.net.responses import json_response
 from cp.problems import Problem, bad_request
 from cp.runtime.settings.federation import is_federated
 from cp.write.operations import Expect, PutOp
+from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.pods import is_pod
+from mesh.records import ISSUED_TOKEN
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
+from mesh.view import View
 
 TITLE = "Could not revoke"
 # Some 13,000 ids; in base64, this fits a value of the log.
@@ -37,23 +53,40 @@ LIST_BYTES_MAX = 500_000
 LOGOUTS_MAX = 2_000
 
 
-class _Request(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    type: Literal["user", "dataplane", "zone"]
+class _Request(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="camel"):
+    type: Literal["", "user", "dataplane", "zone"] = ""
     mesh: Annotated[str, msgspec.Meta(max_length=253)] = ""
     id: str = ""
     name: Annotated[str, msgspec.Meta(max_length=512)] = ""
+    issued_by: Annotated[str, msgspec.Meta(max_length=512)] = ""
+    keep_issued: bool = False
 
     def __post_init__(self) -> None:
-        if bool(self.id) == bool(self.name):
-            raise ValueError("exactly one of id and name must be set")
+        if sum(map(bool, (self.id, self.name, self.issued_by))) != 1:
+            raise ValueError("exactly one of id, name and issuedBy must be set")
         if self.id and not ID.fullmatch(self.id):
             raise ValueError("id: must be the jti claim of a token")
+        if not self.id and bool(self.type) != bool(self.name):
+            raise ValueError("type: must be set with name, and cannot be combined with issuedBy")
         if bool(self.mesh) != (self.type == "dataplane"):
             raise ValueError("mesh: must be set for the type dataplane, and only for it")
+        if self.keep_issued and not self.user:
+            raise ValueError("keepIssued: requires the type user and a name")
 
     @property
-    def keys(self) -> Keys:
-        return {"user": USER, "zone": ZONE}.get(self.type) or of_dataplanes(self.mesh)
+    def user(self) -> str:
+        """The user who is to be revoked; "" for other requests."""
+        return self.name if self.type == "user" else ""
+
+    def keys(self, view: View) -> Keys:
+        """Return the keys whose list the requester must be allowed to write. Raises Problem."""
+        if self.type or self.issued_by:
+            return {"dataplane": of_dataplanes(self.mesh), "zone": ZONE}.get(self.type, USER)
+        token = ISSUED_TOKEN.get(view, self.id)
+        if token is None:
+            remedy = "name its type, as in `raftmesh revoke dataplane-token --id`"
+            raise Problem(404, TITLE, f"id: this cluster has no record of the token {self.id}; {remedy}")
+        return keys_of(token)
 
     def added_to(self, known: Revocations, now_s: float) -> Revocations:
         # The clock of the replica that issued a token may be ahead.
@@ -68,32 +101,98 @@ class _WriteLock(asyncio.Lock):
     "POST /tokens/revocations",
     right=Right.WRITE,
     tag="tokens",
-    response=obj({"warnings": array(TEXT)}),
-    body=obj({"type": one_of("user", "dataplane", "zone")}, {"mesh": TEXT, "id": TEXT, "name": TEXT}),
+    response=obj({"warnings": array(TEXT)}, {"issued": array(TEXT)}),
+    body=obj(
+        {},
+        {"type": one_of("user", "dataplane", "zone"), "keepIssued": FLAG}
+        | dict.fromkeys(("mesh", "id", "name", "issuedBy"), TEXT),
+    ),
 )
 async def revoke_tokens(request: web.Request, context: Context) -> Json:
-    """Revoke the token with an id, or all that were issued for a name so far."""
+    """Revoke the token with an id, or all that were issued for a name or by a user so far.
+
+    Revoking a user also revokes the tokens that the user issued. The response has their IDs in `issued`.
+    """
     try:
         asked = msgspec.convert(await read_object(request, TITLE), _Request)
     except msgspec.ValidationError as error:
         raise bad_request(str(error), TITLE) from None
-    keys = asked.keys
+    keys = await context.resources.check_with_view(asked.keys)
     context.access.authorize_resource(user_of(request, context), KINDS[keys.kind], keys.revocation_lists[0])
     if context.config.api_server.read_only:
         raise Problem(405, TITLE, "apiServer.readOnly is true: this control plane accepts no writes")
-    if keys != USER and is_federated(context.config, context.live.view):
+    record = ISSUED_TOKEN.get(context.live.view, asked.id)
+    is_issued_here = record is not None and bool(record.issuers) and keys_of(record) == keys
+    if keys != USER and is_federated(context.config, context.live.view) and not is_issued_here:
         raise Problem(
-            405, TITLE, f"this zone gets the revoked {asked.type} tokens from Global; revoke it there"
+            405,
+            TITLE,
+            f"this zone gets the revoked {'dataplane' if keys.mesh else 'zone'} tokens from Global; revoke it there",
         )
     proxy = context.live.view.get("Dataplane", asked.mesh, asked.name) if asked.type == "dataplane" else None
     if proxy is not None and is_pod(proxy):
         raise Problem(
             409, TITLE, f'name: "{asked.name}" has the token of its pod; delete the pod to revoke it'
         )
-    change = partial(asked.added_to, now_s=context.live.clock.latest())
-    await _change(request, context, keys, change, f"revoke {(asked.id or asked.name)[:200]}")
+    if not asked.issued_by:
+        # The user is revoked first, and so cannot issue further tokens meanwhile.
+        change = partial(asked.added_to, now_s=context.live.clock.latest())
+        await _change(request, context, keys, change, f"revoke {(asked.id or asked.name)[:200]}")
+    # The local token has the administrator's name, too. Retiring the shared token must not stop every proxy.
+    keeps_issued = asked.keep_issued or asked.user == ADMIN.name
+    issuer = asked.issued_by or ("" if keeps_issued else asked.user)
+    issued = await _revoke_issued(request, context, issuer) if issuer else []
+    response = {"warnings": _warnings(context, asked)}
+    return response | {"issued": issued} if issuer else response
+
+
+async def _revoke_issued(request: web.Request, context: Context, issuer: str) -> list[str]:
+    """Revoke the tokens that descend from a user, and return their IDs. Raises Problem, StoreError.
+
+    Their holders may issue further tokens until they are revoked, so this repeats until none is left.
+    """
+    revoked: list[str] = []
+    for _ in range(WRITE_RACES_MAX):
+        if not await context.live.wait_for(
+            await context.store.read_index(timeout_s=INDEX_WAIT_S), INDEX_WAIT_S
+        ):
+            raise Problem(503, TITLE, "this replica is behind its cluster, and may miss tokens; retry")
+        view = context.live.view
+        ids_by_keys: dict[Keys, set[str]] = {}
+        for token in usable_tokens_of(view, issuer, context.live.clock.now()):
+            # A deleted mesh has neither signing keys nor a list.
+            if not token.mesh or MESH.get(view, "", token.mesh) is not None:
+                ids_by_keys.setdefault(keys_of(token), set()).add(token.id)
+        if not ids_by_keys:
+            return revoked
+        # The owner of a mesh can fill its list, which must not save the user tokens.
+        for keys in sorted(ids_by_keys, key=lambda keys: keys.mesh):
+            change = partial(Revocations.with_ids, token_ids=ids_by_keys[keys])
+            await _change(request, context, keys, change, f"revoke the tokens issued by {issuer[:200]}")
+            revoked += sorted(ids_by_keys[keys])
+    raise Problem(409, TITLE, f'"{issuer}" keeps issuing tokens; revoke that user by name')
+
+
+def _warnings(context: Context, asked: _Request) -> list[str]:
+    """Return the access that remains after a revocation."""
+    view = context.live.view
     warnings = []
-    if asked.name and keys != USER:
+    token = ISSUED_TOKEN.get(view, asked.id)
+    user = token.name if token and token.type == "user" else asked.user
+    if user and (remaining := usable_tokens_of(view, user, context.live.clock.now())):
+        warnings.append(
+            f'tokens that "{user}" issued are not revoked ({len(remaining)}); '
+            "see `raftmesh get tokens --issued-by` and `raftmesh revoke token --issued-by`"
+        )
+    if asked.user and _could_read_keys(view, asked.user):
+        warnings.append(
+            f'"{asked.user}" could read signing keys and CAs; replace those that the audit log shows as read'
+        )
+    if asked.user and context.config.api_server.authn.type == "adminClientCerts":
+        warnings.append(
+            "client certificates stay valid; remove the user's from apiServer.auth.clientCertsDir"
+        )
+    if asked.name and not asked.user:
         warnings.append(
             f"{asked.type} tokens that were generated without a name stay valid; revoke them by id"
         )
@@ -101,7 +200,14 @@ async def revoke_tokens(request: web.Request, context: Context) -> Json:
             warnings.append(
                 "zones that run Kuma check the tokens of their proxies only for revocations by id"
             )
-    return {"warnings": warnings}
+    return warnings
+
+
+def _could_read_keys(view: View, user: str) -> bool:
+    """Return whether a recorded token made the user an administrator or the owner of a mesh."""
+    tokens = (token for token in ISSUED_TOKEN.values(view) if token.name == user)
+    groups = (group for token in tokens for group in token.claims.get("Groups", ()))
+    return any(group == ADMIN_GROUP or group.startswith(PREFIX + MESH_OWNER) for group in groups)
 
 
 @route("POST /logout", right=Right.READ, tag="tokens", response=obj({"warnings": array(TEXT)}))
@@ -153,13 +259,14 @@ async def _change(
 
 def _operations(context: Context, keys: Keys, change: Callable[[Revocations], Revocations]) -> list[PutOp]:
     view = context.live.view
-    value = change(read_revocations(view, keys).pruned(context.live.clock.now())).encode()
+    # Global would overwrite its own lists in a zone.
+    is_local = keys != USER and is_federated(context.config, view)
+    lists = (LOCAL_REVOCATIONS,) if is_local else keys.kuma_revocation_lists
+    value = change(read_lists(view, lists).pruned(context.live.clock.now())).encode()
     if len(value) > LIST_BYTES_MAX:
-        raise Problem(
-            409, TITLE, f"{keys.revocations} is full; rotate the signing key, then delete this secret"
-        )
+        raise Problem(409, TITLE, f"{lists[0].name} is full; rotate the signing key, then delete this secret")
     # Global writes both secrets of a mesh, for zones that run Kuma.
-    lists = keys.revocation_lists if context.config.mode == "global" else keys.revocation_lists[:1]
+    lists = lists if context.config.mode == "global" else lists[:1]
     return [_replacing(key, view.get(*key), value) for key in lists]
 
 

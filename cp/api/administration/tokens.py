@@ -12,17 +12,18 @@ import orjson
 from aiohttp import web
 
 from cp.api.context import Context
+from cp.api.issued_tokens.recording import TITLE, default_lifetime_s, record_issue
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import synced_view
 from cp.api.routing import Json, route
 from cp.api.schemas import DURATION, FLAG, TEXT, array, describe_media, obj, one_of
+from cp.auth.issued.records import record_of
 from cp.auth.proxy_binding import bound_claims, grants, services_of
 from cp.auth.proxy_claims import GATEWAY, IN_ZONE
 from cp.auth.ready_roles import group_errors, is_limited
 from cp.auth.rights import Right
 from cp.auth.tokens import (
     CLAIMS_BYTES_MAX,
-    TEN_YEARS_S,
     USER,
     ZONE,
     Keys,
@@ -30,6 +31,7 @@ from cp.auth.tokens import (
     dataplane_claims,
     issue,
     of_dataplanes,
+    unverified_claims,
     user_claims,
     zone_claims,
 )
@@ -58,7 +60,6 @@ from mesh.view import View
 
 T = TypeVar("T")
 
-TITLE = "Could not issue a token"
 INVALID = "Invalid request"
 DISABLED = Problem(400, TITLE, "issuing tokens using the control plane is disabled.")
 PROXY_TYPES = ("", *KIND_OF_TYPE, GATEWAY)
@@ -97,7 +98,9 @@ async def issue_dataplane_token(request: web.Request, context: Context) -> web.R
     body = _Body(await read_object(request, INVALID))
     valid_s = body.duration("validFor")
     claims = requested_claims(body, user, context)
-    return await _token_response(context, of_dataplanes(claims["Mesh"]), claims, valid_s or TEN_YEARS_S)
+    return await _token_response(
+        request, context, of_dataplanes(claims["Mesh"]), claims, valid_s or default_lifetime_s(context, user)
+    )
 
 
 @route(
@@ -146,9 +149,10 @@ async def issue_join_token(request: web.Request, context: Context) -> web.Respon
     context.access.authorize_token(
         user, "GENERATE_DATAPLANE_TOKEN", claims["Mesh"], grants(claims), f"{prefix}*"
     )
-    join = Join(claims, token_valid_s or TOKEN_VALID_S, uses, prefix, config.multizone.zone.name)
+    token_valid_s = token_valid_s or default_lifetime_s(context, user, TOKEN_VALID_S)
+    join = Join(claims, token_valid_s, uses, prefix, config.multizone.zone.name)
     return await _token_response(
-        context, of_dataplanes(claims["Mesh"]), join_claims(join), valid_s or VALID_S
+        request, context, of_dataplanes(claims["Mesh"]), join_claims(join), valid_s or VALID_S
     )
 
 
@@ -182,7 +186,9 @@ async def issue_zone_token(request: web.Request, context: Context) -> web.Respon
         context.access.authorize_token(user, "GENERATE_ZONE_TOKEN")
     if CP_SCOPE in scope:
         context.access.authorize_token(user, "GENERATE_ZONE_CP_TOKEN")
-    return await _token_response(context, ZONE, zone_claims(zone, scope), valid_s or TEN_YEARS_S)
+    return await _token_response(
+        request, context, ZONE, zone_claims(zone, scope), valid_s or default_lifetime_s(context, user)
+    )
 
 
 @route(
@@ -211,7 +217,7 @@ async def issue_user_token(request: web.Request, context: Context) -> web.Respon
     context.access.authorize_user_token(user, holder)
     if is_limited(holder):
         _require(Feature.READY_ROLES, context)
-    return await _token_response(context, USER, user_claims(name, groups or ()), valid_s)
+    return await _token_response(request, context, USER, user_claims(name, groups or ()), valid_s)
 
 
 @route("GET /who-am-i", right=Right.READ, response=obj({"name": TEXT, "groups": array(TEXT)}))
@@ -222,9 +228,10 @@ async def who_am_i(request: web.Request, context: Context) -> Json:
 
 
 async def _token_response(
-    context: Context, keys: Keys, claims: dict[str, Any], valid_s: float
+    request: web.Request, context: Context, keys: Keys, claims: dict[str, Any], valid_s: float
 ) -> web.Response:
     token = await issued_token(context, keys, claims, valid_s)
+    await record_issue(request, context, record_of(unverified_claims(token)))
     return web.Response(text=token, content_type="text/plain")
 
 
@@ -275,7 +282,7 @@ def _require(feature: Feature, context: Context) -> None:
 
 
 async def issued_token(context: Context, keys: Keys, claims: dict[str, Any], valid_s: float) -> str:
-    """Return a new token. Raises Problem (404) without a signing key."""
+    """Return a new token, which the caller must record. Raises Problem (404) without a signing key."""
 
     def issued(view: View) -> str:
         try:

@@ -82,6 +82,11 @@ def token_id_of(request: web.Request) -> str:
     return "local" if is_local(token) else str(unverified_claims(token).get("jti", ""))
 
 
+def verify_again(request: web.Request, context: Context) -> None:
+    """Raise Problem (401) if the request's token has expired or been revoked since the request was admitted."""
+    _authenticate(request, context)
+
+
 def _authenticate(request: web.Request, context: Context) -> User:
     token = token_of(request)
     if token is not None:

@@ -24,7 +24,7 @@ from mesh.documents.label_selectors import EVERYTHING, Requirements
 from mesh.kinds.security.transition import RECORD
 from mesh.overview import insight_of
 from mesh.proxies.types import TYPE_OF_KIND
-from mesh.records import GLOBAL_LINK
+from mesh.records import GLOBAL_LINK, ISSUED_TOKEN
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -78,6 +78,9 @@ def transactions_of(commit: Commit) -> list[Commit]:
 
 def is_automatic(event: Event) -> bool:
     """Return whether the transaction that begins with this event is the control plane's own, or a proxy's."""
+    if ISSUED_TOKEN.matches(ResourceKey(*event.key)):
+        # It has its issuer's name, but changes nothing that could be undone.
+        return True
     return event.actor == ACTOR or (
         event.actor.startswith("proxy ") and event.key.kind.removesuffix("Insight") in TYPE_OF_KIND
     )

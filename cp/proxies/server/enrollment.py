@@ -15,6 +15,7 @@ from typing import Annotated, Any
 import msgspec
 from aiohttp import web
 
+from cp.auth.issued.records import audit_token, record_of
 from cp.auth.tokens import InvalidToken, NoSigningKey, token_in, unverified_claims
 from cp.enrollment.join_tokens import CannotEnroll, enroll, verify_join_token
 from cp.limits import INDEX_WAIT_S
@@ -64,6 +65,13 @@ class Enroller:
                 raise CannotEnroll(f"the join token is for mesh {mesh!r}, not {dataplane.mesh!r}")
             async with asyncio.timeout(TIMEOUT_S), self._writing:
                 issued = await self._enroll(token, dataplane, asked.secret)
+            join_id = unverified_claims(token)["jti"]
+            audit_token(
+                "token-issued",
+                record_of(unverified_claims(issued)),
+                credential=join_id,
+                address=request.remote,
+            )
             return web.Response(text=issued, headers={"Cache-Control": "no-store"})
         except InvalidToken as error:
             return web.Response(status=401, text=str(error))

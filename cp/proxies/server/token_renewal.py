@@ -16,6 +16,7 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
+from cp.auth.issued.renewals import RECORD_S, record_renewal
 from cp.auth.renewal import NotRenewable, Renewal, refusal_reason, renew
 from cp.auth.token_keys import Verifier, stream_verifier
 from cp.auth.tokens import ZONE, InvalidToken, Keys, of_dataplanes, token_in, unverified_claims
@@ -32,9 +33,6 @@ from raftstore.errors import StoreError
 from raftstore.port import Store
 from raftstore.types import Key, Put, Txn, VersionIs
 from xds.config_source import NodeInfo
-
-# How long a response waits for the record of its renewal.
-RECORD_S = 0.5
 
 
 class TokenRenewal:
@@ -65,7 +63,11 @@ class TokenRenewal:
             return web.Response(status=401, text=str(error))
         except NotRenewable as error:
             return web.Response(status=409, text=str(error))
-        await self._record(request.query, renewal)
+        client = f"{request.remote} ({request.query.get('name', '')})"
+        await asyncio.gather(
+            self._record(request.query, renewal),
+            record_renewal(self._store, self._live, token_in(request.headers), renewal.token, client),
+        )
         return web.json_response(
             {
                 "token": renewal.token,

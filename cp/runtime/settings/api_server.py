@@ -159,8 +159,19 @@ class StaticAccess(Section, frozen=True):
     tap: Subjects = _ADMINS
 
 
+class TokenLimits(Section, frozen=True):
+    """Limits for users other than administrators (docs/tokens.md).
+
+    lifetime: the longest that such a user may give a token. per_user: how many unrevoked tokens one may have issued.
+    """
+
+    lifetime: Annotated[float, Meta(ge=1, extra={"duration": True})] = 30 * 86_400.0
+    per_user: Count = 5_000
+
+
 class Access(Section, frozen=True):
     """type: whether rights come from `access.static`, or from AccessRoles (docs/rights.md)."""
 
     type: Literal["static", "rbac"] = "static"
     static: StaticAccess = StaticAccess()
+    token_limits: TokenLimits = TokenLimits()

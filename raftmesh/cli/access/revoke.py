@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -14,7 +15,7 @@ from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import mesh_option
-from raftmesh.cli.output import show
+from raftmesh.cli.output import pluralize, show
 from raftmesh.cli.parameters import FILE, exclusive, flag, output_option, pass_flags
 
 _TYPE_BY_CLAIM = {"Groups": "user", "Mesh": "dataplane", "Zone": "zone"}
@@ -32,7 +33,7 @@ class TokenFlags:
     name: str = flag("--name", default="", help="all tokens that were issued for this name so far")
     token_id: str = flag("--id", default="", help="the token with this jti claim")
 
-    def request(self, token_type: str, mesh: str = "") -> dict[str, str]:
+    def request(self, token_type: str, mesh: str = "") -> dict[str, Any]:
         """Return the body of the request."""
         exclusive({"--name": self.name, "--id": self.token_id}, required=True)
         return {"type": token_type, "mesh": mesh, "id": self.token_id, "name": self.name}
@@ -40,11 +41,14 @@ class TokenFlags:
 
 @revoke.command()
 @pass_flags(TokenFlags)
+@click.option(
+    "--keep-issued", is_flag=True, help="with --name: do not revoke the tokens that the user issued"
+)
 @output_option()
 @connection_options
-def user_token(flags: TokenFlags, output: str, connection: Connection) -> None:
-    """Revoke all tokens of a user, or one by its id."""
-    _revoke(connection, flags.request("user"), output)
+def user_token(flags: TokenFlags, keep_issued: bool, output: str, connection: Connection) -> None:
+    """Revoke all tokens of a user and all that the user issued, or one by its id."""
+    _revoke(connection, flags.request("user") | ({"keepIssued": True} if keep_issued else {}), output)
 
 
 @revoke.command()
@@ -67,11 +71,23 @@ def zone_token(flags: TokenFlags, output: str, connection: Connection) -> None:
 
 
 @revoke.command("token")
-@click.option("-f", "--file", "path", type=FILE, required=True, help="- for standard input")
+@click.option("-f", "--file", "path", type=FILE, help="the token in this file; - for standard input")
+@click.option("--id", "token_id", default="", help="the token with this ID in `raftmesh get tokens`")
+@click.option(
+    "--issued-by",
+    default="",
+    metavar="USER",
+    help="all that this user issued, directly or through other tokens",
+)
 @output_option()
 @connection_options
-def revoke_file(path: str, output: str, connection: Connection) -> None:
-    """Revoke the token in a file, of any type."""
+def revoke_any(path: str | None, token_id: str, issued_by: str, output: str, connection: Connection) -> None:
+    """Revoke tokens of any type: by file, ID or issuer."""
+    exclusive({"--file": path, "--id": token_id, "--issued-by": issued_by}, required=True)
+    _revoke(connection, _request_for_file(path) if path else {"id": token_id, "issuedBy": issued_by}, output)
+
+
+def _request_for_file(path: str) -> dict[str, str]:
     try:
         with sys.stdin if path == "-" else Path(path).open(errors="replace") as file:
             claims = unverified_claims(file.read(TOKEN_CHARS_MAX + 1).strip())
@@ -80,15 +96,21 @@ def revoke_file(path: str, output: str, connection: Connection) -> None:
     kind = next((kind for claim, kind in _TYPE_BY_CLAIM.items() if claim in claims), "")
     if not kind or not claims.get("jti"):
         raise CommandError(f"--file {path}: must hold a user, dataplane or zone token with an id (jti)")
-    _revoke(connection, {"type": kind, "mesh": str(claims.get("Mesh", "")), "id": str(claims["jti"])}, output)
+    return {"type": kind, "mesh": str(claims.get("Mesh", "")), "id": str(claims["jti"])}
 
 
-def _revoke(connection: Connection, body: dict[str, str], output: str) -> None:
+def _revoke(connection: Connection, body: dict[str, Any], output: str) -> None:
     response = connection.client().call("POST", "/tokens/revocations", body=body)
+    lines = []
     if body["id"]:
-        text = f"revoked the {body['type']} token {body['id']}"
-    else:
-        text = f'revoked all {body["type"]} tokens that were issued for "{body["name"]}" so far'
-    show(output, body | {"warnings": response.body["warnings"]}, text)
+        lines.append(f"revoked the {body.get('type', 'recorded')} token {body['id']}")
+    elif body.get("name"):
+        lines.append(f'revoked all {body["type"]} tokens that were issued for "{body["name"]}" so far')
+    issued = response.body.get("issued", ())
+    if issued or body.get("issuedBy"):
+        lines.append(
+            f'revoked {pluralize(len(issued), "token")} that "{body.get("issuedBy") or body["name"]}" issued'
+        )
+    show(output, body | response.body, *lines)
     for warning in response.body["warnings"]:
         print(f"Warning: {warning}", file=sys.stderr)

@@ -91,6 +91,7 @@ gui  # the web page, signed in
 login  # at the OpenID Connect provider of the current context
 logout --context prod  # end the login of one context
 revoke token -f leaked.token  # one token, of any type
+revoke token --issued-by eve  # all that `raftmesh get tokens --issued-by eve` lists
 revoke dataplane-token --name web-1  # all that were issued for a proxy so far
 encryption new-key --file /etc/raftmesh/keys  # a master key for encryption at rest
 encryption rotate  # encrypt all secrets with a new key

@@ -14,6 +14,7 @@ import orjson
 from mesh.documents.label_selectors import EVERYTHING, Requirements
 from mesh.registry import KINDS, Kind
 from mesh.resource import ResourceKey
+from raftmesh.cli.access.issued_tokens import show_tokens
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -87,7 +88,7 @@ def _complete_types(ctx: click.Context, param: click.Parameter, incomplete: str)
     "kind_name",
     metavar="TYPE",
     shell_complete=_complete_types,
-    help="a kind, such as meshes or meshtimeout; or a comma-separated list; all, policies or services; or TYPE/NAME",
+    help="a kind, such as meshtimeout; a comma-separated list; all, policies, services or tokens; or TYPE/NAME",
 )
 @click.argument(
     "names",
@@ -113,6 +114,7 @@ def _complete_types(ctx: click.Context, param: click.Parameter, incomplete: str)
 )
 @click.option("--size", type=int, help="the maximum number of resources")
 @click.option("--offset", default="", help="skip this many resources")
+@click.option("--issued-by", default="", metavar="USER", help="with tokens: only those that this user issued")
 @at_option
 @connection_options
 def get(
@@ -127,10 +129,16 @@ def get(
     if_none_match: str,
     size: int | None,
     offset: str,
+    issued_by: str,
     at: str,
     connection: Connection,
 ) -> None:
     """Show resources."""
+    if kind_name in ("token", "tokens"):
+        show_tokens(connection.client(at=at), names, mesh, issued_by, output)
+        return
+    if issued_by:
+        raise CommandError("--issued-by: applies only to `raftmesh get tokens`; omit it")
     kinds, keys = _named(kind_name, names, mesh, namespace)
     exclusive({"NAME": keys, "-l or -A": selector or all_meshes})
     mesh, name = keys[0][1:] if keys else (mesh, "")

@@ -171,6 +171,10 @@ async def test_a_replica_joins_as_observer_serves_and_is_promoted(
     first, second, third = cluster.replicas
     await default_mesh(api, cluster)
     index = await api.put(first.api, path("before"), timeout_policy("before"))
+    revoked_id = (await succeed("cluster", "token", *at(first))).split(".")[1]
+    await succeed("revoke", "token", "--id", revoked_id, *at(first))
+    async with aiohttp.request("POST", f"{first.api}/cluster/join", json={"token": revoked_id}) as response:
+        assert "the join token is revoked" in await response.text()
     token = (await succeed("cluster", "token", "--valid-for", "10m", *at(second))).strip()
     joined = await machines.join("cp-4", token, third)
     await until("it is ready", lambda: api.ready(joined.api))

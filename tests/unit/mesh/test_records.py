@@ -27,6 +27,7 @@ ON_DISK = [
     "enrollment-uses-",
     "failure.",
     "identity-arrivals-",
+    "issued-token.",
     "kuma-cluster-id",
     "mtls-rollout.",
     "mtls-skipped.",

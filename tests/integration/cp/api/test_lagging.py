@@ -15,6 +15,7 @@ from raftstore.errors import Unavailable
 from raftstore.types import FeedItem
 from tests.support.cp.api.preconditions import timeout
 from tests.support.cp.api.resources.crud import T1, TIMEOUT
+from tests.support.cp.auth.access import SETTINGS, user
 from tests.support.cp.worker import ENVIRON, Api, ApiFactory
 from tests.support.waiting import eventually
 
@@ -56,6 +57,23 @@ async def test_a_mesh_that_was_made_elsewhere_is_there(replicas: tuple[Api, Api,
     first, other, _ = replicas
     await first.mesh("new")
     assert (await other.put("/meshes/new/meshtimeouts/t1", TIMEOUT | {"mesh": "new"})).status == 201
+
+
+async def test_a_user_who_was_revoked_elsewhere_gets_no_token(make_api: ApiFactory) -> None:
+    settings = SETTINGS | {"KUMA_ACCESS_TYPE": "static"}
+    first = await make_api(**settings)
+    eve = await user(first, "eve", "mesh-system:admin")
+    store = Behind(first.store)
+    other = await make_api(store, **settings)
+    store.news.clear()
+    await first.call("POST", "/tokens/revocations", {"type": "user", "name": "eve"})
+    index = store.state.index
+    request = asyncio.create_task(
+        other.call("POST", "/tokens/user", {"name": "spare", "validFor": "1h"}, headers=eve)
+    )
+    await eventually(lambda: store.state.index > index or request.done())
+    store.news.set()
+    assert (await request).status == 401
 
 
 async def test_a_mesh_that_was_made_elsewhere_has_tokens(make_api: ApiFactory) -> None:

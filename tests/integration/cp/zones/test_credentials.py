@@ -104,6 +104,20 @@ async def advice(api: Api, text: str) -> bool:
 # --- keys -----------------------------------------------------------------------------------
 
 
+async def test_global_and_a_zone_revoke_by_issuer(api: Api, make_api: ApiFactory) -> None:
+    west = await start_zone(api, make_api, "west")
+    for cluster in (api, west):
+        issuer = "mesh-system:admin"
+        token = await dataplane_token(cluster)
+        assert is_valid(west, token)
+        assert (await cluster.call("POST", "/tokens/revocations", {"issuedBy": issuer})).status == 200
+        await eventually(lambda token=token: not is_valid(west, token))
+    await api.call("POST", "/tokens/revocations", {"type": "dataplane", "mesh": "default", "id": "later"})
+    await eventually(lambda: "later" in tokens.read_revocations(view(west), KEYS).ids)
+    assert not is_valid(west, token)
+    assert is_valid(west, await dataplane_token(west))
+
+
 async def test_tokens_of_a_zone_are_valid_only_there_and_those_of_global_everywhere(
     api: Api, make_api: ApiFactory
 ) -> None:

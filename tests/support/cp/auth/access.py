@@ -39,7 +39,7 @@ async def apply(api: Api, *documents: dict[str, Any], **options: Any) -> Answer:
 
 async def user(api: Api, name: str, *groups: str) -> dict[str, str]:
     """Headers of a user, who is not this machine's administrator."""
-    body = {"name": name, "groups": list(groups), "validFor": "1h"}
+    body = {"name": name, "groups": list(groups), "validFor": "2h"}
     token = await api.call("POST", "/tokens/user", body)
     assert token.status == 200, token.text
     return REMOTE | {"Authorization": f"Bearer {token.text}"}

@@ -1,0 +1,91 @@
+"""`GET /tokens`: the records of issued tokens."""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from cp.api.context import Context
+from cp.api.requests.auth import user_of
+from cp.api.requests.consistency import view_for
+from cp.api.requests.kinds import may_see
+from cp.api.resources.lists import next_page, page_of
+from cp.api.routing import Json, route
+from cp.api.schemas import ANYTHING, PAGES, READ, TEXT, array, obj, one_of, page, query
+from cp.auth.issued.records import keys_of, unrevoked
+from cp.auth.rights import Right
+from mesh.documents.codec import rfc3339
+from mesh.records import ISSUED_TOKEN
+from mesh.records.tokens import IssuedToken
+from mesh.registry import KINDS
+
+_TOKEN = obj(
+    dict.fromkeys(("id", "type", "mesh", "name", "issuedWith", "renewedBy"), TEXT)
+    | {"status": one_of("active", "expired", "revoked"), "issuers": array(TEXT), "claims": ANYTHING},
+    dict.fromkeys(("issueTime", "expiryTime", "renewalTime", "secondRenewalTime"), TEXT),
+)
+
+
+@route(
+    "GET /tokens",
+    right=Right.READ,
+    tag="tokens",
+    response=page(_TOKEN),
+    parameters=(
+        query("name", TEXT, "only tokens for this user, Dataplane or zone, or the token with this ID"),
+        query("mesh", TEXT, "only tokens of this mesh"),
+        query("issuedBy", TEXT, "only tokens that this user issued, directly or through other tokens"),
+        *PAGES,
+        *READ,
+    ),
+)
+async def list_tokens(request: web.Request, context: Context) -> Json:
+    """The issued tokens, oldest first: those that the user may revoke, has issued or holds."""
+    view = await view_for(request, context)
+    offset, size = page_of(request.query)
+    selected = (token for token in ISSUED_TOKEN.values(view) if _is_selected(request, token))
+    tokens = [token for token in selected if _is_visible(request, context, token)]
+    tokens.sort(key=lambda token: token.issued_s)
+    shown = tokens[offset : offset + size]
+    now_s = context.live.clock.now()
+    statuses = {
+        token.id: "active" if now_s < token.expires_s else "expired" for token in unrevoked(view, shown)
+    }
+    return {
+        "total": len(tokens),
+        "items": [_document(token, statuses.get(token.id, "revoked")) for token in shown],
+        "next": next_page(request, context, offset + size, len(tokens)),
+    }
+
+
+def _is_selected(request: web.Request, token: IssuedToken) -> bool:
+    values = {"name": (token.name, token.id), "mesh": (token.mesh,), "issuedBy": token.issuers}
+    return all(request.query[name] in values[name] for name in values if name in request.query)
+
+
+def _is_visible(request: web.Request, context: Context, token: IssuedToken) -> bool:
+    user = user_of(request, context)
+    if user.name in token.issuers or (token.type, token.name) == ("user", user.name):
+        return True
+    revocations = keys_of(token).revocation_lists[0]
+    return may_see(request, context, KINDS[revocations.kind], revocations)
+
+
+def _document(token: IssuedToken, status: str) -> Json:
+    times = {
+        "issueTime": token.issued_s,
+        "expiryTime": token.expires_s,
+        "renewalTime": token.renewed_s,
+        "secondRenewalTime": token.renewed_twice_s,
+    }
+    return {
+        "id": token.id,
+        "type": token.type,
+        "mesh": token.mesh,
+        "name": token.name,
+        "status": status,
+        "claims": token.claims,
+        "issuers": token.issuers,
+        "issuedWith": token.issued_with,
+        "renewedBy": token.renewed_by,
+        **{name: rfc3339(time_s * 1000) for name, time_s in times.items() if time_s},
+    }

@@ -1,0 +1,1 @@
+"""The records of issued tokens: their issuers, limits, renewals and removal (ADR 164)."""

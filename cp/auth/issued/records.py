@@ -1,0 +1,80 @@
+"""Creates and finds the records of issued tokens."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from functools import cache, partial
+from typing import Any
+
+from cp.auth.revocations import KEPT_S, name_in
+from cp.auth.tokens import USER, ZONE, Keys, of_dataplanes, read_revocations
+from cp.runtime import audit
+from mesh.documents.codec import rfc3339
+from mesh.reader import Reader
+from mesh.records import ISSUED_TOKEN
+from mesh.records.tokens import IssuedToken
+
+# The first claim that a token has decides.
+_TYPE_BY_CLAIM = {"Join": "join", "Groups": "user", "Mesh": "dataplane"}
+_KEPT_CLAIMS = ("Groups", "Tags", "Type", "Workload", "Binding", "InZone", "Scope", "Join", "iss")
+# The last second of the year 9999, after which a time cannot be printed.
+_LATEST_S = 253_402_300_799
+
+
+def record_of(claims: Mapping[str, Any], issuers: tuple[str, ...] = (), issued_with: str = "") -> IssuedToken:
+    """Return the record of a token with these verified claims."""
+    token_type = next((name for claim, name in _TYPE_BY_CLAIM.items() if claim in claims), "zone")
+    return IssuedToken(
+        id=str(claims["jti"]),
+        type=token_type,
+        issued_s=_seconds(claims["iat"]),
+        expires_s=_seconds(claims["exp"]),
+        mesh=str(claims.get("Mesh", "")),
+        name="" if token_type == "join" else name_in(claims),
+        claims={name: claims[name] for name in _KEPT_CLAIMS if claims.get(name)},
+        issuers=issuers,
+        issued_with=issued_with,
+    )
+
+
+def _seconds(claim: float) -> int:
+    return int(min(max(0, claim), _LATEST_S))
+
+
+def issuers_of(reader: Reader, token_id: str) -> tuple[str, ...]:
+    """Return the users from whom a token descends; none if it has no record."""
+    token = ISSUED_TOKEN.get(reader, token_id)
+    return token.issuers if token else ()
+
+
+def keys_of(token: IssuedToken) -> Keys:
+    """Return the keys whose revocation list covers a token. Replica tokens share the cluster's list of user tokens."""
+    if token.mesh:
+        return of_dataplanes(token.mesh)
+    return ZONE if token.type == "zone" else USER
+
+
+def unrevoked(reader: Reader, tokens: Iterable[IssuedToken]) -> Iterator[IssuedToken]:
+    """Yield the tokens that no revocation covers."""
+    revocations_of = cache(partial(read_revocations, reader))
+    for token in tokens:
+        # A replica is not the user of the same name.
+        name = "" if token.type == "replica" else token.name
+        if not revocations_of(keys_of(token)).covers({"jti": token.id, "iat": token.issued_s, "Name": name}):
+            yield token
+
+
+def usable_tokens_of(reader: Reader, issuer: str, now_s: float) -> list[IssuedToken]:
+    """Return the tokens that descend from a user, and that may still be valid."""
+    issued = (token for token in ISSUED_TOKEN.values(reader) if issuer in token.issuers)
+    return [
+        token for token in unrevoked(reader, issued) if token.is_renewable or now_s < token.expires_s + KEPT_S
+    ]
+
+
+def audit_token(event: str, token: IssuedToken, **fields: object) -> None:
+    """Write a line about a token to the audit log."""
+    expires = rfc3339(token.expires_s * 1000)
+    audit.record(
+        event, **fields, id=token.id, type=token.type, mesh=token.mesh, name=token.name, expires=expires
+    )

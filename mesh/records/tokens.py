@@ -1,0 +1,47 @@
+"""The record of an issued token (ADR 164)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+
+class IssuedToken(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A token and all its renewals, without a signature. Times are Unix seconds.
+
+    Attributes:
+        type: "user", "dataplane", "zone", "join" (for proxies) or "replica" (to join the cluster).
+        expires_s: The expiry of the last recorded renewal.
+        name: The user, Dataplane, zone or replica; "" if the token is valid for any.
+        claims: The other claims, which say what the token permits.
+        issuers: The user who requested it, then the issuers of that user's token. Empty if it was issued elsewhere.
+        issued_with: The ID of the token with which it was requested.
+        renewed_from_s: The expiry of the token that was last renewed, which identifies it among the renewals.
+        renewed_by: The client of that renewal.
+        renewed_twice_s: When a second copy was last renewed.
+    """
+
+    id: str
+    type: str
+    issued_s: int
+    expires_s: int
+    mesh: str = ""
+    name: str = ""
+    claims: dict[str, Any] = {}
+    issuers: tuple[str, ...] = ()
+    issued_with: str = ""
+    renewed_s: int = 0
+    renewed_from_s: int = 0
+    renewed_by: str = ""
+    renewed_twice_s: int = 0
+
+    @property
+    def is_renewable(self) -> bool:
+        """Whether a renewal that was not recorded may outlast `expires_s`."""
+        return self.type in ("dataplane", "zone")
+
+    @property
+    def is_for_zone_link(self) -> bool:
+        """Whether only the control plane of a zone can use it."""
+        return self.claims.get("Scope") == ["cp"]

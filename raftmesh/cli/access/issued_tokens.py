@@ -1,0 +1,55 @@
+"""`raftmesh get tokens`: the records of issued tokens, which are no resources."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import click
+
+from raftmesh.cli.command import name_of
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.output import show
+from raftmesh.cli.parameters import TABLE
+from raftmesh.cli.tables import table
+from raftmesh.client.client import Client
+from raftmesh.client.models import Document
+
+_COLUMNS = ("ID", "TYPE", "MESH", "NAME", "ISSUED BY", "EXPIRES", "STATUS")
+_RESOURCE_FLAGS = {"--namespace", "--selector", "--watch", "--if-none-match", "--size", "--offset"}
+
+
+def show_tokens(client: Client, names: Sequence[str], mesh: str, issued_by: str, output: str) -> None:
+    """Print the tokens of all meshes, unless the command line names one. Raises CommandError."""
+    flags = _given_flags()
+    if unsupported := sorted(flags & _RESOURCE_FLAGS):
+        raise CommandError(f"{unsupported[0]}: does not apply to tokens; omit it")
+    if output not in TABLE:
+        raise CommandError(f"--output: must be one of {', '.join(TABLE)} for tokens")
+    tokens: list[Document] = []
+    for name in names or [""]:
+        filters = {"name": name, "mesh": mesh if "--mesh" in flags else "", "issuedBy": issued_by}
+        tokens += client.items("/tokens", {key: value for key, value in filters.items() if value})
+    show(output, {"total": len(tokens), "items": tokens}, *table(_COLUMNS, map(_row, tokens)).splitlines())
+
+
+def _given_flags() -> set[str]:
+    context = click.get_current_context()
+    return {
+        name_of(param)
+        for param in context.command.params
+        if context.get_parameter_source(param.name or "") is click.ParameterSource.COMMANDLINE
+    }
+
+
+def _row(token: Document) -> list[str]:
+    issuer = token["issuers"][0] if token["issuers"] else "(unknown)"
+    status = token["status"] + (", renewed twice" if "secondRenewalTime" in token else "")
+    return [
+        token["id"],
+        token["type"],
+        token["mesh"] or "-",
+        token["name"] or "(any)",
+        issuer,
+        token["expiryTime"],
+        status,
+    ]

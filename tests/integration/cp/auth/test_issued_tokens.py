@@ -1,0 +1,139 @@
+"""Issued tokens are recorded and limited, and end with their issuer."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import Any
+
+import pytest
+
+from cp.auth import tokens
+from raftstore.errors import Unavailable
+from tests.support.cli.running import Cli, cli
+from tests.support.cp.auth.access import SETTINGS, audited, user
+from tests.support.cp.worker import Answer, Api, ApiFactory
+
+__all__ = ["cli"]
+
+ADMIN = "mesh-system:admin"
+OWNER = "mesh-system:role:service-owner:default:web"
+WEB = {"mesh": "default", "tags": {"kuma.io/service": ["web"]}}
+NETWORKING = {"address": "10.0.0.8", "inbound": [{"port": 80, "tags": {"kuma.io/service": "web"}}]}
+DATAPLANE = {"type": "Dataplane", "mesh": "default", "name": "web-1", "networking": NETWORKING}
+
+
+@pytest.fixture
+async def api(make_api: ApiFactory) -> Api:
+    api = await make_api(
+        **SETTINGS | {"KUMA_ACCESS_TYPE": "static"},
+        RAFTMESH_DEFAULTS_SECURITY_PROFILE="strict",
+        RAFTMESH_ACCESS_STATIC_GENERATE_USER_TOKEN_GROUPS=f"{ADMIN},issuers",
+        RAFTMESH_ACCESS_TOKEN_LIMITS_PER_USER="4",
+    )
+    await api.mesh()
+    return api
+
+
+async def issue(api: Api, issuer: dict[str, str], token_type: str, **body: Any) -> str:
+    response = await api.call("POST", f"/tokens/{token_type}", body, headers=issuer)
+    assert response.status == 200, response.text
+    return response.text
+
+
+async def as_proxy(api: Api, path: str, token: str, body: Any = None) -> Answer:
+    port = Api(api.worker, api.store, api.session, f"https://127.0.0.1:{api.worker.ports['dpServer.port']}")
+    return await port.call("POST", f"/tokens/{path}", body, headers={"Authorization": token}, ssl=False)
+
+
+def bearer(token: str) -> dict[str, str]:
+    return {"Authorization": f"Bearer {token}"}
+
+
+async def test_revoking_a_user_ends_all_that_descends_from_the_user(
+    api: Api, cli: Cli, caplog: pytest.LogCaptureFixture
+) -> None:
+    eve = await user(api, "eve", ADMIN)
+    deputy = bearer(await issue(api, eve, "user", name="deputy", groups=[OWNER], validFor="1h"))
+    join = await issue(api, deputy, "join", **WEB)
+    machine = (await as_proxy(api, "enrollment", join, {"dataplane": DATAPLANE, "secret": "s" * 32})).text
+    proxies = [
+        machine,
+        await issue(api, deputy, "dataplane", **WEB),
+        await issue(api, eve, "zone", scope=["ingress"]),
+    ]
+    honest = await issue(api, await user(api, "ann", OWNER), "dataplane", **WEB)
+
+    listed = (await cli("get", "tokens", "--issued-by", "eve", api=api)).out
+    history = (await api.get("/history")).text
+    assert len(listed.splitlines()) == 1 + 5
+    for token in (join, *proxies):
+        token_id = tokens.unverified_claims(token)["jti"]
+        assert token_id in listed
+        assert token_id in [line["id"] for line in audited(caplog, "token-issued")]
+        assert token.rpartition(".")[2] not in history + caplog.text
+    assert (await api.get("/tokens", headers=deputy)).json["total"] == 4
+
+    async with api.session.get(f"{api.base}/meshes?watch=true", headers=deputy) as watch:
+        assert "revoked 5 tokens" in (await cli("revoke", "user-token", "--name", "eve", api=api)).out
+        await asyncio.wait_for(watch.read(), 30)
+    assert (await api.get("/meshes", headers=deputy)).status == 401
+    assert (await as_proxy(api, "enrollment", join)).text == "the token is revoked"
+    for token in proxies:
+        assert (await as_proxy(api, "renewal", token)).text == "the token is revoked"
+    assert (await as_proxy(api, "renewal", honest)).status == 200
+
+
+async def test_issued_tokens_can_be_kept_and_revoked_later(api: Api, cli: Cli) -> None:
+    token = await issue(api, await user(api, "ann", OWNER), "dataplane", **WEB)
+    for arguments in (["ann", "--keep-issued"], [ADMIN]):
+        assert "are not revoked" in (await cli("revoke", "user-token", "--name", *arguments, api=api)).err
+    assert (await as_proxy(api, "renewal", token)).status == 200
+    await cli("revoke", "token", "--issued-by", "ann", api=api)
+    assert (await as_proxy(api, "renewal", token)).status == 401
+
+
+async def test_undo_skips_the_record_of_a_token(api: Api, cli: Cli) -> None:
+    await api.mesh("mistake")
+    await issue(api, {}, "dataplane", **WEB)
+    assert "mistake" in (await cli("undo", "--yes", api=api)).out
+    assert (await api.get("/tokens?mesh=default")).json["total"] == 1
+
+
+async def test_only_administrators_choose_lifetimes_and_names_freely(api: Api) -> None:
+    ann = await user(api, "ann", OWNER)
+    bob = await user(api, "bob", "issuers")
+    for issuer, token_type, body, reason in (
+        (ann, "dataplane", WEB | {"validFor": "31d"}, "validFor must be at most"),
+        (ann, "join", WEB | {"tokenValidFor": "31d"}, "tokenValidFor must be at most"),
+        (ann, "join", WEB | {"uses": 4}, "access.tokenLimits.perUser"),
+        (bob, "user", {"name": "bob", "validFor": "3h"}, "outlasts its own"),
+        (bob, "user", {"name": "oidc:jane", "validFor": "1m"}, "reserved for logins"),
+        (bob, "user", {"name": "ann", "validFor": "1m"}, "name must be"),
+    ):
+        refusal = await api.call("POST", f"/tokens/{token_type}", body, headers=issuer)
+        assert (refusal.status, reason in refusal.text) == (403, True), refusal.text
+        await issue(api, {}, token_type, **body)
+    await issue(api, bob, "user", name="bob:ci", validFor="1h")
+    claims = tokens.unverified_claims(await issue(api, ann, "dataplane", **WEB))
+    assert claims["exp"] - claims["iat"] == 30 * 86_400
+    assert (await api.call("POST", "/tokens/revocations", {"issuedBy": "bob"}, headers=ann)).status == 403
+
+
+async def test_renewal_needs_no_record_and_no_quorum_and_a_copy_is_reported(api: Api, cli: Cli) -> None:
+    claims = tokens.dataplane_claims("web-1", "default", {}, "")
+    token = tokens.issue(
+        api.worker.live.view, tokens.of_dataplanes("default"), claims, int(time.time()) - 600, 1000
+    )
+    api.store.refuse = Unavailable("no quorum")
+    assert (await as_proxy(api, "renewal", token)).json["token"] != token
+    assert (await api.call("POST", "/tokens/dataplane", WEB)).status == 503
+    api.store.refuse = None
+
+    for client, is_reported in (("a", False), ("a", False), ("b", True)):
+        assert (await as_proxy(api, f"renewal?name={client}", token)).status == 200
+        assert ("renewed twice" in (await api.get("/cluster/checks")).text) == is_reported
+    (record,) = (await api.get("/tokens?mesh=default")).json["items"]
+    await cli("revoke", "token", "--id", record["id"], api=api)
+    assert "revoked, renewed twice" in (await cli("get", "tokens", "web-1", api=api)).out
+    assert "renewed twice" not in (await api.get("/cluster/checks")).text
