@@ -103,7 +103,10 @@ async def attack(rig: Rig) -> str:
     """Raises NoKeyWithoutRight or OwnRightsOnly."""
     users: list[User] = []
     for access, groups in (("static", GROUPS), ("rbac", {OF_CALLS: "calls"})):
-        async with rig.replica(access, {"access": {"type": access}}) as replica:
+        # Only the compatible profile lets a user without a role write, and so try to reach a key.
+        profile = "compatible" if access == "static" else "strict"
+        settings = {"access": {"type": access}, "defaults": {"securityProfile": profile}}
+        async with rig.replica(access, settings) as replica:
             await until("the administrator has a role", partial(_may_write, replica))
             *documents, document = shop.documents("shop")
             document["networking"]["outbound"].append(shop.outbound(4001, "beacon"))

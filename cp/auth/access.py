@@ -1,7 +1,7 @@
 """Authorization: Kuma's static access, or the roles of Kong Mesh's RBAC (`access.type`).
 
 `static`: most of the API is open to every client that may use it, as in Kuma; endpoints that create tokens or
-return keys are restricted to the users and groups in the settings.
+return keys are restricted to the users and groups in the settings. In the strict security profile, so are writes.
 
 `rbac`: every write, token and inspection of a proxy needs a role (cp/auth/roles.py). Roles are resources: the
 rules of each user are cached, and the cache is dropped when a role or binding changes, on each replica at the
@@ -24,6 +24,7 @@ from cp.limits import ACCESS_USERS_MAX
 from cp.problems import Problem
 from cp.runtime.settings.api_server import StaticAccess, Subjects
 from cp.runtime.settings.schema import Config
+from cp.runtime.settings.security_profile import writes_need_role
 from cp.runtime.view.live import LiveView
 from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
 from mesh.registry import KINDS, Kind
@@ -90,6 +91,7 @@ class Access:
     """Authorizes the requests of one worker. Each method raises Problem (403) if the user lacks the right."""
 
     def __init__(self, config: Config, live: LiveView) -> None:
+        self._config = config
         self._static = config.access.static
         self._is_rbac = config.access.type == "rbac"
         self._reaches_pods = config.on_kubernetes or config.mode == "global"
@@ -105,6 +107,7 @@ class Access:
         elif right is Right.METADATA:
             self.authorize_settings(user)
         elif right is Right.WRITE:
+            self._refuse_without_role(user)
             if self._by_roles(user) and not roles.may_access(self._rules_of(user), *roles.WRITES):
                 raise access_denied(user, "access the resource")
         elif right is Right.TAP:
@@ -121,6 +124,8 @@ class Access:
         if not self._by_roles(user):
             if kind.admin_only or (edit is not None and kind.name in ROLE_KINDS):
                 require(self._static.admin_resources, user, f'access the resource of type "{kind.name}"')
+            if edit is not None:
+                self._refuse_without_role(user)
             return
         rules = self._rules_of(user)
         if edit is not None:
@@ -224,6 +229,14 @@ class Access:
         """Authorize changing the cluster, and downloading a backup of it."""
         if not self.is_administrator(user):
             raise access_denied(user, "operate the cluster")
+
+    def _refuse_without_role(self, user: User) -> None:
+        if self._by_roles(user) or self.is_administrator(user):
+            return
+        if writes_need_role(self._config, self._live.view):
+            raise access_denied(
+                user, "write without a role; get a token from `raftmesh generate user-token --role`"
+            )
 
     def _by_roles(self, user: User) -> bool:
         return self._is_rbac or ready_roles.is_limited(user)

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from cp.auth import roles
 from cp.auth.users import AUTHENTICATED, UNAUTHENTICATED, User
 from cp.runtime.settings.schema import Config
+from cp.runtime.settings.security_profile import writes_need_role
 from mesh.reader import Reader
 
 # Rights that only administrators have by default, with what they permit.
@@ -75,12 +76,13 @@ def grants(config: Config, reader: Reader) -> Iterator[Grant]:
             f"read where the metrics of proxies are, on port {prometheus.port} (monitoringAssignmentServer)"
         )
         yield Grant("every client", what)
-    yield from _by_role(reader) if config.access.type == "rbac" else _by_settings(config)
+    yield from _by_role(reader) if config.access.type == "rbac" else _by_settings(config, reader)
 
 
-def _by_settings(config: Config) -> Iterator[Grant]:
-    remedy = "generate tokens with --role, or set access.type to rbac"
-    yield Grant("users without a role", f"write and delete every Mesh, Dataplane and policy ({remedy})")
+def _by_settings(config: Config, reader: Reader) -> Iterator[Grant]:
+    if not writes_need_role(config, reader):
+        remedy = "generate tokens with --role, and use the strict security profile"
+        yield Grant("users without a role", f"write and delete every Mesh, Dataplane and policy ({remedy})")
     for field, (setting, what) in _RESTRICTED.items():
         groups = getattr(config.access.static, field).groups
         everybody = UNAUTHENTICATED in groups and config.api_server.authn.open_to_network

@@ -17,7 +17,10 @@ class Right(Enum):
     LOGIN = "a login at the provider in `apiServer.authn.oidc`; without this setting the paths return 404"
     READ = "a user"
     READ_RESOURCES = "a user; for secrets `adminResources`, or a role that may write them"
-    WRITE = "a user; for secrets and roles `adminResources`. With `rbac`: a role that may write"
+    WRITE = (
+        "`adminResources`, or a role that may write. "
+        "In the compatible profile without `rbac`: a user, except for secrets and roles"
+    )
     OPERATE = "`adminResources`, or a role that may write everything"
     METADATA = "`controlPlaneMetadata`, or a role with `VIEW_CONTROL_PLANE_METADATA`"
     VIEW_CONFIG_DUMP = "`viewConfigDump`, or a role with `VIEW_CONFIG_DUMP`"

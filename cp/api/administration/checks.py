@@ -34,6 +34,7 @@ from cp.pki.encryption.status import describe
 from cp.restore.witnesses import DIFFERS, held_proxies
 from cp.runtime.settings.loader import check as check_settings
 from cp.runtime.settings.schema import Config
+from cp.runtime.settings.security_profile import is_strict
 from cp.runtime.settings.shared import flat, shared_settings
 from cp.runtime.view.cluster_version import target_of, upgrade_blockers
 from cp.runtime.view.live import Unreadable
@@ -182,6 +183,7 @@ async def _checks_of_cluster(context: Context) -> list[Check]:
         *replica_checks(status, context.live.stale_reason),
         *version_checks(status, view, context.live.unreadable),
         *([Check("clock", "warning", problem)] if (problem := context.live.clock.problem()) else ()),
+        *_security_profile(context.config, view),
         *_traffic(view),
         *(_held_changes(view) if context.config.mode == "zone" else ()),
         *(Check("mTLS", "warning", message) for message in waiting_messages(view)),
@@ -220,6 +222,16 @@ def version_checks(
         yield Check("upgrade", "warning", f"{text}to finish it, run `raftmesh cluster finish-upgrade`")
     if unreadable:
         yield Check("log", "error", f"cannot read {describe_unreadable(unreadable)}; {REMEDY}")
+
+
+def _security_profile(config: Config, view: View) -> Iterator[Check]:
+    # A replica with an empty view does not know its cluster's profile yet.
+    if len(view) and not is_strict(config, view):
+        text = "this cluster keeps the unsafe defaults of Kuma and earlier releases"
+        if config.access.type == "static":
+            text += ", so users without a role can change every Mesh and policy"
+        remedy = "read `raftmesh docs security-profile`, then set defaults.securityProfile to strict"
+        yield Check("profile", "warning", f"{text}; {remedy}")
 
 
 def _held_changes(view: View) -> Iterator[Check]:

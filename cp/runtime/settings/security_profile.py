@@ -13,3 +13,8 @@ def is_strict(config: Config, reader: HasRecords) -> bool:
     if profile == "auto":
         return STRICT_PROFILE.stored(reader) is not None
     return profile == "strict"
+
+
+def writes_need_role(config: Config, reader: HasRecords) -> bool:
+    """Return whether `access.type: static` lets users without a role only read. An open API lets everyone write."""
+    return is_strict(config, reader) and not config.api_server.authn.open_to_network

@@ -46,8 +46,8 @@ from raftmesh.cli.parameters import FILE, LIFETIME, exclusive, flag, output_opti
 from raftmesh.cli.resources.documents import decode_document, read, var_option, variables
 
 WITHOUT_ROLE = (
-    "Warning: unless access.type is rbac, this token can write and delete every Mesh, Dataplane and policy; "
-    "limit it with --role"
+    "Warning: this token has no role. Unless access.type is rbac, it can only read in a new installation, but "
+    "can write and delete every Mesh, Dataplane and policy in an upgraded one; choose its rights with --role"
 )
 _MESH_HELP = "the name of the mesh (default: default)"
 KEY_FILE_BYTES_MAX = 1 << 16  # an RSA key of 16,384 bits has 13 kB in PEM

@@ -247,7 +247,7 @@ async def test_no_calls_are_no_success_and_a_revoked_user_undoes_nothing(
         assert (await world.guarded(unused, status=4))["state"] == "inconclusive"
 
         token = await world.cli(
-            "generate", "user-token", "--name", "ann", "--group", "dev", "--valid-for", "1h"
+            "generate", "user-token", "--name", "ann", "--role", "mesh-owner", "--valid-for", "1h"
         )
         with monkeypatch.context() as patch:
             patch.setenv("RAFTMESH_CP_TOKEN", token.strip())

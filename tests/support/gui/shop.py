@@ -86,7 +86,9 @@ class Shop:
 
     async def apply(self, text: str, user: str, reason: str) -> int:
         """Write YAML as a user. Returns the log index."""
-        token = await self.api.post(self.url, "/tokens/user", {"name": user, "validFor": "1h"})
+        token = await self.api.post(
+            self.url, "/tokens/user", {"name": user, "groups": ["mesh-system:admin"], "validFor": "1h"}
+        )
         headers = {"Authorization": f"Bearer {token}", "X-Raftmesh-Reason": reason}
         documents = list(yaml.safe_load_all(text))
         async with aiohttp.request(

@@ -29,6 +29,11 @@ async def checks(cli: Cli, api: Api, *arguments: str, status: int = 0) -> dict[t
     return {(each["name"], each["status"]): each["message"] for each in found if each["status"] != "ok"}
 
 
+@pytest.fixture
+async def api(make_api: ApiFactory) -> Api:
+    return await make_api(RAFTMESH_DEFAULTS_SECURITY_PROFILE="strict")
+
+
 async def test_a_new_control_plane_is_well(api: Api, cli: Cli) -> None:
     ran = await cli("doctor", api=api)
     assert (ran.status, ran.out.splitlines()[-1]) == (0, "0 errors, 1 warning"), ran.out + ran.err

@@ -240,7 +240,7 @@ async def test_one_command_gives_a_role(make_api: ApiFactory, cli: Cli) -> None:
     ran = await cli(*command, "--role", "service-owner", "--service", "backend", api=api)
     me = await api.get("/who-am-i", headers={"Authorization": f"Bearer {ran.out}"})
     assert (me.json["groups"][0], ran.err) == (OF_BACKEND, "")
-    assert "limit it with --role" in (await cli(*command, api=api)).err
+    assert "choose its rights with --role" in (await cli(*command, api=api)).err
     for flags in (
         ("--role", "service-owner"),
         ("--role", "service-owner", "--service", "*"),
