@@ -25,6 +25,7 @@ from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.reconciler import RetryLater
 from cp.runtime.settings.federation import is_federated, signs_dataplane_tokens
 from cp.runtime.settings.schema import Config
+from cp.runtime.settings.security_profile import is_strict
 from cp.write.provisioning import Absent, Need
 from mesh.admission.defaults import default_access, default_mesh, hostname_generators
 from mesh.documents.codec import to_document
@@ -38,6 +39,8 @@ from mesh.records import ADMINISTRATORS_BOUND, CLUSTER_ID, ISSUED_TOKEN, KUBERNE
 from mesh.resource import ORIGIN, ResourceKey
 
 ADMIN_TOKEN = "admin-user-token"
+# Its lifetime in the strict profile: long enough to set up logins or personal tokens.
+ADMIN_TOKEN_S = 24 * 3600
 
 
 def provided_by(config: Config, external_roots: Absent = lambda reader, mesh: ()) -> Absent:
@@ -147,7 +150,8 @@ def _of_all_meshes(config: Config, reader: Reader) -> Iterator[Need]:
         yield from _signing_key(tokens.USER, reader)
         has_token = GLOBAL_SECRET.get(reader, "", ADMIN_TOKEN) is not None
         if users.bootstrap_admin_token and not has_token and tokens.USER.exist(reader):
-            yield Need("token of the administrator", "", _admin_token)
+            valid_s = ADMIN_TOKEN_S if is_strict(config, reader) else tokens.TEN_YEARS_S
+            yield Need("token of the administrator", "", partial(_admin_token, valid_s))
 
 
 def _signing_key(keys: tokens.Keys, reader: Reader) -> Iterator[Need]:
@@ -180,9 +184,9 @@ def _cluster_id(reader: Reader, now_s: float) -> list[dict[str, Any]]:
     return [CLUSTER_ID.document(str(uuid.uuid4()))]
 
 
-def _admin_token(reader: Reader, now_s: float) -> list[dict[str, Any]]:
+def _admin_token(valid_s: int, reader: Reader, now_s: float) -> list[dict[str, Any]]:
     claims = tokens.user_claims(ADMIN.name, [ADMIN_GROUP])
-    token = tokens.issue(reader, tokens.USER, claims, int(now_s), tokens.TEN_YEARS_S)
+    token = tokens.issue(reader, tokens.USER, claims, int(now_s), valid_s)
     record = record_of(tokens.unverified_claims(token), (ACTOR,))
     secret = {"type": "GlobalSecret", "name": ADMIN_TOKEN, "data": base64.b64encode(token.encode()).decode()}
     return [secret, ISSUED_TOKEN.document(record, record.id)]

@@ -6,9 +6,10 @@ import pytest
 
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
+from cp.auth.tokens import TEN_YEARS_S, unverified_claims
 from mesh.features import version_record
 from mesh.records import STRICT_PROFILE
-from tests.support.cp.auth.access import apply, user
+from tests.support.cp.auth.access import apply, until_there, user
 from tests.support.cp.worker import Api, ApiFactory
 
 pytestmark = pytest.mark.parametrize("is_new", [True, False])
@@ -30,3 +31,12 @@ async def test_a_user_without_a_role_writes_only_in_an_upgraded_cluster(api: Api
     writes = (await apply(api, mesh, headers=ann), await api.delete("/meshes/default", headers=ann))
     assert {write.status for write in writes} == {403 if is_new else 200}
     assert ("defaults.securityProfile" in (await api.get("/cluster/checks")).text) != is_new
+
+
+async def test_the_first_token_of_a_new_cluster_lasts_a_day(api: Api, is_new: bool) -> None:
+    await until_there(api, "GlobalSecret", "admin-user-token")
+    secret = api.worker.live.view.get("GlobalSecret", "", "admin-user-token")
+    assert secret is not None
+    claims = unverified_claims(secret.spec.value().decode())
+    assert claims["exp"] - claims["iat"] == (86_400 if is_new else TEN_YEARS_S)
+    assert [token["id"] for token in (await api.get("/tokens")).json["items"]] == [claims["jti"]]
