@@ -26,7 +26,7 @@ from raftstore.state.cluster_version import VERSION_KEY
 from raftstore.state.membership_record import OWN_KIND
 from raftstore.state.records import State
 from raftstore.state.snapshot import Header, Snapshot, SnapshotReader, encode, header_of
-from raftstore.types import Scope
+from raftstore.types import Key, Scope
 
 if TYPE_CHECKING:
     from raftstore.replica.asyncio_replica import Replica
@@ -80,12 +80,21 @@ def read_backup(path: Path | str) -> Snapshot:
 
 
 def restore(
-    path: Path | str, data_dir: Path | str, *, cluster_id: str, node_id: str, voters: Iterable[str]
+    path: Path | str,
+    data_dir: Path | str,
+    *,
+    cluster_id: str,
+    node_id: str,
+    voters: Iterable[str],
+    without: Iterable[Key] = (),
 ) -> Header:
     """Make `data_dir` the data directory of `node_id` in a new cluster that starts from a backup.
 
     Call it for every voter, with only `node_id` and `data_dir` different. Returns the header of the new
     cluster's first snapshot. Blocks.
+
+    Args:
+        without: The records that are left out.
 
     Raises WrongDataDir if the directory already contains a log or a snapshot, if `cluster_id` is that of the
     backup, or if `node_id` is not a voter; and the errors of read_backup.
@@ -101,6 +110,8 @@ def restore(
             "(with a new CA), or replicas of the old cluster could connect to it"
         )
     state = _without_members(snapshot.state)
+    for key in without:
+        state = replace(state, records=state.records.delete(key))
     index = snapshot.header.index + limits.RESTORE_EPOCH_GAP
     header = header_of(state, term=snapshot.header.term, voters=voters, cluster_id=cluster_id, index=index)
     try:

@@ -9,9 +9,14 @@ from mesh.records.record import HasRecords
 
 def is_strict(config: Config, reader: HasRecords) -> bool:
     """Return whether the safe defaults apply: by `defaults.securityProfile`, or else by how the cluster was founded."""
+    return resolve_strict(config, STRICT_PROFILE.stored(reader) is not None)
+
+
+def resolve_strict(config: Config, is_founded_strict: bool) -> bool:
+    """Return the same as `is_strict`, for a caller that has no view."""
     profile = config.defaults.security_profile
     if profile == "auto":
-        return STRICT_PROFILE.stored(reader) is not None
+        return is_founded_strict
     return profile == "strict"
 
 

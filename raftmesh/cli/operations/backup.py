@@ -19,11 +19,15 @@ from typing import BinaryIO
 import click
 import msgspec
 
+from cp.auth.tokens import USER
+from cp.controllers.initial_resources import ADMIN_TOKEN
 from cp.pki.certificates.kept_certificate import restore_certificate
 from cp.pki.encryption.envelope import KeyProblem
 from cp.pki.encryption.keyring import KEYRING, DataKeys, read_keyring
 from cp.runtime.settings.loader import load
+from cp.runtime.settings.security_profile import resolve_strict
 from mesh.formats.settings import SettingsError
+from mesh.records import STRICT_PROFILE
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -39,7 +43,7 @@ from raftstore.service.backup import read_backup
 from raftstore.service.backup import restore as restore_store
 from raftstore.state.records import State
 from raftstore.state.snapshot import Header, SnapshotReader
-from raftstore.types import Record
+from raftstore.types import Key, Record
 
 _AFTER_RESTORE = (
     "Warning: tokens and signing keys that were revoked or deleted after the backup are valid again, and later "
@@ -169,8 +173,13 @@ def _with_settings(flags: ReplicaFlags) -> ReplicaFlags:
 @command()
 @click.argument("file", type=PATH, help="a file created by `raftmesh backup`")
 @pass_flags(ReplicaFlags)
+@click.option(
+    "--user-token-key",
+    type=click.Choice(("replace", "keep")),
+    help="replace ends all user tokens; must be the same for all voters (default: replace in the strict profile)",
+)
 @output_option()
-def restore(file: Path, flags: ReplicaFlags, output: str) -> None:
+def restore(file: Path, flags: ReplicaFlags, user_token_key: str | None, output: str) -> None:
     """Create the data directory of a new cluster from a backup."""
     flags = _with_settings(flags)
     data_dir, node_id = flags.data_dir, flags.node_id or "cp-1"
@@ -189,11 +198,18 @@ def restore(file: Path, flags: ReplicaFlags, output: str) -> None:
             progress.show(f"verifying {file}")
             records = _decrypted(read_backup(file).state, flags.config)
             progress.show(f"writing {len(records)} records")
-            header = restore_store(file, data_dir, cluster_id=cluster, node_id=node_id, voters=voters)
+            omitted = _omitted_secrets(records, user_token_key, flags.config)
+            header = restore_store(
+                file, data_dir, cluster_id=cluster, node_id=node_id, voters=voters, without=omitted
+            )
         kept = restore_certificate(records, data_dir) if len(voters) == 1 else None
-    except (StoreError, OSError) as error:
+    except (StoreError, OSError, SettingsError) as error:
         raise CommandError(str(error)) from error
     lines = [f"restored {header.records} records at index {header.index} into {data_dir} for {node_id}"]
+    if omitted:
+        lines.append(
+            "the key for user tokens will be replaced: log in again, or use the replica's local token"
+        )
     if kept is not None:
         lines.append(f"restored the server's certificate, which proxies trust, as {kept}")
         if flags.tls_dir:
@@ -203,6 +219,26 @@ def restore(file: Path, flags: ReplicaFlags, output: str) -> None:
     replica = {"nodeId": node_id, "voters": voters, "dataDir": str(data_dir)}
     show(output, {"index": header.index, "records": header.records, **replica}, *lines)
     print(_AFTER_RESTORE, file=sys.stderr)
+
+
+def _omitted_secrets(records: Sequence[Record], choice: str | None, config: Path | None) -> list[Key]:
+    """Return the secrets to leave out, so that users who were revoked after the backup stay locked out.
+
+    All voters must start from the same state, so the cluster creates the new key itself.
+    """
+    keys = [record.key for record in records]
+    if choice is None:
+        is_founded_strict = Key(*STRICT_PROFILE.key()) in keys
+        # Without a file, the other variables need not be those of a replica.
+        environ = {
+            name: value for name, value in os.environ.items() if config or name.endswith("_SECURITY_PROFILE")
+        }
+        settings = load(config, environ).config
+        choice = "replace" if resolve_strict(settings, is_founded_strict) else "keep"
+    if choice == "keep":
+        return []
+    secrets = (key for key in keys if key.kind == USER.kind)
+    return [key for key in secrets if key.name == ADMIN_TOKEN or key.name.startswith(USER.prefix)]
 
 
 def _decrypted(state: State, config: Path | None) -> list[Record]:

@@ -275,6 +275,7 @@ async def test_zones_have_their_own_keys_and_a_locked_global_changes_nothing(
     assert await cli(east, "backup", "-o", str(tmp_path / "backup")) == 0
     assert found_in(files(tmp_path, "*/data/**/*", "logs/*", "backup"), known) == {"east/data/tls/server.key"}
     restore = ["restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "new"), "--node-id", "east"]
+    restore.append("--user-token-key=keep")
     assert await asyncio.to_thread(main, restore) == 1
     assert "the backup is encrypted" in capsys.readouterr().err and not (tmp_path / "new").exists()
     assert await asyncio.to_thread(main, [*restore, "--config", str(east.config_path)]) == 0

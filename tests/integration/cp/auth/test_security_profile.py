@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from chaos.memory.store import MemoryStore
@@ -9,8 +11,13 @@ from chaos.stored_resources import transaction_of
 from cp.auth.tokens import TEN_YEARS_S, unverified_claims
 from mesh.features import version_record
 from mesh.records import STRICT_PROFILE
+from raftstore.service.backup import backup, read_backup
+from raftstore.state.snapshot import header_of
+from tests.support.cli.running import Cli, cli
 from tests.support.cp.auth.access import apply, until_there, user
 from tests.support.cp.worker import Api, ApiFactory
+
+__all__ = ["cli"]
 
 pytestmark = pytest.mark.parametrize("is_new", [True, False])
 
@@ -40,3 +47,23 @@ async def test_the_first_token_of_a_new_cluster_lasts_a_day(api: Api, is_new: bo
     claims = unverified_claims(secret.spec.value().decode())
     assert claims["exp"] - claims["iat"] == (86_400 if is_new else TEN_YEARS_S)
     assert [token["id"] for token in (await api.get("/tokens")).json["items"]] == [claims["jti"]]
+
+
+@pytest.mark.parametrize("is_overridden", [False, True])
+async def test_restoring_a_new_cluster_ends_its_user_tokens(
+    api: Api, make_api: ApiFactory, cli: Cli, tmp_path: Path, is_new: bool, is_overridden: bool
+) -> None:
+    eve = await user(api, "eve", "mesh-system:admin")
+    state = api.store.state
+    backup(
+        tmp_path / "backup", header_of(state, term=1, voters=("a",), cluster_id="a", index=state.index), state
+    )
+    flags = ["--user-token-key", "keep" if is_new else "replace"] if is_overridden else []
+    assert (
+        await cli("restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "data"), *flags)
+    ).status == 0
+    (snapshot,) = tmp_path.glob("data/snap*/*")
+    store = MemoryStore(state=read_backup(snapshot).state)
+    restored = await make_api(store, RAFTMESH_API_SERVER_AUTHN_TOKENS_ENABLE_ISSUER="true")
+    assert (await restored.get("/meshes", headers=await user(restored, "ann"))).status == 200
+    assert (await restored.get("/meshes", headers=eve)).status == (401 if is_new != is_overridden else 200)
