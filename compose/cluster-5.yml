@@ -37,6 +37,8 @@ x-replica: &replica
     retries: 60
 
 x-settings: &settings
+  # Docker forwards the host's loopback port to the container's own address.
+  RAFTMESH_API_SERVER_HTTP_INTERFACE: 0.0.0.0
   RAFTMESH_RAFT_TLS_DIR: /certs
   RAFTMESH_RAFT_DATA_DIR: /var/lib/raftmesh/log
 

@@ -146,7 +146,7 @@ class Rig:
             "general": {"tlsCertFile": f"{files}.pem", "tlsKeyFile": f"{files}.key"},
             "raft": {"nodeId": name, "dataDir": str(self.directory / name)},
             "apiServer": {
-                "http": {"port": ports["http"]},
+                "http": {"interface": "0.0.0.0", "port": ports["http"]},
                 "https": {"port": ports["https"]},
                 "authn": {"tokens": {"validator": {"publicKeys": keys}}},
             },

@@ -61,6 +61,7 @@ from cp.runtime.reconciliation.leadership import Leadership
 from cp.runtime.reconciliation.stalls import Stalls
 from cp.runtime.settings.ports import Unusable
 from cp.runtime.settings.schema import Config
+from cp.runtime.settings.security_profile import http_host
 from cp.runtime.view.catch_up import CatchUp
 from cp.runtime.view.cluster_version import start_at_newest
 from cp.runtime.view.live import LiveView
@@ -162,6 +163,7 @@ class Worker:
         self.generates = generate
         self._provided = provided_by(config, self._external.absent_roots)
         self._stops: list[Callable[[], Awaitable[object]]] = []
+        self._settle_http_port: Callable[[], Awaitable[None]] | None = None
         self._unix_sockets: Sequence[str] = ()
         self.background = self.metrics.background_tasks()
         self.leadership = Leadership(store)
@@ -277,6 +279,8 @@ class Worker:
     async def _join_cluster(self) -> None:
         profile = self.config.defaults.security_profile
         await start_at_newest(self.store, self.live, ACTOR, is_strict=profile != "compatible")
+        if self._settle_http_port is not None:
+            await self._settle_http_port()
         await self.live.catch_up()
         self.background.keep("leadership", self.leadership.run)
 
@@ -359,12 +363,21 @@ class Worker:
         await runner.setup()
         self._stops.append(runner.cleanup)
         if api.http.enabled:
-            await self._listen_api(runner, api.http.interface, api.http.port, "apiServer.http.port")
+            host = http_host(self.config, self.live.view)
+            site = await self._listen_api(runner, host, api.http.port, "apiServer.http.port")
+            self._settle_http_port = partial(self._move_http_port, runner, site, host)
         if api.https.enabled:
             tls = api_context(self.config)
             await self._listen_api(runner, api.https.interface, api.https.port, "apiServer.https.port", tls)
         if self._unix_sockets:
             await web.UnixSite(runner, self._unix_sockets[self.number]).start()
+
+    async def _move_http_port(self, runner: web.AppRunner, site: Site, first_host: str) -> None:
+        """Listen on all addresses if a replica that started empty has joined a cluster with the compatible profile."""
+        host = http_host(self.config, self.live.view)
+        if host != first_host:
+            await site.stop()
+            await self._listen_api(runner, host, self.ports["apiServer.http.port"], "apiServer.http.port")
 
     async def _serve_diagnostics(self) -> None:
         """Serve health and metrics on a separate port, without the rest of the API."""
@@ -464,10 +477,12 @@ class Worker:
 
     async def _listen_api(
         self, runner: web.AppRunner, host: str, port: int, setting: str, tls: ssl.SSLContext | None = None
-    ) -> None:
+    ) -> Site:
         opened = self.open_port(host, port, setting)
         timeouts = client_timeouts(self.config.api_server.limits, "apiServer.limits")
-        await Site(runner, opened, ssl_context=tls, backlog=BACKLOG, timeouts=timeouts).start()
+        site = Site(runner, opened, ssl_context=tls, backlog=BACKLOG, timeouts=timeouts)
+        await site.start()
+        return site
 
     def open_port(self, host: str, port: int, setting: str) -> socket.socket:
         """A listening socket. Raises Unusable with the setting."""

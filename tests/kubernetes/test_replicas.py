@@ -34,7 +34,7 @@ class Release:
 
     async def call(self, method: str, path: str, body: object = None) -> tuple[int, Any]:
         try:
-            async with self._session.request(method, self._url + path, json=body) as response:
+            async with self._session.request(method, self._url + path, json=body, ssl=False) as response:
                 return response.status, await response.json()
         except (aiohttp.ClientError, TimeoutError) as error:
             return 0, repr(error)
@@ -123,7 +123,7 @@ async def opened(cluster: Kubernetes) -> AsyncIterator[Release]:
     address = (await cluster.get("service", CONTROL_PLANE, SYSTEM_NAMESPACE))["spec"]["clusterIP"]
     async with session_in(cluster.network, keep_alive=False) as session:
         session.headers["Authorization"] = f"Bearer {token.decode()}"
-        yield Release(cluster, session, f"http://{address}:5681")
+        yield Release(cluster, session, f"https://{address}:5682")
 
 
 @pytest.mark.long

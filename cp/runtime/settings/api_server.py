@@ -10,9 +10,17 @@ from cp.runtime.settings.section import Count, Duration, Limits, Port, Secret, S
 
 
 class Http(Section, frozen=True):
+    """interface: the address to listen on; `auto` is 127.0.0.1 in the strict security profile, and else 0.0.0.0."""
+
     enabled: bool = True
-    interface: str = "0.0.0.0"
+    interface: str = "auto"
     port: Port = 5681
+
+    def host(self, *, is_strict: bool) -> str:
+        """Return the address to listen on."""
+        if self.interface != "auto":
+            return self.interface
+        return "127.0.0.1" if is_strict else "0.0.0.0"
 
 
 class Https(Section, frozen=True):

@@ -45,7 +45,9 @@ def listeners(config: Config) -> list[Listener]:
         Listener(config.diagnostics.interface, config.diagnostics.server_port, "diagnostics.serverPort")
     ]
     if api.http.enabled:
-        result.append(Listener(api.http.interface, api.http.port, "apiServer.http.port"))
+        # The log has not been read yet, so the profile `auto` may need all addresses.
+        host = api.http.host(is_strict=config.defaults.security_profile == "strict")
+        result.append(Listener(host, api.http.port, "apiServer.http.port"))
     if api.https.enabled:
         result.append(Listener(api.https.interface, api.https.port, "apiServer.https.port"))
     if config.mode == "zone":

@@ -239,7 +239,7 @@ def _of_file(path: Path) -> tuple[str, list[CheckResult]]:
         for each in checks_of_settings(loaded.config, View.empty())
     )
     http = loaded.config.api_server.http
-    host = "localhost" if http.interface in ("", "0.0.0.0", "::") else http.interface
+    host = "localhost" if http.interface in ("", "auto", "0.0.0.0", "::") else http.interface
     return f"http://[{host}]:{http.port}" if ":" in host else f"http://{host}:{http.port}", results
 
 

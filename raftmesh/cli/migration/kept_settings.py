@@ -36,6 +36,9 @@ def kept_settings(config: Mapping[str, Any], version: str) -> dict[str, Any]:
     kept = {
         path: value for path, value in flat(config).items() if path not in _NOT_KEPT and _differs(path, value)
     }
+    # The compatible profile implies Kuma's default.
+    if kept.get("apiServer.http.interface") == "0.0.0.0":
+        del kept["apiServer.http.interface"]
     if version.startswith("3."):
         kept["defaults.compatibility"] = "3.0"
     # Kuma's own certificate for all servers, which it creates by itself. Its proxies trust it.

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import socket
 from pathlib import Path
 
 import pytest
@@ -9,13 +11,17 @@ import pytest
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
 from cp.auth.tokens import TEN_YEARS_S, unverified_claims
+from cp.process.worker import Worker
+from cp.runtime.settings.loader import load
 from mesh.features import version_record
 from mesh.records import STRICT_PROFILE
+from raftstore.errors import Unavailable
 from raftstore.service.backup import backup, read_backup
 from raftstore.state.snapshot import header_of
 from tests.support.cli.running import Cli, cli
 from tests.support.cp.auth.access import apply, until_there, user
-from tests.support.cp.worker import Api, ApiFactory
+from tests.support.cp.worker import ENVIRON, Api, ApiFactory
+from tests.support.waiting import eventually
 
 __all__ = ["cli"]
 
@@ -67,3 +73,28 @@ async def test_restoring_a_new_cluster_ends_its_user_tokens(
     restored = await make_api(store, RAFTMESH_API_SERVER_AUTHN_TOKENS_ENABLE_ISSUER="true")
     assert (await restored.get("/meshes", headers=await user(restored, "ann"))).status == 200
     assert (await restored.get("/meshes", headers=eve)).status == (401 if is_new != is_overridden else 200)
+
+
+async def test_plain_http_of_a_new_cluster_is_only_on_loopback(is_new: bool) -> None:
+    store = MemoryStore()
+    store.refuse = Unavailable("the replica has not joined yet")
+    environ = {name: value for name, value in ENVIRON.items() if name != "RAFTMESH_API_SERVER_HTTP_INTERFACE"}
+    worker = Worker(load(None, environ).config, store, generate=False)
+
+    def listens_on(host: str) -> bool:
+        with socket.socket() as client:
+            return client.connect_ex((host, worker.ports["apiServer.http.port"])) == 0
+
+    starting = asyncio.create_task(worker.start())
+    try:
+        await eventually(lambda: "apiServer.http.port" in worker.ports)
+        assert not listens_on("127.0.0.2")
+        store.refuse = None
+        if not is_new:
+            await store.submit(transaction_of(version_record()))
+        await starting
+        assert listens_on("127.0.0.1")
+        assert listens_on("127.0.0.2") != is_new
+    finally:
+        starting.cancel()
+        await worker.stop()
