@@ -97,6 +97,7 @@ nav:
     - identity.md
     - external-authorities.md
     - tokens.md
+    - binding-policies.md
     - end-users.md
     - audit.md
     - roles.md

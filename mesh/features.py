@@ -52,6 +52,8 @@ class Feature(Enum):
     ON_DEMAND = 2, "loading destinations on demand"
     # It does not know these kinds, and would configure proxies that admit every request.
     REQUEST_POLICIES = 2, "a policy that Kuma does not have"
+    # It ignores the label, and would let other policies override such a policy.
+    BINDING_POLICIES = 2, "a binding policy"
     # It would send such a workload the configuration of a sidecar, and sidecars other listeners.
     PROXYLESS = 2, "proxyless gRPC"
 

@@ -23,7 +23,7 @@ from mesh.naming import copy_name
 from mesh.records import FAILURE
 from mesh.records.record import RECORD_KIND
 from mesh.registry import KINDS, POLICY_KINDS, ROUTE_KINDS
-from mesh.resource import CREDENTIAL, DISPLAY_NAME, SERVICE_TAG, Resource
+from mesh.resource import CREDENTIAL, DISPLAY_NAME, SERVICE_TAG, Resource, is_binding
 
 Parts = tuple[str, ...]
 Rule = Callable[[Resource], Iterable[Parts]]
@@ -152,6 +152,11 @@ def _general(policy: Resource) -> Iterable[Parts]:
         yield (policy.mesh,)
 
 
+def _binding(policy: Resource) -> Iterable[Parts]:
+    if is_binding(policy.labels):
+        yield (policy.mesh,)
+
+
 def _by_selected(resource: Resource) -> Iterable[Parts]:
     for wanted in _selectors(resource):
         for pair in (wanted or {}).items():
@@ -226,6 +231,7 @@ INDEXES: Mapping[str, Index] = MappingProxyType(
             Index("by_display_name", ("kind", "mesh", "name"), _NAMED, _by_display_name),
             Index("policy_by_target", ("mesh", "key", "value"), _POLICIES, _by_target),
             Index("general_policy", ("mesh",), _POLICIES, _general),
+            Index("binding_policy", ("mesh",), _POLICIES, _binding),
             Index("by_selected", ("mesh", "key", "value"), _SELECTING, _by_selected),
             Index("registered_by_token", ("id",), _INSIGHTS, _by_token),
             Index("by_copy_name", ("kind", "mesh", "name"), SHARED_KINDS, _by_copy_name),

@@ -34,6 +34,8 @@ LEAVING = "kuma.io/deletion-grace-period-started-at"
 so each new leader waits for the whole grace period, by a monotonic clock."""
 PROXYLESS = "raftmesh.io/proxyless"
 """Is "true" on a Dataplane whose gRPC application has no Envoy, and on a Mesh that admits such workloads (ADR 131)."""
+BINDING = "raftmesh.io/binding"
+"""Is "true" on a security policy that other policies cannot weaken (ADR 159)."""
 SERVING = (
     "raftmesh.io/serving"  # "false" on a ZoneIngress or MeshZoneAddress behind which no proxy takes traffic
 )
@@ -128,3 +130,8 @@ class Resource(Generic[Spec_co, Status_co]):
 def is_proxyless(labels: Mapping[str, str]) -> bool:
     """Return whether these are the labels of a proxyless workload, or of a mesh that admits them."""
     return labels.get(PROXYLESS) == "true"
+
+
+def is_binding(labels: Mapping[str, str]) -> bool:
+    """Return whether these are the labels of a binding policy. A namespace's policy never is one."""
+    return labels.get(BINDING) == "true" and labels.get(POLICY_ROLE, "system") == "system"

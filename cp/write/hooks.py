@@ -24,6 +24,7 @@ from cp.runtime.settings.external_services import unusable_ca_errors
 from cp.runtime.settings.schema import Config
 from cp.write import denied_traffic, lost_identities, needed_secrets
 from cp.write.checks import DELETE, PROCESS
+from cp.write.enforcement import binding
 from cp.write.kuma_zones import not_for_kuma
 from cp.write.operations import Result
 from cp.write.plan import Plan, RequestedUpdate, WriteContext
@@ -43,12 +44,13 @@ from mesh.health.status.opa import opa_warnings
 from mesh.kinds.security.meshopa import KIND as MESH_OPA
 from mesh.kinds.traffic import meshglobalratelimit
 from mesh.kinds.zone import ZONE_INSIGHT
+from mesh.policy.binding import BINDABLE_KINDS
 from mesh.policy.proxyless import mesh_refusal
 from mesh.proxies.external_access import is_unreachable
 from mesh.reader import Reader
 from mesh.records import IDENTITY_ARRIVALS, ZONE_REMOVAL
 from mesh.records.loading import loading_of
-from mesh.registry import policies_with
+from mesh.registry import POLICY_KINDS, policies_with
 from mesh.resource import PROXYLESS, Resource, is_proxyless
 from mesh.view import View
 from mesh.work import spend
@@ -269,6 +271,7 @@ VALIDATE: Hooks[Callable[[WriteContext, RequestedUpdate], Iterable[FieldError]]]
     (("Mesh", "Dataplane"), _proxyless_errors),
     ("MeshProxyPatch", _patch_errors),
     ("AccessRole", _role_errors),
+    (("Mesh", *POLICY_KINDS), binding.label_errors),
     (policies_with(lambda kind: not kind.in_kumactl), _new_policy_errors),
 )
 VALIDATE_DELETE: Hooks[Callable[[Resource, Reader], Iterable[FieldError]]] = Hooks(
@@ -292,6 +295,8 @@ BEFORE_DELETE: Hooks[Callable[[Plan, Resource], None]] = Hooks(
 )
 CHECK: Hooks[Callable[[Plan], None]] = Hooks(
     ("Mesh", _check_provided_cas),
+    (("Mesh", "MeshIdentity", *BINDABLE_KINDS), binding.check_mtls),
+    (BINDABLE_KINDS, binding.check_policies),
     ("MeshOPA", _check_rego),
     (lost_identities.KINDS, _check_identities),
     (permissions.KINDS, lambda plan: plan.warn(denied_traffic.mismatch_warnings(plan.results, plan.view))),

@@ -18,7 +18,7 @@ from kds.rules.rewriting import SLASH, accepted_by_zones
 from mesh.reader import Reader
 from mesh.records import LINK_STATUS
 from mesh.registry import POLICY_KINDS
-from mesh.resource import Resource
+from mesh.resource import Resource, is_binding
 
 ZONES_NAMED = 3
 # Those of both lines; the record of a link does not say which ones its zone has announced.
@@ -43,6 +43,8 @@ def _losses(resource: Resource, reader: Reader, receiver: Receiver) -> Iterator[
     if resource.kind in POLICY_KINDS and not POLICY_KINDS[resource.kind].in_kumactl:
         yield f"do not get it, so their proxies do not enforce it: Kuma has no {resource.kind}"
         return
+    if is_binding(resource.labels):
+        yield "let other policies override it: Kuma has no binding policies"
     for part in filter(None, (resource, inbound_part(resource) if receiver.abilities.is_3_0 else None)):
         copy = ToZone(receiver).convert(part, reader)
         if isinstance(copy, Withheld):

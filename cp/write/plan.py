@@ -54,12 +54,22 @@ class Plan(WriteContext):
         base: The state on which the plan is based.
         expected: For each guard that is a client's precondition, by position, its resource. If any other guard fails,
             the cause is a race, and the write is planned again.
+        is_partial: The base lacks resources that will exist, so it does not tell whether a mesh has mTLS.
     """
 
-    def __init__(self, base: View, operations: Sequence[Operation], config: Config, *, own: bool) -> None:
+    def __init__(
+        self,
+        base: View,
+        operations: Sequence[Operation],
+        config: Config,
+        *,
+        own: bool,
+        is_partial: bool = False,
+    ) -> None:
         super().__init__(base, config, own=own)
         self.base, self.base_index = base, base.index
         self.operations = operations
+        self.is_partial = is_partial
         self.is_global = config.mode == "global"
         self.guards: list[Guard] = []
         self._guarded: set[Guard] = set()

@@ -33,6 +33,7 @@ from cp.write.checks import (
     expect_mesh,
     precondition_failed,
 )
+from cp.write.enforcement import binding
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result, in_order
 from cp.write.plan import Plan, RequestedUpdate, WriteContext
 from mesh.admission.admit import admit_document, complete
@@ -62,18 +63,21 @@ def plan(
     allowed: Allowed,
     expectations_as_guards: bool = False,
     own: bool = False,
+    is_partial: bool = False,
     signing_keys: Mapping[str, bytes] | None = None,
 ) -> Plan:
     """Plan one transaction. Raises Problem for the first operation that is refused.
 
     own: a write of the control plane itself, to which the restrictions of the API do not apply.
 
+    is_partial: see Plan.
+
     signing_keys: by mesh, a key (PEM) for the tokens of its proxies, written unless the mesh has one.
 
     expectations_as_guards: leave `expect` to the log alone, so that the retry of an applied write
     returns the first result instead of a conflict.
     """
-    write_plan = Plan(view, operations, config, own=own)
+    write_plan = Plan(view, operations, config, own=own, is_partial=is_partial)
     planner = _Planner(write_plan, allowed, expectations_as_guards)
     results: dict[int, Result] = {}
     for position in in_order(operations):
@@ -138,7 +142,7 @@ class _Checker:
 
     def _authorize_secrets(self, kind: str, edit: Edit) -> None:
         needed = (each for hook in hooks.AUTHORIZE.of(kind) for each in hook(edit, self._config))
-        for secret, reason in needed:
+        for secret, reason in (*binding.needed_rights(self._context, edit), *needed):
             try:
                 self._allowed(KINDS[secret.kind], secret)
             except Problem as refused:

@@ -26,7 +26,7 @@ from kds.rules.held_changes import is_revocation_list
 from kds.rules.incoming import IncomingRules
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.reader import Reader
-from mesh.resource import K8S_NAMESPACE, Resource, ResourceKey
+from mesh.resource import K8S_NAMESPACE, Resource, ResourceKey, is_binding
 
 # More deletions than this, and than this share of the kind, are held.
 DELETIONS_MAX = 10
@@ -131,6 +131,8 @@ class DeletionGuard:
 
 def _protects(stored: Resource) -> bool:
     """Whether more is allowed without a resource. A backup from before its creation shows no retired state."""
+    if is_binding(stored.labels):
+        return True
     if stored.kind != "MeshTrafficPermission":
         return stored.kind == "MeshTLS" or is_revocation_list(stored)
     text = msgspec.json.encode(stored.spec)

@@ -32,7 +32,7 @@ from mesh.naming import HASHED_NAME_CHARS_MAX
 from mesh.reader import Reader
 from mesh.records import CLUSTER_ID
 from mesh.registry import KINDS
-from mesh.resource import Resource, ResourceKey
+from mesh.resource import Resource, ResourceKey, is_binding
 
 MESH_FIELDS_3_0 = ("skip_creating_initial_policies",)
 """What a Mesh of Kuma 3.0 has."""
@@ -102,6 +102,8 @@ class FromGlobal:
             copy = replace(copy, spec=self._with_line(copy.spec, stored))
         if stored is None or (CLUSTER_ID.matches(copy.key) and stored.origin != "global"):
             return copy  # also instead of the identity that the zone had before it joined
+        if not self.owns(stored) and kind.is_policy and is_binding(copy.labels):
+            return copy  # otherwise a zone's user could keep it out by taking its name first
         if not self.owns(stored) and is_revocation_list(copy):
             # The zone's own list gets the entries of Global, and passes to Global if it has no others.
             if (merged := with_revocations(copy, stored)) is not copy:

@@ -133,7 +133,8 @@ class ResourceWebhooks:
         obj = request.object
         mesh = key_of(obj, required(kind_of(obj))).mesh
         assumed = default_mesh(mesh)
-        made = await self._plan(operation, obj, view.with_changes(view.index, [(assumed.key, assumed)])[0])
+        with_mesh, _ = view.with_changes(view.index, [(assumed.key, assumed)])
+        made = await self._plan(operation, obj, with_mesh, is_partial=True)
         warnings = [*made.results[0].warnings, *await self._advice(obj, made.results[0].key)]
         if await self._look_up(CUSTOM_KINDS["Mesh"], mesh) != {}:
             return Response(warnings=warnings)
@@ -153,9 +154,11 @@ class ResourceWebhooks:
         made = await self._plan(DeleteOp(stored.key, from_kubernetes=True), {}, view)
         return Response(warnings=await self._review(request, made))
 
-    async def _plan(self, operation: Operation, obj: Json, view: View) -> Plan:
+    async def _plan(self, operation: Operation, obj: Json, view: View, *, is_partial: bool = False) -> Plan:
         allowed = rights_of(obj, self._config) if obj else allow_everything
-        return await run_check(lambda base: plan(base, [operation], self._config, allowed=allowed), view)
+        return await run_check(
+            lambda base: plan(base, [operation], self._config, allowed=allowed, is_partial=is_partial), view
+        )
 
     async def _review(self, request: Request, made: Plan) -> list[str]:
         """The warnings of `apply`. Who calls whom is only told to a client that is known to be the API server."""

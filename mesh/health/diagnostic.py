@@ -331,6 +331,8 @@ CODES: dict[str, tuple[Severity, str]] = {
         "use the settings for that protocol, or declare the correct protocol (appProtocol, protocol or "
         "kuma.io/protocol)",
     ),
+    "weakens-binding": ("warning", "remove that setting, or ask an administrator for an exception"),
+    "limited-by-binding": ("warning", "narrow this policy, or ask an administrator for an exception"),
     "opa-without-http": (
         "warning",
         "declare the protocol if it is HTTP or gRPC, or restrict the port with a MeshTrafficPermission",

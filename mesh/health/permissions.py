@@ -19,7 +19,7 @@ from mesh.policy.metadata import Meta
 from mesh.policy.values import target_of
 from mesh.proxies.coverage import allows_plain_text, has_issuing_identity, has_mesh_ca
 from mesh.reader import Reader
-from mesh.resource import SERVICE_TAG, Resource
+from mesh.resource import SERVICE_TAG, Resource, is_binding
 
 PERMISSION = "MeshTrafficPermission"
 KINDS = frozenset({PERMISSION, "MeshTLS", "MeshIdentity", "Mesh"})
@@ -132,7 +132,9 @@ def _in_permissive_mode(reader: Reader, mesh: str, denials: Sequence[Resource]) 
     by_default = backend is not None and backend.mode == "PERMISSIVE"
     is_open = allows_plain_text(reader, mesh) if any(_is_for_all(each) for each, _ in modes) else by_default
     for denial in denials:
-        if _is_for_all(denial):
+        if is_binding(denial.labels):
+            applies = any(mode == "Permissive" and is_binding(policy.labels) for policy, mode in modes)
+        elif _is_for_all(denial):
             applies = is_open or any(mode == "Permissive" and not _is_for_all(each) for each, mode in modes)
         else:
             own = {mode for each, mode in modes if each.spec.target_ref == denial.spec.target_ref}

@@ -19,11 +19,12 @@ from mesh.health.failures import failures, record_key
 from mesh.kinds.policy_structs import Match, SpiffeIDMatch
 from mesh.kinds.security import meshjwt, meshopa, meshtls
 from mesh.kinds.security import meshtrafficpermission as permission
+from mesh.kinds.traffic import meshpassthrough
 from mesh.limits import ORDINARY_PORTS, SUBSTITUTE_BYTES_MAX
 from mesh.records.values import Failure, digest_of
 from mesh.redaction import redact_resource
 from mesh.registry import KINDS
-from mesh.resource import DISPLAY_NAME, Resource, ResourceKey
+from mesh.resource import BINDING, DISPLAY_NAME, Resource, ResourceKey, is_binding
 from mesh.view import Changes, View
 
 _EVERY_CLIENT = Match(spiffe_id=SpiffeIDMatch("Prefix", "spiffe://"))
@@ -38,6 +39,8 @@ class Substitute(NamedTuple):
 
 def substitutes(resource: Resource, earlier: Sequence[Resource]) -> Iterator[Substitute]:
     """Yield what may take the place of a resource, best first. earlier: its earlier versions, newest first."""
+    if is_binding(resource.labels):
+        earlier = [version for version in earlier if is_binding(version.labels)]
     if resource.kind == permission.KIND.name:
         yield from _of_permission(resource, earlier[0] if earlier else None)
         return
@@ -60,6 +63,11 @@ def substitutes(resource: Resource, earlier: Sequence[Resource]) -> Iterator[Sub
             )
     if meshjwt.KIND.owns(resource):
         yield Substitute(_allowing_nothing(resource), "the ports that it selects deny every request")
+    if meshpassthrough.KIND.owns(resource) and is_binding(resource.labels):
+        nowhere = meshpassthrough.MeshPassthrough(
+            resource.spec.target_ref, meshpassthrough.PolicyConfig("None")
+        )
+        yield Substitute(replace(resource, spec=nowhere), "no traffic of its proxies leaves the mesh")
     is_mesh = resource.kind == "Mesh"
     yield Substitute(None, "no change in this mesh reaches its proxies" if is_mesh else "it has no effect")
 
@@ -101,23 +109,33 @@ def _of_permission(
     spec = policy.spec
     before = earlier.spec if earlier is not None else permission.MeshTrafficPermission()
     reduced = replace(policy, spec=_without_new_allows(spec, before))
-    if reduced.spec != spec and _can_be_recorded(reduced):
+    # Without any allow list, a binding permission would leave all clients to the other policies.
+    loses_limit = is_binding(policy.labels) and not _allows_any(reduced.spec)
+    if reduced.spec != spec and not loses_limit and _can_be_recorded(reduced):
         yield Substitute(
             reduced, "its denials apply, but it allows only what its previous version also allowed"
         )
     denies = any(map(_denies, spec.from_)) or any(rule.default.deny for rule in spec.rules)
+    denies = denies or is_binding(policy.labels)
     if not denies and not spec.rules:
         yield Substitute(None, "it allows nobody")
         return
     # A denial in `rules` overrides every other permission. Even empty `rules` keep `from` of others from allowing.
     rule = permission.Rule(permission.RuleConfig(deny=(_EVERY_CLIENT,) if denies else None))
     labels = {key: value for key, value in policy.labels.items() if "kuma.io/" in key and key != DISPLAY_NAME}
+    if is_binding(policy.labels):
+        labels[BINDING] = "true"
     closed = permission.MeshTrafficPermission(spec.target_ref, rules=(rule,))
     effect = "the proxies that it selects deny every client, as its denials cannot be derived"
     yield Substitute(
         replace(policy, name=record_key(policy.key).name, labels=labels, spec=closed),
         effect if denies else "it allows nobody",
     )
+
+
+def _allows_any(spec: permission.MeshTrafficPermission) -> bool:
+    in_rules = any(rule.default.allow or rule.default.allow_with_shadow_deny for rule in spec.rules)
+    return in_rules or not all(map(_denies, spec.from_))
 
 
 def _denies(entry: permission.From) -> bool:

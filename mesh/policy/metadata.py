@@ -22,6 +22,7 @@ from mesh.resource import (
     ORIGIN,
     POLICY_ROLE,
     display_name_in,
+    is_binding,
     namespace_in,
     zone_in,
 )
@@ -42,6 +43,14 @@ class Role(IntEnum):
     PRODUCER = 2
     CONSUMER = 3
     WORKLOAD_OWNER = 4
+
+
+class Authority(IntEnum):
+    """Who has made a policy binding. A policy cannot weaken one of a higher authority."""
+
+    NONE = 0
+    ZONE = 1
+    GLOBAL = 2
 
 
 _ORIGINS = {"global": Origin.GLOBAL, "zone": Origin.ZONE}
@@ -83,6 +92,12 @@ class Meta:
     def role(self) -> Role:
         """Role of a policy's author; without a label, the mesh operator."""
         return _ROLES.get(self.labels.get(POLICY_ROLE, ""), Role.SYSTEM)
+
+    @cached_property
+    def authority(self) -> Authority:
+        if not is_binding(self.labels):
+            return Authority.NONE
+        return Authority.GLOBAL if self.origin is Origin.GLOBAL else Authority.ZONE
 
     @cached_property
     def zone(self) -> str:

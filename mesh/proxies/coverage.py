@@ -12,6 +12,7 @@ from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.kinds.security.meshtls import KIND as MESH_TLS
+from mesh.policy.binding import in_force
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.merging.inbound import inbound_rules
 from mesh.policy.precedence import sort_policies
@@ -82,5 +83,5 @@ def allows_plain_text(reader: Reader, mesh: str, zone: str = "") -> bool:
         if policy.origin != "zone" or zone in ("", policy.zone)
         if (ref := policy.spec.target_ref) is None or (ref.kind == "Mesh" and not ref.proxy_types)
     ]
-    rule = inbound_rules("MeshTLS", sort_policies(policies)).catch_all()
+    rule = inbound_rules("MeshTLS", in_force(sort_policies(policies))).catch_all()
     return rule is not None and rule.config.get("mode") == "Permissive"

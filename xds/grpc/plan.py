@@ -37,7 +37,7 @@ from xds.model.inputs.dataplanes import DataplaneFacts, TransparentProxy
 from xds.model.inputs.facts import Destination, MeshFacts, destination, destinations
 from xds.model.inputs.kubernetes import Reach
 from xds.model.inputs.policy_config import policy_of
-from xds.model.inputs.policy_sets import PolicySet, ProxySets, members, members_of_kind
+from xds.model.inputs.policy_sets import PolicySet, ProxySets, members, members_of_kind, requires_mtls
 from xds.model.inputs.services import services_of
 from xds.model.outbound import Backend, Outbound
 from xds.model.telemetry import TelemetrySource
@@ -105,6 +105,8 @@ def _servers(
         elif security is not None:
             names = members_of_kind(ctx, policies, permissions.KIND)
             text = permissions.permission_rules(ctx, facts.mesh, names, zone)
+        elif requires_mtls(ctx, policies):
+            text = permissions.DENY_ALL
         inbound = Inbound(own, facts.mesh, False, False, False, security, rules=((permissions.KIND, text),))
         for address in (own.address, *server.ANY_ADDRESSES):
             name = server.listener_name(address, own.port)

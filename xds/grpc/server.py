@@ -74,6 +74,8 @@ def _guards(text: str, mesh: str, security: Security) -> Iterator[Draft]:
             yield _rules("DENY", denied)
         allowed = (match for rule in decided.rules for match in rule.allowed)
         yield _rules("ALLOW", [_principal(match) for match in allowed if not match.sni])
+    for limit in decided.limits:
+        yield _rules("ALLOW", [_principal(match) for match in limit.allowed if not match.sni])
     if decided.by_tags is not None:
         needs_tags = decided.by_tags.denies and security.trusts_spiffe_ids
         yield permission.by_tags(decided.by_tags, mesh, needs_tags=needs_tags)["rules"]

@@ -22,6 +22,7 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
     proxy as a whole. source: the identity of the proxy in logs and spans, only set if there are any. kafka: whether
     Kafka messages are counted. share: of a MeshGlobalRateLimit. original_source: whether Envoy connects to the
     application from the client's address. answers_checks: whether Envoy itself answers other proxies' liveness checks.
+    requires_mtls: whether a binding policy forbids plain text, even if the proxy has no certificate.
     """
 
     facts: InboundFacts
@@ -40,6 +41,7 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
     caps_rto: bool = False  # see Client
     original_source: bool = False
     answers_checks: bool = False
+    requires_mtls: bool = False
 
     @property
     def callers_mesh(self) -> str:

@@ -13,7 +13,7 @@ from mesh.policy.matching.proxy import Proxy, item_of, proxy_in
 from mesh.policy.matching.targetref import consider, match_proxy
 from mesh.policy.merging.single import single_rule
 from mesh.reader import Reader
-from mesh.resource import Resource, ResourceKey, is_proxyless
+from mesh.resource import Resource, ResourceKey, is_binding, is_proxyless
 
 NAMED_MAX = 3
 _UNCHECKED = "does not check traffic that is not HTTP to an inbound or a builtin gateway"
@@ -30,7 +30,7 @@ def opa_warnings(policy: Resource[MeshOPA], after: Reader) -> Iterator[str]:
         names = _some([key.name for key, each in without_agent.items() if each == outcome])
         yield f"{subject} selects proxies without OPA, which {outcome} all requests: {names}; {CODES['opa-absent'][1]}"
     if unchecked:
-        yield f"{subject} {_UNCHECKED}: {_some(unchecked)}; {CODES['opa-without-http'][1]}"
+        yield f"{subject} {_without_http(policy)}: {_some(unchecked)}; {CODES['opa-without-http'][1]}"
 
 
 def undecided_requests(reader: Reader, topology: Topology) -> Iterator[Diagnostic]:
@@ -42,11 +42,15 @@ def undecided_requests(reader: Reader, topology: Topology) -> Iterator[Diagnosti
             absent[key] = f"has no OPA for MeshOPA {policy.display_name}, and will {outcome} all requests"
         if unchecked and top_kind(policy.spec.target_ref) != "Mesh":
             yield diagnostic(
-                "opa-without-http", (*policy.key, policy.zone), f"{_UNCHECKED}: {_some(unchecked)}"
+                "opa-without-http", (*policy.key, policy.zone), f"{_without_http(policy)}: {_some(unchecked)}"
             )
     for key, message in absent.items():
         if (proxy := topology.proxies.get(key)) is not None:
             yield diagnostic("opa-absent", (*key, proxy.zone), message)
+
+
+def _without_http(policy: Resource[MeshOPA]) -> str:
+    return "is binding, so it closes the ports without HTTP" if is_binding(policy.labels) else _UNCHECKED
 
 
 def _gaps(reader: Reader, policy: Resource[MeshOPA]) -> tuple[dict[ResourceKey, str], list[str]]:

@@ -13,6 +13,7 @@ from functools import cached_property
 from typing import Any, NamedTuple
 
 from mesh.health.protocols import of_destination
+from mesh.health.status.binding import conflicts_at, covers
 from mesh.health.status.population import Callee, Group, Population
 from mesh.indexes import target_term
 from mesh.kinds.base import required
@@ -152,8 +153,14 @@ class Rivalry:
                 endpoints = (None,)
             for endpoint in endpoints:
                 spend(1 + len(rivals) // 8)
+                if _is_overruled(element, group, endpoint):
+                    continue
                 applying = [
-                    each for each in rivals if each.term in group.terms and _applies(each, group, endpoint)
+                    rival
+                    for rival in rivals
+                    if rival.term in group.terms and _applies(rival, group, endpoint)
+                    # A binding policy stays in effect as the limit of those that are stricter.
+                    if rival.policy.meta.authority >= element.policy.meta.authority
                 ]
                 has_effect |= _settle(element, applying, effect)
         return has_effect
@@ -241,7 +248,7 @@ class Rivalry:
         for match in (*(config.get("allow") or ()), *(config.get("allowWithShadowDeny") or ())):
             spend(sum(len(each.entry.config["deny"]) for each in denying))
             rivals = [
-                each for each in denying if any(_covers(one, match) for one in each.entry.config["deny"])
+                each for each in denying if any(covers(one, match) for one in each.entry.config["deny"])
             ]
             yield Contest(allowing, rivals)
 
@@ -331,7 +338,18 @@ def _includes(policy: Item, element: Element) -> bool:
 
 def _applies(rival: Element, group: Group, endpoint: Endpoint | None) -> bool:
     selection = group.selection(rival.policy)
-    return selection.selected and (endpoint is None or endpoint in selection.endpoints)
+    is_selected = selection.selected and (endpoint is None or endpoint in selection.endpoints)
+    return is_selected and not _is_overruled(rival, group, endpoint)
+
+
+def _is_overruled(element: Element, group: Group, endpoint: Endpoint | None) -> bool:
+    """Return whether a binding policy leaves an element without any effect."""
+    conflicts = conflicts_at(element.policy, group.bindings, endpoint)
+    if not conflicts or element.policy.meta.kind != PERMISSION:
+        return bool(conflicts)
+    # A permission only loses single clients, of which an element of `from` has one.
+    clients = sum(map(len, element.entry.config.values())) if element.field == "rules" else 1
+    return sum(conflict.field.startswith(element.path) for conflict in conflicts) == clients
 
 
 def _settle(element: Element, rivals: Sequence[Element], effect: Effect) -> bool:
@@ -346,13 +364,3 @@ def _settle(element: Element, rivals: Sequence[Element], effect: Effect) -> bool
         else:
             effect.lost.setdefault((path, setting), (element, set()))[1].add(winner)
     return remains
-
-
-def _covers(denial: Mapping[str, Any], match: Mapping[str, Any]) -> bool:
-    """Whether a match of `deny` is for all clients that another match is for."""
-    wide, narrow = denial.get("spiffeID"), match.get("spiffeID")
-    if denial.get("sni") not in (None, match.get("sni")):
-        return False
-    if wide is None or narrow is None:
-        return wide is None
-    return bool(narrow["value"].startswith(wide["value"]) if wide["type"] == "Prefix" else narrow == wide)

@@ -16,9 +16,10 @@ from mesh.admission.labels import PROXY_TYPE
 from mesh.documents.plain_values import plain
 from mesh.indexes import ANY_PROXY, target_term
 from mesh.kinds.mesh import MESH
+from mesh.policy.binding import binding_policies
 from mesh.policy.matching.destination import Destination, may_be_tag, resolve_backend, resolve_outbound
 from mesh.policy.matching.proxy import item_of, proxy_in
-from mesh.policy.matching.targetref import Selection, consider
+from mesh.policy.matching.targetref import Bindings, Selection, consider
 from mesh.policy.values import Item, TargetRef, elements
 from mesh.proxies.selection import is_redirected
 from mesh.reader import Reader
@@ -50,6 +51,11 @@ class Group:
                 self._reader, policy, self.proxy, shadow=True
             )
         return known
+
+    @cached_property
+    def bindings(self) -> Bindings:
+        """The binding policies that select these proxies."""
+        return Bindings(self._reader, self.proxy, binding_policies(self._reader, self.proxy.meta.mesh))
 
     @cached_property
     def terms(self) -> frozenset[tuple[str, str] | None]:

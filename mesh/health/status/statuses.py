@@ -18,11 +18,13 @@ from mesh.admission.defaults import is_default_policy, is_initial_timeout
 from mesh.health import permissions, protocols, service_modes
 from mesh.health.diagnostic import CODES, Diagnostic
 from mesh.health.status import proxyless
+from mesh.health.status.binding import compare
 from mesh.health.status.hazards import HAZARD_CODES, Hazards
 from mesh.health.status.overrides import Effect, Element, Rivalry
 from mesh.health.status.population import Group, Population, shape_of
 from mesh.health.status.references import Missing, References
 from mesh.limits import STATUS_FINDINGS_MAX, STATUS_WORK_MAX, STATUSES_WORK_MAX
+from mesh.policy.binding import binding_policies, describe
 from mesh.policy.matching.proxy import has_tags, item_of, proxy_in
 from mesh.proxies.selection import builtin_gateways
 from mesh.reader import Reader
@@ -40,7 +42,10 @@ _STATES: dict[str, State] = {
     "mesh-services-disabled": "Unresolved",
     "name-of-zone-service": "Unresolved",
     "policy-overridden": "Overridden",
+    "weakens-binding": "Overridden",
 }
+# Their findings are information, but the author of a write is warned of them.
+_TOLD_TO_AUTHORS = frozenset({*HAZARD_CODES, "limited-by-binding"})
 _OF_GLOBAL = "it was written on Global, and may be meant for other zones"
 _BY_NAME = (
     "of policies that select proxies equally precisely, the one whose name sorts first takes precedence: select the "
@@ -123,7 +128,7 @@ class Statuses:
         return [
             finding
             for finding in examined[2]
-            if finding.severity == "warning" or (is_written and finding.code in HAZARD_CODES)
+            if finding.severity == "warning" or (is_written and finding.code in _TOLD_TO_AUTHORS)
         ]
 
     def _metered(self, resource: Resource, *, counts: bool) -> tuple[int, int, list[Finding]] | None:
@@ -142,6 +147,7 @@ class Statuses:
             selected, affected, findings = self._of_gateway(resource)
         else:
             selected, affected, findings = self._of_policy(resource, counts)
+            findings[:0] = self._of_binding(resource, has_effect=bool(affected))
             findings += self._of_proxyless(resource)
             findings += self._of_hazards(resource)
         if not selected:
@@ -213,6 +219,19 @@ class Statuses:
                 names = _names(policy.kind, winners)
                 message = f"has no effect in {where}: it is overridden by {_listed(policy.kind, names)}"
                 yield Finding("warning", "setting-overridden", message, _remedy(own, winners), "", names)
+
+    def _of_binding(self, policy: Resource, *, has_effect: bool) -> Iterator[Finding]:
+        binding = binding_policies(self._reader, policy.mesh)
+        conflicts, limits = compare(self._population(policy.mesh), policy, binding)
+        code = "limited-by-binding" if has_effect else "weakens-binding"
+        extent = " for some proxies or clients" if has_effect else ""
+        for field, meta in conflicts[:STATUS_FINDINGS_MAX]:
+            message = f"has no effect{extent}: {field} would weaken {describe(meta)}"
+            name = meta.name if meta.kind == policy.kind else f"{meta.kind}/{meta.name}"
+            yield Finding("warning", code, message, CODES[code][1], "", (name,))
+        for meta in () if conflicts else limits[:STATUS_FINDINGS_MAX]:
+            message = f"allows only the clients that {describe(meta)} admits"
+            yield Finding("info", "limited-by-binding", message, "ask an administrator if you need others")
 
     def _of_proxyless(self, policy: Resource) -> Iterator[Finding]:
         is_default = is_default_policy(policy.kind, policy.mesh, policy.display_name)

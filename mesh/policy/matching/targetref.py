@@ -11,11 +11,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from mesh.policy.binding import BINDABLE_KINDS, Conflict, binding_policies, describe, find_conflict
 from mesh.policy.matching.proxy import Endpoint, Proxy, has_tags, item_of, proxy_of, same_zone
 from mesh.policy.metadata import Meta, Role, kri
 from mesh.policy.precedence import sort_policies
 from mesh.policy.values import Item, TargetRef, target_of
 from mesh.reader import Reader
+from mesh.registry import POLICY_KINDS
 from mesh.resource import SERVICE_TAG, Resource
 from mesh.work import spend
 
@@ -81,6 +83,39 @@ class MatchedPolicies:
         return tuple(policy.meta.name for policy in self.by_endpoint.get(endpoint, ()))
 
 
+class Bindings:
+    """The binding policies that select one proxy, out of those of its mesh."""
+
+    def __init__(
+        self, reader: Reader, proxy: Proxy, binding: Sequence[Item], *, shadow: bool = False
+    ) -> None:
+        self._reader = reader
+        self._at_gateway = proxy.gateway == "BUILTIN"
+        verdicts = ((policy, consider(reader, policy, proxy, shadow=shadow)) for policy in binding)
+        self._selecting = [(policy, verdict.endpoints) for policy, verdict in verdicts if verdict.selected]
+
+    def at(self, endpoint: Endpoint | None) -> list[Item]:
+        """Return those that select an endpoint; for None, those that select any part of the proxy."""
+        return [policy for policy, endpoints in self._selecting if endpoint is None or endpoint in endpoints]
+
+    def conflict(self, policy: Item, endpoint: Endpoint | None) -> Conflict | None:
+        """Return the setting for which a policy is left out at an endpoint, if there is one."""
+        binding = self.at(None if POLICY_KINDS[policy.meta.kind].single else endpoint)
+        return find_conflict(policy, binding, at_gateway=self._at_gateway)
+
+    def restrict(self, policy: Meta, verdict: Selection) -> Selection:
+        """Return a policy's selection without the endpoints at which it would weaken a binding policy."""
+        stored = self._reader.get(*policy.key) if self._selecting and verdict.selected else None
+        if stored is None:
+            return verdict
+        endpoints: Sequence[Endpoint | None] = verdict.endpoints or (None,)
+        conflicts = {endpoint: self.conflict(item_of(stored), endpoint) for endpoint in endpoints}
+        first = conflicts[endpoints[0]]
+        if first is not None and all(conflicts.values()):
+            return Selection((), "would weaken {}", (describe(first.binding),))
+        return Selection(tuple(endpoint for endpoint in verdict.endpoints if conflicts[endpoint] is None))
+
+
 def matched(reader: Reader, dataplane: Resource, kind: str, *, shadow: bool = False) -> MatchedPolicies:
     """Select the policies of `kind` for a Dataplane.  shadow: include those of the shadow configuration."""
     proxy = proxy_of(reader, item_of(dataplane))
@@ -104,8 +139,10 @@ def match_policies(
     chosen: list[Item] = []
     by_endpoint: dict[Endpoint, list[Item]] = {}
     passed: list[tuple[Meta, Selection]] = []
+    binding = binding_policies(reader, proxy.meta.mesh) if policies and kind in BINDABLE_KINDS else ()
+    bindings = Bindings(reader, proxy, binding, shadow=shadow)
     for policy in policies:
-        verdict = consider(reader, policy, proxy, shadow=shadow)
+        verdict = bindings.restrict(policy.meta, consider(reader, policy, proxy, shadow=shadow))
         if not verdict.selected:
             passed.append((policy.meta, verdict))
             continue

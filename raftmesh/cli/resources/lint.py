@@ -116,7 +116,9 @@ def _lint_each(documents: Sequence[Mapping[str, Any]], config: Config) -> Iterat
     seen: dict[ResourceKey, int] = {}
     for n, document in sorted(enumerate(documents), key=_meshes_first):
         try:
-            write_plan: Plan = plan(view, [PutOp(document)], config, allowed=allow_everything)
+            write_plan: Plan = plan(
+                view, [PutOp(document)], config, allowed=allow_everything, is_partial=True
+            )
         except Problem as problem:
             errors = tuple((each.field, each.reason) for each in problem.invalid)
             yield LintResult(n, _key(document), problem.detail, errors, ())

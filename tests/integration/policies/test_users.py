@@ -19,9 +19,12 @@ from dp.ports import free_port
 from raftmesh.demo.scenario import until
 from tests.support.cli.running import Cli
 from tests.support.cp.auth.login import glewlwyd
+from tests.support.policies.binding import BOUND, WITHOUT_RBAC
 from tests.support.policies.fixtures import show_logs
 from tests.support.policies.harness import HOST, Seen
+from tests.support.policies.opa import modules
 from tests.support.policies.ratelimit import needs_service, rate_limit_service
+from tests.support.policies.security import allowing
 from tests.support.policies.tokens import Issuer
 from tests.support.policies.users import (
     AT_BACKENDS,
@@ -385,3 +388,67 @@ async def test_a_rate_limit_service_counts_for_all_instances(mesh: Shop, cli: Cl
             before = await mesh.proxies["backend-v2"].stat("global_rate_limit.over_limit")
             assert await admitted(mesh, mesh.ports.v2, 5) == 5
             assert await mesh.proxies["backend-v2"].stat("global_rate_limit.over_limit") == before + 5
+
+
+# --- binding policies ------------------------------------------------------------------------------
+# The owner's policies are written first, because they would be refused afterwards.
+
+PERMISSION = "MeshTrafficPermission"
+WEB = {"kind": "MeshSubset", "tags": {"kuma.io/service": "web"}}
+V1 = {"kind": "Dataplane", "name": "backend-v1"}
+
+
+def allowing_ids(*services: str) -> dict[str, Any]:
+    matches = [{"spiffeID": {"type": "Exact", "value": f"spiffe://default/{name}"}} for name in services]
+    return {"rules": [{"default": {"allow": matches}}]}
+
+
+@pytest.mark.parametrize(
+    ("platform", "own"),
+    [(allowing(WEB, "Deny"), allowing({"kind": "Mesh"})), (allowing_ids("edge"), allowing_ids("web"))],
+    ids=["from", "rules"],
+)
+async def test_a_client_that_a_binding_permission_denies_stays_denied(
+    mesh: Shop, platform: Any, own: Any
+) -> None:
+    async with (
+        mesh.policy(PERMISSION, {"targetRef": V1, **own}),
+        mesh.policy("MeshTLS", inbound(V1, mode="Permissive")),
+        mesh.policy("MeshProxyPatch", {"targetRef": V1, "default": WITHOUT_RBAC}),
+        mesh.policy(PERMISSION, platform, "central"),
+    ):
+        await mesh.responds(403, mesh.ports.v2)
+        assert [await mesh.status(port) for port in (mesh.ports.v1, mesh.inbounds["v1"])] == [200, 200]
+        await mesh.put("meshtrafficpermissions", PERMISSION, "central", spec=platform, labels=BOUND)
+        await mesh.responds(403, mesh.ports.v1)
+        assert await mesh.status(mesh.inbounds["v1"]) == 0
+        assert await mesh.says(mesh.ports.lines) == ""
+        await mesh.responds(200, mesh.edge, host=SHOP)
+    await mesh.responds(200, mesh.ports.v2)
+
+
+async def test_a_binding_requirement_of_tokens_is_not_lifted(mesh: Shop) -> None:
+    gateway = {"kind": "MeshGateway", "name": "edge"}
+    for form, wide, narrow, port in (
+        (inbound, AT_BACKENDS, AT_V1, mesh.ports.v1),
+        (at_gateway, gateway, AT_SHOP, mesh.edge),
+    ):
+        await mesh.responds(200, port, host=SHOP)
+        async with (
+            mesh.policy("MeshJWT", form(narrow, disabled=True)),
+            mesh.policy("MeshJWT", form(wide, providers=[ISSUER.provider()]), "platform", BOUND),
+        ):
+            await mesh.responds(401, port, host=SHOP)
+            assert await mesh.status(port, token=ISSUER.token(), host=SHOP) == 200
+
+
+async def test_a_binding_opa_policy_neither_fails_open_nor_leaves_tcp_open(mesh: Shop) -> None:
+    platform = {"targetRef": V1, "default": modules("package p\nallow := false")}
+    async with (
+        mesh.policy("MeshOPA", {"targetRef": V1, "default": {"authConfig": {"onAgentFailure": "Allow"}}}),
+        mesh.policy("MeshOPA", platform, "platform", BOUND),
+    ):
+        await mesh.responds(403, mesh.ports.v1)
+        assert await mesh.says(mesh.ports.lines) == ""
+    await mesh.responds(200, mesh.ports.v1)
+    assert await mesh.says(mesh.ports.lines) == "v1: hello"

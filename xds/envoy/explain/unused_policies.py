@@ -11,9 +11,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from mesh.policy.binding import binding_policies
 from mesh.policy.matching.destination import REAL_KINDS, describe_ref, resolve
 from mesh.policy.matching.proxy import Endpoint, Proxy, item_of
-from mesh.policy.matching.targetref import Selection, consider, ordered_policies
+from mesh.policy.matching.targetref import Bindings, Selection, consider, ordered_policies
 from mesh.policy.merging.inbound import FROM_AS_RULES
 from mesh.policy.metadata import with_section
 from mesh.policy.values import Item, elements, target_of
@@ -88,9 +89,10 @@ def verdicts(view: View, proxy: Proxy, *, shadow: bool = False) -> Verdicts:
     """Return the policies that select a proxy, and the reasons why the others do not."""
     chosen: list[tuple[Item, Selection]] = []
     passed: list[PassedOver] = []
+    bindings = Bindings(view, proxy, binding_policies(view, proxy.meta.mesh), shadow=shadow)
     for kind in POLICY_KINDS.values():
         for policy in ordered_policies(view, kind.name, proxy.meta.mesh):
-            verdict = consider(view, policy, proxy, shadow=shadow)
+            verdict = bindings.restrict(policy.meta, consider(view, policy, proxy, shadow=shadow))
             if verdict.selected:
                 chosen.append((policy, verdict))
             else:

@@ -20,7 +20,7 @@ from xds.model.inbound import Inbound
 from xds.model.inputs import policy_config
 from xds.model.inputs.client import Client
 from xds.model.inputs.policy_config import KindConfigs
-from xds.model.inputs.policy_sets import PolicySet, members
+from xds.model.inputs.policy_sets import PolicySet, members, requires_mtls
 from xds.model.shares import inbound_share
 from xds.types import CLUSTER, LISTENER
 
@@ -34,6 +34,7 @@ class _Configs(NamedTuple):
     logs: bool
     log_socket: bool
     servers: tuple[Server, ...]
+    requires_mtls: bool
 
 
 @derivation
@@ -46,7 +47,9 @@ def _configs(ctx: Context, policies: PolicySet, zone: str) -> _Configs:
     logs = [text for kind, text in (*configs, *rules) if kind == meshaccesslog.KIND.name]
     of_cluster = policy_config.only(configs, hooks.INBOUND_CLUSTER.kinds)
     log_socket = any('"type":"Tcp"' in text for text in logs)
-    return _Configs(configs, rules, of_cluster, bool(logs), log_socket, servers_of(configs))
+    return _Configs(
+        configs, rules, of_cluster, bool(logs), log_socket, servers_of(configs), requires_mtls(ctx, policies)
+    )
 
 
 def inbound_items(
@@ -61,7 +64,14 @@ def inbound_items(
             source, address="", log_socket=source.log_socket if configs.log_socket else ""
         )
     share = inbound_share(ctx, plain.mesh, name, plain.facts, configs.configs)
-    listener = replace(plain, configs=configs.configs, rules=configs.rules, source=source, share=share)
+    listener = replace(
+        plain,
+        configs=configs.configs,
+        rules=configs.rules,
+        source=source,
+        share=share,
+        requires_mtls=configs.requires_mtls,
+    )
     yield Item(LISTENER, plain.listener_name, inbound_listener.query(listener))
     cluster = replace(plain, configs=configs.of_cluster, security=None, proxy=(), source=None)
     yield Item(CLUSTER, plain.cluster_name, inbound_cluster.query(cluster))

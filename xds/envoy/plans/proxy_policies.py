@@ -22,7 +22,14 @@ from xds.envoy.policies import accesslog, hooks, jwt
 from xds.model.inputs import policy_config
 from xds.model.inputs.facts import Pairs
 from xds.model.inputs.policy_config import KindConfigs, only
-from xds.model.inputs.policy_sets import PolicySet, ProxySets, members, members_of_kind, selector_of
+from xds.model.inputs.policy_sets import (
+    PolicySet,
+    ProxySets,
+    members,
+    members_of_kind,
+    requires_mtls,
+    selector_of,
+)
 
 
 class OfOutbounds(NamedTuple):
@@ -40,7 +47,8 @@ class OfOutbounds(NamedTuple):
 class ProxyPolicies(NamedTuple):
     """proxy: configs for the proxy as a whole. passthrough: for traffic that leaves the mesh. tls: MeshTLS of each
     endpoint. proxy_tls: of the policies that are not for certain ports. log_clusters: (endpoint of a collector of log
-    records, name of its cluster). opa: the names of its MeshOPAs. tokens: whether each endpoint requires tokens."""
+    records, name of its cluster). opa: the names of its MeshOPAs. authenticates: whether each endpoint requires
+    tokens, or certificates by a binding policy."""
 
     proxy: KindConfigs
     passthrough: KindConfigs
@@ -49,7 +57,7 @@ class ProxyPolicies(NamedTuple):
     log_clusters: Pairs
     outbounds: OfOutbounds
     opa: policy_config.Names
-    tokens: tuple[bool, ...]
+    authenticates: tuple[bool, ...]
 
     @property
     def of_inbound_listeners(self) -> KindConfigs:
@@ -78,7 +86,9 @@ def proxy_policies(ctx: Context, sets: ProxySets, unified: bool) -> ProxyPolicie
         log_clusters=telemetry.log_clusters(_logging(ctx, sets), unified=unified),
         outbounds=_of_outbounds(ctx, sets.outbound),
         opa=members_of_kind(ctx, sets.proxy, meshopa.KIND.name),
-        tokens=tuple(_requires_tokens(ctx, each) for each in sets.endpoints),
+        authenticates=tuple(
+            _requires_tokens(ctx, policies) or requires_mtls(ctx, policies) for policies in sets.endpoints
+        ),
     )
 
 

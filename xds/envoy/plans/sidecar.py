@@ -25,6 +25,7 @@ from xds.envoy.plans.outbounds import outbound_groups, profile_of, reach_of
 from xds.envoy.plans.patched import patch_of, patched_group, patched_items
 from xds.envoy.plans.proxy_policies import ProxyPolicies, proxy_policies
 from xds.envoy.policies import hooks, meshtls, passthrough
+from xds.envoy.policies.opa import closes_tcp
 from xds.envoy.resources import dynamic_config, opa, transparent_proxy
 from xds.envoy.resources.backends import Item, Profile
 from xds.envoy.resources.dns import dns_item
@@ -280,8 +281,8 @@ def _plain_ports(
     """
     closed = {
         port
-        for inbound, has_tokens in zip(facts.inbounds, policies.tokens, strict=False)
-        if has_tokens or (policies.opa and is_http(inbound.protocol))
+        for inbound, authenticates in zip(facts.inbounds, policies.authenticates, strict=False)
+        if authenticates or (policies.opa and is_http(inbound.protocol)) or closes_tcp(policies.proxy)
         for port in (inbound.port, inbound.service_port)
     }
     if security is None or security.accepts_plain:

@@ -14,7 +14,7 @@ from xds.envoy.draft import Draft, duration, named_extension, seconds
 from xds.envoy.messages import hcm
 from xds.envoy.messages.collectors import Server, server_at
 from xds.envoy.policies import hooks
-from xds.envoy.policies.permission import HTTP_RBAC, NETWORK_RBAC
+from xds.envoy.policies.permission import HTTP_RBAC, close_tcp
 from xds.model.gateway import GatewayHost, GatewayListener
 from xds.model.inbound import Inbound
 from xds.model.inputs.policy_config import KindConfigs, config_of
@@ -75,10 +75,7 @@ def enforced(configs: KindConfigs) -> PolicyConfig | None:
 
 def _close_tcp(draft: Draft) -> None:
     """Nothing can be verified without HTTP, and a port whose protocol was forgotten must not be open."""
-    for chain in draft["filter_chains"]:
-        if chain["filters"][-1]["name"] == hcm.TCP_PROXY_FILTER:
-            nobody = {"stat_prefix": "jwt_without_http.", "rules": _deny_others(())}
-            chain["filters"].insert(0, named_extension(CLOSE_FILTER, NETWORK_RBAC, nobody))
+    close_tcp(draft, KIND.name, CLOSE_FILTER, "jwt_without_http.")
 
 
 def _filters(config: PolicyConfig) -> Iterator[Draft]:

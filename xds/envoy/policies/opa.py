@@ -6,15 +6,18 @@ The filter has nothing of the Rego, so a change of that drains no connection.
 from __future__ import annotations
 
 from mesh.kinds.security.meshopa import KIND, AuthConfig, RequestBody
+from mesh.policy.binding import CLOSES_TCP
 from xds.envoy.draft import Draft, duration, named_extension
 from xds.envoy.messages import hcm
 from xds.envoy.policies import hooks
+from xds.envoy.policies.permission import close_tcp
 from xds.model.gateway import GatewayListener
 from xds.model.inbound import Inbound
-from xds.model.inputs.policy_config import config_of
+from xds.model.inputs.policy_config import KindConfigs, config_of, raw_config
 
 EXT_AUTHZ = "envoy.extensions.filters.http.ext_authz.v3.ExtAuthz"
 FILTER = "envoy.filters.http.ext_authz"
+CLOSE_FILTER = "raftmesh.opa.close"
 ADAPTER = "system_opa_adapter"
 TIMEOUT = "1s"
 # What the adapter cannot see in its copy of the request. It replaces a header of that name from the client. No value is
@@ -45,6 +48,13 @@ def edit_listener(draft: Draft, listener: Inbound | GatewayListener) -> None:
             if "with_request_body" in fields:
                 # The check waits for the body, so a client must not wait for the application's 100 Continue.
                 manager["proxy_100_continue"] = False
+    if closes_tcp(listener.proxy):
+        close_tcp(draft, KIND.name, CLOSE_FILTER, "opa_without_http.")
+
+
+def closes_tcp(proxy: KindConfigs) -> bool:
+    """Return whether a proxy's MeshOPAs close the ports about whose traffic OPA cannot decide."""
+    return CLOSES_TCP in (raw_config(KIND.name, proxy) or ())
 
 
 hooks.INBOUND_LISTENER.register(KIND)(edit_listener)

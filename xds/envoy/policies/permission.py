@@ -43,7 +43,12 @@ TAG_SCHEME = "kuma://"
 
 @hooks.INBOUND_LISTENER.register(KIND)
 def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
-    """Restrict the access in all filter chains that verify clients."""
+    """Restrict the access in all filter chains that verify clients. A binding policy closes the others."""
+    # While mTLS is being switched on, which only an administrator can do, clients still send plain text.
+    if inbound.requires_mtls and not (inbound.security and inbound.security.accepts_plain):
+        for chain in draft["filter_chains"]:
+            if "transport_socket" not in chain:
+                _guard_chain(chain, [{"rules": {}}], inbound.listener_name)
     if inbound.security is None:
         return
     filters = guards(dict(inbound.rules).get(KIND.name, ""), inbound.mesh, inbound.security)
@@ -60,6 +65,15 @@ def _guard_chain(chain: Draft, filters: Sequence[Draft], listener: str) -> None:
         if not managers:
             prefix = {"stat_prefix": stat_name(listener) + "."}
             chain["filters"].insert(0, named_extension(NETWORK_FILTER, NETWORK_RBAC, fields | prefix))
+
+
+def close_tcp(draft: Draft, kind: str, filter_name: str, stat_prefix: str) -> None:
+    """Refuse all connections to a listener's filter chains without HTTP, in the name of a policy kind."""
+    for chain in draft["filter_chains"]:
+        if chain["filters"][-1]["name"] == hcm.TCP_PROXY_FILTER:
+            everybody = {"permissions": [{"any": True}], "principals": [{"any": True}]}
+            fields = {"stat_prefix": stat_prefix, "rules": {"action": "DENY", "policies": {kind: everybody}}}
+            chain["filters"].insert(0, named_extension(filter_name, NETWORK_RBAC, fields))
 
 
 @hooks.EGRESS_CHAIN.register(KIND)
@@ -80,7 +94,7 @@ def _guards(text: str, mesh: str, has_id: bool, has_mesh_ca: bool, trusts_ids: b
     permissions = _decoded(text)
     filters = []
     if permissions.rules is not None or (not text and has_id):
-        fields = by_identity(permissions.rules or (), mesh if has_mesh_ca else "")
+        fields = by_identity(permissions.rules or (), mesh if has_mesh_ca else "", permissions.limits)
         filters.append({name: message(MATCHER, draft) for name, draft in fields.items()})
     if permissions.by_tags is not None or not filters:
         decided = permissions.by_tags or ByTags()
@@ -101,6 +115,9 @@ def allows(text: str, mesh: str, security: Security | None, uris: Sequence[str],
         denied = any(_matches(match, uris, sni) for rule in rules for match in rule.deny)
         if denied or not any(_matches(match, uris, sni) for rule in rules for match in rule.allowed):
             return False
+    for limit in permissions.limits:
+        if not any(_matches(match, uris, sni) for match in limit.allowed):
+            return False
     if permissions.by_tags is None:
         return permissions.rules is not None
     own = set(uris)
@@ -118,7 +135,8 @@ def allows(text: str, mesh: str, security: Security | None, uris: Sequence[str],
             return False
         return not clients.any_of or any(map(is_among, clients.any_of))
 
-    return any(map(is_among, permissions.by_tags.allowed))
+    lists = (permissions.by_tags.allowed, *permissions.by_tags.limits)
+    return all(any(map(is_among, allowed)) for allowed in lists)
 
 
 def _matches(match: Match, uris: Sequence[str], sni: str) -> bool:
@@ -133,16 +151,21 @@ def _matches(match: Match, uris: Sequence[str], sni: str) -> bool:
 
 def by_tags(decided: ByTags, mesh: str, *, needs_tags: bool) -> Draft:
     """RBAC for `from`. needs_tags: a certificate without tags does not prove that its client lacks one."""
-    fields: Draft = {"rules": _policies(decided.allowed, mesh, needs_tags)}
+    fields: Draft = {"rules": _policies(decided.allowed, mesh, needs_tags, decided.limits)}
     if decided.shadow_denied:
         fields["shadow_rules"] = {"action": "DENY"} | _policies(decided.shadow_denied, mesh, needs_tags)
     return fields
 
 
-def _policies(conditions: Sequence[Clients], mesh: str, needs_tags: bool) -> Draft:
-    principals = [_principal(clients, mesh, needs_tags) for clients in conditions]
-    if not principals:
+def _policies(
+    conditions: Sequence[Clients], mesh: str, needs_tags: bool, limits: Sequence[Sequence[Clients]] = ()
+) -> Draft:
+    lists = [
+        [_principal(clients, mesh, needs_tags) for clients in allowed] for allowed in (conditions, *limits)
+    ]
+    if not all(lists):
         return {}
+    principals = [_all_of([{"or_ids": {"ids": ids}} for ids in lists])] if limits else lists[0]
     return {"policies": {KIND.name: {"permissions": [{"any": True}], "principals": principals}}}
 
 
@@ -185,9 +208,12 @@ def _tag_principal(tag: Tag, mesh: str) -> Draft:
 # --- by identity ---------------------------------------------------------------------------------
 
 
-def by_identity(rules: Sequence[Rule], mesh: str = "") -> Draft:
+def by_identity(rules: Sequence[Rule], mesh: str = "", limits: Sequence[Rule] = ()) -> Draft:
     """RBAC for `rules`: first all denials, then all permissions; everything else is denied. mesh: see `predicate`."""
     denied = [_matcher(rule.kri, rule.deny, "DENY", mesh) for rule in rules if rule.deny]
+    for limit in limits:
+        within = _matcher(limit.kri, limit.allowed, "DENY", mesh)
+        denied.append(within | {"predicate": {"not_matcher": within["predicate"]}})
     allowed = [_matcher(rule.kri, matches, "ALLOW", mesh) for rule in rules if (matches := rule.allowed)]
     shadow = [
         _matcher(rule.kri, matches, "DENY", mesh)

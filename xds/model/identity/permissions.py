@@ -47,11 +47,17 @@ Aliases = tuple[tuple[str, tuple[str, ...]], ...]
 
 
 class ByTags(msgspec.Struct, frozen=True):
-    """What `from` decides. denies: whether it denies some clients by their tags."""
+    """What `from` decides.
+
+    Attributes:
+        denies: Whether it denies some clients by their tags.
+        limits: The clients that the binding policies of each authority admit. A client must be in all of them.
+    """
 
     allowed: Sequence[Clients] = ()
     shadow_denied: Sequence[Clients] = ()
     denies: bool = False
+    limits: Sequence[Sequence[Clients]] = ()
 
 
 class Rule(Model):
@@ -69,10 +75,15 @@ class Rule(Model):
 
 
 class Permissions(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Each part that is not None must admit a client."""
+    """Each part that is not None must admit a client.
+
+    Attributes:
+        limits: For each authority whose binding policies allow by `rules`, the only clients that can be admitted.
+    """
 
     rules: list[Rule] | None = None
     by_tags: ByTags | None = None
+    limits: Sequence[Rule] = ()
 
 
 ALLOW_ALL = text_of(Permissions(by_tags=ByTags([Clients()])))
@@ -94,20 +105,62 @@ def permission_rules(ctx: Context, mesh: str, names: Names, zone: str) -> str:
     If one of them has `rules`, `from` allows nobody, but still denies.
     """
     items = [item for name in names if (item := policy_of(ctx, KIND, mesh, name)) is not None]
-    by_tags = (item.meta.name for item in items if item.spec.get("from"))
-    elements = [element for name in by_tags for element in _elements_of(ctx, mesh, name, zone)]
+    if not items:
+        return ""
+    permissions = _merged(ctx, mesh, items, zone)
+    for authority in sorted({item.meta.authority for item in items if item.meta.authority}):
+        binding = [item for item in items if item.meta.authority is authority]
+        permissions = _limited(permissions, binding, _from_elements(ctx, mesh, binding, zone))
+    return text_of(permissions)
+
+
+def _from_elements(ctx: Context, mesh: str, items: Sequence[Item], zone: str) -> list[_Element]:
+    names = (item.meta.name for item in items if item.spec.get("from"))
+    return [element for name in names for element in _elements_of(ctx, mesh, name, zone)]
+
+
+def _rules(items: Sequence[Item]) -> list[Rule]:
+    configs = [{**rule.config, "kri": rule.source.meta.kri} for rule in inbound_rules(KIND, items).rules]
+    return msgspec.convert(configs, list[Rule])
+
+
+def _merged(ctx: Context, mesh: str, items: Sequence[Item], zone: str) -> Permissions:
+    elements = _from_elements(ctx, mesh, items, zone)
     by_identity = [item for item in items if item.spec.get("rules")]
     if not by_identity:
-        return text_of(Permissions(by_tags=_by_tags(elements))) if items else ""
-    configs = [
-        {**rule.config, "kri": rule.source.meta.kri} for rule in inbound_rules(KIND, by_identity).rules
-    ]
-    rules = msgspec.convert(configs, list[Rule])
+        return Permissions(by_tags=_by_tags(elements))
+    rules = _rules(by_identity)
     if trusts(ctx, mesh) or has_issuing_identity(ctx, mesh):
         rules = list(_with_aliases(ctx, mesh, zone, rules))
     denials = _denials_beside(by_identity, elements)
     denies = any(element.action == DENY for element in denials)
-    return text_of(Permissions(rules, _by_tags(denials) if denies else None))
+    return Permissions(rules, _by_tags(denials) if denies else None)
+
+
+def _limited(permissions: Permissions, binding: Sequence[Item], elements: list[_Element]) -> Permissions:
+    """Limit permissions to the clients that the binding policies of one authority admit on their own (ADR 159).
+
+    Their denials in `rules` need nothing more, because nothing overrides such a denial.
+
+    Args:
+        elements: The `from` of the binding policies.
+    """
+    by_identity = [item for item in binding if item.spec.get("rules")]
+    if allowing := [rule for rule in _rules(by_identity) if rule.allowed]:
+        limit = Rule(allowing[-1].kri, allow=tuple(match for rule in allowing for match in rule.allowed))
+        permissions = msgspec.structs.replace(permissions, limits=(*permissions.limits, limit))
+        elements = _denials_beside(by_identity, elements)
+    elif all(element.action == DENY for element in elements):
+        # Policies that only deny leave all other clients to the ordinary policies.
+        elements = [_Element((), ALLOW), *elements]
+    if all(element.action != DENY and not element.subset for element in elements):
+        return permissions
+    admitted = _by_tags(elements)
+    own = permissions.by_tags or ByTags([Clients()])
+    by_tags = ByTags(
+        own.allowed, own.shadow_denied, own.denies or admitted.denies, (*own.limits, admitted.allowed)
+    )
+    return msgspec.structs.replace(permissions, by_tags=by_tags)
 
 
 @derivation
@@ -131,7 +184,9 @@ def permissions_by_sni(ctx: Context, mesh: str, names: Names, zone: str) -> Mapp
         return {"": text}
     general = list(by_sni[""].values())
     return {
-        sni: text_of(Permissions([*own.values(), *general] if sni else general, permissions.by_tags))
+        sni: text_of(
+            msgspec.structs.replace(permissions, rules=[*own.values(), *general] if sni else general)
+        )
         for sni, own in by_sni.items()
     }
 

@@ -17,6 +17,7 @@ import msgspec
 
 from mesh.admission.initial_timeouts import flag_timeouts
 from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.policy.binding import flag_binding_opa
 from mesh.policy.fallbacks import deactivate_fallback
 from mesh.policy.matching.destination import resolve
 from mesh.policy.matching.proxy import Proxy, item_of, proxy_in
@@ -150,7 +151,8 @@ def policy_of(ctx: Context, kind: str, mesh: str, name: str) -> Item | None:
     resource = ctx.get(kind, mesh, name)
     if resource is None:
         return None
-    return deactivate_fallback(flag_timeouts(resolve_backends(ctx, item_of(resource))))
+    policy = resolve_backends(ctx, item_of(resource))
+    return flag_binding_opa(deactivate_fallback(flag_timeouts(policy)))
 
 
 def _items(ctx: Context, kind: str, mesh: str, names: Names) -> list[Item]:

@@ -15,6 +15,7 @@ import msgspec
 
 from mesh.indexes import ANY_PROXY, target_term
 from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.policy.binding import BINDABLE_KINDS, PERMISSION, TLS, in_force, requiring_mtls
 from mesh.policy.matching.proxy import Proxy, proxy_in
 from mesh.policy.matching.targetref import consider
 from mesh.policy.metadata import Meta
@@ -111,7 +112,9 @@ def selector_of(ctx: Context, kind: str, mesh: str, name: str) -> Selector | Non
         return None
     single, outbound = POLICY_KINDS[kind].single, bool(elements(policy, "to"))
     inbound = bool(elements(policy, "from") or elements(policy, "rules")) or not (single or outbound)
-    spec = {"targetRef": target_of(policy), "outbound": outbound, "inbound": inbound, "proxy": single}
+    # Every binding policy concerns the proxy as a whole, because it keeps patches away from it.
+    proxy = single or bool(policy.meta.authority)
+    spec = {"targetRef": target_of(policy), "outbound": outbound, "inbound": inbound, "proxy": proxy}
     return Selector(policy.meta, spec)
 
 
@@ -135,9 +138,40 @@ def members(ctx: Context, policies: PolicySet) -> ByKind:
     general = () if policies.scope is None else general_policies(ctx, policies.mesh, policies.scope)
     named = filter(None, (selector_of(ctx, kind, policies.mesh, name) for kind, name in policies.named))
     names: dict[str, list[str]] = {}
-    for policy in sort_policies(sorted((*general, *named), key=lambda each: each.meta.name)):
-        names.setdefault(policy.meta.kind, []).append(policy.meta.name)
+    selectors = sort_policies(sorted((*general, *named), key=lambda selector: selector.meta.name))
+    selected = [selector.meta for selector in selectors]
+    if policies.scope is not None and any(meta.authority for meta in selected):
+        selected = _in_force(ctx, selected, policies.scope.direction)
+    for meta in selected:
+        names.setdefault(meta.kind, []).append(meta.name)
     return tuple((kind, tuple(names[kind])) for kind in POLICY_KINDS if kind in names)
+
+
+def _in_force(ctx: Context, selected: list[Meta], direction: Direction) -> list[Meta]:
+    """Leave out the policies that would weaken a binding one, and those that are in the set only for that purpose."""
+    bindable = (policy_config.policy_of(ctx, *meta.key) for meta in selected if meta.kind in BINDABLE_KINDS)
+    remaining = in_force(list(filter(None, bindable)), at_gateway=direction == "outbound")
+    kept = {policy.meta.key for policy in remaining}
+    return [
+        meta
+        for meta in selected
+        if meta.key in kept or meta.kind not in BINDABLE_KINDS
+        if direction != "proxy" or POLICY_KINDS[meta.kind].single
+    ]
+
+
+def requires_mtls(ctx: Context, policies: PolicySet) -> bool:
+    """Return whether a binding policy of an inbound's set forbids plain text."""
+    binding = {key.name for key in ctx.lookup("binding_policy", policies.mesh)}
+    if not binding:
+        return False
+    selecting = (
+        policy_config.policy_of(ctx, kind, policies.mesh, name)
+        for kind in (PERMISSION, TLS)
+        for name in members_of_kind(ctx, policies, kind)
+        if name in binding
+    )
+    return requiring_mtls(list(filter(None, selecting))) is not None
 
 
 @derivation

@@ -31,6 +31,7 @@ from tests.support.kubernetes.custom_resources import (
     service,
     timeout,
 )
+from tests.support.policies.binding import BOUND
 from tests.support.xds.envoy.worlds import dataplane
 
 
@@ -239,3 +240,18 @@ async def test_a_namespace_cannot_use_up_the_budget_of_the_api_server(client: Te
     # Together, these cost more than the burst of an address.
     assert [await code("greedy", 1 << 19) for _ in range(60)].count(429) > 20
     assert await code("modest", 1 << 19) == 200
+
+
+async def test_a_namespace_cannot_weaken_a_binding_policy(webhook: Webhook) -> None:
+    def passthrough(namespace: str, mode: str, labels: Json | None = None) -> Json:
+        return custom("MeshPassthrough", mode.lower(), namespace, labels, default={"passthroughMode": mode})
+
+    await webhook.copy(passthrough(SYSTEM, "Matched", BOUND))
+    refusal = (
+        'spec.default.passthroughMode: would weaken the binding MeshPassthrough "matched"; '
+        "remove that setting, or ask an administrator for an exception"
+    )
+    for labels in (None, BOUND):
+        assert await webhook.review(passthrough("guest", "All", labels)) == Response(403, refusal)
+    assert await webhook.review(passthrough("guest", "None")) == Response(warnings=[])
+    assert await webhook.review(passthrough(SYSTEM, "All", BOUND)) == Response(warnings=[])

@@ -1,0 +1,1 @@
+"""Write hooks that keep security policies in effect."""

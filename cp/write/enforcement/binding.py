@@ -1,0 +1,178 @@
+"""Refuses the writes that would weaken a binding policy (ADR 159).
+
+Proxies do not rely on `check_policies`: a policy that was stored earlier, or in a race, has no effect either.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from cp.auth.roles import Edit
+from cp.problems import Problem, not_valid
+from cp.write.checks import PROCESS
+from cp.write.needed_secrets import Needed
+from cp.write.plan import Plan, RequestedUpdate, WriteContext
+from mesh.errors import FieldError
+from mesh.features import Feature
+from mesh.health.diagnostic import CODES
+from mesh.health.status.binding import assumed_bindings, compare, conflicts_at
+from mesh.health.status.population import Population
+from mesh.indexes import target_term
+from mesh.limits import STATUS_FINDINGS_MAX
+from mesh.policy.binding import BINDABLE_KINDS, PASSTHROUGH, binding_policies, describe, requiring_mtls
+from mesh.policy.matching.proxy import item_of
+from mesh.policy.metadata import Authority, Role
+from mesh.policy.values import Item, target_of
+from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
+from mesh.reader import Reader
+from mesh.redaction import secret_references
+from mesh.resource import BINDING, ENV, K8S_NAMESPACE, ZONE, Resource, ResourceKey, is_binding
+
+# Administrators are those who may use all GlobalSecrets.
+_OF_ADMINISTRATORS = ResourceKey("GlobalSecret", "", "")
+_SUPPORTING_KINDS = ("Mesh", "MeshIdentity", "MeshTrust", "MeshExternalService", "Secret")
+# The control plane sets these labels of a proxy.
+_ASSIGNED_LABELS = (K8S_NAMESPACE, ZONE, ENV)
+_FIELD = f'labels["{BINDING}"]'
+
+
+def _enforced(context: WriteContext, mesh: str) -> list[Item]:
+    """Return the binding policies that restrict writes here. A zone's policies must not block those of Global."""
+    lowest = Authority.GLOBAL if context.config.mode == "global" else Authority.ZONE
+    policies = binding_policies(context.view, mesh)
+    return [policy for policy in policies if policy.meta.authority >= lowest and not policy.meta.shadow]
+
+
+# --- authorizing ---------------------------------------------------------------------------------
+
+
+def needed_rights(context: WriteContext, edit: Edit) -> Iterator[Needed]:
+    """Yield the administrators' right for a write of a binding policy, or of a resource on which one relies."""
+    versions = [resource for resource in edit if resource is not None]
+    for resource in versions:
+        # Whatever its other labels say, since a zone may read them differently than Global.
+        if resource.kind in BINDABLE_KINDS and resource.labels.get(BINDING) == "true":
+            reason = f"only an administrator may write or delete {describe(item_of(resource).meta)}"
+            yield Needed(_OF_ADMINISTRATORS, reason)
+    key = versions[0].key
+    if key.kind in _SUPPORTING_KINDS:
+        for policy in _enforced(context, key.mesh or key.name):
+            if _relies_on(context.view, policy, key, edit):
+                reason = (
+                    f"this change of a {key.kind} could weaken {describe(policy.meta)}; ask an administrator"
+                )
+                yield Needed(_OF_ADMINISTRATORS, reason)
+
+
+def _relies_on(reader: Reader, policy: Item, key: ResourceKey, edit: Edit) -> bool:
+    before, after = edit
+    if (
+        before is not None
+        and after is not None
+        and (before.spec, before.labels) == (after.spec, after.labels)
+    ):
+        return False
+    if key.kind == "Secret":
+        stored = reader.get(*policy.meta.key)
+        return stored is not None and any(name == key.name for _, name in secret_references(stored))
+    if key.kind == "MeshExternalService":
+        return policy.meta.kind == PASSTHROUGH and after is not None
+    if key.kind == "Mesh":
+        if before is None or after is None:
+            return True  # its policies are deleted with it
+        if before.spec.mtls == after.spec.mtls:
+            return False
+    return requiring_mtls([policy]) is not None
+
+
+# --- validating ----------------------------------------------------------------------------------
+
+
+def label_errors(context: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
+    """Find a label that would not make its resource binding."""
+    resource = update.resource
+    if resource.labels.get(BINDING, "false") == "false":
+        return
+    if resource.kind not in BINDABLE_KINDS:
+        yield FieldError(_FIELD, f"only these kinds can be binding: {', '.join(BINDABLE_KINDS)}; remove it")
+    elif not is_binding(resource.labels):
+        yield FieldError(_FIELD, 'must be "true" or "false", on a policy with the role system')
+    elif refusal := Feature.BINDING_POLICIES.refusal(context.view):
+        yield FieldError(_FIELD, refusal)
+
+
+def check_mtls(plan: Plan) -> None:
+    """Refuse a transaction that leaves a binding policy without the mTLS that it requires."""
+    for position, result in enumerate(() if plan.is_partial else plan.results):
+        key = result.key
+        mesh = key.mesh or key.name
+        is_issuer = key.kind in ("Mesh", "MeshIdentity")
+        if not (is_issuer or key.kind in BINDABLE_KINDS):
+            continue
+        if has_mesh_ca(plan.view, mesh) or has_issuing_identity(plan.view, mesh):
+            continue
+        for policy in _enforced(plan, mesh):
+            if (is_issuer or policy.meta.key == key) and requiring_mtls([policy]):
+                reason = (
+                    f"{describe(policy.meta)} requires mTLS, which the mesh would not have; "
+                    f"enable mTLS, or remove the policy's label {BINDING}"
+                )
+                field = {"Mesh": "mtls", "MeshIdentity": "spec.provider"}.get(key.kind, _FIELD)
+                raise plan.located(not_valid(PROCESS, [FieldError(field, reason)]), position)
+
+
+def check_policies(plan: Plan) -> None:
+    """Refuse a policy that would weaken a binding one, and warn the author of a binding one of its consequences."""
+    populations: dict[str, Population] = {}
+    for position, result in enumerate(plan.results):
+        policy = result.resource
+        if policy is None or policy.kind not in BINDABLE_KINDS:
+            continue
+        stored = plan.base.get(*policy.key)
+        # A directory that is applied as a whole may contain a policy that has lost its effect.
+        is_unchanged = stored is not None and (stored.spec, stored.labels) == (policy.spec, policy.labels)
+        binding = _enforced(plan, policy.mesh)
+        if is_unchanged or not binding:
+            continue
+        population = populations.setdefault(policy.mesh, Population(plan.view, policy.mesh))
+        if errors := _weakening_errors(population, policy, binding):
+            detail = f"{errors[0].field}: {errors[0].reason}"
+            raise plan.located(Problem(403, "Forbidden", detail, errors), position)
+        if is_binding(policy.labels):
+            plan.warn({policy.key: [*_selector_warnings(policy), *_overruled(population, policy, binding)]})
+
+
+def _weakening_errors(population: Population, stored: Resource, binding: Sequence[Item]) -> list[FieldError]:
+    policy = item_of(stored)
+    if policy.meta.shadow:
+        return []
+    if target_term(stored) is None and policy.meta.role is Role.SYSTEM:
+        # A default for the whole mesh may have binding exceptions.
+        conflicts = conflicts_at(policy, assumed_bindings(population.reader, policy, binding), None)
+    else:
+        conflicts = list(compare(population, stored, binding).conflicts)
+    remedy = CODES["weakens-binding"][1]
+    return [
+        FieldError(field, f"would weaken {describe(meta)}; {remedy}")
+        for field, meta in conflicts[:STATUS_FINDINGS_MAX]
+    ]
+
+
+def _selector_warnings(policy: Resource) -> Iterator[str]:
+    ref = target_of(item_of(policy))
+    chosen = [field for field in ("name", "sectionName", "tags") if ref.get(field)]
+    chosen += [f'labels["{label}"]' for label in ref.get("labels") or () if label not in _ASSIGNED_LABELS]
+    if chosen:
+        yield (
+            f"spec.targetRef.{chosen[0]}: the author of a pod or a Dataplane can change this, and so leave or join "
+            f"the binding policy; prefer the whole mesh, or the labels {', '.join(_ASSIGNED_LABELS)}"
+        )
+
+
+def _overruled(population: Population, written: Resource, binding: Sequence[Item]) -> Iterator[str]:
+    """Name the stored policies that lose their effect, because they may also have restricted something."""
+    for kind in BINDABLE_KINDS:
+        for other in population.reader.list(kind, written.mesh):
+            conflicts = compare(population, other, binding).conflicts
+            if fields := [field for field, meta in conflicts if meta.key == written.key]:
+                yield f'{kind} "{other.name}" is overruled, because its {fields[0]} would weaken this policy'
