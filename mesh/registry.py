@@ -132,3 +132,7 @@ def kind_by_arg(arg: str) -> Kind | None:
         if word in (kind.name.lower(), kind.path or None):
             return kind
     return _all().get(arg) or _by_arg().get(word)
+
+
+CREDENTIAL_KINDS = ("Secret", "GlobalSecret", "AccessRole", "AccessRoleBinding")
+"""The kinds that hold keys, revocations and rights. An earlier version may grant what was revoked on purpose."""

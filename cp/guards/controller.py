@@ -5,7 +5,7 @@
              --> aborted         a user asked to undo it now
              --> superseded      somebody changed one of its resources; nothing is written
              --> inconclusive    too few calls, proxies that do not report, or a restore; nothing is written
-             --> failed          the undo was refused
+             --> failed          the undo was refused, or may open access without its author's consent
 
 Time is counted on the event loop and saved in the record, so a new leader continues where the old one last wrote, and
 no jump of a clock ends a guard early.
@@ -34,6 +34,7 @@ from cp.restore.epoch import first_index
 from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.controller import Context, Controller, suffix_of
 from cp.runtime.reconciliation.reconciler import Result, RetryLater, Writes
+from cp.write.enforcement.reverting import opening_access
 from cp.write.plan import Plan
 from cp.write.planner import plan
 from cp.write.writer import run_check
@@ -253,6 +254,14 @@ class Guards:
             return self._end(
                 view, guard_id, guard, "failed", f"{why}; the undo was refused: {_text(refused)}"
             )
+        opening = opening_access(view, made.view, (result.key for result in made.results))
+        if opening and not (watched.undoes_security or guard.aborted_by):
+            why += (
+                f"; reverting {opening[0]} may open access, which needs --undo-security; "
+                f"to revert it now, run `raftmesh undo {guard.index}`"
+            )
+            log.error("guard %s did not undo its change: %s", guard_id, why)
+            return self._end(view, guard_id, guard, "failed", why)
         ended = replace(
             guard, state=state, message=why, canary=guard.canary and replace(guard.canary, share=0)
         )

@@ -51,3 +51,5 @@ P50_MARGIN_MS, P95_MARGIN_MS = 25.0, 50.0
 EXPECTED_MIN = 20
 VANISHED_SHARE = 0.1
 PAUSE_S = 45.0
+# Refusals of clients without an identity count once this share of their successful calls is missing.
+LOCKED_OUT_SHARE = 0.25

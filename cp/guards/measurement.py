@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from cp.guards import limits
 from cp.guards.scope import is_within
+from cp.guards.strangers import Strangers, Watched, served_rates, without_failures
 from cp.guards.verdict import ANY_CALLER, HARM, Counted, Verdict, baseline_of, compare_calls, in_order
 from cp.guards.versions import version_of
 from cp.observability.drains.counts import count_drained
@@ -53,15 +54,16 @@ class Period:
     ) -> None:
         self._summary, self._view, self._plan, self._canary = summary, view, plan, canary
         self._window_s = window_s
-        scope = self._scope = frozenset(plan.scope)
+        self._scope = frozenset(plan.scope)
         parts: list[Part] = []
         new: list[Part] = []
         stable: list[Part] = []
-        for (source, target), values in chain(summary.outbounds(), summary.inbounds()):
-            caller = ANY_CALLER if target.kind == INBOUND else source.name
-            call = Call(source.mesh, caller, _NAMELESS.get(target.kind, self._name(target)))
-            if not is_within(scope, call):
-                continue
+        watched = list(self._watched())
+        self._served = served_rates(watched)
+        strangers = Strangers(summary, dict(plan.served or ()), self._served, window_s)
+        for call, edge, counted in watched:
+            _, target = edge
+            values = counted if plan.served is None else strangers.remove(call, edge, counted)
             seconds = end - values.first_seen if 0 < end - values.first_seen < window_s else window_s
             # A caller may report a closed stream before the other end reports that it has drained it.
             is_recent = end - max(values.errors_by, values.errors_resumed) < 2 * plan.interval_s
@@ -73,6 +75,13 @@ class Period:
                 )
         self._known = {call for call, _, _ in parts} | {call for call, _ in plan.baseline}
         self.calls, self.new, self.stable = map(_counted, (parts, new, stable))
+
+    def _watched(self) -> Iterator[Watched]:
+        for (source, target), values in chain(self._summary.outbounds(), self._summary.inbounds()):
+            caller = ANY_CALLER if target.kind == INBOUND else source.name
+            call = Call(source.mesh, caller, _NAMELESS.get(target.kind, self._name(target)))
+            if is_within(self._scope, call):
+                yield call, (source, target), values
 
     @property
     def _label(self) -> str:
@@ -107,6 +116,11 @@ class Period:
             for call, counted in older.items()
         ]
         return tuple(sorted(pairs, key=lambda pair: -pair[1].calls)[: limits.CALLS_MAX])
+
+    def served(self, recent: Period) -> tuple[tuple[Call, float], ...]:
+        """Return the callers that were served before a change, each with the lower rate of both periods."""
+        busiest = sorted(self._served.items(), key=lambda pair: -pair[1])[: 2 * limits.CALLS_MAX]
+        return tuple((call, round(min(rate, recent._served.get(call, 0.0)), 3)) for call, rate in busiest)
 
     def interval_s(self) -> float:
         """Return the longest interval at which a proxy at either end of the calls reports. Others may claim any."""
@@ -187,18 +201,9 @@ class Period:
 
 def _without_drained(values: Values, *, expects_drain: bool = False) -> Values:
     """Return the calls that no drain has closed. An undo would not bring the others back, and may drain again."""
-    failures = []
-    drained_rate = 0.0
-    for failure, rate in values.failures:
-        if failure.reason == Reason.DRAINED or (expects_drain and may_be_drained(failure)):
-            drained_rate += rate
-        else:
-            failures.append((failure, rate))
-    if not drained_rate:
-        return values
-    rate = 0.0 if math.isclose(values.rate, drained_rate) else max(values.rate - drained_rate, 0.0)
-    return replace(
-        values, rate=rate, error_rate=max(values.error_rate - drained_rate, 0.0), failures=failures
+    return without_failures(
+        values,
+        lambda failure: failure.reason == Reason.DRAINED or (expects_drain and may_be_drained(failure)),
     )
 
 
@@ -254,7 +259,7 @@ async def with_baseline(traffic: Traffic, view: View, plan: GuardPlan, canary: C
     long = await period(limits.BASELINE_S)
     interval_s = await asyncio.to_thread(long.interval_s)
     recent = await period(limits.REPORTS_MIN * interval_s)
-    return replace(plan, baseline=long.baseline(recent), interval_s=interval_s)
+    return replace(plan, baseline=long.baseline(recent), served=long.served(recent), interval_s=interval_s)
 
 
 def _counted(parts: Iterable[Part]) -> dict[Call, Counted]:

@@ -16,12 +16,13 @@ from cp.write.plan import Plan
 from cp.write.planner import plan
 from mesh.records import GUARD, GUARD_PLAN
 from mesh.records.guards import Guard, GuardPlan
+from mesh.registry import CREDENTIAL_KINDS
 from mesh.resource import ResourceKey
 from raftstore.types import Absent, Key
 
 TITLE = "Could not guard a change"
 # Traffic says nothing about these, and an earlier version may grant what was revoked on purpose.
-_NEVER_UNDONE = ("Secret", "GlobalSecret", "AccessRole", "AccessRoleBinding", "Zone")
+_NEVER_UNDONE = (*CREDENTIAL_KINDS, "Zone")
 
 
 def new_id(actor: str, request_id: str) -> str:

@@ -123,7 +123,7 @@ def compare_calls(
         # A route may have moved calls here from another destination.
         usual_sample = before.get(call) or _pooled(by_caller[caller] if call.caller != ANY_CALLER else ())
         finding = compare(usual_sample, counted)
-        expected = before[call].rate * observed_s.get(call, 0.0) if call in before else 0.0
+        expected = _success_rate(before[call]) * observed_s.get(call, 0.0) if call in before else 0.0
         is_gone = counted.sample.calls <= expected * limits.VANISHED_SHARE and gained[caller] < expected / 2
         if finding not in HARM and is_gone and expected >= limits.CALLS_MIN / 2:
             is_certain = expected >= limits.EXPECTED_MIN and observed_s[call] >= pause_s
@@ -185,6 +185,11 @@ def _latencies(sample: Sample) -> str:
 
 def _share(sample: Sample) -> float:
     return sample.failures / sample.calls if sample.calls else 0.0
+
+
+def _success_rate(sample: Sample) -> float:
+    """Only successful calls can be missed, or a port scan that ends would look like an outage."""
+    return sample.rate * (1 - (sample.failures + sample.client_errors) / max(sample.calls, 1))
 
 
 def _pooled(samples: Sequence[Sample]) -> Sample:

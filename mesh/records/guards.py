@@ -131,6 +131,8 @@ class GuardPlan(_Value, frozen=True, kw_only=True):
         steps: Of a canary, the routes of each step; retreat: those that take all traffic from the new version.
         new_service: Of a canary, the name by which routes call the new version.
         drain_s: The longest drain time of the proxies that the change drains; None if it drains none.
+        served: The successful calls per second before the change (cp/guards/strangers.py); None if unknown.
+        undoes_security: Whether its author has agreed to an undo that may open access.
     """
 
     scope: tuple[Call, ...]
@@ -141,3 +143,5 @@ class GuardPlan(_Value, frozen=True, kw_only=True):
     retreat: tuple[Content, ...] = ()
     new_service: str = ""
     drain_s: int | None = None
+    served: tuple[tuple[Call, float], ...] | None = None
+    undoes_security: bool = False

@@ -115,6 +115,7 @@ class Client(Session):
         reason: str = "",
         if_unchanged_since: Moment = "",
         guard_s: float | None = None,
+        undo_security: bool = False,
         check_s: float | None = None,
     ) -> Written:
         """Apply 1 to 1,000 operations, all or none, and at most once.
@@ -124,6 +125,7 @@ class Client(Session):
             if_unchanged_since: Write only if none of the resources was written after this moment.
             guard_s: Have the control plane watch the affected calls for so many seconds, and undo the transaction if
                 they get worse. `follow_guard` has the outcome.
+            undo_security: Let that guard undo the transaction even if this may open access.
             check_s: How long the response may wait for warnings, in seconds; 0 skips the checks that take time.
 
         Raises:
@@ -138,6 +140,8 @@ class Client(Session):
         path, params = (
             ("/transactions", params) if guard_s is None else ("/guards", params | _duration(guard_s))
         )
+        if undo_security:
+            params["undoSecurity"] = "true"
         response = self.call("POST", path, body=body, params=params, headers=reason_headers(reason))
         return decode_response(response.body, Written)
 

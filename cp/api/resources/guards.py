@@ -19,7 +19,7 @@ from cp.api.context import Context
 from cp.api.requests.auth import token_of, user_of
 from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import allowed_for, may_see_proxies
-from cp.api.requests.parameters import seconds
+from cp.api.requests.parameters import flag, seconds
 from cp.api.resources.consequences import CHECK
 from cp.api.resources.crud import origin_of
 from cp.api.resources.transactions import (
@@ -31,7 +31,20 @@ from cp.api.resources.transactions import (
     write_transaction,
 )
 from cp.api.routing import Json, route
-from cp.api.schemas import ANYTHING, DURATION, NUMBER, READ, TEXT, TIME, WRITE, array, obj, one_of, query
+from cp.api.schemas import (
+    ANYTHING,
+    DURATION,
+    FLAG,
+    NUMBER,
+    READ,
+    TEXT,
+    TIME,
+    WRITE,
+    array,
+    obj,
+    one_of,
+    query,
+)
 from cp.auth.login.local_admin import is_local
 from cp.auth.rights import Right
 from cp.auth.roles import Edit
@@ -49,6 +62,7 @@ from cp.net.request_body import read_documents
 from cp.net.responses import json_response
 from cp.problems import Problem, bad_parameter, bad_request, not_valid
 from cp.write.checks import control_plane_of
+from cp.write.enforcement.reverting import opening_access
 from cp.write.impact import Impacts
 from cp.write.plan import Plan
 from cp.write.planner import plan
@@ -97,6 +111,7 @@ class _NewCanary(msgspec.Struct, forbid_unknown_fields=True):
     response=obj(WRITTEN, {"guard": _GUARD, **CONSEQUENCES}),
     parameters=(
         query("duration", DURATION, "how long to watch the calls (default: 2m)"),
+        query("undoSecurity", FLAG, "also undo the change if that may open access"),
         IF_UNCHANGED,
         CHECK,
         *WRITE[2:],
@@ -123,12 +138,17 @@ async def commit_guarded(request: web.Request, context: Context) -> web.Response
         )
     scope = await asyncio.to_thread(scope_of, trial.base, trial.view, keys, impact, zone)
     drain_s = await asyncio.to_thread(longest_drain_s, trial.base, keys, impact)
-    guard_id, amend = await _new_guard(
-        request, context, origin, GuardPlan(scope=scope, drain_s=drain_s), None
-    )
+    undoes_security = flag(request, "undoSecurity", otherwise=False)
+    watched = GuardPlan(scope=scope, drain_s=drain_s, undoes_security=undoes_security)
+    guard_id, amend = await _new_guard(request, context, origin, watched, None)
     body = await write_transaction(request, context, operations, origin, amend)
     if guard := guard_of(context.live.view, guard_id):
         body["guard"] = _document(request, context, guard_id, guard)
+        if not undoes_security and (opening := opening_access(trial.view, trial.base, keys)):
+            warning = (
+                f"the guard only reports harm: reverting {opening[0]} may open access; see --undo-security"
+            )
+            body["results"][0].setdefault("warnings", []).append(warning)
     return json_response(body, 200, {INDEX_HEADER: str(body["index"])})
 
 

@@ -3,7 +3,7 @@
 The history lists what changed since, so the cost is proportional to that. A wide selection (a mesh, labels, or
 everything) excludes
 
-- proxies and secrets, which must not be rolled back by accident: select those by their kind;
+- proxies, secrets and roles, which must not be rolled back by accident: select those by their kind;
 - what the control plane created by itself, such as the default mesh: it would create it again.
 
 A Mesh that was deleted since is different. Everything in it was deleted with it, so everything comes back: its
@@ -25,13 +25,13 @@ from mesh.kinds.security.transition import RECORD
 from mesh.overview import insight_of
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.records import GLOBAL_LINK, ISSUED_TOKEN
-from mesh.registry import KINDS
+from mesh.registry import CREDENTIAL_KINDS, KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.types import Commit, Event, Op
 
 WAY_BACK = "use `raftmesh mesh migrate-identity` or `rotate-ca`, with --abort if it is still under way"
-_ONLY_BY_KIND = (*TYPE_OF_KIND, "Secret", "GlobalSecret")
+_ONLY_BY_KIND = (*TYPE_OF_KIND, *CREDENTIAL_KINDS)
 
 
 class Selection(NamedTuple):

@@ -32,6 +32,7 @@ from cp.auth.rights import Right
 from cp.limits import TRANSACTION_DOCUMENTS_MAX
 from cp.net.responses import json_response
 from cp.problems import Problem, bad_parameter
+from cp.write.enforcement.reverting import opening_access
 from mesh.documents.codec import to_document
 from mesh.documents.label_selectors import EVERYTHING, parse_selector
 from mesh.documents.ownership import is_from_kubernetes, where_to_change
@@ -50,7 +51,7 @@ _OF_TRANSITIONS = ("Mesh", "MeshIdentity", "MeshTrust", "Secret")
     "GET /history/rollback",
     right=Right.READ_RESOURCES,
     tag="summaries",
-    response=obj({"operations": array(ANYTHING), "warnings": array(TEXT)}),
+    response=obj({"operations": array(ANYTHING), "warnings": array(TEXT)}, {"opensAccess": array(TEXT)}),
     parameters=[
         query("to", MOMENT, "the point in time to restore"),
         query("labels", TEXT, "only resources that match this label selector: a=1,b notin (2,3),!c"),
@@ -74,7 +75,11 @@ async def plan_rollback(request: web.Request, context: Context) -> web.Response:
         old = then.get(*key)
         shown = old if old is None or with_keys(old) else redact_resource(old)
         operations.append(_operation(key, shown, now.get(*key)))
-    return json_response({"operations": operations, "warnings": warnings}, with_keys=True)
+    body: dict[str, Any] = {"operations": operations, "warnings": warnings}
+    if opening := opening_access(now, then, keys):
+        body["opensAccess"] = opening
+        warnings += [f"reverting {name} may open access that is closed now" for name in opening]
+    return json_response(body, with_keys=True)
 
 
 def _without_copies(

@@ -65,6 +65,9 @@ in_batches_option = click.option(
 @if_none_match_option
 @in_batches_option
 @guard_option
+@click.option(
+    "--undo-security", is_flag=True, help="let the guard also undo a change of security policies or mTLS"
+)
 @no_wait_option
 @yes_option
 @reason_option
@@ -81,6 +84,7 @@ def apply(
     if_none_match: str | None,
     in_batches: bool,
     guard_s: float | None,
+    undo_security: bool,
     no_wait: bool,
     yes: bool,
     reason: str,
@@ -92,6 +96,8 @@ def apply(
     It prints the warnings of `plan`. At a terminal, it asks before a write that would make calls fail.
     """
     check_guard_flags(guard_s, no_wait, {"--dry-run": is_dry_run, "--in-batches": in_batches})
+    if undo_security and not guard_s:
+        raise click.UsageError("--undo-security: requires --guard")
     reason_headers(reason)
     labels, given = pruned_labels(prune, selector), read_input(files, variables(pairs), recursive=recursive)
     client, writable = connection.client(), last_of_each(given.writable())
@@ -114,7 +120,7 @@ def apply(
     for each in pruned if output == "text" else ():
         print(f"to be pruned: {_named(each)}")
     if guard_s:
-        written = _write_changes(client, keyed, sources, reason, yes, guard_s)
+        written = _write_changes(client, keyed, sources, reason, yes, guard_s, undo_security)
         return follow_write(client, written, output, no_wait, lambda: print_results(written.results, output))
     results: list[Result] = []
     try:
@@ -133,6 +139,7 @@ def _write_changes(
     reason: str,
     yes: bool,
     guard_s: float | None = None,
+    undo_security: bool = False,
 ) -> Written:
     """Write the operations that change something, in one transaction. Return a result for each operation."""
     planned = check_write(client, [operation for _, operation in keyed], sources, yes=yes, linearizable=True)
@@ -141,10 +148,16 @@ def _write_changes(
     needed = [operation for key, operation in keyed if key not in unchanged or key[0] in INSIGHT_OF_KIND]
     with locate_errors(needed):
         done = (
-            client.transact(needed, reason=reason, guard_s=guard_s, check_s=0)
+            client.transact(needed, reason=reason, guard_s=guard_s, undo_security=undo_security, check_s=0)
             if needed
             else Written(planned.index, ())
         )
+    if done.guard:
+        # The plan knew nothing of the guard.
+        known = {warning for result in planned.results for warning in result.warnings}
+        for warning in done.results[0].warnings:
+            if warning not in known:
+                warn(warning)
     written = {result.key: result for result in with_planned_warnings(done.results, planned)}
     return msgspec.structs.replace(
         done, results=tuple(unchanged.get(key) or written[key] for key, _ in keyed)

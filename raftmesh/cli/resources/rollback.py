@@ -12,6 +12,7 @@ import click
 import msgspec
 
 from cp.runtime.provenance import OTHER_CLUSTERS
+from mesh.registry import CREDENTIAL_KINDS
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -93,19 +94,23 @@ def undo(
 ) -> None:
     """Revert the latest change by a user, or any other transaction.
 
-    Repeat it to go further back. To redo a change, undo the index of its undo.
+    Repeat it to go further back. To redo a change, undo the index of its undo. Without INDEX, it skips changes of
+    secrets and roles, such as revocations, and --yes does not confirm an undo that may open access.
     """
     exclusive({"INDEX": index, "--mesh or --actor": mesh or actor})
     client = connection.client()
+    # With --yes and without an index, nobody has seen which change is the latest.
+    is_unseen = yes and index is None
     if index is None:
-        commit = _latest_change(
-            client, {name: value for name, value in (("mesh", mesh), ("actor", actor)) if value}
-        )
-        index = commit["index"]
+        filters = {name: value for name, value in (("mesh", mesh), ("actor", actor)) if value}
         with narration(output):
+            commit = _latest_change(client, filters)
             print(f"undoing {commit_heading(commit)}")
+        index = commit["index"]
     cause = f"undo of {index}" + (f": {reason}" if reason else "")
-    _restore(client, {"undo": str(index)}, f"the state before {index}", yes, cause, output)
+    _restore(
+        client, {"undo": str(index)}, f"the state before {index}", yes, cause, output, is_unseen=is_unseen
+    )
 
 
 def _latest_change(client: Client, filters: Mapping[str, str]) -> Document:
@@ -117,6 +122,10 @@ def _latest_change(client: Client, filters: Mapping[str, str]) -> Document:
             continue
         if index := undone_index(commit["reason"]):
             undone.add(index)
+        elif commit.get("undoable") and all(
+            result["type"] in CREDENTIAL_KINDS for result in commit["results"]
+        ):
+            print(f"skipping a change of secrets or roles: {commit_heading(commit)}")
         elif not commit["actor"].startswith(OTHER_CLUSTERS) and (
             commit["total"] > len(commit["results"])
             or any(each["outcome"] != "updated" or each["changes"] for each in commit["results"])
@@ -126,7 +135,14 @@ def _latest_change(client: Client, filters: Mapping[str, str]) -> Document:
 
 
 def _restore(
-    client: Client, query: Mapping[str, str], target: str, yes: bool, reason: str, output: str
+    client: Client,
+    query: Mapping[str, str],
+    target: str,
+    yes: bool,
+    reason: str,
+    output: str,
+    *,
+    is_unseen: bool = False,
 ) -> None:
     reason_headers(reason)
     params = {name: value for name, value in query.items() if value} | {"consistency": "linearizable"}
@@ -134,6 +150,10 @@ def _restore(
     if not (operations := decode_response(proposal["operations"], list[Operation])):
         show(output, {"written": False, "results": []}, f"nothing to do: nothing differs from {target}")
         return
+    if is_unseen and (opening := proposal.get("opensAccess")):
+        raise CommandError(
+            f"reverting {opening[0]} may open access; if you mean to, run `raftmesh undo {query['undo']} --yes`"
+        )
     planned = client.plan(operations)
     with narration(output):
         print_plan(planned)

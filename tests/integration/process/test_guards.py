@@ -217,9 +217,32 @@ async def test_harm_of_each_kind_is_undone(tmp_path: Path) -> None:
     }
     async with running(tmp_path, 1, by_tags=True) as world:
         for verdict, change in changes.items():
-            guard = await world.guarded(change, status=3, duration="15s")
+            guard = await world.guarded(change, "--undo-security", status=3, duration="15s")
             assert guard["evidence"][0]["verdict"] == verdict
             await world.responders_become("v1", "v2")
+
+
+@longer
+async def test_a_stranger_undoes_nothing_and_a_denial_is_not_undone_unasked(tmp_path: Path) -> None:
+    async def scan(networking: Json) -> None:
+        async with aiohttp.ClientSession() as session:
+            while True:
+                with contextlib.suppress(aiohttp.ClientError):
+                    await session.get(f"http://{networking['address']}:{networking['inbound'][0]['port']}/")
+                await asyncio.sleep(0.1)  # the pace of the requests
+
+    async with running(tmp_path, 1, by_tags=True) as world:
+        proxies = json.loads(await world.cli("get", "dataplanes", "-o", "json"))["items"]
+        backend = next(proxy for proxy in proxies if proxy["labels"]["app"] == "backend")
+        guard = await world.guarded(at_backend("MeshTimeout", {"idleTimeout": "99s"}), "--no-wait")
+        scanner = asyncio.create_task(scan(backend["networking"]))
+        try:
+            assert "kept" in await world.cli("guard", "wait", guard["id"])
+        finally:
+            scanner.cancel()
+        guard = await world.guarded(at_backend("MeshTrafficPermission", {"deny": [ANYBODY]}), status=5)
+        assert f"raftmesh undo {guard['index']}" in guard["message"]
+        await world.responders_become(FAILED)
 
 
 @longer

@@ -25,7 +25,7 @@ pytestmark = [
 
 async def outcome(zones: TwoZones, kind: str, name: str, spec: dict[str, Any]) -> dict[str, Any]:
     document = {"type": kind, "mesh": MESH, "name": name, "spec": spec}
-    guard = (await zones.top.call("POST", "/guards?duration=6s", [document]))["guard"]
+    guard = (await zones.top.call("POST", "/guards?duration=6s&undoSecurity=true", [document]))["guard"]
 
     async def has_ended() -> bool:
         guard.update(await zones.top.call("GET", f"/guards/{guard['id']}"))

@@ -14,6 +14,7 @@ from raftmesh.cli.resources.plan import CHANGES
 from tests.support.cli.resources.apply import WEB, timeout, write
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api
+from tests.support.identity.documents import of_mesh
 
 RETRY = """type: MeshRetry
 name: again
@@ -345,6 +346,20 @@ async def test_the_later_of_two_documents_takes_effect(api: Api, cli: Cli, file:
 
 
 # --- history and undo -------------------------------------------------------------------------
+
+
+async def test_undo_opens_no_access_unless_it_is_given_the_index(api: Api, cli: Cli, file: str) -> None:
+    closed = of_mesh("MeshPassthrough", "closed", default={"passthroughMode": "None"})
+    index = (await api.call("POST", "/transactions", [closed])).index
+    await api.put("/meshes/default/meshtimeouts/slow", yaml.safe_load(timeout("slow", 9, team="web")))
+    assert (await cli("revoke", "user-token", "--name", "ann", api=api)).status == 0
+    revocations = (await api.get("/global-secrets")).json
+    assert ((await cli("undo", "--yes", api=api)).status, await seconds(api)) == (0, "7s")
+    assert (await api.get("/global-secrets")).json == revocations
+    refused = await cli("undo", "--yes", api=api)
+    assert refused.status == 1 and f"raftmesh undo {index} --yes" in refused.err
+    assert "may open access" in (await cli("undo", str(index), "--yes", api=api)).out
+    assert (await api.get("/meshes/default/meshpassthroughs/closed")).status == 404
 
 
 async def test_undo_goes_back_one_change_at_a_time(api: Api, cli: Cli, file: str) -> None:

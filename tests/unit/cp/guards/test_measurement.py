@@ -117,3 +117,75 @@ def test_a_change_after_which_most_calls_get_a_4xx_is_harmful() -> None:
 def test_drained_calls_are_no_reason_to_undo_a_change(reason: Reason, is_harmful: bool) -> None:
     verdict, _ = judged({OUTBOUND: Values(1, NOW, rate=15, error_rate=5, failures=[(Failure(reason), 5)])})
     assert verdict.is_harmful == is_harmful
+
+
+# --- strangers -------------------------------------------------------------------------------------
+
+WEB, GUEST, EDGE = (f"spiffe://default/{name}" for name in ("web", "guest", "edge"))
+SCAN = Failure(Reason.CALLER_WITHOUT_MTLS, peer="192.0.2.1")
+GATEWAY = Source("default", "edge", "Gateway"), OUTBOUND[1]
+
+
+def calls(served: float, *failures: Failure, **fields: Any) -> Values:
+    """Successful calls per second, and five more for each failure."""
+    failed = 5.0 * len(failures)
+    return Values(
+        1, NOW, served + failed, failed, failures=[(failure, 5.0) for failure in failures], **fields
+    )
+
+
+def received(callers: dict[str, Values]) -> dict[Any, Values]:
+    total = Values(1, NOW, callers=callers)
+    for share in callers.values():
+        total.add(share)
+    return {RECEIVED: total}
+
+
+def through_gateway(served: float, *failures: Failure) -> dict[Any, Values]:
+    return {GATEWAY: calls(served, *failures, identities=[EDGE])} | received({EDGE: calls(served, *failures)})
+
+
+NO_TOKEN = Failure(Reason.TOKEN_REJECTED, 401, peer=EDGE)
+DENIED = Failure(Reason.DENIED, 403, peer=GUEST)
+FROM_WEB = received({WEB: calls(10)})
+WITH_PLAIN = received({WEB: calls(10), "": calls(5)})
+WITH_SCAN = received({WEB: calls(10), "": calls(0, SCAN)})
+WITH_DENIAL = received({WEB: calls(10), GUEST: calls(0, DENIED)})
+STRANGERS = {
+    "scan of a strict port": (FROM_WEB, WITH_SCAN, False),
+    "scan of a permissive port": (WITH_PLAIN, received({WEB: calls(10), "": calls(5, SCAN)}), False),
+    "scan that ends": (
+        received({WEB: calls(1), "": calls(0, *[SCAN] * 9)}),
+        received({WEB: calls(1)}),
+        False,
+    ),
+    "switch to strict mode": (WITH_PLAIN, WITH_SCAN, True),
+    "certificate of another zone refused": (FROM_WEB, received({"": calls(0, SCAN)}), True),
+    "never allowed": (
+        FROM_WEB,
+        WITH_DENIAL | {(Source("default", "guest"), OUTBOUND[1]): calls(0, DENIED)},
+        False,
+    ),
+    "allowed before": (received({WEB: calls(10), GUEST: calls(5)}), WITH_DENIAL, True),
+    "no token at a gateway": (through_gateway(10), through_gateway(10, NO_TOKEN), False),
+    "no token while a route moves calls": (
+        {GATEWAY: calls(10)},
+        {GATEWAY: calls(5, NO_TOKEN), (GATEWAY[0], Target(TAGGED, "default", "db")): calls(5)},
+        False,
+    ),
+    "users locked out": (through_gateway(10), through_gateway(5, NO_TOKEN), True),
+}
+
+
+@pytest.mark.parametrize("case", STRANGERS)
+def test_refusals_count_only_if_they_hit_callers_that_were_served(case: str) -> None:
+    def period(edges: dict[Any, Values], plan: GuardPlan) -> Period:
+        reporting = {("Dataplane", "default", name): heard() for name in PROXIES}
+        return Period(Summary(0, NOW, edges=edges, reporting=reporting), NOW, WINDOW_S, VIEW, plan, None)
+
+    edges_before, edges_after, is_harmful = STRANGERS[case]
+    scope = (Call("default", "", ""),)
+    before = period(edges_before, GuardPlan(scope=scope))
+    plan = GuardPlan(scope=scope, baseline=before.baseline(before), served=before.served(before))
+    verdict, _ = period(edges_after, plan).verdict(1, 30, is_global=False)
+    assert (verdict.is_harmful, verdict.is_harmless) == (is_harmful, not is_harmful)
