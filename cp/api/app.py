@@ -18,6 +18,7 @@ from cp.api.requests.auth import USER, Authorizer
 from cp.api.requests.consistency import INDEX
 from cp.api.requests.cors import Cors
 from cp.api.requests.failures import REQUEST_ID, method_not_allowed, to_response
+from cp.api.requests.scope import check_scope
 from cp.api.routing import Route, served_routes
 from cp.auth.rights import Right
 from cp.net.headers import INDEX_HEADER, REQUEST_ID_HEADER
@@ -34,9 +35,9 @@ def create_app(context: Context) -> web.Application:
     prefix = context.config.api_server.base_path.rstrip("/")
     routes = served_routes(context)
     served = [(route, route.handler(context)) for route in routes]
-    rights = {handler: route.right for route, handler in served}
+    by_handler = {handler: route for route, handler in served}
     app = web.Application(
-        middlewares=[_around(context, cors, _methods(prefix, routes), rights)],
+        middlewares=[_around(context, cors, _methods(prefix, routes), by_handler)],
         handler_args={"max_line_size": 16_384},
     )
     app[BODY_TIMEOUT] = context.config.api_server.limits.body_timeout
@@ -65,7 +66,7 @@ def _methods(prefix: str, served: Sequence[Route]) -> dict[str, list[str]]:
 
 
 def _around(
-    context: Context, cors: Cors, methods: Mapping[str, list[str]], rights: Mapping[Handler, Right]
+    context: Context, cors: Cors, methods: Mapping[str, list[str]], routes: Mapping[Handler, Route]
 ) -> Middleware:
     metrics, log_access = context.metrics, context.config.log.access
     authorizer = Authorizer(context, cors)
@@ -104,7 +105,9 @@ def _around(
         try:
             preflight = cors.preflight(request)
             if preflight is None:
-                authorizer.admit(request, _right(request, rights))
+                authorizer.admit(request, _right(request, routes))
+                if request.match_info.http_exception is None:
+                    check_scope(request, routes[request.match_info.handler].scope)
                 if USER in request and (connection := connection_of(request)) is not None:
                     connection.authenticated()
                 context.store.check_unlocked()  # while the worker stops
@@ -126,10 +129,10 @@ def _around(
     return around
 
 
-def _right(request: web.Request, rights: Mapping[Handler, Right]) -> Right:
+def _right(request: web.Request, routes: Mapping[Handler, Route]) -> Right:
     """The right that a request requires; unknown paths require READ, to not reveal which paths exist."""
     match = request.match_info
-    return Right.READ if match.http_exception is not None else rights[match.handler]
+    return Right.READ if match.http_exception is not None else routes[match.handler].right
 
 
 def _route(request: web.Request) -> str:

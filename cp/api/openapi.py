@@ -31,7 +31,7 @@ from cp.api.schemas import (
     describe_media,
     obj,
 )
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.version import version
 from mesh.documents.json_schema import components
 from mesh.kinds.base import Kind
@@ -42,7 +42,12 @@ _ABOUT = (
 )
 
 
-@route("GET /openapi.json", right=Right.READ, response=obj({"openapi": TEXT, "paths": ANYTHING}))
+@route(
+    "GET /openapi.json",
+    right=Right.READ,
+    scope=Scope.SHARED,
+    response=obj({"openapi": TEXT, "paths": ANYTHING}),
+)
 async def get_description(context: Context) -> web.Response:
     """This description."""
     return web.Response(body=context.state(_encode_description, context), content_type="application/json")

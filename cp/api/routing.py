@@ -27,7 +27,7 @@ from aiohttp.typedefs import Handler
 import cp.api
 from cp.api.context import Context
 from cp.api.schemas import Spec
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.net.responses import json_response
 from mesh.kinds.base import Kind
 
@@ -71,6 +71,7 @@ class Route:
     tag: str
     operation: Operation
     for_kind: Callable[[Kind], Operation | bool] | None
+    scope: Scope = Scope.CLUSTER
 
     @property
     def template(self) -> str:
@@ -96,6 +97,7 @@ class Route:
 def route(
     *endpoints: str,
     right: Right,
+    scope: Scope = Scope.CLUSTER,
     tag: str = "control plane",
     summary: str = "",
     response: Spec | None = None,
@@ -112,6 +114,8 @@ def route(
     Args:
         endpoints: Each is `METHOD /path`, in the syntax of aiohttp's router.
         right: Is checked before the handler runs. The handler checks what depends on the resource (cp/auth/access.py).
+        scope: By default, users who are limited to some meshes are refused. With Scope.MESH, the `mesh` in the path and
+            in the query is checked first, and the handler must leave out all other meshes (cp/api/requests/scope.py).
         tag: The group of the operation in `/openapi.json`.
         for_kind: For a path with `{plural}`, which is described once for each kind. Returns whether the route serves
             the kind, or the operation if it depends on the kind.
@@ -128,7 +132,7 @@ def route(
         for endpoint in endpoints:
             method, path = endpoint.split()
             _check_parameters(function, path)
-            declared = Route(method, path, right, function, tag, operation, for_kind)
+            declared = Route(method, path, right, function, tag, operation, for_kind, scope)
             vars(function).setdefault("routes", []).append(declared)
         return function
 

@@ -19,7 +19,17 @@ from cp.auth import ready_roles, roles
 from cp.auth.proxy_binding import is_foreign_name
 from cp.auth.rights import Right
 from cp.auth.roles import ROLE_KINDS, Edit, Rules
-from cp.auth.users import ADMIN, ADMIN_GROUP, ANONYMOUS, AUTHENTICATED, SYSTEM, UNAUTHENTICATED, User
+from cp.auth.users import (
+    ADMIN,
+    ADMIN_GROUP,
+    ANONYMOUS,
+    AUTHENTICATED,
+    SYSTEM,
+    UNAUTHENTICATED,
+    User,
+    mesh_of,
+    sees_mesh,
+)
 from cp.limits import ACCESS_USERS_MAX
 from cp.problems import Problem
 from cp.runtime.settings.api_server import StaticAccess, Subjects
@@ -77,6 +87,12 @@ def require(subjects: Subjects, user: User, what: str) -> None:
         raise access_denied(user, what)
 
 
+def require_mesh(user: User, mesh: str) -> None:
+    """Raise Problem (403) if the user is limited to other meshes. "" stands for all that belongs to no mesh."""
+    if not sees_mesh(user, mesh):
+        raise access_denied(user, "access anything outside its own meshes; name one of them, as with --mesh")
+
+
 def access_denied(user: User, what: str) -> Problem:
     """Return the refusal, in Kuma's words."""
     return Problem(403, "Access Denied", f'user "{user}" cannot {what}')
@@ -121,6 +137,7 @@ class Access:
 
     def authorize_resource(self, user: User, kind: Kind, key: ResourceKey, edit: Edit | None = None) -> None:
         """Authorize a write of a resource, or, without `edit`, reading it."""
+        require_mesh(user, mesh_of(key))
         if not self._by_roles(user):
             if kind.admin_only or (edit is not None and kind.name in ROLE_KINDS):
                 require(self._static.admin_resources, user, f'access the resource of type "{kind.name}"')
@@ -149,6 +166,7 @@ class Access:
         name: str = "",
     ) -> None:
         """Authorize generating such a token. mesh, tags, name: of a proxy's token."""
+        require_mesh(user, mesh)
         what, subjects = _STATIC[access]
         if not self._by_roles(user):
             require(subjects(self._static), user, what)
@@ -197,6 +215,7 @@ class Access:
 
     def authorize_inspection(self, user: User, access: Look, proxy: ResourceKey) -> None:
         """Authorize inspecting a proxy, given by the key of its Dataplane or zone proxy."""
+        require_mesh(user, proxy.mesh)
         what, subjects = _STATIC[access]
         if not self._by_roles(user):
             require(subjects(self._static), user, what)

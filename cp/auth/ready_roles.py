@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator, Sequence
 
 from cp.auth.roles import Rules
-from cp.auth.users import ADMIN_GROUP, User
+from cp.auth.users import ADMIN_GROUP, ONLY_MESH, User
 from mesh.kinds.security.accessrole import (
     AccessKind,
     DpTokenMatch,
@@ -76,7 +76,13 @@ def group_errors(groups: Sequence[str]) -> Iterator[str]:
     for group in roles:
         if not _GROUP.fullmatch(group):
             yield f"{group[:100]!r} is not a role; use {FORMS}"
-    if roles and (others := [group for group in groups if group not in roles]):
+    limits = [group for group in groups if group.startswith(ONLY_MESH)]
+    for group in limits:
+        if not re.fullmatch(_NAME, group.removeprefix(ONLY_MESH)):
+            yield f"{group[:100]!r} names no mesh; use {ONLY_MESH}MESH"
+    if limits and ADMIN_GROUP in groups:
+        yield f"{ADMIN_GROUP} cannot be limited to a mesh; use the role {MESH_OWNER}"
+    if roles and (others := [group for group in groups if group not in (*roles, *limits)]):
         yield f"{others[0][:100]!r} cannot be combined with a role, to which its user is limited; remove one of them"
 
 

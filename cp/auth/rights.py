@@ -32,3 +32,11 @@ class Right(Enum):
         "`generateUserToken`, or a role with `GENERATE_USER_TOKEN`; for a group: to be in it"
     )
     GENERATE_ZONE_TOKEN = "`generateZoneToken`, or a role with `GENERATE_ZONE_TOKEN` (`…_CP_TOKEN`)"
+
+
+class Scope(Enum):
+    """What a route does for a user who is limited to some meshes (ADR 161)."""
+
+    CLUSTER = "refuses them"
+    MESH = "serves only their meshes"
+    SHARED = "has nothing of any mesh"

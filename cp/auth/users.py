@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import lru_cache
 
 SYSTEM = "mesh-system:"  # prefix of names that are reserved for the system
 ADMIN_GROUP = "mesh-system:admin"
@@ -26,3 +27,27 @@ class User:
 
 ADMIN = User("mesh-system:admin", (ADMIN_GROUP, AUTHENTICATED))
 ANONYMOUS = User("mesh-system:anonymous", (UNAUTHENTICATED,))
+
+
+ONLY_MESH = "mesh-system:only-mesh:"
+"""With the name of a mesh, the group that hides all other meshes from its members. It grants nothing."""
+
+
+@lru_cache(maxsize=256)
+def own_meshes(user: User) -> frozenset[str] | None:
+    """Return the meshes to which a user is limited; None if there is no limit, as for administrators."""
+    meshes = frozenset(group.removeprefix(ONLY_MESH) for group in user.groups if group.startswith(ONLY_MESH))
+    # The empty name would stand for the resources outside all meshes.
+    return meshes - {""} if meshes and ADMIN_GROUP not in user.groups else None
+
+
+def sees_mesh(user: User, mesh: str) -> bool:
+    """Return whether a mesh is within a user's limit. "" stands for the resources that belong to no mesh."""
+    meshes = own_meshes(user)
+    return meshes is None or mesh in meshes
+
+
+def mesh_of(key: tuple[str, str, str]) -> str:
+    """Return the mesh that a resource is, describes, or belongs to; "" for others."""
+    kind, mesh, name = key
+    return name if kind in ("Mesh", "MeshInsight") else mesh

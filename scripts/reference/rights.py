@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cp.api.routing import all_routes
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 
 _INTRODUCTION = """\
 # Who may use which path
@@ -11,7 +11,8 @@ _INTRODUCTION = """\
 The server authorizes each request by the right that its route declares. *A user* is a
 client that sends a user token, a client certificate, or the local token of the replica
 ([api.md](api.md)). With `apiServer.authn.openToNetwork: true`, every client counts as a user. Names such as
-`adminResources` are lists of users and groups in `access.static`."""
+`adminResources` are lists of users and groups in `access.static`. A user from whom
+[other meshes are hidden](roles.md#hide-other-meshes) can only use the public paths, and those marked with †."""
 
 # Other listeners: (port, what, requirement).
 OTHER_PORTS = (
@@ -45,9 +46,15 @@ OTHER_PORTS = (
 def page() -> list[str]:
     """Return the paragraphs of docs/rights.md."""
     paragraphs = [_INTRODUCTION]
+    scoped = {(route.template, route.method) for route in all_routes() if route.scope is not Scope.CLUSTER}
     for right in Right:
         endpoints = {(route.template, route.method) for route in all_routes() if route.right is right}
         paragraphs.append(f"**{right.value[0].upper()}{right.value[1:]}**")
-        paragraphs.append("\n".join(f"- `{method} {path}`" for path, method in sorted(endpoints)))
+        paragraphs.append(
+            "\n".join(
+                f"- `{method} {path}`" + " †" * ((path, method) in scoped)
+                for path, method in sorted(endpoints)
+            )
+        )
     rows = [f"| {port} | {what} | {needs} |" for port, what, needs in OTHER_PORTS]
     return [*paragraphs, "\n".join(["| other ports | what | needs |", "|---|---|---|", *rows])]

@@ -22,7 +22,7 @@ from cp.api.requests.auditing import audit_refusal, audit_request
 from cp.api.requests.auth import while_authenticated
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, DURATION, NUMBER, TEXT, describe_json, describe_media, obj, one_of, ref
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.auth.tokens import USER, read_revocations
 from cp.net.api_types import ClusterMember, ClusterStatus
 from cp.net.request_body import read_json, read_object
@@ -78,7 +78,7 @@ class BackedUp(Protocol):
     def backup(self) -> AsyncIterator[bytes]: ...
 
 
-@route("GET /cluster", right=Right.READ, tag="cluster", response=ref("Cluster"))
+@route("GET /cluster", right=Right.READ, scope=Scope.SHARED, tag="cluster", response=ref("Cluster"))
 async def get_cluster(context: Context) -> ClusterStatus:
     """The members of the cluster, as this replica sees them."""
     status = await context.store.status()
@@ -112,7 +112,13 @@ async def get_cluster(context: Context) -> ClusterStatus:
     )
 
 
-@route("GET /cluster/progress", right=Right.READ, tag="summaries", response=obj({"indexes": ANYTHING}))
+@route(
+    "GET /cluster/progress",
+    right=Right.READ,
+    scope=Scope.SHARED,
+    tag="summaries",
+    response=obj({"indexes": ANYTHING}),
+)
 async def get_progress(context: Context) -> Json:
     """The index of the view of each replica."""
     return {"indexes": await view_indexes(context.workers, context.live, context.config.raft.node_id)}

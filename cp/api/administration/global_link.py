@@ -13,7 +13,7 @@ from cp.api.requests.consistency import view_at, view_for
 from cp.api.resources.crud import origin_of
 from cp.api.routing import Json, route
 from cp.api.schemas import ref
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX
 from cp.net.headers import INDEX_HEADER
 from cp.net.request_body import read_object
@@ -40,7 +40,7 @@ from raftstore.types import Absent, Guard, Key
 TITLE = "Could not join Global"
 
 
-@route("GET /global-link", right=Right.READ, tag="zones", response=ref("GlobalLink"))
+@route("GET /global-link", right=Right.READ, scope=Scope.SHARED, tag="zones", response=ref("GlobalLink"))
 async def get_global_link(request: web.Request, context: Context) -> Json:
     """The link of this zone to Global."""
     zone = context.config.multizone.zone

@@ -16,7 +16,7 @@ from cp.api.requests.consistency import view_for
 from cp.api.resources.crud import origin_of
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.net.request_body import read_object
 from cp.pki.controllers.mtls_rollout import awaited_proxies, skip_document
 from cp.problems import Problem, not_valid
@@ -66,7 +66,7 @@ async def confirm_held_changes(request: web.Request, context: Context) -> Json:
     return {"confirmed": len(deletions) + len(known.intersection(tokens) - {""})}
 
 
-@route("GET /cluster/mtls-steps/{mesh}", right=Right.READ, tag="cluster")
+@route("GET /cluster/mtls-steps/{mesh}", right=Right.READ, scope=Scope.MESH, tag="cluster")
 async def get_mtls_step(request: web.Request, context: Context, mesh: str) -> Json:
     """Show the proxies that a switch of mTLS waits for."""
     view = await view_for(request, context)

@@ -14,7 +14,7 @@ from cp.api.routing import Json, gui_path, route
 from cp.api.schemas import FLAG, NUMBER, TEXT, obj, query
 from cp.auth.login.local_admin import SESSION_PREFIX, SESSION_S, InvalidLink, is_local
 from cp.auth.login.local_token import NONCE_BYTES, proof
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.auth.tokens import unverified_claims
 from cp.auth.users import ADMIN
 from cp.net.request_body import read_json
@@ -48,6 +48,7 @@ async def locate_local_token(request: web.Request, context: Context) -> Json:
 @route(
     "POST /login/links",
     right=Right.READ,
+    scope=Scope.SHARED,
     tag="tokens",
     response=obj({"path": TEXT, "expiresInSeconds": NUMBER}),
     parameters=[query("reusable", FLAG, "reusable for 12 hours, instead of single-use within 2 minutes")],

@@ -10,6 +10,7 @@ from aiohttp import web
 from cp.api.administration.zone_links import known_links
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
+from cp.api.requests.scope import is_scoped
 from cp.api.routing import Json, gui_path, route
 from cp.api.schemas import (
     FLAG,
@@ -23,7 +24,7 @@ from cp.api.schemas import (
     obj,
     one_of,
 )
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.net.responses import json_response
 from cp.runtime.metrics import CONTENT_TYPE
 from cp.runtime.settings.loader import redact_settings
@@ -92,9 +93,14 @@ async def get_index(request: web.Request, context: Context) -> Json | web.Respon
     }
 
 
-@route("GET /config", right=Right.METADATA)
-async def get_config(context: Context) -> Json:
+@route("GET /config", right=Right.METADATA, scope=Scope.SHARED)
+async def get_config(request: web.Request, context: Context) -> Json:
     """The settings in effect, without secrets."""
+    if is_scoped(request):
+        # Commands need these. Others, such as the mappings of logins, may name any mesh.
+        config = context.config
+        zone = {"name": config.multizone.zone.name}
+        return {"mode": config.mode, "environment": config.environment, "multizone": {"zone": zone}}
     return redact_settings(context.config)
 
 
@@ -175,7 +181,10 @@ async def get_metrics(context: Context) -> web.Response:
 
 
 @route(
-    "GET /policies", right=Right.READ, response=obj({"policies": array(obj({"name": TEXT, "path": TEXT}))})
+    "GET /policies",
+    right=Right.READ,
+    scope=Scope.SHARED,
+    response=obj({"policies": array(obj({"name": TEXT, "path": TEXT}))}),
 )
 async def list_policy_kinds() -> Json:
     """The kinds of policies."""
@@ -185,6 +194,7 @@ async def list_policy_kinds() -> Json:
 @route(
     "GET /_resources",
     right=Right.READ,
+    scope=Scope.SHARED,
     response=obj(
         {
             "resources": array(

@@ -20,7 +20,7 @@ from cp.api.schemas import FLAG, TEXT, array, obj, one_of
 from cp.auth.issued.records import keys_of, usable_tokens_of
 from cp.auth.ready_roles import MESH_OWNER, PREFIX
 from cp.auth.revocations import ID, Revocations
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.auth.tokens import (
     LOCAL_REVOCATIONS,
     LOGIN,
@@ -100,6 +100,7 @@ class _WriteLock(asyncio.Lock):
 @route(
     "POST /tokens/revocations",
     right=Right.WRITE,
+    scope=Scope.MESH,
     tag="tokens",
     response=obj({"warnings": array(TEXT)}, {"issued": array(TEXT)}),
     body=obj(
@@ -210,7 +211,13 @@ def _could_read_keys(view: View, user: str) -> bool:
     return any(group == ADMIN_GROUP or group.startswith(PREFIX + MESH_OWNER) for group in groups)
 
 
-@route("POST /logout", right=Right.READ, tag="tokens", response=obj({"warnings": array(TEXT)}))
+@route(
+    "POST /logout",
+    right=Right.READ,
+    scope=Scope.SHARED,
+    tag="tokens",
+    response=obj({"warnings": array(TEXT)}),
+)
 async def log_out(request: web.Request, context: Context) -> web.Response:
     """Revoke this request's token of a login."""
     user_of(request, context)  # verifies the token

@@ -21,7 +21,7 @@ from cp.auth.issued.records import record_of
 from cp.auth.proxy_binding import bound_claims, grants, services_of
 from cp.auth.proxy_claims import GATEWAY, IN_ZONE
 from cp.auth.ready_roles import group_errors, is_limited
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.auth.tokens import (
     CLAIMS_BYTES_MAX,
     USER,
@@ -35,7 +35,7 @@ from cp.auth.tokens import (
     user_claims,
     zone_claims,
 )
-from cp.auth.users import AUTHENTICATED, User
+from cp.auth.users import AUTHENTICATED, User, own_meshes
 from cp.enrollment.join_tokens import (
     NAME_PREFIX,
     TOKEN_VALID_S,
@@ -71,6 +71,7 @@ _TOKEN = describe_media("text/plain", "the signed token")
 @route(
     "POST /tokens/dataplane",
     right=Right.GENERATE_DATAPLANE_TOKEN,
+    scope=Scope.MESH,
     tag="tokens",
     responses={"200": _TOKEN},
     body=obj(
@@ -106,6 +107,7 @@ async def issue_dataplane_token(request: web.Request, context: Context) -> web.R
 @route(
     "POST /tokens/join",
     right=Right.GENERATE_DATAPLANE_TOKEN,
+    scope=Scope.MESH,
     tag="tokens",
     responses={"200": _TOKEN},
     body=obj(
@@ -215,12 +217,14 @@ async def issue_user_token(request: web.Request, context: Context) -> web.Respon
     body.check()
     holder = User(name, (*(groups or ()), AUTHENTICATED))
     context.access.authorize_user_token(user, holder)
-    if is_limited(holder):
+    if is_limited(holder) or own_meshes(holder) is not None:
         _require(Feature.READY_ROLES, context)
     return await _token_response(request, context, USER, user_claims(name, groups or ()), valid_s)
 
 
-@route("GET /who-am-i", right=Right.READ, response=obj({"name": TEXT, "groups": array(TEXT)}))
+@route(
+    "GET /who-am-i", right=Right.READ, scope=Scope.SHARED, response=obj({"name": TEXT, "groups": array(TEXT)})
+)
 async def who_am_i(request: web.Request, context: Context) -> Json:
     """The user of the request."""
     user = user_of(request, context)

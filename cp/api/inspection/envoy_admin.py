@@ -19,7 +19,7 @@ from cp.api.requests.consistency import view_for
 from cp.api.routing import route
 from cp.api.schemas import FLAG, READ, one_of, query
 from cp.auth.access import Look
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.net.fetch import read_at_most
 from cp.problems import Problem, bad_parameter, not_found
 from cp.proxies.server.envoy_admin import RESPONSE_BYTES_MAX, CredentialFilter, EnvoyAdmin, target_of
@@ -66,6 +66,7 @@ _UNCHANGED = {"200": {"description": "Envoy's response, unchanged"}}
 @route(
     *(f"GET {path}/xds" for path in _PROXY_PATHS),
     right=Right.VIEW_CONFIG_DUMP,
+    scope=Scope.MESH,
     tag="inspection",
     responses=_UNCHANGED,
     parameters=(*READ, query("include_eds", FLAG, "include endpoints")),
@@ -78,6 +79,7 @@ async def get_config_dump(request: web.Request, context: Context) -> web.StreamR
 @route(
     *(f"GET {path}/stats" for path in _PROXY_PATHS),
     right=Right.VIEW_STATS,
+    scope=Scope.MESH,
     tag="inspection",
     responses=_UNCHANGED,
     parameters=(
@@ -94,6 +96,7 @@ async def get_stats(request: web.Request, context: Context) -> web.StreamRespons
 @route(
     *(f"GET {path}/clusters" for path in _PROXY_PATHS),
     right=Right.VIEW_CLUSTERS,
+    scope=Scope.MESH,
     tag="inspection",
     responses=_UNCHANGED,
     parameters=(*READ, query("format", one_of("text", "json"), "(default: text)")),
@@ -106,6 +109,7 @@ async def get_clusters(request: web.Request, context: Context) -> web.StreamResp
 @route(
     *(f"GET {path}/_diagnostics" for path in _PROXY_PATHS),
     right=Right.VIEW_STATS,
+    scope=Scope.MESH,
     tag="inspection",
     parameters=(
         *READ,

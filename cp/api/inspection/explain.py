@@ -24,9 +24,10 @@ from cp.api.encoding.events import event_body
 from cp.api.inspection.proxy_config import shadow_of
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
+from cp.api.requests.scope import in_scope
 from cp.api.routing import Json, route
 from cp.api.schemas import NUMBER, READ, SHADOW, TEXT, obj, one_of, query
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.problems import Problem, bad_parameter, not_found
 from cp.runtime.view.history import History
 from mesh.documents.codec import rfc3339
@@ -74,6 +75,7 @@ class _Question:
 @route(
     "GET /meshes/{mesh}/dataplanes/{name}/_explain",
     right=Right.VIEW_CONFIG_DUMP,
+    scope=Scope.MESH,
     tag="inspection",
     response=obj({"mesh": TEXT, "name": TEXT, "index": NUMBER}),
     parameters=(
@@ -101,7 +103,16 @@ async def explain_proxy(request: web.Request, context: Context, mesh: str, name:
     view = effective(await view_for(request, context))
     question = _question(request, context, view)
     async with context.state(Queue).next():
-        return await asyncio.to_thread(_build_response, question)
+        body = await asyncio.to_thread(_build_response, question)
+    # A commit may span meshes, and a policy in the wrong mesh is listed as passed over.
+    for parent, field in ((body, "from"), (body, "passedOver"), (body.get("since"), "events")):
+        if parent is not None:
+            parent[field] = [
+                item
+                for item in parent[field]
+                if in_scope(request, (item["type"], item["mesh"], item["name"]))
+            ]
+    return body
 
 
 class Queue:

@@ -13,6 +13,7 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
+from cp.api.requests.scope import mesh_in_scope, within_scope
 from cp.api.resources.lists import filters_of, next_page, page_of
 from cp.api.routing import Json, route
 from cp.api.schemas import (
@@ -28,7 +29,7 @@ from cp.api.schemas import (
     page,
     ref,
 )
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.problems import not_found
 from mesh.documents.codec import rfc3339, to_document
 from mesh.insights import global_insight, mesh_insight
@@ -40,6 +41,7 @@ _TOTAL = obj({"total": NUMBER})
 @route(
     "GET /{plural:mesh-insights}",
     right=Right.READ_RESOURCES,
+    scope=Scope.MESH,
     response=page(ref("MeshInsight")),
     parameters=(*READ, *PAGES, *FILTERS),
 )
@@ -47,7 +49,7 @@ async def list_mesh_insights(request: web.Request, context: Context) -> Json:
     """List of MeshInsight."""
     view = await view_for(request, context)
     offset, size = page_of(request.query)
-    names = {each.name for kind in ("Mesh", "MeshInsight") for each in view.list(kind)}
+    names = {each.name for kind in ("Mesh", "MeshInsight") for each in within_scope(request, view.list(kind))}
     insights = await asyncio.to_thread(lambda: [mesh_insight(view, name) for name in sorted(names)])
     keep = filters_of(request, KINDS["MeshInsight"])
     kept = [insight for insight in insights if all(accept(insight) for accept in keep)]
@@ -61,13 +63,15 @@ async def list_mesh_insights(request: web.Request, context: Context) -> Json:
 @route(
     "GET /{plural:mesh-insights}/{name}",
     right=Right.READ_RESOURCES,
+    scope=Scope.MESH,
     responses={"200": describe_json(ref("MeshInsight")), "304": NOT_MODIFIED},
     parameters=READ,
 )
 async def get_mesh_insight(request: web.Request, context: Context, name: str) -> Json:
     """One MeshInsight."""
     view = await view_for(request, context)
-    if view.get("Mesh", "", name) is None and view.get("MeshInsight", "", name) is None:
+    exists = view.get("Mesh", "", name) or view.get("MeshInsight", "", name)
+    if not exists or not mesh_in_scope(request, name):
         raise not_found("Could not retrieve a resource")
     return to_document(await asyncio.to_thread(mesh_insight, view, name))
 

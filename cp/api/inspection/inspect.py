@@ -20,7 +20,7 @@ from cp.api.requests.kinds import expect_kind
 from cp.api.resources.lists import filters_of, next_page, page_of
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, FILTERS, LABELS, NUMBER, PAGES, READ, SHADOW, TEXT, array, obj, page, ref
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.net.responses import json_response
 from cp.problems import Problem, bad_request, not_found, not_valid, too_many_rules
 from cp.runtime.costly_requests import within_budget
@@ -62,6 +62,7 @@ async def _compute(document: Callable[[], Json]) -> web.Response:
 @route(
     "GET /meshes/{mesh}/dataplanes/{name}/_rules",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="inspection",
     response=_RULES,
     parameters=(*READ, SHADOW),
@@ -76,6 +77,7 @@ async def get_rules(request: web.Request, context: Context) -> web.Response:
 @route(
     "GET /meshes/{mesh}/meshgateways/{name}/_rules",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="inspection",
     response=_RULES,
     parameters=(*READ, SHADOW),
@@ -90,6 +92,7 @@ async def get_gateway_rules(request: web.Request, context: Context) -> web.Respo
 @route(
     "GET /meshes/{mesh}/dataplanes/{name}/_layout",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="inspection",
     response=obj({"kri": TEXT, "labels": LABELS, "inbounds": array(ANYTHING), "outbounds": array(ANYTHING)}),
     parameters=READ,
@@ -105,6 +108,7 @@ async def get_layout(request: web.Request, context: Context) -> web.Response:
 @route(
     "GET /meshes/{mesh}/dataplanes/{name}/_policies",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="inspection",
     response=_POLICIES,
     parameters=READ,
@@ -118,6 +122,7 @@ async def get_policies(request: web.Request, context: Context) -> web.Response:
 @route(
     "GET /meshes/{mesh}/dataplanes/{name}/_inbounds/{inbound}/_policies",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="inspection",
     response=_POLICIES,
     parameters=READ,
@@ -132,6 +137,7 @@ async def get_inbound_policies(request: web.Request, context: Context) -> web.Re
 @route(
     "GET /meshes/{mesh}/dataplanes/{name}/_outbounds/{outbound}/_policies",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="inspection",
     response=_POLICIES,
     parameters=READ,
@@ -146,6 +152,7 @@ async def get_outbound_policies(request: web.Request, context: Context) -> web.R
 @route(
     "GET /meshes/{mesh}/dataplanes/{name}/_outbounds/{outbound}/_routes",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="inspection",
     response=obj({"routes": array(obj({"kind": TEXT}))}),
     parameters=READ,
@@ -160,6 +167,7 @@ async def get_outbound_routes(request: web.Request, context: Context) -> web.Res
 @route(
     "GET /meshes/{mesh}/dataplanes/{name}/_outbounds/{outbound}/_routes/{route}/_policies",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="inspection",
     response=_POLICIES,
     parameters=READ,
@@ -176,6 +184,7 @@ async def get_route_policies(request: web.Request, context: Context) -> web.Resp
 @route(
     "GET /meshes/{mesh}/dataplanes/{name}/policies",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="inspection",
     response=obj({"kind": TEXT, "total": NUMBER, "items": array(obj({"type": TEXT}))}),
     parameters=READ,
@@ -190,6 +199,7 @@ async def list_attached_policies(request: web.Request, context: Context) -> web.
 @route(
     "GET /meshes/{mesh}/dataplanes/{name}/rules",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="inspection",
     response=obj({"total": NUMBER, "items": array(obj({"type": TEXT, "policyType": TEXT}))}),
     parameters=READ,
@@ -204,6 +214,7 @@ async def list_flat_rules(request: web.Request, context: Context) -> web.Respons
 @route(
     "GET /meshes/{mesh}/{plural}/{name}/_resources/dataplanes",
     right=Right.READ,
+    scope=Scope.MESH,
     response=page(ref("Meta"), next_always=False),
     parameters=(*READ, *PAGES, *FILTERS),
     for_kind=lambda kind: _affected(kind) is not None,
@@ -222,6 +233,7 @@ async def list_affected_dataplanes(request: web.Request, context: Context, plura
 @route(
     "GET /meshes/{mesh}/{plural}/{name}/dataplanes",
     right=Right.READ,
+    scope=Scope.MESH,
     response=obj({"total": NUMBER, "items": array(_ATTACHED)}),
     parameters=READ,
     for_kind=lambda kind: kind.is_policy,
@@ -241,6 +253,7 @@ async def list_attached_dataplanes(request: web.Request, context: Context, plura
 @route(
     "GET /meshes/{mesh}/meshservices/{name}/_dataplanes",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="inspection",
     response=page(ref("Meta"), next_always=False),
     parameters=(*READ, *PAGES),
@@ -255,6 +268,7 @@ async def list_service_dataplanes(request: web.Request, context: Context) -> web
 @route(
     "GET /meshes/{mesh}/meshgateways/{name}/dataplanes",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="inspection",
     response=obj({"total": NUMBER, "items": array(obj({"dataplane": ANYTHING}))}),
     parameters=READ,
@@ -274,6 +288,7 @@ async def list_gateway_dataplanes(request: web.Request, context: Context) -> Jso
 @route(
     "GET /meshes/{mesh}/{plural}/{name}/_hostnames",
     right=Right.READ,
+    scope=Scope.MESH,
     response=obj({"total": NUMBER, "items": array(_HOSTNAME)}),
     parameters=READ,
     for_kind=lambda kind: kind.name in SELECTORS,

@@ -9,9 +9,10 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
+from cp.api.requests.scope import within_scope
 from cp.api.routing import route
 from cp.api.schemas import READ
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.problems import Problem, not_found
 from mesh.documents.codec import rfc3339
 from mesh.kinds.base import required
@@ -51,7 +52,13 @@ class ProxyLoading(msgspec.Struct, rename="camel"):
     destinations: list[LoadedDestination]
 
 
-@route("GET /meshes/{mesh}/dataplanes/{name}/_loading", right=Right.READ, tag="inspection", parameters=READ)
+@route(
+    "GET /meshes/{mesh}/dataplanes/{name}/_loading",
+    right=Right.READ,
+    scope=Scope.MESH,
+    tag="inspection",
+    parameters=READ,
+)
 async def get_proxy_loading(request: web.Request, context: Context, mesh: str, name: str) -> ProxyLoading:
     """Which destinations a proxy loads, and why."""
     if context.config.mode == "global":
@@ -118,11 +125,11 @@ class MeshLoadings(msgspec.Struct):
     items: list[MeshLoading]
 
 
-@route("GET /loading", right=Right.READ, tag="inspection", parameters=READ)
+@route("GET /loading", right=Right.READ, scope=Scope.MESH, tag="inspection", parameters=READ)
 async def list_loading(request: web.Request, context: Context) -> MeshLoadings:
     """What loading destinations on demand would save in the meshes that do not say how to load them."""
     view, restrict = await view_for(request, context), context.config.defaults.restrict_outbound
-    meshes = [] if context.config.mode == "global" else MESH.list(view)
+    meshes = [] if context.config.mode == "global" else within_scope(request, MESH.list(view))
     undecided = [each for each in meshes if not _says_loading(each.spec)]
     return MeshLoadings(
         await asyncio.to_thread(lambda: [savings(view, each, restrict) for each in undecided])

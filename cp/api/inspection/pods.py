@@ -14,7 +14,7 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.kinds import may_see_proxies
 from cp.api.routing import route
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.problems import Problem
 
 LISTED_MAX = 1_000
@@ -55,7 +55,7 @@ class PodSource:
     pods: Pods | None = None
 
 
-@route("GET /pods-without-sidecar", right=Right.READ, tag="summaries")
+@route("GET /pods-without-sidecar", right=Right.READ, scope=Scope.MESH, tag="summaries")
 async def list_pods_without_sidecar(request: web.Request, context: Context) -> PodSidecars:
     """The pods that expect a sidecar and have none, with the reason; none outside Kubernetes."""
     pods = context.state(PodSource).pods
@@ -64,7 +64,7 @@ async def list_pods_without_sidecar(request: web.Request, context: Context) -> P
     return PodSidecars(len(visible), visible[:LISTED_MAX])
 
 
-@route("GET /pods/{namespace}/{name}/sidecar", right=Right.READ, tag="summaries")
+@route("GET /pods/{namespace}/{name}/sidecar", right=Right.READ, scope=Scope.MESH, tag="summaries")
 async def get_pod_sidecar(request: web.Request, context: Context, namespace: str, name: str) -> PodSidecar:
     """Whether a pod has a sidecar, and if not, why."""
     pods = context.state(PodSource).pods

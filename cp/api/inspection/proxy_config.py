@@ -15,7 +15,7 @@ from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, READ, SHADOW, TEXT, array, obj, one_of, query
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.net.responses import json_response
 from cp.pki.certificates.placeholders import Placeholders
 from cp.problems import Problem, bad_parameter, not_found
@@ -37,6 +37,7 @@ INCLUDES = ("diff",)
 @route(
     "GET /meshes/{mesh}/dataplanes/{name}/_config",
     right=Right.VIEW_CONFIG_DUMP,
+    scope=Scope.MESH,
     tag="inspection",
     response=obj({"xds": ANYTHING}, {"diff": array(obj({"op": TEXT, "path": TEXT}))}),
     parameters=(*READ, SHADOW, query("include", one_of("diff"), "what policies in shadow mode would change")),

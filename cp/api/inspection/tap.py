@@ -26,7 +26,7 @@ from cp.api.requests.quota import Quota
 from cp.api.routing import route
 from cp.api.schemas import DURATION, NUMBER, TEXT, describe_media, query
 from cp.api.summaries.topology import topology_for
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.limits import WATCH_BOOKMARK_S
 from cp.observability.tap import messages
 from cp.observability.tap.messages import Batch, Filter, Poll, merge
@@ -50,6 +50,7 @@ class _Readers(Quota):
 @route(
     "GET /meshes/{mesh}/tap",
     right=Right.TAP,
+    scope=Scope.MESH,
     tag="inspection",
     responses={"200": describe_media("text/event-stream", "the events status, request and end")},
     parameters=(

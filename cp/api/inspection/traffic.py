@@ -17,7 +17,7 @@ from cp.api.requests.parameters import flag, seconds
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, DURATION, FLAG, NUMBER, TEXT, TIME, array, obj, one_of, query
 from cp.api.summaries.topology import own_zone
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.observability.traffic.coverage import coverage_document, gaps
 from cp.observability.traffic.documents import by_importance, call_documents, gaps_document
 from cp.observability.traffic.edges import ProxyKey, Query, timestamp
@@ -48,6 +48,7 @@ class _DerivationLock(asyncio.Lock):
 @route(
     "GET /traffic",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="inspection",
     response=obj(
         {"time": TIME, "proxies": NUMBER, "edges": array(_EDGE), "inbounds": array(ANYTHING)} | _WARNED
@@ -109,6 +110,7 @@ def _connected(request: web.Request, context: Context, mesh: str) -> list[ProxyK
 @route(
     "GET /traffic/calls",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="inspection",
     response=obj({"calls": array(_EDGE), "coverage": _COVERAGE} | _WARNED),
     parameters=(*_OF_SERVICE, _SINCE),
@@ -132,6 +134,7 @@ async def list_calls(request: web.Request, context: Context) -> Json:
 @route(
     "GET /traffic/suggestions",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="inspection",
     response=obj({"items": array(ANYTHING), "notes": array(TEXT), "coverage": _COVERAGE} | _WARNED),
     parameters=(

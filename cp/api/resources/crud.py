@@ -16,6 +16,7 @@ from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import synced_view, view_for
 from cp.api.requests.failures import REQUEST_ID
 from cp.api.requests.kinds import allowed_for, expect_kind, sees_keys
+from cp.api.requests.scope import in_scope
 from cp.api.resources.consequences import CHECK, check_time_s, review_write
 from cp.api.resources.watch import wants_watch, watch
 from cp.api.routing import Operation, route
@@ -34,7 +35,7 @@ from cp.api.schemas import (
     query,
     ref,
 )
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.limits import REASON_BYTES_MAX, REQUEST_ID_BYTES_MAX
 from cp.net.headers import INDEX_HEADER, REASON_HEADER, REQUEST_ID_HEADER
 from cp.net.request_body import read_object
@@ -69,7 +70,9 @@ def _describe_get(kind: Kind) -> Operation:
     )
 
 
-@route(*(f"GET {path}" for path in _PATHS), right=Right.READ_RESOURCES, for_kind=_describe_get)
+@route(
+    *(f"GET {path}" for path in _PATHS), right=Right.READ_RESOURCES, scope=Scope.MESH, for_kind=_describe_get
+)
 async def get_resource(request: web.Request, context: Context) -> web.StreamResponse:
     """One resource, or a stream of its changes."""
     kind, key = key_of(request)
@@ -85,6 +88,7 @@ async def get_resource(request: web.Request, context: Context) -> web.StreamResp
 @route(
     "GET /_kri/{kri}",
     right=Right.READ_RESOURCES,
+    scope=Scope.MESH,
     tag="inspection",
     responses={"200": describe_json(obj({"type": TEXT, "name": TEXT})), "304": NOT_MODIFIED},
     parameters=(*READ, IF_NONE_MATCH),
@@ -93,6 +97,8 @@ async def get_by_kri(request: web.Request, context: Context, kri: str) -> web.Re
     """A resource by its identifier."""
     view = await view_for(request, context)
     resource = find_by_kri(view, kri)
+    if resource is not None and not in_scope(request, resource.key):
+        resource = None
     if resource is not None:
         allowed_for(request, context)(KINDS[resource.kind], resource.key)
     return _resource_response(request, context, resource, view)
@@ -111,7 +117,7 @@ def _describe_put(kind: Kind) -> Operation | bool:
     )
 
 
-@route(*(f"PUT {path}" for path in _PATHS), right=Right.WRITE, for_kind=_describe_put)
+@route(*(f"PUT {path}" for path in _PATHS), right=Right.WRITE, scope=Scope.MESH, for_kind=_describe_put)
 async def put_resource(request: web.Request, context: Context) -> web.Response:
     """Create or replace a resource."""
     kind, key = key_of(request)
@@ -138,7 +144,7 @@ def _describe_delete(kind: Kind) -> Operation | bool:
     return not kind.read_only and Operation(f"Delete a {kind.name}", ref("Written"), parameters=parameters)
 
 
-@route(*(f"DELETE {path}" for path in _PATHS), right=Right.WRITE, for_kind=_describe_delete)
+@route(*(f"DELETE {path}" for path in _PATHS), right=Right.WRITE, scope=Scope.MESH, for_kind=_describe_delete)
 async def delete_resource(request: web.Request, context: Context) -> web.Response:
     """Delete a resource."""
     (_, key), check_s = key_of(request), check_time_s(request)

@@ -16,6 +16,7 @@ from cp.api.context import Context
 from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import allowed_for, may_see
 from cp.api.requests.parameters import flag
+from cp.api.requests.scope import in_scope
 from cp.api.resources.consequences import review_plan
 from cp.limits import DRY_RUN_PROXIES_MAX, DRY_RUN_RESOURCES_MAX
 from cp.write.field_diff import field_changes
@@ -55,7 +56,7 @@ async def dry_run(request: web.Request, context: Context, operations: list[Opera
             "withoutIdentityTotal": len(unidentified),
         }
     if impact is not None:
-        body |= _impact(impact)
+        body |= _impact(request, impact)
     elif with_proxies:
         body |= {"proxies": [], "proxiesTotal": 0}
         body |= {"proxiesReason": ON_GLOBAL} if context.config.mode == "global" else {}
@@ -99,10 +100,11 @@ def _result(
     return body
 
 
-def _impact(impact: Impact) -> Json:
+def _impact(request: web.Request, impact: Impact) -> Json:
+    proxies = [change for change in impact.proxies if in_scope(request, change.key)]
     body: Json = {
-        "proxies": [_proxy(each) for each in impact.proxies[:DRY_RUN_PROXIES_MAX]],
-        "proxiesTotal": len(impact.proxies),
+        "proxies": [_proxy(each) for each in proxies[:DRY_RUN_PROXIES_MAX]],
+        "proxiesTotal": len(proxies),
     }
     if impact.left_out:
         body["proxiesReason"] = f"{impact.left_out} more proxies were not checked"

@@ -20,6 +20,7 @@ from cp.api.requests.auth import token_of, user_of
 from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import allowed_for, may_see_proxies
 from cp.api.requests.parameters import flag, seconds
+from cp.api.requests.scope import in_scope, mesh_in_scope
 from cp.api.resources.consequences import CHECK
 from cp.api.resources.crud import origin_of
 from cp.api.resources.transactions import (
@@ -45,8 +46,9 @@ from cp.api.schemas import (
     one_of,
     query,
 )
+from cp.auth.access import require_mesh
 from cp.auth.login.local_admin import is_local
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.auth.roles import Edit
 from cp.guards import limits
 from cp.guards.canary import CanaryPlan, plan_canary
@@ -107,6 +109,7 @@ class _NewCanary(msgspec.Struct, forbid_unknown_fields=True):
 @route(
     "POST /guards",
     right=Right.WRITE,
+    scope=Scope.MESH,
     tag="history",
     response=obj(WRITTEN, {"guard": _GUARD, **CONSEQUENCES}),
     parameters=(
@@ -155,6 +158,7 @@ async def commit_guarded(request: web.Request, context: Context) -> web.Response
 @route(
     "POST /canaries",
     right=Right.WRITE,
+    scope=Scope.MESH,
     tag="history",
     response=obj({"guard": _GUARD, "warnings": array(TEXT)}),
     parameters=(query("duration", DURATION, "how long to watch each step (default: 2m)"), *WRITE[2:]),
@@ -163,6 +167,7 @@ async def commit_guarded(request: web.Request, context: Context) -> web.Response
 async def start_canary(request: web.Request, context: Context) -> web.Response:
     """Shift the traffic of a service to a new version in steps, and take it back if that version does worse."""
     asked, origin = await _read_canary(request), origin_of(request, context)
+    require_mesh(user_of(request, context), asked.mesh)
     await _expect_guards(context, CANARY_TITLE)
 
     def planned(view: View) -> tuple[View, GuardPlan, CanaryPlan]:
@@ -200,6 +205,7 @@ async def start_canary(request: web.Request, context: Context) -> web.Response:
 @route(
     "GET /guards",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="history",
     response=obj({"items": array(_GUARD)}),
     parameters=(query("mesh", TEXT, "only those of this mesh"), *READ),
@@ -208,16 +214,31 @@ async def list_guards(request: web.Request, context: Context) -> Json:
     """The running guards and canaries, and the last 100 that ended; newest first."""
     guards, mesh = all_guards(await view_for(request, context)), request.query.get("mesh")
     wanted = ((each, guard) for each, guard in guards.items() if not mesh or mesh in guard.meshes)
-    return {"items": [_document(request, context, *each) for each in wanted]}
+    return {
+        "items": [
+            _document(request, context, name, guard)
+            for name, guard in wanted
+            if is_guard_in_scope(request, guard)
+        ]
+    }
 
 
-@route("GET /guards/{id}", right=Right.READ, tag="history", response=_GUARD, parameters=READ)
+@route(
+    "GET /guards/{id}", right=Right.READ, scope=Scope.MESH, tag="history", response=_GUARD, parameters=READ
+)
 async def get_guard(request: web.Request, context: Context, id: str) -> Json:
     """One guard or canary, with its evidence."""
     return _shown(request, context, await view_for(request, context), id)
 
 
-@route("POST /guards/{id}/abort", right=Right.WRITE, tag="history", response=_GUARD, parameters=WRITE[2:])
+@route(
+    "POST /guards/{id}/abort",
+    right=Right.WRITE,
+    scope=Scope.MESH,
+    tag="history",
+    response=_GUARD,
+    parameters=WRITE[2:],
+)
 async def abort_guard(request: web.Request, context: Context, id: str) -> web.Response:
     """Ask the leader to undo a guarded change now, or to take all traffic from a canary.
 
@@ -227,7 +248,7 @@ async def abort_guard(request: web.Request, context: Context, id: str) -> web.Re
 
     def amend(made: Plan) -> None:
         view = made.base
-        guard, watched = _expect_guard(view, id), GUARD_PLAN.get(view, id)
+        guard, watched = _expect_guard(request, view, id), GUARD_PLAN.get(view, id)
         if watched is None:
             raise Problem(
                 409, "Could not abort a guard", f"guard {id} has ended as {guard.state}: {guard.message}"
@@ -303,14 +324,20 @@ def _author(request: web.Request, context: Context) -> Author:
     return Author(user.name, user.groups, str(claims.get("jti", "")), issued_s)
 
 
-def _expect_guard(view: View, guard_id: str) -> Guard:
-    if (guard := guard_of(view, guard_id)) is None:
+def is_guard_in_scope(request: web.Request, guard: Guard) -> bool:
+    """Return whether the user may know of all that a guard watches, since its message may name any of it."""
+    has_meshes = all(mesh_in_scope(request, mesh) for mesh in guard.meshes)
+    return has_meshes and all(in_scope(request, guarded.key) for guarded in guard.resources)
+
+
+def _expect_guard(request: web.Request, view: View, guard_id: str) -> Guard:
+    if (guard := guard_of(view, guard_id)) is None or not is_guard_in_scope(request, guard):
         raise Problem(404, "Not Found", f'there is no guard "{guard_id[:60]}"; see `raftmesh guard list`')
     return guard
 
 
 def _shown(request: web.Request, context: Context, view: View, guard_id: str) -> Json:
-    return _document(request, context, guard_id, _expect_guard(view, guard_id))
+    return _document(request, context, guard_id, _expect_guard(request, view, guard_id))
 
 
 def _document(request: web.Request, context: Context, guard_id: str, guard: Guard) -> Json:

@@ -21,11 +21,12 @@ from cp.api.encoding.events import event_body
 from cp.api.requests.auth import user_of, while_authenticated
 from cp.api.requests.consistency import INDEX, moment, view_for
 from cp.api.requests.kinds import may_see
+from cp.api.requests.scope import in_scope, is_scoped
 from cp.api.resources.lists import next_page, page_of
 from cp.api.resources.watch import wants_watch, watch
 from cp.api.routing import route
 from cp.api.schemas import MOMENT, PAGES, READ, TEXT, WATCH, one_of, page, query, ref
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.limits import HISTORY_CHUNK, HISTORY_SLICE
 from cp.net.headers import INDEX_HEADER, OLDEST_HEADER
 from cp.net.responses import json_response
@@ -48,6 +49,7 @@ _FILTERS: dict[str, Callable[[Event], str]] = {
 @route(
     "GET /history",
     right=Right.READ_RESOURCES,
+    scope=Scope.MESH,
     tag="history",
     responses={
         "200": {
@@ -204,6 +206,13 @@ def _visible(request: web.Request, context: Context, key: ResourceKey) -> bool:
 
 
 def filter_of(request: web.Request) -> Callable[[Event], bool]:
-    """Return the filter of the request's query parameters."""
+    """Return the filter of the request's query parameters, and of its user's meshes."""
     asked = [(read, request.query[name]) for name, read in _FILTERS.items() if name in request.query]
-    return lambda event: all(read(event) == value for read, value in asked)
+    sees_all = not is_scoped(request)
+
+    def matches(event: Event) -> bool:
+        return all(read(event) == value for read, value in asked) and (
+            sees_all or in_scope(request, event.key)
+        )
+
+    return matches

@@ -11,10 +11,11 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import allowed_for, expect_kind, sees_keys
+from cp.api.requests.scope import is_scoped, within_scope
 from cp.api.resources.watch import wants_watch, watch
 from cp.api.routing import Operation, route
 from cp.api.schemas import FILTERS, PAGES, PROXY_FILTERS, READ, TEXT, WATCH, Spec, describe_json, page, ref
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
 from cp.net.responses import json_response
 from cp.problems import Problem, bad_parameter, not_found, not_valid
@@ -46,7 +47,7 @@ def _describe(kind: Kind) -> Operation:
     return Operation(f"List of {kind.name}", responses={"200": response}, parameters=parameters)
 
 
-@route("GET /meshes/{mesh}/{plural}", right=Right.READ_RESOURCES, for_kind=_describe)
+@route("GET /meshes/{mesh}/{plural}", right=Right.READ_RESOURCES, scope=Scope.MESH, for_kind=_describe)
 async def list_in_mesh(request: web.Request, context: Context, mesh: str, plural: str) -> web.StreamResponse:
     """The resources of a kind in one mesh."""
     if removed_kind(plural):
@@ -61,17 +62,18 @@ async def list_in_mesh(request: web.Request, context: Context, mesh: str, plural
     return _page(request, context, kind, view.list(kind.name, mesh), view)
 
 
-@route("GET /{plural}", right=Right.READ_RESOURCES, for_kind=_describe)
+@route("GET /{plural}", right=Right.READ_RESOURCES, scope=Scope.MESH, for_kind=_describe)
 async def list_all(request: web.Request, context: Context, plural: str) -> web.StreamResponse:
     """The resources of a kind in all meshes, or those of global scope, such as the meshes themselves."""
     if removed_kind(plural):
         return json_response(NONE)
     kind = expect_kind_of_any_scope(plural, request.path)
-    allowed_for(request, context)(kind, ResourceKey(kind.name, "", ""))
+    if kind.admin_only or not is_scoped(request):
+        allowed_for(request, context)(kind, ResourceKey(kind.name, "", ""))
     view = await view_for(request, context)
     if wants_watch(request):
         return await watch(request, context, lambda key: key.kind == kind.name, kind.name, None)
-    return _page(request, context, kind, view.list(kind.name), view)
+    return _page(request, context, kind, within_scope(request, view.list(kind.name)), view)
 
 
 def _page(

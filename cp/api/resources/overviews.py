@@ -14,10 +14,11 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
+from cp.api.requests.scope import in_scope, within_scope
 from cp.api.resources.lists import filter_parameters, filters_of, next_page, page_of
 from cp.api.routing import Json, Operation, route
 from cp.api.schemas import PAGES, READ, TEXT, TIME, Spec, obj, page, query
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.problems import bad_request, not_found
 from mesh.documents.codec import rfc3339
 from mesh.insights import service_insight
@@ -73,14 +74,20 @@ def _describe_one(kind: Kind) -> Operation:
         for end in ("/_overview", "+insights")
     ),
     right=Right.READ,
+    scope=Scope.MESH,
     for_kind=_describe_list,
 )
-@route(*(f"GET /{{plural:{older}}}" for older in OLDER), right=Right.READ_RESOURCES, for_kind=_describe_list)
+@route(
+    *(f"GET /{{plural:{older}}}" for older in OLDER),
+    right=Right.READ_RESOURCES,
+    scope=Scope.MESH,
+    for_kind=_describe_list,
+)
 async def list_overviews(request: web.Request, context: Context) -> Json:
     """List of resources with their insights."""
     view, kind = await _kind(request, context)
     mesh = request.match_info.get("mesh")
-    resources = view.list(kind.name, mesh)
+    resources = within_scope(request, view.list(kind.name, mesh))
     keep = filters_of(request, kind)
     kept = [resource for resource in resources if all(accept(resource) for accept in keep)]
     offset, size = page_of(request.query)
@@ -95,11 +102,13 @@ async def list_overviews(request: web.Request, context: Context) -> Json:
 @route(
     *(f"GET {path}{end}" for path in _collections() for end in ("/{name}/_overview", "+insights/{name}")),
     right=Right.READ,
+    scope=Scope.MESH,
     for_kind=_describe_one,
 )
 @route(
     *(f"GET /{{plural:{older}}}/{{name}}" for older in OLDER),
     right=Right.READ_RESOURCES,
+    scope=Scope.MESH,
     for_kind=_describe_one,
 )
 async def get_overview(request: web.Request, context: Context, name: str) -> Json:
@@ -107,7 +116,7 @@ async def get_overview(request: web.Request, context: Context, name: str) -> Jso
     view, kind = await _kind(request, context)
     mesh = request.match_info.get("mesh", "")
     resource = view.get(kind.name, mesh, name)
-    if resource is None:
+    if resource is None or not in_scope(request, resource.key):
         raise not_found("Could not retrieve a resource")
     return to_overview(resource, insight_of(resource, view))
 
@@ -120,11 +129,17 @@ async def _kind(request: web.Request, context: Context) -> tuple[View, Any]:
 
 
 @route(
-    "GET /service-insights", right=Right.READ, tag="inspection", response=page(_SERVICE), parameters=_SERVICES
+    "GET /service-insights",
+    right=Right.READ,
+    scope=Scope.MESH,
+    tag="inspection",
+    response=page(_SERVICE),
+    parameters=_SERVICES,
 )
 @route(
     "GET /meshes/{mesh}/service-insights",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="inspection",
     summary="The services of a mesh",
     response=page(_SERVICE),
@@ -148,6 +163,7 @@ async def list_services(request: web.Request, context: Context) -> Json:
 @route(
     "GET /meshes/{mesh}/service-insights/{service}",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="inspection",
     response=_SERVICE,
     parameters=READ,
@@ -169,7 +185,7 @@ async def _insights(request: web.Request, context: Context) -> list[Resource]:
     """The services of one mesh or of all; in a thread, since it iterates over all their proxies."""
     view = await _view(request, context)
     mesh = request.match_info.get("mesh")
-    meshes = [mesh] if mesh is not None else [each.name for each in MESH.list(view)]
+    meshes = [mesh] if mesh is not None else [each.name for each in within_scope(request, MESH.list(view))]
     return await asyncio.to_thread(lambda: [service_insight(view, each) for each in meshes])
 
 

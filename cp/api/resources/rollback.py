@@ -16,6 +16,7 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.consistency import moment, read_number, view_at, view_for
 from cp.api.requests.kinds import allowed_for, sees_keys
+from cp.api.requests.scope import in_scope
 from cp.api.resources.restoration import (
     WAY_BACK,
     Selection,
@@ -28,7 +29,7 @@ from cp.api.resources.restoration import (
 )
 from cp.api.routing import route
 from cp.api.schemas import ANYTHING, MOMENT, NUMBER, READ, SELECTION, TEXT, array, obj, query
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.limits import TRANSACTION_DOCUMENTS_MAX
 from cp.net.responses import json_response
 from cp.problems import Problem, bad_parameter
@@ -41,6 +42,7 @@ from mesh.redaction import redact_resource
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
+from raftstore.types import Commit
 
 TITLE = "Could not roll back"
 _SELECTING = ("to", "type", "name", "mesh", "labels")
@@ -50,6 +52,7 @@ _OF_TRANSITIONS = ("Mesh", "MeshIdentity", "MeshTrust", "Secret")
 @route(
     "GET /history/rollback",
     right=Right.READ_RESOURCES,
+    scope=Scope.MESH,
     tag="summaries",
     response=obj({"operations": array(ANYTHING), "warnings": array(TEXT)}, {"opensAccess": array(TEXT)}),
     parameters=[
@@ -107,15 +110,17 @@ async def _undo(request: web.Request, context: Context, now: View) -> Found:
         raise bad_parameter("undo", f"cannot be combined with {', '.join(_SELECTING)}")
     index, history = read_number("undo", request.query["undo"]), context.live.history
     entries = history.between(index - 1, min(index, now.index))
-    if not entries:
+    events = [event for entry in entries for event in entry.commit.events if in_scope(request, event.key)]
+    if not events:
         raise Problem(404, TITLE, f"the history has no commit with index {index}")
     if reason := why_not_undoable(entries[0].commit):
         raise Problem(409, TITLE, f"commit {index} {reason}")
     then = history.at(index - 1)
-    keys = to_undo(then, now, entries[0].commit)
+    commit = Commit(index, tuple(events))
+    keys = to_undo(then, now, commit)
     later = [key for key in keys if differs(entries[0].view.get(*key), now.get(*key))]
     warnings = [f"{key.kind} {key.name} was changed again later; that change is also undone" for key in later]
-    if len(together := by_users(entries[0].commit)) > 1:
+    if len(together := by_users(commit)) > 1:
         actors = ", ".join(sorted({each.events[0].actor for each in together}))
         warnings.append(f"{len(together)} transactions (by {actors}) share index {index}; all are undone")
     return then, keys, warnings
@@ -139,6 +144,7 @@ async def _restore(request: web.Request, context: Context, now: View) -> Found:
                 404, TITLE, f'there was no {kind} with name "{name}" at {to}, and there is none now'
             )
     keys = await asyncio.to_thread(to_restore, then, now, commits, selection)
+    keys = [key for key in keys if in_scope(request, key)]
     for key in keys:
         if (
             (old := then.get(*key))

@@ -27,7 +27,7 @@ from cp.api.resources.crud import origin_of
 from cp.api.resources.dry_run import dry_run
 from cp.api.routing import route
 from cp.api.schemas import ANYTHING, FLAG, MOMENT, NUMBER, TEXT, WRITE, array, obj, one_of, query
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
 from cp.net.headers import INDEX_HEADER
 from cp.net.request_body import read_documents
@@ -70,6 +70,7 @@ IF_UNCHANGED = query("ifUnchangedSince", MOMENT, "fail with 412 if one of the re
 @route(
     "POST /transactions",
     right=Right.WRITE,
+    scope=Scope.MESH,
     tag="history",
     response=obj(WRITTEN, CONSEQUENCES),
     parameters=(

@@ -24,6 +24,7 @@ from cp.api.encoding.documents import Documents
 from cp.api.encoding.sse_messages import encode_message, message
 from cp.api.requests.auth import while_authenticated
 from cp.api.requests.consistency import moment
+from cp.api.requests.scope import in_scope
 from cp.limits import WATCH_BOOKMARK_S, WATCH_CHUNK
 from cp.net.headers import INDEX_HEADER
 from cp.problems import Problem, bad_parameter
@@ -84,7 +85,8 @@ async def watch(
     with_changes: bool = False,
 ) -> web.StreamResponse:
     """Respond with the stream; returns when the client disconnects or the worker stops. See _Watch."""
-    live, asked = context.live, _Watch(wanted, kind, mesh, matches, with_changes)
+    live = context.live
+    asked = _Watch(lambda key: wanted(key) and in_scope(request, key), kind, mesh, matches, with_changes)
     since = _since(request, live)
     if since is None and kind is None:
         since = live.index

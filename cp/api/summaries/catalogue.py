@@ -12,9 +12,10 @@ from cp.api.context import Context
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import may_see
+from cp.api.requests.scope import in_scope, is_scoped
 from cp.api.routing import Json, route
 from cp.api.schemas import NUMBER, READ, TEXT, array, obj, query
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.limits import INVENTORY_MAX
 from cp.problems import Problem
 from cp.runtime.settings.loader import redact_settings
@@ -28,10 +29,13 @@ from mesh.registry import KINDS, Kind
 from mesh.resource import ResourceKey
 from mesh.view import View
 
+_OF_THE_CLUSTER = (Right.METADATA, Right.OPERATE, Right.GENERATE_USER_TOKEN, Right.GENERATE_ZONE_TOKEN)
+
 
 @route(
     "GET /_inventory",
     right=Right.READ_RESOURCES,
+    scope=Scope.MESH,
     tag="summaries",
     response=obj({"total": NUMBER, "items": array(obj({"type": TEXT, "mesh": TEXT, "name": TEXT}))}),
     parameters=[query("mesh", TEXT, "the mesh (default: default)"), *READ],
@@ -43,13 +47,14 @@ async def get_inventory(request: web.Request, context: Context) -> Json:
     readable = [
         (kind, scope)
         for kind, scope in scopes
-        if may_see(request, context, kind, ResourceKey(kind.name, scope, ""))
+        if kind.name == "Mesh" or may_see(request, context, kind, ResourceKey(kind.name, scope, ""))
     ]
     items = await asyncio.to_thread(lambda: [row for each in readable for row in _rows(view, *each)])
+    items = [row for row in items if in_scope(request, (row["type"], row["mesh"], row["name"]))]
     return {"total": len(items), "items": items[:INVENTORY_MAX]}
 
 
-@route("GET /_schemas/{kind}", right=Right.READ, tag="summaries")
+@route("GET /_schemas/{kind}", right=Right.READ, scope=Scope.SHARED, tag="summaries")
 async def get_schema(kind: str) -> Json:
     """The JSON Schema of a kind."""
     declared = KINDS.get(kind)
@@ -58,17 +63,25 @@ async def get_schema(kind: str) -> Json:
     return document_schema(declared)
 
 
-@route("GET /config/defaults", right=Right.METADATA, tag="summaries")
+@route("GET /config/defaults", right=Right.METADATA, scope=Scope.SHARED, tag="summaries")
 async def get_default_settings() -> Json:
     """The default settings."""
     return redact_settings(Config())
 
 
-@route("GET /_rights", right=Right.READ, tag="summaries", response=obj({"user": TEXT, "rights": array(TEXT)}))
+@route(
+    "GET /_rights",
+    right=Right.READ,
+    scope=Scope.SHARED,
+    tag="summaries",
+    response=obj({"user": TEXT, "rights": array(TEXT)}),
+)
 async def get_rights(request: web.Request, context: Context) -> Json:
     """The rights of the request's user."""
     user, granted = user_of(request, context), []
     for right in (each for each in Right if each is not Right.NOTHING and each is not Right.JOIN_TOKEN):
+        if is_scoped(request) and right in _OF_THE_CLUSTER:
+            continue
         with contextlib.suppress(Problem):
             context.access.authorize_path(user, right)
             granted.append(right.name)

@@ -19,9 +19,10 @@ from cryptography import x509
 from cp.api.administration.zone_links import known_links
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
+from cp.api.requests.scope import mesh_in_scope
 from cp.api.routing import Json, route
 from cp.api.schemas import FLAG, NUMBER, READ, SELECTION, TEXT, TIME, array, obj, one_of
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.limits import DIAGNOSTICS_MAX
 from cp.pki.certificates.ca_backends import ReadFile
 from cp.pki.certificates.issuer import backend_of_issuer
@@ -85,6 +86,7 @@ class Expiration(NamedTuple):
 @route(
     "GET /expirations",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="summaries",
     response=obj({"total": NUMBER, "items": array(_EXPIRATION)}),
     parameters=[*SELECTION, *READ],
@@ -93,8 +95,9 @@ async def list_expirations(request: web.Request, context: Context) -> Json:
     """The certificates, CAs and tokens that expire; first those that need an operator."""
     view, now_s = await view_for(request, context), time.time()
     wanted = {field: request.query[field] for field in ("type", "mesh", "name") if field in request.query}
+    visible = (item for item in expirations(context, view) if mesh_in_scope(request, item.mesh))
     sorted_items = sorted(
-        (each for each in expirations(context, view) if wanted.items() <= each._asdict().items()),
+        (each for each in visible if wanted.items() <= each._asdict().items()),
         key=lambda each: (not each.is_announced(now_s), each.expires_s),
     )
     items = [

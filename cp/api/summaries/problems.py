@@ -18,12 +18,13 @@ from msgspec.structs import replace
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import may_see, may_see_proxies
+from cp.api.requests.scope import mesh_in_scope
 from cp.api.resources.restoration import why_not_undoable
 from cp.api.routing import route
 from cp.api.schemas import READ, TEXT, query
 from cp.api.summaries.expirations import Expiration, of_resources
 from cp.api.summaries.topology import diagnose_state, evaluation_time_ms, own_zone, topology_for
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.limits import DIAGNOSTICS_MAX
 from cp.observability.diagnosis.changes import Noted, changes_in
 from cp.observability.diagnosis.destinations import routed_to
@@ -186,6 +187,7 @@ def _changes_in(commits: Iterable[tuple[View, Entry]]) -> list[Noted]:
     "GET /problems",
     "GET /troubles",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="summaries",
     parameters=[
         query("mesh", TEXT, "only this mesh"),
@@ -212,6 +214,7 @@ async def list_problems(request: web.Request, context: Context) -> Diagnosis:
         problems = await asyncio.to_thread(diagnose_state, context, view, topology, time_ms, expiring)
     else:
         problems = _visible(request, context, await context.state(Diagnostician, context).now())
+    problems = [problem for problem in problems if mesh_in_scope(request, problem.mesh)]
     problems = [each for each in problems if not mesh or _concerns_mesh(each, mesh)]
     if instance:
         problems = Selection.of_proxy(await topology_for(context, view), mesh, instance).of(problems)

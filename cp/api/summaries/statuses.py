@@ -12,7 +12,7 @@ from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import may_see, may_see_proxies
 from cp.api.routing import route
 from cp.api.schemas import READ, SELECTION
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.problems import bad_parameter
 from mesh.health.status.statuses import KINDS as KINDS_WITH_STATUS
 from mesh.health.status.statuses import Status, Statuses
@@ -26,7 +26,13 @@ class StatusList(Struct):
     items: list[Status]
 
 
-@route("GET /statuses", right=Right.READ_RESOURCES, tag="summaries", parameters=[*SELECTION, *READ])
+@route(
+    "GET /statuses",
+    right=Right.READ_RESOURCES,
+    scope=Scope.MESH,
+    tag="summaries",
+    parameters=[*SELECTION, *READ],
+)
 async def list_statuses(request: web.Request, context: Context) -> StatusList:
     """How many proxies each policy, route and gateway affects, and why it has no effect."""
     kind, mesh, name = (request.query.get(each, "") for each in ("type", "mesh", "name"))

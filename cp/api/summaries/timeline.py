@@ -17,6 +17,8 @@ from cp.api.encoding.events import event_body
 from cp.api.requests.consistency import moment, view_at, view_for
 from cp.api.requests.kinds import may_see
 from cp.api.requests.parameters import flag
+from cp.api.requests.scope import in_scope, is_scoped
+from cp.api.resources.guards import is_guard_in_scope
 from cp.api.resources.history import filter_of
 from cp.api.resources.lists import page_of
 from cp.api.resources.restoration import by_users, is_automatic, transactions_of, why_not_undoable
@@ -35,7 +37,7 @@ from cp.api.schemas import (
     obj,
     query,
 )
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.limits import COMMIT_EVENTS_MAX, DIFF_RESOURCES_MAX, HISTORY_BUCKETS, HISTORY_SLICE
 from cp.runtime.provenance import ACTOR, OTHER_CLUSTERS
 from cp.runtime.view.history import Entry
@@ -64,6 +66,7 @@ _EVENTS = (
 @route(
     "GET /history/commits",
     right=Right.READ_RESOURCES,
+    scope=Scope.MESH,
     tag="summaries",
     response=obj({"items": array(_COMMIT), "older": {"type": ["integer", "null"]}}),
     parameters=[
@@ -96,7 +99,7 @@ async def list_commits(request: web.Request, context: Context) -> Json:
             return {"items": items, "older": commit.index}
         for transaction, events in listed:
             item = _commit(request, context, events, entries[-1].view if entries else base)
-            item |= _guard(view, transaction)
+            item |= _guard(request, view, transaction)
             # The control plane would write again what it wrote.
             is_by_user = item["actor"] != ACTOR and not item["actor"].startswith(OTHER_CLUSTERS)
             items.append(item | {"undoable": is_by_user and not why_not_undoable(commit)})
@@ -107,12 +110,14 @@ async def list_commits(request: web.Request, context: Context) -> Json:
     return {"items": items, "older": None}
 
 
-def _guard(view: View, commit: Commit) -> Json:
+def _guard(request: web.Request, view: View, commit: Commit) -> Json:
     """The present state of the guard that watches a commit, or wrote it."""
     written = (each.key for each in commit.events if each.op is Op.PUT and GUARD.matches(each.key))
     guard_id = next((GUARD.suffix_of(ResourceKey(*key)) for key in written), "")
     guard = GUARD.get(view, guard_id) if guard_id else None
-    return {"guard": {"id": guard_id, "state": guard.state, "message": guard.message}} if guard else {}
+    if guard is None or not is_guard_in_scope(request, guard):
+        return {}
+    return {"guard": {"id": guard_id, "state": guard.state, "message": guard.message}}
 
 
 def _commit(request: web.Request, context: Context, events: Sequence[Event], before: View) -> Json:
@@ -133,6 +138,7 @@ def _commit(request: web.Request, context: Context, events: Sequence[Event], bef
 @route(
     "GET /history/summary",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="summaries",
     response=obj({"firstIndex": NUMBER, "lastIndex": NUMBER, "events": NUMBER, "changes": array(NUMBER)}),
     parameters=READ,
@@ -146,13 +152,14 @@ async def get_history_summary(request: web.Request, context: Context) -> Json:
     entries = history.between(0, view.index)
     first = entries[0].commit.index if entries else view.index
     start = rfc3339(entries[0].time_ms) if entries else None
-    counts = await asyncio.to_thread(_counts, entries, first, view.index)
+    counts = await asyncio.to_thread(_counts, request, entries, first, view.index)
     return {"firstIndex": first, "lastIndex": view.index, "firstTime": start} | counts
 
 
 @route(
     "GET /history/diff",
     right=Right.READ_RESOURCES,
+    scope=Scope.MESH,
     tag="summaries",
     response=obj(_RESULTS),
     parameters=[
@@ -199,11 +206,16 @@ def _outcome(existed: bool, exists: bool) -> str:
     return "deleted" if not exists else "updated" if existed else "created"
 
 
-def _counts(entries: Sequence[Entry], first: int, last: int) -> Json:
+def _counts(request: web.Request, entries: Sequence[Entry], first: int, last: int) -> Json:
     changes, total = [0] * HISTORY_BUCKETS, 0
     for entry in entries:
-        total += len(entry.commit.events)
-        if any(event.key.kind in _SHOWN for each in by_users(entry.commit) for event in each.events):
+        commit = entry.commit
+        if is_scoped(request):
+            commit = Commit(
+                commit.index, tuple(event for event in commit.events if in_scope(request, event.key))
+            )
+        total += len(commit.events)
+        if any(event.key.kind in _SHOWN for each in by_users(commit) for event in each.events):
             changes[(entry.commit.index - first) * (HISTORY_BUCKETS - 1) // max(last - first, 1)] += 1
     return {"events": total, "changes": changes}
 

@@ -16,10 +16,11 @@ from msgspec import to_builtins
 from cp.api.administration.zone_links import known_links
 from cp.api.context import Context
 from cp.api.requests.consistency import read_number, view_for
+from cp.api.requests.scope import in_scope, is_scoped, mesh_in_scope, within_scope
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, NUMBER, READ, TEXT, TIME, array, obj, query
 from cp.api.summaries.expirations import Expiration, diagnose_expirations
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.observability.diagnosis.kubernetes import kubernetes_problems
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.history import History
@@ -73,6 +74,7 @@ class _LatestTopology:
 @route(
     "GET /topology",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="summaries",
     response=obj(
         {
@@ -96,14 +98,15 @@ async def get_topology(request: web.Request, context: Context) -> Json:
         since, keys = None, list(proxies)
     else:
         keys = _changed_proxies(history, since, view.index)
+    keys = [key for key in keys if in_scope(request, key)]
     body = {
         "index": view.index,
         "time": rfc3339(time_ms),
         "zone": own_zone(context),
         "since": since,
-        "meshes": [_mesh(view, mesh) for mesh in view.list("Mesh")],
-        "links": list(known_links(context.config, view)),
-        "services": topology.services,
+        "meshes": [_mesh(view, mesh) for mesh in within_scope(request, view.list("Mesh"))],
+        "links": [] if is_scoped(request) else list(known_links(context.config, view)),
+        "services": [service for service in topology.services if mesh_in_scope(request, service.mesh)],
         "proxies": [proxies[key] for key in keys if key in proxies],
         "removed": [list(key) for key in keys if key not in proxies],
     }

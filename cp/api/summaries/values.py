@@ -13,7 +13,7 @@ from cp.api.context import Context
 from cp.api.requests.consistency import view_for
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, NUMBER, READ, TEXT, array, obj, one_of, query
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.problems import bad_parameter, not_found, too_many_rules
 from mesh.health.set_aside import effective
 from mesh.hostnames import SELECTORS
@@ -27,6 +27,7 @@ _VALUE = obj({"path": TEXT, "from": array(ANYTHING), "overruled": array(ANYTHING
 @route(
     "GET /meshes/{mesh}/dataplanes/{name}/_values",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="summaries",
     response=obj(
         {"sections": array(obj({"kind": TEXT, "direction": TEXT, "scope": TEXT, "values": array(_VALUE)}))}

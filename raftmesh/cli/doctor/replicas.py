@@ -34,6 +34,9 @@ def examine(client: Client) -> Replica:
     try:
         response = decode_response(client.call("GET", "/cluster/checks").body, ReplicaChecks)
     except CommandError as error:
+        if error.status == 403:
+            # The user may still see the problems of a mesh.
+            return Replica(status.id, "unknown", status, None, [_log_check(client, status.id)])
         if error.status != 404:
             raise
         return _without_checks(client, status)

@@ -30,7 +30,7 @@ from cp.auth.tokens import (
     user_claims,
     zone_claims,
 )
-from cp.auth.users import ADMIN_GROUP, User
+from cp.auth.users import ADMIN_GROUP, ONLY_MESH, User
 from mesh.documents.codec import DEFAULT_MESH
 from mesh.formats.durations import format_s
 from mesh.proxies.self_registration import outline
@@ -263,6 +263,7 @@ def zone_token(
 @click.option("--role", type=click.Choice(ready_roles.ROLES), help="limit the user to this role")
 @mesh_option("", "the mesh of an owner (default: default)")
 @click.option("--service", default="", help="the service of a service-owner")
+@click.option("--hide-other-meshes", is_flag=True, help="let the user read only the mesh of --mesh")
 @pass_flags(SigningFlags, "signing")
 @output_option()
 @connection_options
@@ -272,6 +273,7 @@ def user_token(
     role: str | None,
     mesh: str,
     service: str,
+    hide_other_meshes: bool,
     signing: SigningFlags,
     output: str,
     connection: Connection,
@@ -280,10 +282,10 @@ def user_token(
     groups = _parts(group_lists)
     if bool(service) != (role == ready_roles.SERVICE_OWNER):
         raise CommandError("--service and --role service-owner must be given together")
-    if mesh and role in (None, ready_roles.READ_ONLY):
-        raise CommandError(
-            "--mesh: only the roles mesh-owner and service-owner are limited to a mesh; set --role"
-        )
+    if hide_other_meshes:
+        groups.append(ONLY_MESH + (mesh or "default"))
+    elif mesh and role in (None, ready_roles.READ_ONLY):
+        raise CommandError("--mesh: requires --hide-other-meshes, or --role mesh-owner or service-owner")
     if role:
         groups.append(ready_roles.group_of(role, mesh or "default", service))
     for reason in ready_roles.group_errors(groups):

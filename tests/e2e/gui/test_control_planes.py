@@ -214,3 +214,26 @@ async def test_global_shows_zones_gateways_and_external_services(
         await expect(user.main).not_to_contain_text("c2VjcmV0")
         await user.click("Show")
         await user.sees("YAML", "c2VjcmV0")
+
+
+async def test_a_user_sees_only_the_mesh_that_it_is_limited_to(
+    make_api: ApiFactory, browser: Browser
+) -> None:
+    api = await make_api(RAFTMESH_API_SERVER_AUTHN_TOKENS_ENABLE_ISSUER="true")
+    await exists(api, "/global-secrets/admin-user-token")
+    await write(
+        api, {"type": "Mesh", "name": "classified"}, {"type": "Mesh", "name": "shop"}, reason="founded"
+    )
+    groups = ["mesh-system:role:read-only", "mesh-system:only-mesh:shop"]
+    token = (
+        await api.call("POST", "/tokens/user", {"name": "jane", "groups": groups, "validFor": "1h"})
+    ).text
+    async with visit(browser, api.base, extra_http_headers=REMOTE) as user:
+        await user.open()
+        await user.page.get_by_label("User token").fill(token)
+        await user.click("Sign in")
+        await user.sees("Recent changes", "founded")
+        for view in ("policies", "resources", "timeline"):
+            await user.open(view)
+            await user.sees(user.main, "-shop")
+            assert "classified" not in await user.page.content()
