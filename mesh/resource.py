@@ -36,6 +36,8 @@ PROXYLESS = "raftmesh.io/proxyless"
 """Is "true" on a Dataplane whose gRPC application has no Envoy, and on a Mesh that admits such workloads (ADR 131)."""
 BINDING = "raftmesh.io/binding"
 """Is "true" on a security policy that other policies cannot weaken (ADR 159)."""
+ALLOW_UNENFORCED = "raftmesh.io/allow-unenforced"
+"""Is "true" on a security policy whose author knows that proxies cannot enforce all of it (ADR 162)."""
 SERVING = (
     "raftmesh.io/serving"  # "false" on a ZoneIngress or MeshZoneAddress behind which no proxy takes traffic
 )

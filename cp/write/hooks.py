@@ -24,7 +24,7 @@ from cp.runtime.settings.external_services import unusable_ca_errors
 from cp.runtime.settings.schema import Config
 from cp.write import denied_traffic, lost_identities, needed_secrets
 from cp.write.checks import DELETE, PROCESS
-from cp.write.enforcement import binding
+from cp.write.enforcement import binding, unenforced
 from cp.write.kuma_zones import not_for_kuma
 from cp.write.operations import Result
 from cp.write.plan import Plan, RequestedUpdate, WriteContext
@@ -298,6 +298,7 @@ CHECK: Hooks[Callable[[Plan], None]] = Hooks(
     (("Mesh", "MeshIdentity", *BINDABLE_KINDS), binding.check_mtls),
     (BINDABLE_KINDS, binding.check_policies),
     ("MeshOPA", _check_rego),
+    (unenforced.KINDS, unenforced.check_enforceable),
     (lost_identities.KINDS, _check_identities),
     (permissions.KINDS, lambda plan: plan.warn(denied_traffic.mismatch_warnings(plan.results, plan.view))),
     (protocols.KINDS, lambda plan: plan.warn(denied_traffic.misfit_warnings(plan.results, plan.view))),

@@ -19,6 +19,7 @@ from mesh.policy.producers import TARGET_KINDS
 from mesh.reader import Reader
 from mesh.registry import KINDS, Kind
 from mesh.resource import (
+    ALLOW_UNENFORCED,
     CANARY,
     DISPLAY_NAME,
     ENV,
@@ -93,6 +94,8 @@ def placement_refusal(obj: Json, kind: Kind, control_plane: ControlPlane) -> str
 
 def is_ignored_label(label: str, obj: Json, control_plane: ControlPlane) -> bool:
     """Return whether a label of an object is not copied. Those of raftmesh steer controllers and commands."""
+    if label == ALLOW_UNENFORCED:
+        return False  # it only concerns the admission of its own object
     return label in _NOT_OF_USERS or (label.startswith("raftmesh.io/") and _is_of_tenant(obj, control_plane))
 
 

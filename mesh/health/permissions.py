@@ -43,11 +43,11 @@ def mismatches(reader: Reader, mesh: str, among: Sequence[Resource] | None = Non
     for policy in (*reader.list(PERMISSION, mesh), *reader.list("MeshTLS", mesh)) if among is None else among:
         if policy.labels.get("kuma.io/effect") == "shadow":
             continue
-        if not has_ca and not has_ids and _restricts(policy):
+        if not has_ca and not has_ids and restricts(policy):
             yield Mismatch(policy, "policy-without-mtls", "has no effect, because its mesh has no mTLS")
         elif has_ids and policy.kind == PERMISSION:
             yield from _with_identities(policy)
-        if (has_ca or has_ids) and _restricts(policy):
+        if (has_ca or has_ids) and restricts(policy):
             restricting.append(policy)
     denials = [policy for policy in restricting if policy.kind == PERMISSION]
     yield from _at_gateways(reader, mesh, restricting)
@@ -58,7 +58,8 @@ def mismatches(reader: Reader, mesh: str, among: Sequence[Resource] | None = Non
         yield from _by_labels(reader, mesh, denials)
 
 
-def _restricts(policy: Resource) -> bool:
+def restricts(policy: Resource) -> bool:
+    """Return whether a MeshTrafficPermission denies a client, or a MeshTLS is strict."""
     spec = policy.spec
     if MESH_TLS.owns(policy):
         return any(each.default.mode == "Strict" for each in (*spec.rules, *spec.from_))

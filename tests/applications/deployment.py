@@ -13,6 +13,7 @@ from chaos.harness.machines import Machine
 from chaos.harness.mesh import MESH, STRICT_MTLS, MeshHarness, permission
 from chaos.harness.proxies import REDIRECTION, Proxy
 from chaos.trials import until
+from mesh.resource import ALLOW_UNENFORCED
 from tests.applications.model import ROUTED, TO_SIDECAR, Path
 from tests.applications.servers import NGINX, START_S, Server
 from tests.support.mesh.gateways import mesh_gateway
@@ -297,7 +298,9 @@ class Deployment:
 
 def resource(kind: str, name: str, spec: Json) -> Json:
     """Return a resource of the suite's mesh."""
-    return {"type": kind, "mesh": MESH, "name": name, "spec": spec}
+    # The server's proxy also has TCP ports.
+    labels = {"labels": {ALLOW_UNENFORCED: "true"}} if kind == "MeshOPA" else {}
+    return {"type": kind, "mesh": MESH, "name": name, "spec": spec, **labels}
 
 
 def _listener_ref(server: Server) -> Json:

@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 
 from chaos.guarantees import Violation
 from chaos.trials import RigFailed, path_of, until
+from mesh.resource import ALLOW_UNENFORCED
 from tests.crossings import parties
 from tests.crossings.dimensions import By, Case, Path, Written
 from tests.crossings.parties import Party
@@ -140,6 +141,8 @@ class Scene:
         """Write a policy, by default of the case's kind and where the case says. Raises Declined."""
         zone = self._zone if zone is None else zone
         policy = resource(kind or self.case.policy.kind, self.mesh, "a-case", dict(spec))
+        if policy["type"] == "MeshOPA":
+            policy["labels"] = {ALLOW_UNENFORCED: "true"}  # its server may also have TCP ports
         warnings: Sequence[str] = ()
         if zone not in KUBERNETES_ZONES:
             warnings = await self._put(zone, policy)

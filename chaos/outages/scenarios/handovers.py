@@ -28,6 +28,7 @@ from dp.envoy.admin import Admin
 from dp.envoy.draining import LAST_REQUESTS_S
 from dp.envoy.process import bundled_envoy
 from dp.http.client import Address
+from mesh.resource import ALLOW_UNENFORCED
 
 NEW_ENVOY = f"--binary-path={bundled_envoy()}"
 BEFORE_HANDOVERS = "d1564a98"
@@ -200,7 +201,8 @@ async def upgrade_with_opa(rig: Rig) -> None:
     cluster, web, backend = await _caller_and_server(rig)
     policies = [{"rego": {"inlineString": "package backend\nallow := true\n"}}]
     spec = {"targetRef": {"kind": "Dataplane", "name": "backend-1"}, "default": {"appendPolicies": policies}}
-    await cluster.put({"type": "MeshOPA", "mesh": MESH, "name": "backend", "spec": spec})
+    labels = {ALLOW_UNENFORCED: "true"}  # the proxy also has a TCP port
+    await cluster.put({"type": "MeshOPA", "mesh": MESH, "name": "backend", "labels": labels, "spec": spec})
 
     async def decides() -> bool:
         return "opa: deciding" in backend.proxy.log()

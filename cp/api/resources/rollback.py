@@ -33,6 +33,7 @@ from cp.auth.rights import Right, Scope
 from cp.limits import TRANSACTION_DOCUMENTS_MAX
 from cp.net.responses import json_response
 from cp.problems import Problem, bad_parameter
+from cp.write.enforcement import unenforced
 from cp.write.enforcement.reverting import opening_access
 from mesh.documents.codec import to_document
 from mesh.documents.label_selectors import EVERYTHING, parse_selector
@@ -178,6 +179,7 @@ def _operation(key: ResourceKey, old: Resource | None, present: Resource | None)
     condition = {"ifVersion": present.version if present else 0}
     if old is None:
         return {"op": "delete", "type": key.kind, "mesh": key.mesh, "name": key.name, **condition}
-    # The policies that a new mesh gets by default may have been changed or deleted before.
-    no_defaults = {"initialPolicies": False} if key.kind == "Mesh" else {}
+    # The policies that a new mesh gets by default may have been changed or deleted before. The flag also
+    # lets a policy come back that proxies cannot enforce.
+    no_defaults = {"initialPolicies": False} if key.kind in ("Mesh", *unenforced.KINDS) else {}
     return {"op": "put", "resource": to_document(old), **condition, **no_defaults}

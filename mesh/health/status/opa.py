@@ -13,7 +13,7 @@ from mesh.policy.matching.proxy import Proxy, item_of, proxy_in
 from mesh.policy.matching.targetref import consider, match_proxy
 from mesh.policy.merging.single import single_rule
 from mesh.reader import Reader
-from mesh.resource import Resource, ResourceKey, is_binding, is_proxyless
+from mesh.resource import ALLOW_UNENFORCED, Resource, ResourceKey, is_binding, is_proxyless
 
 NAMED_MAX = 3
 _UNCHECKED = "does not check traffic that is not HTTP to an inbound or a builtin gateway"
@@ -34,19 +34,30 @@ def opa_warnings(policy: Resource[MeshOPA], after: Reader) -> Iterator[str]:
 
 
 def undecided_requests(reader: Reader, topology: Topology) -> Iterator[Diagnostic]:
-    """Yield where MeshOPAs cannot decide. One for the whole mesh is meant for the ports that it fits."""
+    """Yield where MeshOPAs cannot decide. The author of a label has chosen what happens without HTTP."""
     absent = {}
     for policy in KIND.list(reader):
         without_agent, unchecked = _gaps(reader, policy)
         for key, outcome in without_agent.items():
             absent[key] = f"has no OPA for MeshOPA {policy.display_name}, and will {outcome} all requests"
-        if unchecked and top_kind(policy.spec.target_ref) != "Mesh":
-            yield diagnostic(
-                "opa-without-http", (*policy.key, policy.zone), f"{_without_http(policy)}: {_some(unchecked)}"
-            )
+        is_chosen = is_binding(policy.labels) or policy.labels.get(ALLOW_UNENFORCED) == "true"
+        # One for the whole mesh also selects proxies that receive nothing.
+        gaps = _with_port(unchecked) if top_kind(policy.spec.target_ref) == "Mesh" else unchecked
+        if gaps and not is_chosen:
+            yield diagnostic("opa-without-http", (*policy.key, policy.zone), f"{_UNCHECKED}: {_some(gaps)}")
     for key, message in absent.items():
         if (proxy := topology.proxies.get(key)) is not None:
             yield diagnostic("opa-absent", (*key, proxy.zone), message)
+
+
+def open_ports(reader: Reader, policy: Resource[MeshOPA]) -> str:
+    """Return a predicate that names the ports that a MeshOPA selects and leaves open; "" if there are none."""
+    ports = [] if is_binding(policy.labels) else _with_port(_gaps(reader, policy)[1])
+    return f"{_UNCHECKED}: {_some(ports)}" if ports else ""
+
+
+def _with_port(unchecked: list[str]) -> list[str]:
+    return [name for name in unchecked if ":" in name]
 
 
 def _without_http(policy: Resource[MeshOPA]) -> str:

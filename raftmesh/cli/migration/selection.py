@@ -14,7 +14,7 @@ from typing import Any, Literal, NamedTuple
 from mesh.kinds.base import Kds
 from mesh.proxies.self_registration import FOR_PROXY
 from mesh.proxies.types import INSIGHT_OF_KIND
-from mesh.registry import KINDS, Kind
+from mesh.registry import KINDS, POLICY_KINDS, Kind
 from mesh.resource import ENV, MESH, ORIGIN, POLICY_ROLE, ZONE, ResourceKey
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kuma import Inventory
@@ -74,7 +74,7 @@ def plan(target: Client, inventory: Inventory, report: Callable[[str], None]) ->
             _for_proxy(each) if key_of(each) in inventory.self_registered else each
             for each in arrange_documents(wanted)
         )
-        operations = [{"op": "put", "resource": copy_document(each, present)} for each in documents]
+        operations = [copy_operation(copy_document(document, present)) for document in documents]
     meshes = [each for each in operations if each["resource"]["type"] == "Mesh"]
     for batch in batches(operations, count_max=DRY_RUN_BATCH):
         report(f"planning {len(migration.items)} of {len(inventory.documents)}")
@@ -143,6 +143,12 @@ def copy_document(document: Document, present: Mapping[str, Mapping[str, Any]]) 
         copy.pop(_SKIP, None)
         copy |= {_SKIP: skipped} if skipped else {}
     return copy | ({"labels": labels} if labels else {})
+
+
+def copy_operation(document: Document) -> Document:
+    """Return the operation that copies a document, even if it is a policy that proxies cannot enforce (ADR 162)."""
+    as_it_was = {"initialPolicies": False} if document["type"] in POLICY_KINDS else {}
+    return {"op": "put", "resource": document, **as_it_was}
 
 
 def takeover_operation(document: Document) -> Document:

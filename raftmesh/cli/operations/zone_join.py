@@ -34,6 +34,7 @@ from raftmesh.cli.common import (
     served_kinds,
 )
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.migration.selection import copy_operation
 from raftmesh.cli.output import Progress, confirm_write, narration, pluralize, show
 from raftmesh.cli.parameters import DURATION, PATH, TABLE, flag, output_option, pass_flags, yes_option
 from raftmesh.cli.resources.export import read
@@ -273,7 +274,7 @@ def _checked(sides: Sides, body: Document) -> Document:
 def _copy(sides: Sides, documents: Sequence[Any]) -> None:
     """Write documents to Global, in one transaction if it has them: a Mesh then never exists without its keys."""
     if documents and not sides.is_kuma:
-        operations = [{"op": "put", "resource": each} for each in documents]
+        operations = [copy_operation(document) for document in documents]
         sides.global_.call("POST", "/transactions", body={"operations": operations})
         return
     for document in documents:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from mesh.resource import BINDING
+from mesh.resource import ALLOW_UNENFORCED, BINDING
 
 BOUND = {BINDING: "true"}
+UNENFORCED = {ALLOW_UNENFORCED: "true"}
 WITHOUT_RBAC = {
     "appendModifications": [
         {"httpFilter": {"operation": "Remove", "match": {"name": "envoy.filters.http.rbac"}}}

@@ -45,7 +45,9 @@ class Served:
     @contextlib.asynccontextmanager
     async def on(directory: Path) -> AsyncIterator[Served]:
         store = await EmbeddedStore.open(StoreConfig(NODE, str(directory)))
-        worker = Worker(load(None, ENVIRON).config, store)
+        # Random policies need not be enforceable.
+        environ = ENVIRON | {"RAFTMESH_DEFAULTS_SECURITY_PROFILE": "compatible"}
+        worker = Worker(load(None, environ).config, store)
         try:
             await worker.start()
             async with aiohttp.ClientSession() as session:

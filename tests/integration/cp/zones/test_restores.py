@@ -29,6 +29,7 @@ from tests.support.cp.worker import Api, ApiFactory
 from tests.support.cp.zones.credentials import ISSUERS, zone_token
 from tests.support.cp.zones.kuma_client import DATAPLANE, Zone, connected
 from tests.support.cp.zones.zone_side import names, permission
+from tests.support.policies.binding import UNENFORCED
 from tests.support.waiting import eventually
 
 PERMISSIONS = "MeshTrafficPermission"
@@ -81,9 +82,8 @@ async def stopped(api: Api) -> None:
 
 
 async def allow(top: Api, name: str, action: str = "Allow") -> None:
-    assert (
-        await top.put(f"/meshes/default/meshtrafficpermissions/{name}", permission(name, action))
-    ).status < 300
+    document = permission(name, action) | {"labels": UNENFORCED}  # the mesh has no mTLS
+    assert (await top.put(f"/meshes/default/meshtrafficpermissions/{name}", document)).status < 300
 
 
 @pytest.mark.slow

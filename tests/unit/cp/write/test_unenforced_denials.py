@@ -4,11 +4,22 @@ from __future__ import annotations
 
 import pytest
 
+from chaos.stored_resources import view_of
+from cp.problems import Problem
+from cp.runtime.settings.loader import load
 from cp.write.operations import PutOp
+from cp.write.planner import plan
+from cp.write.writer import allow_everything
+from mesh.features import version_record
 from mesh.health.diagnosis import unenforced_policies
+from mesh.health.status.opa import undecided_requests
+from mesh.health.topology import Topology
+from mesh.records import STRICT_PROFILE
+from mesh.view import View
 from tests.support.cp.write.lost_identities import planned, warned
 from tests.support.cp.write.unenforced_denials import ALL, BANK, BY_LABEL, EDGE, PROXY, gateway
 from tests.support.identity.documents import MTLS, PERMISSIVE, Document, mesh, of_mesh, sidecar
+from tests.support.policies.binding import UNENFORCED
 
 BY_TAG = {"kind": "MeshSubset", "tags": EDGE}
 EGRESS = {"type": "ZoneEgress", "name": "egress", "networking": {"address": "10.0.0.2", "port": 10002}}
@@ -50,3 +61,38 @@ def test_a_denial_with_a_gap_is_reported(stored: list[Document], policy: Documen
 def test_a_single_write_is_told_that_the_mesh_has_no_mtls() -> None:
     (result,) = planned([mesh()], PutOp(denial())).results
     assert any("its mesh has no mTLS" in each for each in result.warnings)
+
+
+HTTP_INBOUND = {"port": 80, "tags": {"kuma.io/service": "db", "kuma.io/protocol": "http"}}
+
+
+@pytest.mark.parametrize(
+    ("policy", "remedy"),
+    [
+        (denial(), mesh(**MTLS)),
+        (of_mesh("MeshTLS", "written", rules=STRICT), mesh(**MTLS)),
+        (
+            of_mesh("MeshOPA", "written"),
+            sidecar("db") | {"networking": {"address": "10.0.0.1", "inbound": [HTTP_INBOUND]}},
+        ),
+    ],
+)
+def test_only_the_strict_profile_refuses_a_policy_that_is_not_enforced(
+    policy: Document, remedy: Document
+) -> None:
+    config = load(None, {}).config
+
+    def after(view: View, *operations: PutOp) -> View:
+        return plan(view, operations, config, allowed=allow_everything).view
+
+    upgraded = View.of([*view_of([mesh(), sidecar("db")], "default"), version_record()])
+    stored = after(upgraded, PutOp(policy))
+    assert [*unenforced_policies(stored), *undecided_requests(stored, Topology())]
+    new = View.of([*upgraded, STRICT_PROFILE.resource(True)])
+    with pytest.raises(Problem) as refused:
+        after(new, PutOp(policy))
+    assert "raftmesh.io/allow-unenforced" in refused.value.invalid[0].reason
+    after(new, PutOp(policy | {"labels": UNENFORCED}))
+    after(new, PutOp(policy), PutOp(remedy))
+    after(after(new, PutOp(policy, initial_policies=False)), PutOp(policy))
+    after(View.of(stored for stored in new if stored.kind != "Dataplane"), PutOp(policy))
