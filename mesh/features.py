@@ -24,6 +24,8 @@ class Feature(Enum):
     BOUND_TOKENS = 2, "a token that is bound to a Dataplane"
     TOKENS_OF_ONE_ZONE = 2, "a dataplane token for one zone"
     READY_ROLES = 2, "a token with a ready role"
+    # It would go on serving such an instance, and send servers no rule against it.
+    REVOKED_INSTANCES = 2, "revoking an instance"
     # It refuses these tokens.
     GATEWAY_TOKENS = 2, "a token for the type gateway"
     JOIN_TOKENS = 2, "a join token for proxies"

@@ -5,6 +5,7 @@
 | `ID` | the token with this `jti` is revoked |
 | `expires:ID:TIME` | that token expires at this time; some time later both entries are dropped |
 | `name:NAME:TIME` | all tokens for this user, Dataplane or zone that were issued until this time are revoked |
+| `instance:…` | a revoked instance, which this module keeps like an ID (mesh/kinds/security/revoked_instances.py) |
 
 Times are Unix seconds, names are percent-encoded. The first form is Kuma's, which takes the others for unknown ids.
 """

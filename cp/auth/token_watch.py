@@ -18,6 +18,7 @@ from typing import Any
 from cp.auth.tokens import SKEW_S, Keys, of_dataplanes, read_revocations, unverified_claims
 from cp.limits import CLOCK_CHECK_S, TOKENS_AT_ONCE
 from cp.runtime.view.live import LiveView
+from mesh.kinds.security.revoked_instances import revoked_instances
 from mesh.resource import ResourceKey
 from mesh.view import Changes, View
 from raftstore.types import Commit
@@ -166,4 +167,9 @@ def _affected(
     if not any(key in secrets for key in keys.revocation_lists):
         return []
     revocations = read_revocations(view, keys)
-    return [watched for watched in tokens if revocations.covers(watched.claims)]
+    instances = {entry.instance.name for entry in revoked_instances(view, keys.mesh).values()}
+    return [
+        watched
+        for watched in tokens
+        if revocations.covers(watched.claims) or (watched.proxy and watched.proxy.name in instances)
+    ]

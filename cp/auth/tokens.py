@@ -29,6 +29,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cp.auth.private_keys import load_private_key
 from cp.auth.revocations import Revocations, name_in, parse
 from cp.limits import TOKEN_CHARS_MAX
+from mesh.kinds.security.revoked_instances import revocation_list_name
 from mesh.reader import Reader
 from mesh.resource import ResourceKey
 from raftstore.net.certificate_parts import private_pem
@@ -144,7 +145,7 @@ ZONE = Keys("GlobalSecret", "", "zone-token-signing-key", "zone-token-revocation
 
 def of_dataplanes(mesh: str) -> Keys:
     """Return the keys of a mesh's proxy tokens. Each mesh has its own: a token of one is not valid in another."""
-    prefix, revocations = f"dataplane-token-signing-key-{mesh}", f"dataplane-token-revocations-{mesh}"
+    prefix, revocations = f"dataplane-token-signing-key-{mesh}", revocation_list_name(mesh)
     return Keys("Secret", mesh, prefix, revocations, _OF_DATAPLANES)
 
 

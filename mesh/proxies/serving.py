@@ -5,7 +5,7 @@
 | `starting` | a new Envoy connected | it has accepted its listeners |
 | none | | |
 | `draining` | a health report showed that kuma-dp stops it | a report shows otherwise, or a new Envoy connects |
-| `goodbye` | its runner said that it stops | a new Envoy connects |
+| `goodbye` | its runner said that it stops, or the instance was revoked | a new Envoy connects |
 
 A proxy with a state is no endpoint, and neither is a port whose listener Envoy refused. Without an insight nothing is
 known against a proxy. Other zones do not get insights, so they read the label SERVING instead.

@@ -69,6 +69,7 @@ SECTIONS = {
         "logout": "access.login:logout",
         "generate": "operations.generate:generate",
         "revoke": "access.revoke:revoke",
+        "readmit": "access.instances:readmit",
         "mesh": "identity.commands:mesh_group",
         "encryption": "operations.encryption:encryption",
     },

@@ -16,6 +16,7 @@ from typing import Any
 
 import msgspec
 
+from mesh.kinds.security.revoked_instances import INSTANCE_ID
 from mesh.work import spend
 from xds.ecds.conditions import ALWAYS, NEVER, Condition, all_of, any_of, implies, negation
 from xds.encode import version_of
@@ -224,7 +225,8 @@ def _predicate(predicate: Any) -> Condition:
 def _string(source: str, matcher: Any) -> Condition | None:
     """Return the condition of a StringMatcher; None if it matches neither one value nor a prefix."""
     if matcher.ignore_case:
-        return None
+        # An instance that was revoked with --keep-connections must not cause a drain, so it counts as nobody.
+        return NEVER if INSTANCE_ID.fullmatch(matcher.contains) else None
     kind = matcher.WhichOneof("match_pattern")
     if kind in ("exact", "prefix"):
         return [kind, source, getattr(matcher, kind)]

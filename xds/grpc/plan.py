@@ -60,7 +60,7 @@ def proxyless_plan(
     # A server cannot accept both. While mTLS is switched on or off, it changes together with its clients.
     in_use = None if settings.sends_plain and spiffe is None else security
     items += _servers(ctx, facts, sets, in_use, client.zone)
-    own = identities(facts, Client(), security, spiffe)
+    own = identities(facts, Client(zone=client.zone), security, spiffe)
     if security is not None and security.ca_secret == naming.TRUST_BUNDLE_SECRET:
         # The runner has one file for the certificate and one for the CAs, so each always has the same name.
         domain = (

@@ -11,7 +11,7 @@ from mesh.proxies.types import SERVER_LISTENER
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, named_extension, serialized, socket_address
-from xds.envoy.messages import hcm
+from xds.envoy.messages import hcm, revocation
 from xds.envoy.policies import permission
 from xds.grpc import tls
 from xds.grpc.client import MANAGER, ROUTER
@@ -67,6 +67,8 @@ def _guards(text: str, mesh: str, security: Security) -> Iterator[Draft]:
     not asked gRPC for xDS credentials, and so serves without TLS.
     """
     yield _rules("ALLOW", [_named("prefix", each) for each in security.trust_prefixes or ("spiffe://",)])
+    if security.revoked:
+        yield revocation.denial(security.revoked)
     decided = msgspec.json.decode(text or "{}", type=permissions.Permissions)
     if decided.rules is not None:
         # A server does not see the server name (SNI). So a denial holds for any name, and a permission for none.

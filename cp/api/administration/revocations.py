@@ -286,3 +286,14 @@ def _replacing(key: ResourceKey, stored: Resource | None, value: bytes) -> PutOp
     }
     expect = Expect(version=stored.version) if stored else Expect(absent=True)
     return PutOp(document | {"mesh": key.mesh} if key.mesh else document, expect=expect)
+
+
+async def change_mesh_list(
+    request: web.Request,
+    context: Context,
+    mesh: str,
+    change: Callable[[Revocations], Revocations],
+    cause: str,
+) -> None:
+    """Change the revocation list of a mesh, for a request that is authorized. Raises Problem, StoreError."""
+    await _change(request, context, of_dataplanes(mesh), change, cause)

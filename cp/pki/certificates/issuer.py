@@ -230,11 +230,12 @@ class Issuer:
             self._timer = loop.call_at(max(min(known), loop.time()), self._arm)
 
     async def _issue(self, entry: Entry, signer: Signer) -> None:
-        uris = entry.identity.uris
+        uris = entry.identity.certificate_uris
+        dns = entry.identity.certificate_dns_name
         loop, lifetime_s = asyncio.get_running_loop(), signer.backend.leaf_lifetime_s
         try:
             leaf = await self._signing.issue(
-                signer.authority, entry.identity.mesh, lifetime_s, uris, signer.key
+                signer.authority, entry.identity.mesh, lifetime_s, uris, signer.key, dns
             )
         except Exception as error:  # e.g. a tag value that is not valid in a URI, or an expired CA
             expected = isinstance(error, ValueError)

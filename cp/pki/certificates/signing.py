@@ -58,15 +58,25 @@ class Signing:
         self._slow_thread = ThreadPoolExecutor(1, "slow certificates")
 
     async def issue(
-        self, authority: Ca | Remote, mesh: str, lifetime_s: float, uris: Sequence[str], key: KeyType
+        self,
+        authority: Ca | Remote,
+        mesh: str,
+        lifetime_s: float,
+        uris: Sequence[str],
+        key: KeyType,
+        dns: str = "",
     ) -> Leaf:
-        """A new key with its certificate. Raises NotSigned; ValueError for invalid names or an expired CA."""
+        """A new key with its certificate. Raises NotSigned; ValueError for invalid names or an expired CA.
+
+        Args:
+            dns: A DNS name. An external CA is not asked for it, because its role may allow only URIs.
+        """
         await self._clock.check()
         begin_s, now_s = self._clock.valid_from(), self._clock.latest()
         if isinstance(authority, Ca):
             return await asyncio.get_running_loop().run_in_executor(
                 self._slow_thread if authority.slow else self._thread,
-                lambda: authority.issue(now_s, lifetime_s, begin_s=begin_s, uris=uris, key=key),
+                lambda: authority.issue(now_s, lifetime_s, begin_s=begin_s, uris=uris, dns=dns, key=key),
             )
         if self._remotely is None:
             raise ValueError("this process has no external CAs")

@@ -1,6 +1,6 @@
 """Creates certificates: CAs of a mesh, and leaf certificates that name the services of a proxy.
 
-A proxy's certificate names it by URIs alone, as SPIFFE X.509-SVIDs do (https://github.com/spiffe/spiffe,
+A proxy's certificate names it by URIs, as SPIFFE X.509-SVIDs do (https://github.com/spiffe/spiffe,
 standards/X509-SVID.md): exactly what the peer's Envoy matches. Times are Unix seconds, passed by the
 caller; everything is PEM.
 """

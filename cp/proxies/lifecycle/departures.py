@@ -9,6 +9,7 @@ replica stops between the end of a proxy and its removal: the other replicas, an
 | the last stream has ended without a goodbye | it is marked as silent after half of the deregistration delay |
 | the stream has ended after a goodbye, or its token is revoked | it is deleted after the deregistration delay |
 | the proxy is silent | the leader deletes it after the retention time, unless it is held (mesh/proxies/silence.py) |
+| the instance is revoked | a goodbye is recorded for it, which takes it out of all endpoints |
 | there is an insight without a Dataplane | the insight is deleted |
 
 What a user wrote is deleted only after the clean-up age. That age also ends the hold of many, never that of the last.
@@ -31,6 +32,8 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from cp.auth.tokens import ZONE, of_dataplanes, read_revocations
 from cp.proxies.lifecycle.presence import (
     PROXIES,
@@ -38,6 +41,7 @@ from cp.proxies.lifecycle.presence import (
     insight_key,
     is_open,
     newest,
+    newest_replaced,
     proxy_key,
     reconnect_s,
     slot_of,
@@ -45,6 +49,7 @@ from cp.proxies.lifecycle.presence import (
 from cp.proxies.lifecycle.served_proxies import disconnect_writes
 from cp.runtime.reconciliation.reconciler import Result, Writes
 from mesh.kinds.proxies.pods import is_pod
+from mesh.kinds.security.revoked_instances import instance_of, revoked_instances
 from mesh.proxies.credential import credential_in
 from mesh.proxies.serving import said_goodbye
 from mesh.proxies.silence import TOGETHER_MS, Hold, silent_proxies
@@ -139,6 +144,7 @@ class Departures:
                 self._enqueue(key)
             elif key.kind in ("Secret", "GlobalSecret") and "-token-revocations" in key.name:
                 self.changed(self._seen)
+                self.changed(proxy for proxy in self._open_at if proxy.mesh == key.mesh)
 
     def members(self, connected: Mapping[str, bool], now: float, *, leads: bool) -> None:
         """Update the members of the cluster. connected: whether this replica reaches each of them; leads: whether it
@@ -178,6 +184,14 @@ class Departures:
         if insight is None or (proxy is not None and proxy.zone not in ("", self._zone)):
             self._seen.pop(key, None)
             return None
+        if (
+            proxy is not None
+            and last is not None
+            and last.state != "goodbye"
+            and self._is_revoked_instance(proxy, view)
+        ):
+            write, guard = newest_replaced(insight, replace(last, state="goodbye"))
+            return Writes((write,), (guard,), "instances were revoked")
         node_id = slot_of(last)[0] if last is not None else ""
         if proxy is not None and is_open(last):
             if (away := self._seen.pop(key, None)) and away.is_silent and self._delays.holds:
@@ -200,6 +214,10 @@ class Departures:
         else:
             at = since + self._age_s(key) - seen.before_s
         return at if now < at else _removal(key, proxy, insight)
+
+    def _is_revoked_instance(self, proxy: Resource, view: View) -> bool:
+        revoked = revoked_instances(view, proxy.mesh)
+        return bool(revoked) and instance_of(proxy.mesh, self._zone, proxy.name, proxy.labels).id in revoked
 
     def _lost(self, key: ResourceKey, insight: Resource, node_id: str, now: float) -> Result:
         """What to do about a stream that is open in the log."""

@@ -43,6 +43,7 @@ from cp.runtime.view.live import LiveView
 from mesh.documents.codec import decode, to_document
 from mesh.errors import BadRequest, Invalid
 from mesh.kinds.proxies.pods import claims_of_pods, is_pod
+from mesh.kinds.security.revoked_instances import instance_of, revoked_instances
 from mesh.proxies.credential import IGNORED_MAX, Binding, Credential
 from mesh.proxies.local_addresses import local_addresses
 from mesh.proxies.self_registration import FOR_PROXY, Pair, to_register
@@ -194,13 +195,16 @@ class TokenAdmission:
             verdict = verdict._replace(by_operator=False)
         try:
             if (claimed := self._pod_token(node, headers)) is not None:
-                return self._check_pod(verdict, claimed, headers)
+                verdict = self._check_pod(verdict, claimed, headers)
+                self._check_instance(verdict)
+                return verdict
             if proxy.kind == "Dataplane" and self._dataplanes:
                 verdict = self._check_dataplane(verdict, headers, is_served=is_served)
             elif proxy.kind != "Dataplane" and self._zone_proxies:
                 verdict = self._check_zone_proxy(verdict, headers)
             if verdict.claims is not None and self._pods is not None:
                 _check_no_pod(verdict, verdict.claims)
+            self._check_instance(verdict)
         except InvalidToken as error:
             raise StreamRefused("UNAUTHENTICATED", f"authentication failed: {error}") from error
         if proxy.document is not None:
@@ -208,6 +212,16 @@ class TokenAdmission:
         elif stored is not None and is_own and is_served:
             self._check_addresses(stored, node.address)
         return verdict
+
+    def _check_instance(self, verdict: _Verdict) -> None:
+        """Refuse a revoked instance, whichever token it has. Raises InvalidToken."""
+        proxy = verdict.proxy
+        revoked = revoked_instances(self._live.view, proxy.mesh)
+        labels = verdict.stored.labels if verdict.stored is not None else {}
+        if revoked and instance_of(proxy.mesh, self._zone, proxy.name, labels).id in revoked:
+            raise InvalidToken(
+                "this instance is revoked; use another name, or see `raftmesh readmit dataplane`"
+            )
 
     def _check_pod(self, verdict: _Verdict, claimed: PodToken, headers: Mapping[str, str]) -> _Verdict:
         if not isinstance(headers, AdmittedHeaders) and not (self._pods and self._pods.is_accepted(claimed)):

@@ -11,6 +11,7 @@ import click
 
 from cp.auth.tokens import unverified_claims
 from cp.limits import TOKEN_CHARS_MAX
+from raftmesh.cli.access.instances import revoke_dataplane
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -23,7 +24,10 @@ _TYPE_BY_CLAIM = {"Groups": "user", "Mesh": "dataplane", "Zone": "zone"}
 
 @group()
 def revoke() -> None:
-    """Make tokens invalid, and end the streams that use them."""
+    """Make tokens or an instance invalid, and end their streams."""
+
+
+revoke.add_command(revoke_dataplane)
 
 
 @dataclass(frozen=True)

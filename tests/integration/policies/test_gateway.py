@@ -208,6 +208,18 @@ async def test_another_mesh_follows_the_rotation_of_an_authority(edge: Edge) -> 
     assert statuses == {200} and await visitor.stat("ssl.handshake$") > handshakes + 1
 
 
+async def test_a_revoked_member_of_another_mesh_is_refused_at_the_door(edge: Edge) -> None:
+    own, visit = free_ports(2)
+    inbound = {"port": own, "servicePort": edge.apps["visitor"].port, "tags": {"kuma.io/service": "visitor"}}
+    outbound = {"port": visit, "tags": {**EDGE, "kuma.io/mesh": "default"}}
+    await edge.proxy("stolen", {"inbound": [inbound], "outbound": [outbound]}, mesh="other")
+    await answered(edge, 200, visit, host=DOOR_HOST)
+    await edge.call("POST", "/meshes/other/revoked-instances", {"name": "stolen"})
+    del edge.proxies["stolen"]  # it has no stream any more
+    await answered(edge, 403, visit, host=DOOR_HOST)
+    await answered(edge, 200, edge.visit, host=DOOR_HOST)
+
+
 async def test_policies_of_one_listener_are_for_it_alone(edge: Edge) -> None:
     limit = {"local": {"http": {"requestRate": {"num": 1, "interval": "300s"}}}}
     target = {"kind": "MeshGateway", "name": "edge", "tags": {"port": "http"}}

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from mesh import naming
 from mesh.formats.durations import parse_ns
+from mesh.kinds.security.revoked_instances import instance_of
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import duration, serialized
@@ -31,11 +32,14 @@ def identities(
     if security is None:
         return ()
     own = facts.mesh, facts.name, security.identity_secret
+    instance = instance_of(facts.mesh, client.zone, facts.name, dict(facts.labels)).id
     if spiffe is not None:
-        return (Identity(*own, "", (), (), spiffe.name, spiffe.spiffe_id, bool(spiffe.spire_timeout)),)
+        return (
+            Identity(*own, "", (), (), spiffe.name, spiffe.spiffe_id, bool(spiffe.spire_timeout), instance),
+        )
     # Also while the trust bundle is used in its place: the certificate stays the same then.
     ca_secret = naming.ca_secret_name(facts.mesh, unified=client.unified)
-    return (Identity(*own, ca_secret, facts.services, facts.certificate_tags),)
+    return (Identity(*own, ca_secret, facts.services, facts.certificate_tags, instance=instance),)
 
 
 def identity_items(

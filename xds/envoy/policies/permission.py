@@ -22,7 +22,7 @@ from mesh.policy.merging.subset import Subset, Tag
 from mesh.resource import SERVICE_TAG
 from xds.envoy.draft import Draft, message, named_extension, stat_name
 from xds.envoy.limits import PERMISSIONS_KEPT
-from xds.envoy.messages import hcm
+from xds.envoy.messages import hcm, revocation
 from xds.envoy.policies import hooks
 from xds.model.identity.permissions import ByTags, Permissions, Rule, matches_id
 from xds.model.identity.tls import Security
@@ -85,7 +85,10 @@ def edit_zone_chain(draft: Draft, chain: Chain, listener: ZoneListener) -> None:
 
 def guards(text: str, mesh: str, security: Security) -> Sequence[Draft]:
     """The fields of the RBAC filters, all of which must admit a client. text: see xds/model/identity/permissions.py."""
-    return _guards(text, mesh, bool(security.spiffe), security.has_mesh_ca, security.trusts_spiffe_ids)
+    filters = _guards(text, mesh, bool(security.spiffe), security.has_mesh_ca, security.trusts_spiffe_ids)
+    if security.revoked:
+        return (revocation.with_denial(filters[0], security.revoked), *filters[1:])
+    return filters
 
 
 @lru_cache(maxsize=PERMISSIONS_KEPT)

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from mesh import naming
+from mesh.kinds.security.revoked_instances import REVOKED_INSTANCES_MAX
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, derivation
 from xds.envoy.messages.cluster_names import tagged_cluster_name
@@ -16,6 +17,7 @@ from xds.envoy.resources.backends import Backends, Item, Profile, eds_items
 from xds.envoy.resources.destinations import routes_to
 from xds.envoy.resources.outbound import outbound_listener, outbound_routes
 from xds.model import routes
+from xds.model.identity.spiffe import revoked_in
 from xds.model.identity.tls import Security, UpstreamTls
 from xds.model.inputs import policy_config, policy_sets
 from xds.model.inputs.cross_mesh_listeners import (
@@ -131,5 +133,9 @@ def open_to_all(ctx: Context, security: Security, *, unified: bool) -> tuple[Sec
     """The security of a cross-mesh listener, which accepts proxies of any mesh, and the secret with their CAs."""
     name = naming.ca_secret_name(ALL_MESHES, unified=unified)
     prefixes = tuple(naming.domain_prefix(mesh) for mesh in secured_meshes(ctx))
-    opened = replace(security, ca_secret=name, trust_prefixes=prefixes)
+    # The owner of another mesh can write its list by hand, and must not be able to inflate this listener.
+    revoked = [
+        entry for mesh in secured_meshes(ctx) for entry in revoked_in(ctx, mesh)[:REVOKED_INSTANCES_MAX]
+    ]
+    opened = replace(security, ca_secret=name, trust_prefixes=prefixes, revoked=tuple(revoked))
     return opened, Item(SECRET, name, authorities.query(name, ALL_MESHES))

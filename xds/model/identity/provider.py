@@ -18,7 +18,7 @@ class Identity(NamedTuple):
 
     identity_secret, ca_secret: names of the secrets; ca_secret is "" if the plan itself contains it. services, tags:
     contained in the certificate. provider: name of a MeshIdentity, "" for the mesh's own CA. by_agent: Envoy gets it
-    from SPIRE, not from the control plane.
+    from SPIRE, not from the control plane. instance: the ID by which it can be revoked (ADR 167).
     """
 
     mesh: str
@@ -30,14 +30,28 @@ class Identity(NamedTuple):
     provider: str = ""
     spiffe_id: str = ""
     by_agent: bool = False
+    instance: str = ""
 
     @property
     def uris(self) -> list[str]:
-        """The URIs in the certificate: its SPIFFE ID, or one for each service and one for each tag."""
+        """The URIs that policies select: its SPIFFE ID, or one for each service and one for each tag."""
         if self.spiffe_id:
             return [self.spiffe_id]
         services = [service_id(self.mesh, service) for service in self.services]
         return services + [f"kuma://{tag}/{value}" for tag, value in self.tags]
+
+    @property
+    def certificate_uris(self) -> list[str]:
+        """All URIs in the certificate. An external CA that signs tags also signs the instance ID in this form."""
+        # A URI of this scheme shows that a certificate has tags, so one without tags must not get it.
+        if self.instance and self.tags:
+            return [*self.uris, f"kuma://raftmesh.io/instance/{self.instance}"]
+        return self.uris
+
+    @property
+    def certificate_dns_name(self) -> str:
+        """The instance ID in a certificate without tags, such as an X.509-SVID, which must have only one URI."""
+        return f"{self.instance}.raftmesh.invalid" if self.instance and not self.tags else ""
 
     @property
     def issuer(self) -> str:

@@ -13,6 +13,7 @@ from mesh import naming
 from mesh.formats.pem import certificates_in
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.security.meshidentity import MESH_IDENTITY, MESH_TRUST
+from mesh.kinds.security.revoked_instances import RevokedInstance, revoked_instances
 from mesh.kinds.security.transition import transition_of
 from mesh.proxies.coverage import allows_plain_text
 from mesh.proxies.identity import announced_ids, identities_selecting, identity_for, is_in_use, valid_id
@@ -80,6 +81,17 @@ def trusts(ctx: Context, mesh: str) -> tuple[tuple[str, bytes], ...]:
 @derivation
 def security_of(ctx: Context, mesh: str, spiffe: Spiffe | None, unified: bool) -> Security | None:
     """Return the mTLS settings of a proxy with this identity, or else with the CA of its mesh; None for plain text."""
+    security = _security(ctx, mesh, spiffe, unified)
+    return None if security is None else replace(security, revoked=revoked_in(ctx, mesh))
+
+
+@derivation
+def revoked_in(ctx: Context, mesh: str) -> tuple[RevokedInstance, ...]:
+    """Return the revoked instances of a mesh. Revoking a token changes the same Secret, but not this result."""
+    return tuple(revoked_instances(ctx, mesh).values())
+
+
+def _security(ctx: Context, mesh: str, spiffe: Spiffe | None, unified: bool) -> Security | None:
     settings = mesh_facts(ctx, mesh)
     if settings is None:
         return None

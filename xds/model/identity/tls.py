@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
 from mesh import naming
+from mesh.kinds.security.revoked_instances import RevokedInstance
 from xds.model.inputs.facts import Destination, DestinationPort, MeshFacts, Pairs
 
 # A SPIRE agent serves certificates under their SPIFFE IDs, and under this name the CAs of all its trust domains.
@@ -20,7 +21,7 @@ class Security:
     servers are verified by the ids that their destinations declare. permissive: whether an inbound accepts unencrypted
     requests unless a MeshTLS says otherwise; accepts_plain: whatever it says. has_mesh_ca: peers may have certificates
     of `Mesh.mtls`. names_servers: whether servers must have an identity of their destination. offers_h2: peers may be
-    proxyless, and gRPC needs the protocol h2 in the handshake (ALPN).
+    proxyless, and gRPC needs the protocol h2 in the handshake (ALPN). revoked: the clients that servers refuse.
     """
 
     identity_secret: str
@@ -32,6 +33,7 @@ class Security:
     has_mesh_ca: bool = True
     names_servers: bool = True
     offers_h2: bool = False
+    revoked: tuple[RevokedInstance, ...] = ()
 
     @property
     def trusts_spiffe_ids(self) -> bool:

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from cp.auth.tokens import USER, read_revocations
+from cp.auth.tokens import USER, read_revocations, unverified_claims
 from tests.support.cli.running import Cli
+from tests.support.cp.auth.endpoints import store
 from tests.support.cp.auth.token_life import ISSUER, admits, issued
 from tests.support.cp.worker import ApiFactory
 
@@ -48,3 +49,24 @@ async def test_a_federated_zone_revokes_only_tokens_of_its_users(cli: Cli, make_
     for each in "ab":
         assert (await cli("revoke", "user-token", "--id", each, api=api)).err == ""
     assert read_revocations(api.worker.live.view, USER).ids == {"a", "b"}
+
+
+async def test_a_revoked_instance_is_refused_with_any_token(cli: Cli, make_api: ApiFactory) -> None:
+    api = await make_api(**ISSUER)
+    await api.mesh()
+    assert "has no Dataplane" in (await cli("revoke", "dataplane", "dp-1", api=api)).err
+    own = await issued(api, "dataplane")
+    names = {"mesh": "default", "name": "dp-1"}
+    networking = {"address": "10.0.0.1", "inbound": [{"port": 80, "tags": {"kuma.io/service": "dp"}}]}
+    credential = {"id": unverified_claims(own)["jti"], "name": "dp-1"}
+    await store(api, {"type": "Dataplane", **names, "networking": networking})
+    await store(api, {"type": "DataplaneInsight", **names, "metadata": {"credential": credential}})
+    jane = {"Authorization": f"Bearer {await issued(api, 'user')}"}
+    path = "/meshes/default/revoked-instances"
+    assert (await api.call("POST", path, {"name": "dp-1"}, headers=jane)).status == 403
+    assert "switch mTLS on" in (await cli("revoke", "dataplane", "dp-1", api=api)).err
+    later = await issued(api, "dataplane")
+    assert "this instance is revoked" in await admits(api, "dataplane", later)
+    assert (await cli("readmit", "dataplane", "dp-1", api=api)).status == 0
+    assert await admits(api, "dataplane", later) == ""
+    assert "the token is revoked" in await admits(api, "dataplane", own)

@@ -22,10 +22,11 @@ from xds.envoy.draft import (
     serialized,
     wrap_value,
 )
-from xds.envoy.messages import hcm, routes, traffic_stats, transparency
+from xds.envoy.messages import hcm, revocation, routes, traffic_stats, transparency
 from xds.envoy.messages.sockets import ALPN_MESH, downstream_socket, server_socket
 from xds.envoy.policies import hooks
 from xds.envoy.policies.faultinjection import TAGS_HEADER, tags_header
+from xds.envoy.policies.permission import HTTP_RBAC
 from xds.envoy.resources.backends import GATEWAY_BUFFER_BYTES
 from xds.envoy.resources.gateway.hostnames import ANY_HOST, normalize_hostname
 from xds.model.gateway import GatewayHost, GatewayListener
@@ -182,6 +183,9 @@ def _chains(value: GatewayListener) -> Iterator[Draft]:
     for hostname, route_config in value.route_configs:
         hosts = (host for host in value.hosts if value.has_one_chain or host.hostname == hostname)
         filters = [added for host in hosts for added in _host_filters(host)]
+        if value.security is not None and value.security.revoked:
+            rules = revocation.denial(value.security.revoked)
+            filters.insert(0, named_extension("raftmesh.rbac.revoked", HTTP_RBAC, {"rules": rules}))
         chain: Draft = {"filters": [_manager(value.name, route_config, filters)]}
         if value.security is not None:
             chain["filter_chain_match"] = {

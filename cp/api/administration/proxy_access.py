@@ -1,0 +1,209 @@
+"""Revoke an instance with all its certificates, and readmit it (ADR 167)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Annotated
+
+import msgspec
+from aiohttp import web
+
+from cp.api.administration.revocations import TITLE, authorize_revocation, change_list
+from cp.api.context import Context
+from cp.api.requests.consistency import view_for
+from cp.api.routing import Json, route
+from cp.api.schemas import FLAG, READ, TEXT, array, obj
+from cp.auth.revocations import ID, Revocations
+from cp.auth.rights import Right
+from cp.auth.tokens import of_dataplanes
+from cp.net.request_body import read_object
+from cp.problems import Problem, bad_request
+from cp.proxies.lifecycle.presence import insight_key
+from cp.runtime.settings.external_services import external_backends
+from mesh.features import Feature
+from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.kinds.proxies.pods import is_pod, name_in_zone
+from mesh.kinds.security.revoked_instances import (
+    REVOKED_INSTANCES_MAX,
+    Instance,
+    RevokedInstance,
+    instance_of,
+    parse_instances,
+    revoked_instances,
+)
+from mesh.proxies.coverage import allows_plain_text
+from mesh.proxies.credential import Credential, credential_in
+from mesh.proxies.identity import identity_for
+from mesh.resource import Resource, is_proxyless
+from mesh.view import View
+
+READMIT_TITLE = "Could not readmit"
+_Name = Annotated[str, msgspec.Meta(max_length=253)]
+_INSTANCE = obj({"id": TEXT, "zone": TEXT, "name": TEXT, "podUid": TEXT, "keepConnections": FLAG})
+
+
+class _Revocation(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="camel"):
+    name: Annotated[str, msgspec.Meta(min_length=1, max_length=253)]
+    zone: _Name = ""
+    pod_uid: _Name = ""
+    keep_connections: bool = False
+
+
+@route(
+    "GET /meshes/{mesh}/revoked-instances",
+    right=Right.READ,
+    tag="tokens",
+    response=obj({"items": array(_INSTANCE)}),
+    parameters=READ,
+)
+async def list_revoked_instances(request: web.Request, context: Context, mesh: str) -> Json:
+    """The revoked instances of a mesh."""
+    revoked = revoked_instances(await view_for(request, context), mesh)
+    return {"items": [_document(entry) for entry in revoked.values()]}
+
+
+@route(
+    "POST /meshes/{mesh}/revoked-instances",
+    right=Right.WRITE,
+    tag="tokens",
+    response=obj({"instance": _INSTANCE, "warnings": array(TEXT)}),
+    body=obj({"name": TEXT}, {"zone": TEXT, "podUid": TEXT, "keepConnections": FLAG}),
+)
+async def revoke_instance(request: web.Request, context: Context, mesh: str) -> Json:
+    """Revoke all certificates of a Dataplane, and its token unless others may share that."""
+    keys = of_dataplanes(mesh)
+    authorize_revocation(request, context, keys, "dataplane")
+    try:
+        asked = msgspec.convert(await read_object(request, TITLE), _Revocation)
+    except msgspec.ValidationError as error:
+        raise bad_request(str(error), TITLE) from None
+    view = await view_for(request, context)
+    if refusal := Feature.REVOKED_INSTANCES.refusal(view):
+        raise Problem(409, TITLE, refusal)
+    instance, dataplane = _resolve(context, view, mesh, asked)
+    entry = RevokedInstance(instance, asked.keep_connections)
+    token = credential_in(view.get(*insight_key(dataplane.key))) if dataplane else Credential()
+
+    def added_to(known: Revocations) -> Revocations:
+        known = _without(known, mesh, instance.id)
+        if len(parse_instances(mesh, known.encode())) >= REVOKED_INSTANCES_MAX:
+            raise Problem(
+                409,
+                TITLE,
+                f"the mesh has {REVOKED_INSTANCES_MAX} revoked instances, the maximum; remove those whose "
+                "certificates have expired with `raftmesh readmit dataplane`",
+            )
+        known = known.with_id(entry.encode())
+        return known.with_id(token.id) if _is_own(token, instance) else known
+
+    await change_list(request, context, keys, added_to, f"revoke the instance {instance.name[:200]}")
+    warnings = [*_token_warnings(token, instance), *_enforcement_warnings(view, mesh, dataplane)]
+    if context.config.mode == "global":
+        warnings.append("zones that run Kuma or an earlier release do not refuse revoked instances")
+    return {"instance": _document(entry), "warnings": warnings}
+
+
+@route("DELETE /meshes/{mesh}/revoked-instances/{name}", right=Right.WRITE, tag="tokens", response=obj({}))
+async def readmit_instance(request: web.Request, context: Context, mesh: str, name: str) -> Json:
+    """End the revocation of the instance with this ID. Its token stays revoked."""
+    keys = of_dataplanes(mesh)
+    authorize_revocation(request, context, keys, "dataplane")
+
+    def removed_from(known: Revocations) -> Revocations:
+        others = _without(known, mesh, name)
+        if others == known:
+            raise Problem(404, READMIT_TITLE, f"no revoked instance of mesh {mesh!r} has the ID {name!r}")
+        return others
+
+    await change_list(request, context, keys, removed_from, f"readmit {name[:200]}")
+    return {}
+
+
+def _resolve(context: Context, view: View, mesh: str, asked: _Revocation) -> tuple[Instance, Resource | None]:
+    """Return the requested instance, and its Dataplane if that still exists. Raises Problem."""
+    is_global = context.config.mode == "global"
+    own_zone = context.config.multizone.zone.name
+    if not is_global and asked.zone not in ("", own_zone):
+        raise bad_request(f"zone: must be this control plane's zone, {own_zone!r}", TITLE)
+    matches = []
+    for dataplane in DATAPLANE.list(view, mesh):
+        name = name_in_zone(dataplane) if is_global else dataplane.name
+        if asked.name not in (name, dataplane.name):
+            continue
+        if is_global:
+            # A copy has only the display name, which a label can change. A token has the real one.
+            name = credential_in(view.get(*insight_key(dataplane.key))).name or name
+        instance = instance_of(mesh, dataplane.zone if is_global else own_zone, name, dataplane.labels)
+        if asked.zone in ("", instance.zone) and asked.pod_uid in ("", instance.pod_uid):
+            matches.append((instance, dataplane))
+    if len(matches) > 1:
+        zones = ", ".join(sorted(instance.zone for instance, _ in matches))
+        raise Problem(409, TITLE, f"name: {asked.name!r} exists in the zones {zones}; choose one with --zone")
+    if matches:
+        return matches[0]
+    # A misspelled name must not look like a successful revocation.
+    if not asked.zone:
+        raise Problem(
+            404,
+            TITLE,
+            f"name: mesh {mesh!r} has no Dataplane {asked.name!r}; to revoke one that is gone, add "
+            f"--zone {'ZONE' if is_global else own_zone}, and for a pod also --pod-uid",
+        )
+    return Instance(mesh, asked.zone, asked.name, asked.pod_uid), None
+
+
+def _without(known: Revocations, mesh: str, instance_id: str) -> Revocations:
+    entries = (entry for entry in known.ids if entry.startswith("instance:"))
+    own = {entry for entry in entries if instance_id in parse_instances(mesh, entry.encode())}
+    return replace(known, ids=known.ids - own)
+
+
+def _is_own(token: Credential, instance: Instance) -> bool:
+    """Return whether the token admits only this name, so that revoking it stops no other instance."""
+    return not instance.pod_uid and token.name == instance.name and bool(ID.fullmatch(token.id))
+
+
+def _token_warnings(token: Credential, instance: Instance) -> Iterator[str]:
+    if instance.pod_uid or _is_own(token, instance):
+        return
+    if ID.fullmatch(token.id):
+        yield (
+            "its token has no name and stays valid, so its holder can register as another instance; replace it on "
+            f"the other machines, then run `raftmesh revoke dataplane-token --id {token.id} -m {instance.mesh}`"
+        )
+    else:
+        yield "no token of this instance is on record; if it has one, revoke that too"
+
+
+def _enforcement_warnings(view: View, mesh: str, dataplane: Resource | None) -> Iterator[str]:
+    """Yield the reasons why some server may still accept the instance."""
+    stored = MESH.get(view, "", mesh)
+    if stored is None:
+        return
+    identity = identity_for(view, dataplane) if dataplane else None
+    backend = stored.spec.enabled_ca
+    if dataplane and identity is None and backend is None:
+        yield "it has no certificate, so servers cannot tell its calls from others; switch mTLS on"
+    elif allows_plain_text(view, mesh) or (backend is not None and backend.mode == "PERMISSIVE"):
+        yield "servers in permissive mode still accept its calls without TLS"
+    if identity is not None and identity.spec.provider.type == "Spire":
+        yield "servers still accept its certificates from SPIRE; ban its agent, and deny its SPIFFE ID"
+        return
+    has_tags = dataplane is None or is_pod(dataplane) or any(dataplane.spec.tag_sets)
+    if identity is None and not has_tags and backend in external_backends(stored):
+        yield "it has no tags, so certificates of an external CA do not name it; deny its SPIFFE ID"
+    elif (identity is not None or not has_tags) and is_proxyless(stored.labels):
+        yield "its certificates have no tags, so proxyless servers may still accept it; deny its SPIFFE ID there"
+
+
+def _document(entry: RevokedInstance) -> Json:
+    instance = entry.instance
+    return {
+        "id": instance.id,
+        "zone": instance.zone,
+        "name": instance.name,
+        "podUid": instance.pod_uid,
+        "keepConnections": entry.keeps_connections,
+    }

@@ -1,0 +1,94 @@
+"""The instance ID in each certificate, and the instances that are revoked (ADR 167).
+
+A revoked instance is an entry in the token revocation list of its mesh (cp/auth/revocations.py), so it reaches other
+zones like a revoked token. Kuma takes it for an unknown token ID. Its parts are percent-encoded:
+
+    instance:ZONE:NAME:POD_UID:close     or, if open connections are kept, ...:keep
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import NamedTuple
+from urllib.parse import quote, unquote
+
+from mesh.kinds.proxies.pods import KUBERNETES, POD_UID
+from mesh.kinds.security.secrets import SECRET
+from mesh.reader import Reader
+from mesh.resource import ENV
+
+INSTANCE_ID = re.compile(r"instance-[0-9a-f]{32}")
+# Every inbound of the mesh has the whole list.
+REVOKED_INSTANCES_MAX = 100
+_ENTRY = re.compile(r"instance:([^:,\s]*):([^:,\s]+):([^:,\s]*):(close|keep)")
+
+
+class Instance(NamedTuple):
+    """A machine or pod with a Dataplane.
+
+    Attributes:
+        name: The Dataplane's name in its own zone.
+        pod_uid: Empty for a machine.
+    """
+
+    mesh: str
+    zone: str
+    name: str
+    pod_uid: str = ""
+
+    @property
+    def id(self) -> str:
+        """The name that all its certificates have, whichever replica and CA issued them."""
+        # A pod that replaces another under the same name, as in a StatefulSet, is another instance.
+        own = f"pod/{self.pod_uid}" if self.pod_uid else self.name
+        digest = hashlib.sha256(f"{self.mesh}\n{self.zone}\n{own}".encode()).hexdigest()
+        return f"instance-{digest[:32]}"
+
+
+class RevokedInstance(NamedTuple):
+    """An entry of the revocation list.
+
+    Attributes:
+        keeps_connections: Servers refuse its new connections and requests, but drain nothing.
+    """
+
+    instance: Instance
+    keeps_connections: bool = False
+
+    def encode(self) -> str:
+        """Return the text of the entry."""
+        parts = (self.instance.zone, self.instance.name, self.instance.pod_uid)
+        quoted = ":".join(quote(part, safe="") for part in parts)
+        return f"instance:{quoted}:{'keep' if self.keeps_connections else 'close'}"
+
+
+def instance_of(mesh: str, zone: str, name: str, labels: Mapping[str, str]) -> Instance:
+    """Return the instance of a Dataplane with these labels."""
+    # Outside Kubernetes, a proxy with an unbound token could change its ID by claiming a UID.
+    is_on_kubernetes = labels.get(ENV) == KUBERNETES
+    return Instance(mesh, zone, name, labels.get(POD_UID, "") if is_on_kubernetes else "")
+
+
+def revocation_list_name(mesh: str) -> str:
+    """Return the name of the Secret that lists a mesh's revoked tokens and instances."""
+    return f"dataplane-token-revocations-{mesh}"
+
+
+def revoked_instances(reader: Reader, mesh: str) -> Mapping[str, RevokedInstance]:
+    """Return the revoked instances of a mesh by their IDs."""
+    secret = SECRET.get(reader, mesh, revocation_list_name(mesh))
+    return {} if secret is None else parse_instances(mesh, secret.spec.value())
+
+
+@lru_cache(maxsize=32)
+def parse_instances(mesh: str, value: bytes) -> Mapping[str, RevokedInstance]:
+    """Return the instances in the value of a revocation list by their IDs."""
+    revoked: dict[str, RevokedInstance] = {}
+    # Lists that were merged after a restore may have both forms of an entry. "close" sorts first, and wins.
+    for *parts, connections in sorted(_ENTRY.findall(value.decode(errors="replace"))):
+        instance = Instance(mesh, *map(unquote, parts))
+        revoked.setdefault(instance.id, RevokedInstance(instance, connections == "keep"))
+    return revoked

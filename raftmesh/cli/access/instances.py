@@ -1,0 +1,88 @@
+"""`raftmesh revoke dataplane` and `raftmesh readmit`: shut one instance out, and let proxies in again."""
+
+from __future__ import annotations
+
+import sys
+from dataclasses import dataclass
+from urllib.parse import quote
+
+import click
+
+from raftmesh.cli.command import command, group
+from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.names import mesh_option
+from raftmesh.cli.output import show
+from raftmesh.cli.parameters import flag, output_option, pass_flags
+
+
+@dataclass(frozen=True)
+class RevocationFlags:
+    """The options of `revoke dataplane`."""
+
+    zone: str = flag(
+        "--zone", default="", help="its zone, if several have that name or the Dataplane is gone"
+    )
+    pod_uid: str = flag("--pod-uid", default="", help="the UID of a pod that is gone")
+    keep_connections: bool = flag(
+        "--keep-connections",
+        is_flag=True,
+        help="drain nothing; its open TCP connections and streams go on, too",
+    )
+
+
+@command("dataplane")
+@click.argument("name")
+@pass_flags(RevocationFlags)
+@mesh_option()
+@output_option()
+@connection_options
+def revoke_dataplane(
+    name: str, flags: RevocationFlags, mesh: str, output: str, connection: Connection
+) -> None:
+    """Revoke one instance, with all its certificates.
+
+    Envoy cannot close single connections, so all mTLS connections of the mesh are drained once.
+    """
+    body = {
+        "name": name,
+        "zone": flags.zone,
+        "podUid": flags.pod_uid,
+        "keepConnections": flags.keep_connections,
+    }
+    result = connection.client().call("POST", _revoked_path(mesh), body=body).body
+    effect = "its open connections stay open" if flags.keep_connections else "servers drain all connections"
+    show(output, result, f'revoked "{name}" of zone {result["instance"]["zone"]}; {effect}')
+    for warning in result["warnings"]:
+        print(f"Warning: {warning}", file=sys.stderr)
+
+
+@group()
+def readmit() -> None:
+    """Let refused proxies in again."""
+
+
+@readmit.command("dataplane")
+@click.argument("name")
+@mesh_option()
+@output_option()
+@connection_options
+def readmit_dataplane(name: str, mesh: str, output: str, connection: Connection) -> None:
+    """End the revocation of an instance, by its name or ID.
+
+    Its certificates count again, unless they have expired. Its token stays revoked.
+    """
+    client = connection.client()
+    revoked = client.call("GET", _revoked_path(mesh)).body["items"]
+    matches = [item for item in revoked if name in (item["name"], item["id"])]
+    if len(matches) != 1:
+        known = ", ".join(f"{item['name']} in {item['zone']} ({item['id']})" for item in matches or revoked)
+        raise CommandError(
+            f'"{name}": must be the name or ID of one revoked instance: {known or "there is none"}'
+        )
+    client.call("DELETE", f"{_revoked_path(mesh)}/{matches[0]['id']}")
+    show(output, matches[0], f'readmitted "{name}"; restart its proxy, with a new token if that was revoked')
+
+
+def _revoked_path(mesh: str) -> str:
+    return f"/meshes/{quote(mesh, safe='')}/revoked-instances"

@@ -1,0 +1,72 @@
+"""The RBAC rules that refuse revoked instances, by the instance ID in their certificates (ADR 167)."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from typing import Any
+
+from mesh.kinds.security.revoked_instances import RevokedInstance
+from xds.envoy.draft import Draft, message, named_extension
+
+POLICY = "revoked-instance"
+_RBAC = "envoy.config.rbac.v3."
+_MATCHER = "xds.type.matcher.v3.Matcher"
+_INPUTS = {
+    "envoy.matching.inputs.uri_san": "envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput",
+    "envoy.matching.inputs.dns_san": "envoy.extensions.matching.common_inputs.ssl.v3.DnsSanInput",
+}
+
+
+def denial(revoked: tuple[RevokedInstance, ...]) -> Draft:
+    """Return the rules of a filter that refuses only these instances."""
+    policy = {"permissions": [{"any": True}], "principals": [_principal(revoked)]}
+    return {"action": "DENY", "policies": {POLICY: policy}}
+
+
+def with_denial(fields: Draft, revoked: tuple[RevokedInstance, ...]) -> Draft:
+    """Return the fields of a permission filter that also refuses these instances.
+
+    Another filter would change the listener, and would not apply to the next request of an open connection.
+
+    Args:
+        fields: Has a finished message, which is not changed: `matcher`, or `rules` with the action ALLOW.
+    """
+    if "matcher" in fields:
+        matcher = message(_MATCHER, {})
+        matcher.CopyFrom(_denying_matcher(revoked))
+        # Merging appends the other entries, and the first one that matches decides.
+        matcher.MergeFrom(fields["matcher"])
+        return fields | {"matcher": matcher}
+    rules = message(_RBAC + "RBAC", {})
+    rules.CopyFrom(fields["rules"])
+    for policy in rules.policies.values():
+        both = message(_RBAC + "Principal", {"and_ids": {"ids": [{"not_id": _principal(revoked)}]}})
+        both.and_ids.ids.add().or_ids.ids.extend(policy.principals)
+        del policy.principals[:]
+        policy.principals.append(both)
+    return fields | {"rules": rules}
+
+
+@lru_cache(maxsize=32)  # all inbounds of a mesh have the same
+def _principal(revoked: tuple[RevokedInstance, ...]) -> Any:
+    names = [{"authenticated": {"principal_name": _name(entry)}} for entry in revoked]
+    return message(_RBAC + "Principal", {"or_ids": {"ids": names}})
+
+
+@lru_cache(maxsize=32)
+def _denying_matcher(revoked: tuple[RevokedInstance, ...]) -> Any:
+    predicates = [
+        {"single_predicate": {"input": named_extension(name, input_type), "value_match": _name(entry)}}
+        for entry in revoked
+        for name, input_type in _INPUTS.items()
+    ]
+    action = named_extension(
+        "envoy.filters.rbac.action", _RBAC + "Action", {"name": POLICY, "action": "DENY"}
+    )
+    first = {"predicate": {"or_matcher": {"predicate": predicates}}, "on_match": {"action": action}}
+    return message(_MATCHER, {"matcher_list": {"matchers": [first]}})
+
+
+def _name(entry: RevokedInstance) -> Draft:
+    """IDs are in lower case, so `ignore_case` changes no decision. It tells xds/ecds/access.py not to drain."""
+    return {"contains": entry.instance.id, "ignore_case": entry.keeps_connections}
