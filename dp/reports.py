@@ -94,7 +94,8 @@ class NotRecorded(Exception):
 class Reports:
     """The reports of one runner.
 
-    cache_error: returns why the cache cannot be written, or "". redirection_error: the same for redirected traffic.
+    cache_error: returns why the cache or the token cannot be written, or "".
+    redirection_error: the same for redirected traffic.
     unknown_name: returns a name of the mesh that the application keeps looking up in vain, or "".
     opa_error: returns why OPA does not decide as the policies say, or "".
     """

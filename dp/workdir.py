@@ -51,10 +51,10 @@ def locked_dir(path: Path, option: str) -> Iterator[Path]:
         with contextlib.suppress(FileExistsError):
             path.mkdir(mode=0o700)
         _check_ours(path, path.lstat(), option)
-        descriptor = os.open(path / LOCK, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+        descriptor = _open_lock(path / LOCK)
     except OSError as error:
         raise BadInput(f"{option} {path}: {error.strerror}") from None
-    with open(descriptor, "r+") as lock:
+    with open(descriptor) as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -63,10 +63,21 @@ def locked_dir(path: Path, option: str) -> Iterator[Path]:
                 f"{option} {path}: another `raftmesh dp run` (process {process}) runs this proxy; "
                 f"stop it first, or use another --name or {option}"
             ) from None
-        lock.truncate(0)
-        lock.write(str(os.getpid()))
-        lock.flush()
+        # The lock holds without the process ID, also on a full or read-only disk.
+        with contextlib.suppress(OSError):
+            os.ftruncate(descriptor, 0)
+            os.write(descriptor, str(os.getpid()).encode())
         yield path
+
+
+def _open_lock(path: Path) -> int:
+    """Open a lock file; only for reading if its directory has become read-only since an earlier run."""
+    try:
+        return os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+    except OSError:
+        if not path.exists():
+            raise
+        return os.open(path, os.O_RDONLY | os.O_NOFOLLOW)
 
 
 def runner_process(path: Path) -> int:
@@ -99,6 +110,23 @@ def _check_ours(path: Path, status: os.stat_result, option: str) -> None:
 def write_bootstrap(directory: Path, bootstrap: bytes) -> Path:
     """Write the bootstrap. Returns its path. Raises Unwritable."""
     return write_private(directory / BOOTSTRAP, bootstrap)
+
+
+def write_token(path: Path, token: str) -> None:
+    """Replace the token that Envoy reads; on a full disk, within the blocks that the file has. Raises Unwritable."""
+    try:
+        write_private(path, token.encode())
+    except Unwritable as unwritable:
+        try:
+            with open(path, "r+b", buffering=0) as file:
+                size = os.fstat(file.fileno()).st_size
+                # Readers ignore trailing spaces. The file grows first, so that a failure leaves the former token.
+                padded = token.encode().ljust(size)
+                if os.pwrite(file.fileno(), b" " * (len(padded) - size), size) < len(padded) - size:
+                    raise unwritable
+                os.pwrite(file.fileno(), padded, 0)
+        except OSError:
+            raise unwritable from None
 
 
 def write_private(path: Path, content: bytes) -> Path:

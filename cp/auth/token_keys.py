@@ -11,11 +11,23 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from cp.auth.tokens import InvalidToken, Keys, read_public_key, verify
+import jwt
+
+from cp.auth.tokens import (
+    InvalidToken,
+    Keys,
+    claims_if_signed,
+    key_id,
+    read_public_key,
+    unverified_claims,
+    verify,
+)
+from cp.limits import TOKEN_CHARS_MAX
 from cp.runtime.settings.api_server import PublicKey, Validator
 from cp.runtime.settings.ports import Unusable
 from cp.runtime.settings.proxies import ProxyToken
 from mesh.reader import Reader
+from mesh.records import READMITTED_TOKENS
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,9 +54,29 @@ class Verifier:
         public, ignore_expiry = self.public_keys(keys), is_open and not self.closes_on_expiry
         if not self.use_secrets and not public:
             raise InvalidToken("no key is configured to verify such tokens")
+        ignore_expiry = ignore_expiry or _is_readmitted(reader, keys, token, now_s)
         return verify(
             reader, keys, token, now_s, public, use_secrets=self.use_secrets, ignore_expiry=ignore_expiry
         )
+
+    def signed_claims(self, reader: Reader, keys: Keys, token: str) -> dict[str, Any]:
+        """Return the claims of a token with a valid signature, otherwise {}. This must not decide on access."""
+        try:
+            kid = key_id(token)
+        except (jwt.PyJWTError, ValueError):
+            return {}
+        if (configured := self.public_keys(keys).get(kid)) is not None:
+            return claims_if_signed(token, [configured])
+        return claims_if_signed(token, keys.verifying(reader, kid) if self.use_secrets else [])
+
+
+def _is_readmitted(reader: Reader, keys: Keys, token: str, now_s: float) -> bool:
+    """Return whether an operator has waived the expiry of this token (cp/enrollment/readmission.py)."""
+    readmitted = READMITTED_TOKENS.get(reader, keys.revocations)
+    if not readmitted or len(token) > TOKEN_CHARS_MAX:
+        return False
+    claims = unverified_claims(token)
+    return isinstance(claims.get("exp"), int | float) and now_s < readmitted.get(str(claims.get("jti")), 0)
 
 
 def verifier(settings: Validator, path: str) -> Verifier:

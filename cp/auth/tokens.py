@@ -149,6 +149,11 @@ def of_dataplanes(mesh: str) -> Keys:
     return Keys("Secret", mesh, prefix, revocations, _OF_DATAPLANES)
 
 
+def of_proxies(mesh: str) -> Keys:
+    """Return the keys of a mesh's proxy tokens; for the mesh "", those of zone proxies."""
+    return of_dataplanes(mesh) if mesh else ZONE
+
+
 # --- keys ---------------------------------------------------------------------------------
 
 
@@ -330,6 +335,14 @@ def verify(
     if read_revocations(reader, keys).covers(claims):
         raise InvalidToken("the token is revoked")
     return dict(claims)
+
+
+def claims_if_signed(token: str, pems: Sequence[bytes]) -> dict[str, Any]:
+    """Return the claims if one of the keys signed the token, otherwise {}. It may be expired or revoked."""
+    try:
+        return dict(_signed_claims(token, pems)) if pems else {}
+    except (jwt.PyJWTError, ValueError):
+        return {}
 
 
 def _other_type(token: str, keys: Keys) -> str:

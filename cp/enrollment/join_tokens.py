@@ -129,10 +129,11 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
         own["exp"], own["jti"], digest, str(uuid.uuid4()), revocations.issue_time(name, now_s)
     )
     claims = _claims(join, name, holder, now_s)
+    used = JoinTokenUses(own["exp"], uses.count + 1, join.uses, mesh, join.name_prefix, own.get("iat", 0))
     records = (
         ISSUED_TOKEN.resource(record_of(claims, issuers_of(reader, own["jti"]), own["jti"]), holder.id),
         JOINED_NAME.resource(holder, name_digest),
-        JOIN_TOKEN_USES.resource(JoinTokenUses(own["exp"], uses.count + 1), own["jti"]),
+        JOIN_TOKEN_USES.resource(used, own["jti"]),
     )
     # A revocation of the join token's issuer either finds the new record, or makes this transaction fail.
     unchanged = (*(record.key for record in records), dataplane.key, *keys.revocation_lists)

@@ -431,6 +431,7 @@ class Worker:
         opened = self.open_port(server.interface, server.port, "dpServer.port")
         await proxies.start(opened)
         self.environment.services.extend((proxies.holds, Progress(source.when_derived, issuer.is_current)))
+        self.environment.services.append(proxies.refusals)
         if interval_s := self.config.xds_server.consistency_check_interval:
             zone = self.config.multizone.zone.name
             auditor = Auditor(source.source_of, self.connections, zone, self.metrics, interval_s)

@@ -21,7 +21,7 @@ from dp.credentials.renewal import Outcome, Renewer, TokenResponse
 from dp.credentials.state import State, StateFile
 from dp.errors import BadInput, RunnerError, Unwritable
 from dp.options import Options, token_in_file
-from dp.workdir import write_private
+from dp.workdir import write_token
 from mesh.proxies.types import SIDECAR
 from mesh.tasks.backoff import Backoff
 
@@ -40,7 +40,11 @@ EXPIRED: Final = "the token has expired"
 
 
 class Credential:
-    """The token of one proxy. renew: see Renewer.renew. clock: Unix seconds."""
+    """The token of one proxy. renew: see Renewer.renew. clock: Unix seconds.
+
+    Attributes:
+        write_error: Why the token is not written for Envoy or for the next runner; "" if it is.
+    """
 
     def __init__(
         self,
@@ -52,7 +56,7 @@ class Credential:
         self._options, self._file, self._clock = options, file, clock
         self._renew = renew or Renewer(options).renew
         self._state = self._kept = State()  # in use; in the state file
-        self._is_written = True
+        self.write_error = ""
         self._life_s = 0.0  # as far as it is known
         self._backoff = Backoff(PAUSE_S_MIN, RETRY_S_MAX)
         self._reported: Outcome | None = None
@@ -100,7 +104,7 @@ class Credential:
 
     async def start(self) -> None:
         """Obtain the token, and write it for Envoy. Raises RunnerError."""
-        write_private(self._options.current_token_path, (await self.obtain()).encode())
+        write_token(self._options.current_token_path, await self.obtain())
 
     async def run(self) -> None:
         """Renew the token and follow its file, until cancelled."""
@@ -123,7 +127,7 @@ class Credential:
         end_s, wall_end_s = elapsed() + wait_s, self._clock() + wait_s
         while (left_s := min(end_s - elapsed(), wall_end_s - self._clock())) > 0:
             await asyncio.sleep(min(max(left_s, 0.001), CHECK_S))
-            if not self._is_written:
+            if self.write_error:
                 self._use(self._state)
             if self._options.token_file and (token := self._replacement()):
                 log.info("token: %s was replaced; Envoy's next stream uses it", self._options.token_file)
@@ -181,16 +185,16 @@ class Credential:
         """Write a new token for Envoy and for the next runner. After a failure, `_wait` tries again."""
         self._state, errors = state, []
         for write in (
-            lambda: write_private(self._options.current_token_path, state.token.encode()),
+            lambda: write_token(self._options.current_token_path, state.token),
             self._save,
         ):
             try:
                 write()
             except Unwritable as error:
                 errors.append(error)
-        if errors and self._is_written:
+        if errors and not self.write_error:
             log.error("%s", errors[0])
-        self._is_written = not errors
+        self.write_error = str(errors[0]) if errors else ""
 
     # --- renewal ----------------------------------------------------------------------------------
 

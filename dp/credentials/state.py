@@ -126,7 +126,9 @@ def state_file(options: Options, cache_key: bytes | None = None) -> StateFile:
     if options.state_dir is not None:
         with contextlib.suppress(OSError):
             options.state_dir.mkdir(mode=0o700, parents=True)
-        if not (options.state_dir.is_dir() and os.access(options.state_dir, os.W_OK | os.X_OK)):
+        is_writable = options.state_dir.is_dir() and os.access(options.state_dir, os.W_OK | os.X_OK)
+        # A directory that has become read-only still has the token of the last run.
+        if not is_writable and not os.path.exists(options.state_dir / name):
             raise BadInput(
                 f"--state-dir {options.state_dir}: must be a directory that this user can write to"
             )

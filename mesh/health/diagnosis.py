@@ -164,7 +164,10 @@ def _of_proxy(proxy: ProxySummary, now_s: float) -> Iterator[Diagnostic]:
         yield diagnostic("proxy-duplicated", subject, message)
     if proxy.cache_error:
         yield diagnostic(
-            "cache-not-written", subject, "has a runner that cannot write its cache", proxy.cache_error
+            "cache-not-written",
+            subject,
+            "has a runner that cannot write its cache or token",
+            proxy.cache_error,
         )
     if proxy.redirection_error:
         yield diagnostic(

@@ -124,6 +124,14 @@ CODES: dict[str, tuple[Severity, str]] = {
         "give the control plane's service account these rights, or list the namespaces in which it has them in "
         "runtime.kubernetes.namespaces",
     ),
+    "proxy-refused": (
+        "error",
+        "correct its token or Dataplane; if the token has only expired, run raftmesh readmit expired-tokens",
+    ),
+    "enrollment-refused": (
+        "error",
+        "correct the machine's Dataplane, or give new machines another token from raftmesh generate join-token",
+    ),
     "no-instances": (
         "error",
         "start an instance; if the service is retired, remove the outbounds and routes that lead to it",
@@ -131,7 +139,7 @@ CODES: dict[str, tuple[Severity, str]] = {
     "no-healthy-endpoint": ("error", "start its proxies and applications, or delete their Dataplanes"),
     "configuration-rejected": ("error", "correct or undo the change that caused it"),
     "authority-expired": ("error", _ROTATE),
-    "token-expired": ("error", _REPLACE),
+    "token-expired": ("error", f"run raftmesh readmit expired-tokens if its runner renews; or {_REPLACE}"),
     "certificate-expired": ("error", _RENEW),
     "traffic-denied": (
         "error",
@@ -282,6 +290,11 @@ CODES: dict[str, tuple[Severity, str]] = {
     ),
     "authority-expiring": ("warning", _ROTATE),
     "admin-ca-expiring": ("warning", "delete this secret; the control plane creates a new one"),
+    "revoked-proxy-connects": ("warning", "stop that machine, or set it up with a new name and token"),
+    "join-token-ending": (
+        "warning",
+        "give new machines another token from raftmesh generate join-token; revoke this one if it is not needed",
+    ),
     "token-expiring": ("warning", _REPLACE),
     "certificate-expiring": ("warning", _RENEW),
     "kubernetes-deletions-held": (
@@ -370,8 +383,8 @@ CODES: dict[str, tuple[Severity, str]] = {
     ),
     "cache-not-written": (
         "warning",
-        "free some space or correct the permissions of its --cache-dir; until then it would start with an outdated "
-        "configuration, or not at all, if no control plane is reachable",
+        "free some space or correct the permissions of its directories; until then it may start with an outdated "
+        "configuration or token, or not at all",
     ),
     "redirection-broken": (
         "error",

@@ -35,6 +35,11 @@ class Credential(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"
     name: str = ""
     issued: float | None = None
 
+    @property
+    def claims(self) -> dict[str, object]:
+        """The claims by which the token can be revoked."""
+        return {"jti": self.id, "iat": self.issued, "Name": self.name}
+
 
 def credential_in(insight: Resource | None) -> Credential:
     """Return the record in an insight; an empty one if there is none, or an invalid one from another zone."""

@@ -17,6 +17,7 @@ from mesh.records.kubernetes import SourceStatus
 from mesh.records.links import Allowed, GlobalLink, Holder, LinkStatus, Position, Takeover
 from mesh.records.permissions import Permissions
 from mesh.records.record import Record
+from mesh.records.refusals import Refusal
 from mesh.records.tokens import IssuedToken
 from mesh.records.values import Called, Epoch, Failure, JoinedName, JoinTokenUses, ServiceAccountKeys
 
@@ -51,6 +52,10 @@ GUARD_PLAN = Record("guard-plan.", GuardPlan, unreadable=None, cached=32)
 JOIN_TOKEN_USES = Record("enrollment-uses-", JoinTokenUses)
 # By a hash of the mesh and the name of a proxy that has joined with such a token.
 JOINED_NAME = Record("enrollment-name-", JoinedName)
+# By hashes of the mesh and the ID of a token: why it was last refused (cp/enrollment/refusals.py).
+REFUSAL = Record("refusal.", Refusal, unreadable=None, cached=1024)
+# By the name of a revocation list: the IDs of expired tokens, and until when each is accepted, in Unix seconds.
+READMITTED_TOKENS = Record("readmitted.", dict[str, int], unreadable=None, cached=32)
 # By host name in lower case: its IP address (mesh/proxies/host_addresses.py).
 HOST_ADDRESS = Record("address-of.", str)
 # By mesh: the step at which its proxies are while mTLS is switched on or off (mesh/proxies/mtls_rollout.py).

@@ -35,11 +35,19 @@ class Called(msgspec.Struct, frozen=True):
     is_observed: bool = False
 
 
-class JoinTokenUses(msgspec.Struct, frozen=True):
-    """How often a join token was used. expires_s: when the token expires, in Unix seconds."""
+class JoinTokenUses(msgspec.Struct, frozen=True, omit_defaults=True):
+    """How often a join token was used. Times are Unix seconds.
+
+    Attributes:
+        limit: The number of uses that it allows. Earlier builds recorded neither this nor the fields after it.
+    """
 
     expires_s: float
     count: int
+    limit: int = 0
+    mesh: str = ""
+    name_prefix: str = ""
+    issued_s: float = 0.0
 
 
 class JoinedName(msgspec.Struct, frozen=True):

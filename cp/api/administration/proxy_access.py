@@ -1,7 +1,8 @@
-"""Revoke an instance with all its certificates, and readmit it (ADR 167)."""
+"""Revoke an instance with all its certificates, and readmit it (ADR 167); readmit expired tokens (ADR 168)."""
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Annotated
@@ -11,21 +12,30 @@ from aiohttp import web
 
 from cp.api.administration.revocations import TITLE, authorize_revocation, change_list
 from cp.api.context import Context
+from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
+from cp.api.resources.crud import origin_of
 from cp.api.routing import Json, route
-from cp.api.schemas import FLAG, READ, TEXT, array, obj
+from cp.api.schemas import DURATION, FLAG, READ, TEXT, TIME, array, obj
 from cp.auth.revocations import ID, Revocations
 from cp.auth.rights import Right
-from cp.auth.tokens import of_dataplanes
+from cp.auth.tokens import of_dataplanes, of_proxies
+from cp.enrollment.readmission import TOKENS_MAX, WINDOW_S_MAX, expired_tokens, readmission_record
+from cp.limits import INDEX_WAIT_S
 from cp.net.request_body import read_object
 from cp.problems import Problem, bad_request
 from cp.proxies.lifecycle.presence import insight_key
+from cp.runtime.provenance import request_id
 from cp.runtime.settings.external_services import external_backends
+from kds.submission import guard_unchanged, put_of
+from mesh.documents.codec import rfc3339
 from mesh.features import Feature
+from mesh.formats.durations import parse_lifetime_s
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.pods import is_pod, name_in_zone
 from mesh.kinds.security.revoked_instances import (
+    INSTANCE_ID,
     REVOKED_INSTANCES_MAX,
     Instance,
     RevokedInstance,
@@ -36,8 +46,10 @@ from mesh.kinds.security.revoked_instances import (
 from mesh.proxies.coverage import allows_plain_text
 from mesh.proxies.credential import Credential, credential_in
 from mesh.proxies.identity import identity_for
+from mesh.registry import KINDS
 from mesh.resource import Resource, is_proxyless
 from mesh.view import View
+from raftstore.types import Txn
 
 READMIT_TITLE = "Could not readmit"
 _Name = Annotated[str, msgspec.Meta(max_length=253)]
@@ -49,6 +61,12 @@ class _Revocation(msgspec.Struct, frozen=True, forbid_unknown_fields=True, renam
     zone: _Name = ""
     pod_uid: _Name = ""
     keep_connections: bool = False
+
+
+class _Readmission(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="camel"):
+    mesh: _Name = ""
+    ids: Annotated[frozenset[str], msgspec.Meta(max_length=TOKENS_MAX)] = frozenset()
+    valid_for: str = "1h"
 
 
 @route(
@@ -73,12 +91,12 @@ async def list_revoked_instances(request: web.Request, context: Context, mesh: s
 )
 async def revoke_instance(request: web.Request, context: Context, mesh: str) -> Json:
     """Revoke all certificates of a Dataplane, and its token unless others may share that."""
-    keys = of_dataplanes(mesh)
-    authorize_revocation(request, context, keys, "dataplane")
     try:
         asked = msgspec.convert(await read_object(request, TITLE), _Revocation)
     except msgspec.ValidationError as error:
         raise bad_request(str(error), TITLE) from None
+    keys = of_dataplanes(mesh)
+    authorize_revocation(request, context, keys, "dataplane")
     view = await view_for(request, context)
     if refusal := Feature.REVOKED_INSTANCES.refusal(view):
         raise Problem(409, TITLE, refusal)
@@ -108,6 +126,8 @@ async def revoke_instance(request: web.Request, context: Context, mesh: str) -> 
 @route("DELETE /meshes/{mesh}/revoked-instances/{name}", right=Right.WRITE, tag="tokens", response=obj({}))
 async def readmit_instance(request: web.Request, context: Context, mesh: str, name: str) -> Json:
     """End the revocation of the instance with this ID. Its token stays revoked."""
+    if not INSTANCE_ID.fullmatch(name):
+        raise bad_request("name: must be the ID of an instance in the list", READMIT_TITLE)
     keys = of_dataplanes(mesh)
     authorize_revocation(request, context, keys, "dataplane")
 
@@ -119,6 +139,51 @@ async def readmit_instance(request: web.Request, context: Context, mesh: str, na
 
     await change_list(request, context, keys, removed_from, f"readmit {name[:200]}")
     return {}
+
+
+@route(
+    "POST /tokens/readmissions",
+    right=Right.WRITE,
+    tag="tokens",
+    response=obj({"expired": array(obj({"id": TEXT, "name": TEXT, "address": TEXT})), "until": TIME}),
+    body=obj({}, {"mesh": TEXT, "ids": array(TEXT), "validFor": DURATION}),
+)
+async def readmit_tokens(request: web.Request, context: Context) -> Json:
+    """List the expired tokens of a mesh's proxies, or of zone proxies, and accept those in `ids` for a while."""
+    try:
+        asked = msgspec.convert(await read_object(request, READMIT_TITLE), _Readmission)
+    except msgspec.ValidationError as error:
+        raise bad_request(str(error), READMIT_TITLE) from None
+    keys = of_proxies(asked.mesh)
+    context.access.authorize_resource(user_of(request, context), KINDS[keys.kind], keys.revocation_lists[0])
+    if context.config.mode == "global":
+        raise Problem(405, READMIT_TITLE, "proxies connect to their zone; readmit them there")
+    if context.config.api_server.read_only:
+        raise Problem(405, READMIT_TITLE, "apiServer.readOnly is true: this control plane accepts no writes")
+    view = await view_for(request, context)
+    now_s = context.live.clock.now()
+    until_s = int(now_s + _window_s(asked.valid_for))
+    expired = list(expired_tokens(view, asked.mesh, now_s))
+    if unknown := asked.ids - {token.id for token in expired}:
+        detail = f"ids: {min(unknown)[:64]!r} is not an expired, unrevoked token of a proxy; list them again"
+        raise Problem(409, READMIT_TITLE, detail)
+    if asked.ids:
+        record = readmission_record(view, asked.mesh, asked.ids, now_s, until_s)
+        cause = f"readmit {len(asked.ids)} expired tokens"
+        guard = guard_unchanged(view, record.key)
+        actor = origin_of(request, context).actor
+        outcome = await context.store.submit(Txn((put_of(record),), (guard,), actor, request_id(), cause))
+        if not outcome.applied:
+            raise Problem(409, READMIT_TITLE, "write conflict: somebody else has readmitted tokens; retry")
+        await context.live.wait_for(outcome.index, INDEX_WAIT_S)
+    return {"expired": [token._asdict() for token in expired], "until": rfc3339(until_s * 1000)}
+
+
+def _window_s(text: str) -> float:
+    with contextlib.suppress(ValueError):
+        if 0 < (seconds := parse_lifetime_s(text)) <= WINDOW_S_MAX:
+            return seconds
+    raise bad_request(f"validFor: must be a duration of at most {WINDOW_S_MAX // 3600}h", READMIT_TITLE)
 
 
 def _resolve(context: Context, view: View, mesh: str, asked: _Revocation) -> tuple[Instance, Resource | None]:

@@ -10,6 +10,7 @@ import contextlib
 import time
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
+from functools import cache
 from pathlib import Path
 from typing import Literal, NamedTuple
 
@@ -23,6 +24,8 @@ from cp.api.requests.scope import mesh_in_scope
 from cp.api.routing import Json, route
 from cp.api.schemas import FLAG, NUMBER, READ, SELECTION, TEXT, TIME, array, obj, one_of
 from cp.auth.rights import Right, Scope
+from cp.auth.tokens import of_proxies, read_revocations
+from cp.enrollment.problems import describe_join_token, join_tokens_in_use
 from cp.limits import DIAGNOSTICS_MAX
 from cp.pki.certificates.ca_backends import ReadFile
 from cp.pki.certificates.issuer import backend_of_issuer
@@ -58,8 +61,9 @@ _EXPIRATION = obj(
 class Expiration(NamedTuple):
     """Something that expires. Times are Unix seconds.
 
-    type, mesh, name: the resource that has it, or "Replica" and its id. source: the file of a certificate, or the
-    backend of a CA. notice_s: how long before its end an operator is told; None for a disconnected proxy.
+    type, mesh, name: the resource that has it, or "Replica" and its id. source: the file of a certificate, the
+    backend of a CA, or which join token of a Mesh it is. notice_s: how long before its end an operator is told; None
+    for a token that is of no use any more.
     """
 
     credential: Literal["certificate", "ca", "token"]
@@ -122,6 +126,7 @@ def of_resources(context: Context, reader: Reader) -> Iterator[Expiration]:
     yield from _of_cas(reader, context.source_files.read)
     # Tokens are renewed without a quorum too, but that cannot be recorded.
     yield from (each for each in _of_proxies(reader) if not (each.renews and context.live.stale_reason))
+    yield from _of_join_tokens(reader)
     for link in known_links(context.config, reader):
         if link.token_expires_s:  # a connected zone that renews may have a token for a minute
             notice_s = 0 if link.token_renews and link.connected else TOKEN_NOTICE_S
@@ -147,6 +152,10 @@ def diagnose_expirations(expirations: Iterable[Expiration], now_s: float) -> Ite
         elif expiration.credential == "ca":
             yield diagnostic(
                 "authority-expired" if is_over else "authority-expiring", subject, f"has a CA that {state}"
+            )
+        elif expiration.type == "Mesh":
+            yield diagnostic(
+                "join-token-ending", subject, f"has a join token that {state}", expiration.source
             )
         else:
             why = "was not renewed" if expiration.renews else "is not renewed automatically"
@@ -200,6 +209,7 @@ def _end_s(pem: bytes) -> float:
 
 
 def _of_proxies(reader: Reader) -> Iterator[Expiration]:
+    revocations = cache(lambda mesh: read_revocations(reader, of_proxies(mesh)))
     for kind, insight_kind in INSIGHT_OF_KIND.items():
         for insight in reader.list(insight_kind):
             token = credential_in(insight)
@@ -208,9 +218,19 @@ def _of_proxies(reader: Reader) -> Iterator[Expiration]:
             renews = token.renewed_for > 0
             notice_s = min(token.renewed_for * OVERDUE_SHARE, TOKEN_NOTICE_S) if renews else TOKEN_NOTICE_S
             subject = kind, insight.mesh, insight.name
-            is_online = insight.spec.is_online
+            is_revoked = revocations(insight.mesh).covers(token.claims)
             yield Expiration(
-                "token", *subject, _bounded(token.expires), notice_s if is_online else None, renews
+                "token", *subject, _bounded(token.expires), None if is_revoked else notice_s, renews
+            )
+
+
+def _of_join_tokens(reader: Reader) -> Iterator[Expiration]:
+    for token_id, uses in join_tokens_in_use(reader):
+        if uses.count < uses.limit:
+            notice_s = min((uses.expires_s - uses.issued_s) * OVERDUE_SHARE, TOKEN_NOTICE_S)
+            source = describe_join_token(token_id, uses)
+            yield Expiration(
+                "token", "Mesh", uses.mesh, uses.mesh, _bounded(uses.expires_s), notice_s, source=source
             )
 
 

@@ -21,6 +21,7 @@ from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, NUMBER, READ, TEXT, TIME, array, obj, query
 from cp.api.summaries.expirations import Expiration, diagnose_expirations
 from cp.auth.rights import Right, Scope
+from cp.enrollment.problems import admission_problems
 from cp.observability.diagnosis.kubernetes import kubernetes_problems
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.history import History
@@ -150,6 +151,7 @@ def diagnose_state(
             *unsupported_workloads(view),
             *untrusted_zones(view, zone),
             *(unwritten_logs(view, topology, zone, config.defaults.access_log_dirs) if zone else ()),
+            *admission_problems(view, zone, now_s),
             *diagnose_expirations(expiring, now_s),
             *unreachable_external_services(view),
             *unserved_inbounds(view),

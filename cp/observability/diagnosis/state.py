@@ -418,6 +418,10 @@ def _is_effect(effect: Diagnostic, cause: Diagnostic) -> bool:
             "calls-failing",
             "no-response",
         )
+    if cause.code == "proxy-refused":
+        # Advice to start a proxy that runs, or to replace a token that can be readmitted, would mislead.
+        is_same_proxy = bool(effect.instances) and effect.instances == cause.instances
+        return is_same_proxy and effect.code in ("proxy-offline", "token-expired")
     if cause.code == "proxy-offline":
         is_frozen = effect.code == "no-response" or (effect.code == "slow-application" and effect.instances)
         return bool(is_frozen or effect.code in _UNREACHED[:2]) and set(effect.instances) <= set(

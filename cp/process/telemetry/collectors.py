@@ -53,7 +53,7 @@ class Expirations(Collector):
         )
         tokens = GaugeMetricFamily(
             "token_expiration_timestamp_seconds",
-            "Earliest expiry time of a zone's or connected proxy's token that is not being renewed.",
+            "Earliest expiry time of a zone, proxy or join token that is not being renewed.",
             labels=["type", "mesh"],
         )
         first: dict[tuple[str, str], float] = {}
@@ -63,6 +63,8 @@ class Expirations(Collector):
                 files.add_metric([expiration.source], expiration.expires_s)
             elif expiration.credential == "ca":
                 cas.add_metric([expiration.mesh, expiration.source], expiration.expires_s)
+            elif expiration.type == "Mesh" and not expiration.is_announced(now_s):
+                continue  # a join token for an hour would raise the alert from its first use
             elif expiration.is_announced(now_s) or (
                 expiration.notice_s is not None and not expiration.renews
             ):

@@ -18,14 +18,16 @@ from aiohttp import web
 from cp.auth.issued.records import audit_token, record_of
 from cp.auth.tokens import InvalidToken, NoSigningKey, token_in, unverified_claims
 from cp.enrollment.join_tokens import CannotEnroll, enroll, verify_join_token
+from cp.enrollment.refusals import Refusals
 from cp.limits import INDEX_WAIT_S
 from cp.proxies.server.bootstrap import checked_dataplane, read_body
 from cp.proxies.server.bootstrap_request import BootstrapError
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
-from mesh.resource import Resource
+from mesh.resource import Resource, ResourceKey
 from raftstore.errors import StoreError
 from raftstore.port import Store
+from xds.server.addresses import plain_address
 
 log = logging.getLogger(__name__)
 
@@ -42,8 +44,9 @@ class _Request(msgspec.Struct, frozen=True):
 class Enroller:
     """Handles the requests of one worker, one after the other, so that they do not conflict with each other."""
 
-    def __init__(self, config: Config, store: Store, live: LiveView) -> None:
+    def __init__(self, config: Config, store: Store, live: LiveView, refusals: Refusals) -> None:
         self._config, self._store, self._live = config, store, live
+        self._refusals = refusals
         self._writing = asyncio.Lock()
 
     def routes(self) -> list[web.RouteDef]:
@@ -53,6 +56,13 @@ class Enroller:
         """Return the HTTP handler."""
         token = token_in(request.headers)
         mesh = str(unverified_claims(token).get("Mesh", ""))
+        name = ""
+
+        def refused(status: int, reason: str) -> web.Response:
+            address = plain_address(request.remote) if request.remote else ""
+            self._refusals.note(token, ResourceKey("Dataplane", mesh, name), address, reason)
+            return web.Response(status=status, text=reason)
+
         try:
             verify_join_token(self._live.view, mesh, token, self._live.clock.now())
             if not self._config.dp_server.authn.dp_proxy.dp_token.enable_issuer:
@@ -61,6 +71,7 @@ class Enroller:
                 )
             asked = msgspec.json.decode(await read_body(request), type=_Request)
             dataplane = checked_dataplane(asked.dataplane)
+            name = dataplane.name
             if dataplane.mesh != mesh:
                 raise CannotEnroll(f"the join token is for mesh {mesh!r}, not {dataplane.mesh!r}")
             async with asyncio.timeout(TIMEOUT_S), self._writing:
@@ -74,13 +85,13 @@ class Enroller:
             )
             return web.Response(text=issued, headers={"Cache-Control": "no-store"})
         except InvalidToken as error:
-            return web.Response(status=401, text=str(error))
+            return refused(401, str(error))
         except (CannotEnroll, NoSigningKey) as error:
-            return web.Response(status=409, text=str(error))
+            return refused(409, str(error))
         except (msgspec.DecodeError, RecursionError) as error:
             return web.Response(status=422, text=f"request: {error}")
         except BootstrapError as error:
-            return web.Response(status=error.status, text=error.text)
+            return refused(error.status, error.text)
         except (StoreError, TimeoutError) as error:
             return web.Response(status=503, text=str(error) or "the use was not recorded in time; retry")
 

@@ -12,6 +12,7 @@ from aiohttp.typedefs import Handler, Middleware
 
 from cp.auth.pod_tokens import PodTokens
 from cp.auth.token_watch import TokenWatch
+from cp.enrollment.refusals import RecordingAuthenticator, Refusals
 from cp.net.listener import DpServer
 from cp.pki.certificates.server_tls import proxies_context, server_files, trust_anchors
 from cp.proxies.lifecycle.connections import Connections
@@ -43,7 +44,7 @@ from xds.limits import FIRST_REQUEST_TIMEOUT_S
 from xds.server import stat_reports
 from xds.server.ads_server import AdsServer, Method
 from xds.server.load_reports import LoadSink
-from xds.server.stream_admission import Admission, RateLimiter
+from xds.server.stream_admission import Admission, Peer, RateLimiter
 
 MoreMethods = Callable[[stat_reports.Authenticate, WatchToken], Mapping[str, Method]]
 """Returns further gRPC methods by their paths, which check tokens with these functions."""
@@ -77,6 +78,7 @@ class Proxies:
         self._config, self._store, self._live, self._connections = config, store, live, connections
         self._renewal = TokenRenewal(store, live, config, live.clock.now)
         self._admission = TokenAdmission(live, config, renews=self._renewal.renews, pods=pods)
+        self.refusals = Refusals(live, config)
         self._tokens = ProxyTokens(TokenWatch(live, live.clock.now), self._admission.check)
         self._registrar = Registrar(
             config,
@@ -122,13 +124,17 @@ class Proxies:
     def _stream_admission(self, limiter: RateLimiter) -> Admission:
         return Admission(
             freshness=self._catch_up,
-            authenticator=self._admission,
+            authenticator=RecordingAuthenticator(self._admission, self.refusals),
             rate_limiter=limiter,
-            register=self._registrar.register,
+            register=self._register,
             token_id=self._admission.token_id,
             streams_per_token=self._config.xds_server.streams.per_token,
             watch_token=self._tokens.watching,
         )
+
+    async def _register(self, peer: Peer) -> None:
+        with self.refusals.recording(peer.node, peer.headers):
+            await self._registrar.register(peer)
 
     def _methods(self, traffic: TrafficSink | None, more: MoreMethods) -> Mapping[str, Method]:
         reports = stat_reports.StatReports(self._admission.admit_call, traffic, FIRST_REQUEST_TIMEOUT_S)
@@ -184,10 +190,11 @@ class Proxies:
             gateway_connections_max=self._config.proxy.gateway.global_downstream_max_connections,
         )
         app = web.Application()
-        app.add_routes(Bootstrap(settings, self._find, BootstrapAdmission(self._admission)).routes())
+        admission = RecordingAuthenticator(BootstrapAdmission(self._admission), self.refusals)
+        app.add_routes(Bootstrap(settings, self._find, admission).routes())
         app.add_routes(self._renewal.routes())
         app.middlewares.append(_audit_refusals(RefusalLog()))
-        app.add_routes(Enroller(self._config, self._store, self._live).routes())
+        app.add_routes(Enroller(self._config, self._store, self._live, self.refusals).routes())
         app.add_routes(RunnerReports(self._store, self._live, self._admission).routes())
         self._server = DpServer(
             self._ads,

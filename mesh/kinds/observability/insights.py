@@ -119,7 +119,7 @@ class DiscoverySubscription(Model):
     interrupted: set with it, so that a replica of release 0.1.0 does not delete the proxy either.
     state: why the proxy takes no traffic; refusedPorts: those at which Envoy does not listen, because it rejected their
     configuration (mesh/proxies/serving.py). runId: identifies one Envoy process of `raftmesh dp run`. cacheError: why
-    that runner cannot write its cache. redirectionError: why redirected traffic of its host fails.
+    that runner cannot write its cache or token. redirectionError: why redirected traffic of its host fails.
     unknownName: a name of the mesh that its application keeps looking up, and that does not exist.
     opaError: why its OPA does not decide as the policies say.
     sourceAddress: the IP address from which it connected. duplicate: another machine that claims its name.

@@ -12,7 +12,7 @@ from raftmesh.cli.command import command, group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import mesh_option
-from raftmesh.cli.output import show
+from raftmesh.cli.output import confirm_write, show
 from raftmesh.cli.parameters import flag, output_option, pass_flags
 
 
@@ -82,6 +82,43 @@ def readmit_dataplane(name: str, mesh: str, output: str, connection: Connection)
         )
     client.call("DELETE", f"{_revoked_path(mesh)}/{matches[0]['id']}")
     show(output, matches[0], f'readmitted "{name}"; restart its proxy, with a new token if that was revoked')
+
+
+@dataclass(frozen=True)
+class ReadmissionFlags:
+    """The options of `readmit expired-tokens`."""
+
+    name: str = flag("--name", default="", help="only the token of this proxy")
+    zone_proxies: bool = flag(
+        "--zone-proxies", is_flag=True, help="of ingresses and egresses, instead of a mesh"
+    )
+    valid_for: str = flag(
+        "--valid-for", default="1h", help="for how long they are accepted, and can be renewed"
+    )
+    yes: bool = flag("-y", "--yes", is_flag=True, help="do not ask")
+
+
+@readmit.command()
+@pass_flags(ReadmissionFlags)
+@mesh_option()
+@connection_options
+def expired_tokens(flags: ReadmissionFlags, mesh: str, connection: Connection) -> None:
+    """Accept the expired tokens of proxies for a while, so that their runners renew them."""
+    client = connection.client()
+    body = {"mesh": "" if flags.zone_proxies else mesh, "validFor": flags.valid_for}
+    listed = client.call("POST", "/tokens/readmissions", body=body).body["expired"]
+    tokens = [token for token in listed if flags.name in ("", token["name"])]
+    if not tokens:
+        print("no such proxy has an expired token that is not revoked")
+        return
+    for token in tokens:
+        attempt = f", refused at {token['address']}" if token["address"] else ""
+        print(f"{token['name'] or '(any name)'}: token {token['id']}{attempt}")
+    if confirm_write(flags.yes):
+        # Only the tokens that the operator has seen, not one that was presented meanwhile.
+        ids = sorted({token["id"] for token in tokens})
+        result = client.call("POST", "/tokens/readmissions", body={**body, "ids": ids}).body
+        print(f"these tokens are accepted until {result['until']}; replace those that no runner renews")
 
 
 def _revoked_path(mesh: str) -> str:

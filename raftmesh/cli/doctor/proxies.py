@@ -28,7 +28,7 @@ def of_proxy(client: Client, kind: str, mesh: str, name: str) -> list[CheckResul
     own = (kind, mesh, name)
     diagnosis = fetch_problems(client, mesh=mesh, instance=name)
     results = [each for each in rows_of(diagnosis) if each.name != "proxy-offline"]
-    if not any(each.name.startswith("token-expir") for each in results):
+    if not any(each.name.startswith(("token-expir", "proxy-refused")) for each in results):
         results += _token(client, where, own)
     proxy = next((each for each in topology["proxies"] if _key(each) == own), None)
     if proxy is None or proxy["status"] == "offline":

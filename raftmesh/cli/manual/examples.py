@@ -95,6 +95,7 @@ revoke token --issued-by eve  # all that `raftmesh get tokens --issued-by eve` l
 revoke dataplane-token --name web-1  # all that were issued for a proxy so far
 revoke dataplane web-1  # one instance, with its certificates
 readmit dataplane web-1  # end that revocation
+readmit expired-tokens  # after machines were off for too long
 encryption new-key --file /etc/raftmesh/keys  # a master key for encryption at rest
 encryption rotate  # encrypt all secrets with a new key
 mesh status  # which identities the proxies of the mesh "default" have

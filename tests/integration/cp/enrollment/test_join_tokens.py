@@ -15,16 +15,19 @@ import pytest
 
 from cp.auth.proxy_claims import check_names
 from cp.auth.revocations import KEPT_S
-from cp.auth.tokens import InvalidToken, of_dataplanes, signed_with_newest, unverified_claims
+from cp.auth.token_keys import Verifier
+from cp.auth.tokens import InvalidToken, new_key, of_dataplanes, sign, signed_with_newest, unverified_claims
 from cp.enrollment import pruning
 from dp.credentials.credential import Credential
 from dp.credentials.state import state_file
 from dp.errors import BootstrapRefused, NoControlPlane
 from dp.host.service import WORK_DIR, Installation
 from dp.options import Options
+from mesh.records import REFUSAL
 from raftmesh.cli.processes.dp_host import InstallFlags, installation_from, token_to_install
 from raftstore.errors import UnknownOutcome
 from tests.support.cli.arguments import parse_flags
+from tests.support.cli.running import Cli
 from tests.support.cp.auth.endpoints import store
 from tests.support.cp.runtime.controllers import run_controller
 from tests.support.cp.worker import Api, ApiFactory
@@ -266,3 +269,84 @@ async def test_dp_install_labels_a_proxy_as_its_token_allows(plane: Plane) -> No
     token = (await plane.api.call("POST", "/tokens/dataplane", body | {"validFor": "1h"})).text
     assert await plane.bootstrap(token, document) == 200
     assert await plane.bootstrap(token, document | {"labels": {"app": "db"}}) != 200
+
+
+# --- refusals, announcements and readmission -------------------------------------------------------
+
+
+def aged(plane: Plane, token: str, left_s: int) -> str:
+    """Return the token as if it had been issued for 30 days, of which so many seconds are left."""
+    expires_s = int(time.time()) + left_s
+    issued_s = expires_s - 30 * 86_400
+    times = {"iat": issued_s, "nbf": issued_s, "Renewed": issued_s, "exp": expires_s}
+    view = plane.api.worker.live.view
+    return signed_with_newest(view, of_dataplanes("default"), unverified_claims(token) | times)
+
+
+async def problems(plane: Plane, code: str, count: int) -> list[dict[str, Any]]:
+    """Wait until there are so many problems with this code, and return them."""
+    matches: list[dict[str, Any]] = []
+
+    async def are_listed() -> bool:
+        matches[:] = [
+            item for item in (await plane.api.get("/problems")).json["items"] if item["code"] == code
+        ]
+        return len(matches) == count
+
+    await eventually(are_listed, poll_s=0.1)
+    return matches
+
+
+async def test_an_expired_token_is_a_problem_and_is_readmitted_unless_revoked(plane: Plane, cli: Cli) -> None:
+    join = await plane.join_token(uses=3)
+    tokens = {}
+    for name in ("web-1", "web-2", "web-3"):
+        tokens[name] = aged(plane, (await plane.enroll(join, dataplane(name)))[1], -86_400)
+    await plane.revoke(name="web-2")
+    for name in ("web-1", "web-2"):
+        assert await plane.bootstrap(tokens[name], dataplane(name)) == 401
+    (problem,) = await problems(plane, "proxy-refused", 1)
+    assert problem["name"] == "web-1" and "the token has expired" in problem["detail"]
+    await problems(plane, "revoked-proxy-connects", 1)
+
+    assert "nothing was written" in (await cli("readmit", "expired-tokens", api=plane.api)).out
+    assert await plane.bootstrap(tokens["web-1"], dataplane("web-1")) == 401
+    assert (await cli("readmit", "expired-tokens", "--yes", api=plane.api)).status == 0
+    # The operator has not seen the third token.
+    assert [await plane.bootstrap(token, dataplane(name)) for name, token in tokens.items()] == [
+        200,
+        401,
+        401,
+    ]
+    assert json.loads((await plane.post("/tokens/renewal", tokens["web-1"]))[1])["expiresIn"] > 29 * 86_400
+    view = plane.api.worker.live.view
+    with pytest.raises(InvalidToken, match="expired"):
+        Verifier(True, {}).verify(view, of_dataplanes("default"), tokens["web-1"], time.time() + 3601)
+    await plane.revoke(name="web-1")
+    assert await plane.bootstrap(tokens["web-1"], dataplane("web-1")) == 401
+
+
+async def test_a_stranger_leaves_no_refusal_and_a_member_blames_nobody_else(plane: Plane) -> None:
+    _, token = await plane.enroll(await plane.join_token(), dataplane("web-1"))
+    forged = sign(new_key(), "1", unverified_claims(token), int(time.time()), 60)
+    for given in (forged, "no token", token):
+        for number in range(3):
+            assert await plane.bootstrap(given, dataplane(f"victim-{number}")) == 401
+            assert (await plane.enroll(given, dataplane(f"victim-{number}")))[0] == 401
+    (problem,) = await problems(plane, "proxy-refused", 1)
+    assert problem["type"] == "Mesh" and unverified_claims(token)["jti"] in problem["detail"]
+    assert len(REFUSAL.all(plane.api.worker.live.view)) == 1
+
+
+async def test_a_join_token_in_use_is_announced_before_its_time_or_its_uses_end(plane: Plane) -> None:
+    old = aged(plane, await plane.join_token(uses=100), 86_400)
+    await plane.enroll(old, dataplane("web-1"))
+    assert "expires in" in (await problems(plane, "join-token-ending", 1))[0]["message"]
+    new = await plane.join_token(uses=5, validFor="720h")
+    await plane.enroll(new, dataplane("web-2"))
+    await problems(plane, "join-token-ending", 0)
+    for number in (3, 4, 5):
+        await plane.enroll(new, dataplane(f"web-{number}"))
+    assert "1 of 5 uses left" in (await problems(plane, "join-token-ending", 1))[0]["message"]
+    assert (await plane.enroll(aged(plane, old, -60), dataplane("web-6")))[0] == 401
+    assert "has expired" in (await problems(plane, "enrollment-refused", 1))[0]["detail"]

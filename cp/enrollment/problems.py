@@ -1,0 +1,76 @@
+"""The problems of proxies that are refused, and the join tokens on which new machines still depend. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from cp.auth.tokens import of_dataplanes, of_proxies, read_revocations
+from cp.enrollment.join_tokens import NO_NAME
+from mesh.health.diagnostic import Diagnostic, diagnostic
+from mesh.kinds.security.revoked_instances import revoked_instances
+from mesh.reader import Reader
+from mesh.records import JOIN_TOKEN_USES, REFUSAL
+from mesh.records.refusals import Refusal
+from mesh.records.values import JoinTokenUses
+
+# A join token is announced with one in so many of its uses left. One with fewer uses is meant to be used up.
+USES_NOTICE = 5
+
+
+def current_refusals(reader: Reader, now_s: float) -> Iterator[Refusal]:
+    """Yield the refusals that still last, as far as the log knows."""
+    return (refusal for refusal in REFUSAL.values(reader) if refusal.is_current(reader, now_s))
+
+
+def admission_problems(reader: Reader, zone: str, now_s: float) -> Iterator[Diagnostic]:
+    """Yield a problem for each refused token, and for each join token that is running out of uses."""
+    for refusal in current_refusals(reader, now_s):
+        yield _of_refusal(reader, refusal, zone)
+    for token_id, uses in join_tokens_in_use(reader):
+        left = uses.limit - uses.count
+        if uses.limit >= USES_NOTICE and left * USES_NOTICE <= uses.limit and now_s < uses.expires_s:
+            message = f"has a join token with {left} of {uses.limit} uses left"
+            subject = ("Mesh", uses.mesh, uses.mesh, "")
+            yield diagnostic("join-token-ending", subject, message, describe_join_token(token_id, uses))
+
+
+def join_tokens_in_use(reader: Reader) -> Iterator[tuple[str, JoinTokenUses]]:
+    """Yield the ID and record of the longest-lasting join token for each name prefix with which machines have joined.
+
+    Tokens for a single machine are left out, and so are revoked ones.
+    """
+    latest: dict[tuple[str, str], tuple[str, JoinTokenUses]] = {}
+    for token_id in JOIN_TOKEN_USES.suffixes(reader):
+        uses = JOIN_TOKEN_USES.get(reader, token_id)
+        if uses is None or uses.limit <= 1 or reader.get("Mesh", "", uses.mesh) is None:
+            continue
+        claims = {"jti": token_id, "iat": uses.issued_s, "Name": NO_NAME}
+        if read_revocations(reader, of_dataplanes(uses.mesh)).covers(claims):
+            continue
+        group = (uses.mesh, uses.name_prefix)
+        if group not in latest or latest[group][1].expires_s < uses.expires_s:
+            latest[group] = (token_id, uses)
+    yield from latest.values()
+
+
+def describe_join_token(token_id: str, uses: JoinTokenUses) -> str:
+    """Return the words by which an operator recognizes a join token."""
+    return f"the join token {token_id}, for the names {uses.name_prefix}*"
+
+
+def _of_refusal(reader: Reader, refusal: Refusal, zone: str) -> Diagnostic:
+    _, mesh, name = refusal.proxy
+    detail = f"{refusal.reason} (token {refusal.token_id}, from {refusal.address or 'this machine'})"
+    is_revoked = read_revocations(reader, of_proxies(mesh)).covers(refusal.claims) or any(
+        (entry.instance.zone, entry.instance.name) == (zone, name)
+        for entry in revoked_instances(reader, mesh).values()
+    )
+    if is_revoked:
+        code = "revoked-proxy-connects"
+    else:
+        code = "enrollment-refused" if refusal.is_join else "proxy-refused"
+    if refusal.is_name_proven(reader):
+        return diagnostic(code, (*refusal.proxy, zone), "is refused by the control plane", detail)
+    subject = ("Mesh", mesh, mesh, "") if mesh else ("Zone", "", zone, zone)
+    client = f"a machine that claims the name {name!r}" if name else "a new machine"
+    return diagnostic(code, subject, f"has refused {client}", detail)

@@ -1,0 +1,172 @@
+"""Records the proxies and enrollments that a worker refuses, so that `doctor` knows of them at any replica (ADR 168).
+
+Only a token with a valid signature leaves a record, so a stranger leaves none. All renewals and holders of a token
+share one record, which is rewritten at most every REFRESH_S while the refusal lasts.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import logging
+import re
+import time
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, NamedTuple
+
+from cp.auth.token_keys import stream_verifier
+from cp.auth.tokens import ZONE, of_dataplanes, token_in, unverified_claims
+from cp.limits import TOKEN_CHARS_MAX
+from cp.proxies.lifecycle.node_identity import key_of
+from cp.runtime.reconciliation.controller import Context, Controller, Placement
+from cp.runtime.reconciliation.reconciler import Result, Writes
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.live import LiveView
+from kds.submission import guard_unchanged, put_of
+from mesh.records import REFUSAL
+from mesh.records.refusals import Refusal
+from mesh.resource import ResourceKey
+from mesh.view import View
+from xds.config_source import Authenticator, NodeInfo, StreamRefused
+from xds.server.stream_admission import Bucket
+
+log = logging.getLogger(__name__)
+
+REFRESH_S = 120.0
+# A refusal that is over, or has another reason now, is replaced sooner.
+REPLACE_S = 10.0
+RECORDS_PER_MESH_MAX = 1000
+WRITES_PER_S = 10
+REASON_CHARS_MAX = 400
+# Other refusals end by themselves, or are reported as a duplicate.
+_LASTING = ("UNAUTHENTICATED", "PERMISSION_DENIED", "INVALID_ARGUMENT", "NOT_FOUND")
+
+
+class Refusals:
+    """The refusals of one worker.
+
+    Attributes:
+        pending: Those that are not in the log yet, by the suffix of their record.
+        on_noted: Is called with the suffix of each new one.
+    """
+
+    def __init__(self, live: LiveView, config: Config) -> None:
+        self.pending: dict[str, Refusal] = {}
+        self.on_noted: Callable[[str], object] = lambda suffix: None
+        self._live = live
+        authn = config.dp_server.authn
+        self._of_dataplanes = stream_verifier(authn.dp_proxy.dp_token, "dpServer.authn.dpProxy.dpToken")
+        self._of_zones = stream_verifier(authn.zone_proxy.zone_token, "dpServer.authn.zoneProxy.zoneToken")
+        # By mesh, so that the tokens of one cannot hide the refusals of another.
+        self._budgets: dict[str, Bucket] = {}
+
+    @contextlib.contextmanager
+    def recording(self, node: NodeInfo, headers: Mapping[str, str]) -> Iterator[None]:
+        """Note the refusal of a proxy that the block raises."""
+        try:
+            yield
+        except StreamRefused as refused:
+            if refused.code in _LASTING:
+                with contextlib.suppress(StreamRefused):  # its node ID is invalid
+                    self.note(token_in(headers), key_of(node), node.address, refused.detail)
+            raise
+
+    def note(self, token: str, proxy: ResourceKey, address: str, reason: str) -> None:
+        """Note a refusal, unless the token is forged or a limit is reached. The proxy is what the client claims."""
+        claims = self._signed_claims(token)
+        if not claims.get("jti"):
+            return
+        now_s = self._live.clock.now()
+        refusal = Refusal(
+            # The token decides in which mesh the problem appears.
+            proxy=ResourceKey(proxy.kind, str(claims.get("Mesh") or ""), _printable(proxy.name)[:253]),
+            token_id=str(claims["jti"])[:64],
+            token_name=str(claims.get("Name") or claims.get("Zone") or "")[:253],
+            issued_s=claims["iat"] if isinstance(claims.get("iat"), int | float) else None,
+            is_join="Join" in claims,
+            has_expired=isinstance(claims.get("exp"), int | float) and claims["exp"] < now_s,
+            address=address,
+            reason=_printable(reason.removeprefix("authentication failed: ")),
+            at_s=now_s,
+        )
+        suffix = _mesh_prefix(refusal.proxy.mesh) + _digest(refusal.token_id)
+        if suffix in self.pending or len(self.pending) >= RECORDS_PER_MESH_MAX:
+            return
+        budget = self._budgets.setdefault(refusal.proxy.mesh, Bucket(WRITES_PER_S, 10 * WRITES_PER_S))
+        if _is_news(refusal, suffix, self._live.view) and budget.take(time.monotonic()):
+            log.warning(
+                "refused %r at %s: %s", refusal.proxy.name or "a new machine", address, refusal.reason
+            )
+            self.pending[suffix] = refusal
+            self.on_noted(suffix)
+
+    def _signed_claims(self, token: str) -> Mapping[str, Any]:
+        if not 0 < len(token) <= TOKEN_CHARS_MAX:
+            return {}
+        mesh = unverified_claims(token).get("Mesh")
+        if mesh:
+            return self._of_dataplanes.signed_claims(self._live.view, of_dataplanes(str(mesh)), token)
+        return self._of_zones.signed_claims(self._live.view, ZONE, token)
+
+    def reconcile(self, suffix: str, view: View, now: float) -> Result:
+        """Return the write of a pending refusal."""
+        refusal = self.pending.get(suffix)
+        if refusal is None or not _is_news(refusal, suffix, view) or not _has_room(refusal, suffix, view):
+            self.pending.pop(suffix, None)
+            return None
+        record = REFUSAL.resource(refusal, suffix)
+        return Writes((put_of(record),), (guard_unchanged(view, record.key),), "proxies were refused")
+
+
+class RecordingAuthenticator(NamedTuple):
+    """An authenticator whose refusals are recorded."""
+
+    authenticator: Authenticator
+    refusals: Refusals
+
+    async def admit(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
+        with self.refusals.recording(node, headers):
+            await self.authenticator.admit(node, headers)
+
+
+def _is_news(refusal: Refusal, suffix: str, view: View) -> bool:
+    known = REFUSAL.get(view, suffix)
+    if known is None:
+        return True
+    is_same = known.reason == refusal.reason and known.is_current(view, refusal.at_s)
+    return abs(refusal.at_s - known.at_s) >= (REFRESH_S if is_same else REPLACE_S)
+
+
+def _has_room(refusal: Refusal, suffix: str, view: View) -> bool:
+    if REFUSAL.stored(view, suffix) is not None:
+        return True
+    prefix = _mesh_prefix(refusal.proxy.mesh)
+    return sum(other.startswith(prefix) for other in REFUSAL.suffixes(view)) < RECORDS_PER_MESH_MAX
+
+
+def _mesh_prefix(mesh: str) -> str:
+    return f"{_digest(mesh)}."
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:24]
+
+
+def _printable(text: str) -> str:
+    return re.sub("[^ -~]", "?", text[:REASON_CHARS_MAX])
+
+
+def _state(context: Context) -> Refusals:
+    refusals = context.get(Refusals)
+    refusals.on_noted = context.enqueue
+    return refusals
+
+
+CONTROLLER = Controller(
+    name="refused-proxies",
+    mode="zone",
+    runs_on=Placement.EVERY_WORKER,
+    state=_state,
+    resync=lambda refusals, view: list(refusals.pending),
+    reconcile=Refusals.reconcile,
+)
