@@ -1,7 +1,8 @@
 """Compares what a proxy of an earlier epoch has with what this control plane would send it. Pure.
 
 Versions are hashes, so a difference does not show which side is newer. Therefore every difference counts, except for
-what differs after any restore: the proxy's own certificates, and those of its admin interface.
+what differs after any restore: the proxy's own certificates, those of its admin interface, and which destinations
+it has loaded on demand (ADR 169).
 """
 
 from __future__ import annotations
@@ -14,7 +15,10 @@ from cp.proxies.lifecycle.node_identity import is_proxyless_node
 from cp.restore.witnesses import Address
 from mesh.kinds.observability.insights import HeldChanges
 from mesh.naming import admin_name
+from xds import questions
+from xds.ecds.split import listener_of
 from xds.envoy.observability.admin import ADMIN_SECRET
+from xds.envoy.resources import dynamic_config
 from xds.proto import msg
 from xds.protocol.blocking import Blocked
 from xds.protocol.session import Session
@@ -56,8 +60,15 @@ class Difference(NamedTuple):
         return f"{what} would be {self.change}"
 
 
-def differences(session: Session, snapshot: Snapshot, certificates: Collection[str]) -> list[Difference]:
-    """Return all differences, the gravest types first. certificates: the names of the proxy's own."""
+def differences(
+    session: Session, snapshot: Snapshot, certificates: Collection[str], unloaded: Set[str] = frozenset()
+) -> list[Difference]:
+    """Return all differences, the gravest types first.
+
+    Args:
+        certificates: The names of the proxy's own.
+        unloaded: The resource names of the destinations that the proxy would newly load on demand.
+    """
     result = []
     for type_url in _WORDS:
         changes = session.differences(type_url)
@@ -67,7 +78,25 @@ def differences(session: Session, snapshot: Snapshot, certificates: Collection[s
             is_own = type_url == SECRET and name in certificates
             if not is_own and (type_url, name) not in _ADMIN:
                 result.append(Difference(type_url, name, change))
-    return result
+    return [difference for difference in result if not _is_learned(difference, session, snapshot, unloaded)]
+
+
+def _is_learned(difference: Difference, session: Session, snapshot: Snapshot, unloaded: Set[str]) -> bool:
+    """Return whether a difference only follows from the calls and look-ups of the workload."""
+    type_url, name, change = difference
+    if type_url == CLUSTER and name.startswith(questions.PREFIX):
+        return True
+    if change == "added":
+        return name in unloaded or listener_of(name) in unloaded
+    if (type_url, change) == (LISTENER, "replaced") and name in (
+        dynamic_config.NAME,
+        dynamic_config.UNIFIED_NAME,
+    ):
+        before = session.versions(LISTENER).get(name, "")
+        return dynamic_config.has_same_settings(
+            before, snapshot[LISTENER][name].version, loads_more=bool(unloaded)
+        )
+    return False
 
 
 def _expected(session: Session, type_url: str, snapshot: Snapshot) -> list[str]:

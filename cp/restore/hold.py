@@ -46,9 +46,14 @@ class Facts(NamedTuple):
 
 
 class RunningProxy:
-    """The hold of a proxy with a configuration of an earlier epoch."""
+    """The hold of a proxy with a configuration of an earlier epoch.
+
+    Attributes:
+        unloaded: See `comparison.differences`.
+    """
 
     def __init__(self, key: ResourceKey, session: Session) -> None:
+        self.unloaded: Set[str] = frozenset()
         self.key = key
         self._session = session
         self._passed: set[tuple[str, str]] = set()  # while the configuration differs
@@ -65,7 +70,7 @@ class RunningProxy:
 
     def evaluate(self, snapshot: Snapshot, certificates: Collection[str], facts: Facts) -> HeldChanges | None:
         """Return what is still held; None if nothing is. certificates: the names of the proxy's own."""
-        everything = differences(self._session, snapshot, certificates)
+        everything = differences(self._session, snapshot, certificates, self.unloaded)
         changes = [each for each in everything if each.change != "switched"]
         assignments = {name.removesuffix(CHECKED): each for name, each in snapshot.get(ENDPOINT, {}).items()}
         differing = {each.name.removesuffix(CHECKED) for each in changes if each.type_url == ENDPOINT}

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Set
 
 from cp.limits import RECONNECT_S, UNRETURNED_S_MAX
 from cp.proxies.lifecycle.connections import Connections
@@ -26,7 +26,7 @@ from mesh.view import Changes, View
 from raftstore.types import Commit
 from xds.protocol.effects import Effect
 from xds.server.stream import Stream
-from xds.types import SECRET
+from xds.types import LISTENER, SECRET
 
 log = logging.getLogger(__name__)
 
@@ -40,7 +40,7 @@ YOUNG_S = 3.0
 class Holds:
     """An observer of streams (xds.server.stream.Observer); register it after `connections`. CONTROLLER checks them.
 
-    certificate_names: the names of the secrets with a proxy's own certificates.
+    certificate_names: the names of the secrets with a proxy's own certificates. relearn: see MeshSources.relearn.
     """
 
     def __init__(
@@ -48,7 +48,9 @@ class Holds:
         live: LiveView,
         connections: Connections,
         certificate_names: Callable[[ResourceKey], Collection[str]],
+        relearn: Callable[[str, object, Collection[str]], Set[str]],
     ) -> None:
+        self._relearn = relearn
         self._live = live
         self._connections = connections
         self._certificate_names = certificate_names
@@ -145,6 +147,8 @@ class Holds:
         is_issued = all(name in snapshot.get(SECRET, ()) for name in certificates)
         if not is_issued and self._clock() < self._opened_at[stream] + YOUNG_S:
             return  # the CA comes with the certificate, and would seem to be removed
+        if isinstance(hold, RunningProxy):
+            hold.unloaded = self._relearn(hold.key.mesh, stream.handle, stream.session.versions(LISTENER))
         held = hold.evaluate(snapshot, certificates, self._facts())
         if held is None:
             del self._held[stream]

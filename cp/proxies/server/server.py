@@ -102,7 +102,7 @@ class Proxies:
         )
         limiter = RateLimiter(streams.admission_per_second, streams.admission_burst)
         self._catch_up = CatchUp(store, live, source.when_derived, config.raft.election_timeout)
-        self.holds = Holds(live, connections, source.certificate_names)
+        self.holds = Holds(live, connections, source.certificate_names, source.relearn)
         self._publish(metrics, limiter)
         self._background = metrics.background_tasks()
         hds = config.dp_server.hds

@@ -7,17 +7,19 @@ a source of their own.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Set
 from functools import partial
 from typing import Any
 
 from mesh.reader import Reader
 from xds.config_source import NodeInfo, OnChange
+from xds.engine import DerivationFailed
 from xds.engine.derivation import Key
 from xds.engine.pending_views import Changes
 from xds.engine.turns import Breakers, Turns
 from xds.envoy.limits import LINGER_S, PAUSE_AFTER, PAUSE_S_PER_RUN
 from xds.envoy.proxies.derived_config import DerivedConfigSource, ProxyStream
+from xds.envoy.proxies.learned import relearn
 from xds.envoy.proxies.scheduler import Later
 
 Call = Callable[[], object]
@@ -76,6 +78,18 @@ class MeshSources:
         """See DerivedConfigSource.certificate_names."""
         source = self._sources.get(key[1])
         return set() if source is None else source.certificate_names(key)
+
+    def relearn(self, mesh: str, handle: object, listeners: Collection[str]) -> Set[str]:
+        """See `learned.relearn`, for the proxy behind the handle of a stream."""
+        source = self._sources.get(mesh)
+        demands = self._options.get("demands")
+        if source is None or demands is None or not isinstance(handle, ProxyStream):
+            return frozenset()
+        try:
+            with self._breakers.running(mesh):
+                return relearn(source.engine, demands, handle.proxy, listeners)
+        except DerivationFailed:
+            return frozenset()
 
     def advance(self, view: Reader, changes: Changes) -> None:
         """Move all meshes to a newer view; those that it does not affect need no turn."""

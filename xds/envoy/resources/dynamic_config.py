@@ -18,7 +18,7 @@ from mesh.formats.durations import canonical
 from mesh.kinds.observability import meshmetric
 from mesh.resource import K8S_NAMESPACE, WORKLOAD, ZONE
 from xds import questions
-from xds.encode import encode
+from xds.encode import encode, version_of, with_version
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, duration_ns, named_extension, serialized, wrap_value
 from xds.envoy.messages import hcm, holding
@@ -37,6 +37,7 @@ UNIFIED_NAME = "system_dynamicconfig"
 _NOT_IN_LABELS = re.compile(r"[^a-zA-Z0-9_]")
 _REFRESH = "1m0s"
 _ON_DEMAND = "envoy.extensions.filters.http.on_demand.v3.OnDemand"
+_VERSION_MARK = "^"
 _QUESTION = "x-question"
 _LABELS_OF_NAMES = {"kuma_workload": WORKLOAD, "k8s_kuma_io_namespace": K8S_NAMESPACE, "kuma_io_zone": ZONE}
 
@@ -91,7 +92,26 @@ def dynamic_listener(ctx: Context, value: Dynamic) -> Encoded:
     }
     if value.unified:
         draft["stat_prefix"] = value.name
-    return encode(LISTENER, value.name, serialized(hcm.LISTENER, draft))
+    listener = encode(LISTENER, value.name, serialized(hcm.LISTENER, draft))
+    if value.names is None or value.asking is None:
+        return listener
+    # The names that the runner has asked for change the listener, but neither of these hashes.
+    settings = version_of(_text([value.metrics, value.otel, value.opa, value.labels]).encode())
+    hostnames = version_of(_records(loaded_names(ctx, value.names, value.asking._replace(names=()))).encode())
+    return with_version(LISTENER, listener, _VERSION_MARK.join((listener.version, settings, hostnames)))
+
+
+def has_same_settings(before: str, after: str, *, loads_more: bool) -> bool:
+    """Return whether two versions of the listener differ only by the names that are loaded on demand.
+
+    Args:
+        loads_more: The later one has further destinations, so the host names cannot be compared.
+    """
+    compared = slice(1, 2 if loads_more else 3)
+    return (
+        _VERSION_MARK in after
+        and before.split(_VERSION_MARK)[compared] == after.split(_VERSION_MARK)[compared]
+    )
 
 
 def _add_questions(manager: Draft) -> None:
