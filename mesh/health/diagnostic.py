@@ -378,8 +378,8 @@ CODES: dict[str, tuple[Severity, str]] = {
     ),
     "proxy-duplicated": (
         "warning",
-        "stop the second machine, or give it its own name and token, because it takes over when the first one stops; "
-        "if you do not know it, the token was stolen: revoke it",
+        "stop the second machine, or give it its own name and token, because it takes over when the first one has "
+        "been away for two minutes, or is deleted; if you do not know it, the token was stolen: revoke it",
     ),
     "cache-not-written": (
         "warning",

@@ -63,6 +63,30 @@ async def machine_is_cloned(rig: Rig) -> None:
 
 
 @scenario(SilenceIsNotDeath)
+async def original_restarts_beside_a_clone(rig: Rig) -> None:
+    """The only instance is stopped for longer than the deregistration delay, while a refused clone keeps trying."""
+    cluster = await rig.cluster(size=1)
+    await rig.mesh(cluster)
+    web, original = await asyncio.gather(
+        rig.proxy(cluster, "web-1", calls=["backend"]), rig.proxy(cluster, "backend-1")
+    )
+    clone = await _clone(rig, cluster, original, "backend-clone", cluster.replicas[0])
+
+    async def is_refused() -> bool:
+        return "is in use by another machine" in clone.log()
+
+    async with rig.cut([web], [clone]):
+        await clone.start(wait=False)
+        await watch_until(rig, "the clone is refused", is_refused)
+        await original.stop()
+        await rig.watch(20)
+        rig.check(not await clone.is_ready(), "the clone has taken over")
+        await original.start()
+        await rig.traffic(web, "backend", original)
+        await rig.watch(10)
+
+
+@scenario(SilenceIsNotDeath)
 async def machine_moves(rig: Rig) -> None:
     """The only instance loses power, and starts on another machine. Then it is stopped, and moves back."""
     cluster = await rig.cluster(size=1)

@@ -35,6 +35,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from cp.auth.tokens import ZONE, of_dataplanes, read_revocations
+from cp.proxies.lifecycle.duplicates import reserved_s
 from cp.proxies.lifecycle.presence import (
     PROXIES,
     belongs_to_proxy,
@@ -211,6 +212,9 @@ class Departures:
             return None
         elif belongs_to_proxy(proxy, insight):
             at = since + self._delays.deregistration_s
+            # Without the Dataplane, a refused clone would take the name. With a revoked token, it cannot.
+            if (left_s := reserved_s(insight, self._wall_time())) and not _is_revoked(proxy, insight, view):
+                at = max(at, now + left_s)
         else:
             at = since + self._age_s(key) - seen.before_s
         return at if now < at else _removal(key, proxy, insight)

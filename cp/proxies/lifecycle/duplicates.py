@@ -66,8 +66,11 @@ def duplicate_address(proxy: NodeIdentity, view: View) -> str:
 def next_step(proxy: NodeIdentity, insight: Resource, wall_time: str) -> Step:
     """Return the next step for a duplicate of the proxy with this insight."""
     last = insight.spec.subscriptions[-1]
-    if last.silent or said_goodbye(insight) or was_displaced(proxy, insight):
+    if was_displaced(proxy, insight):
         return Step.ADMIT
+    if last.silent or said_goodbye(insight):
+        # The record is not refreshed any more, so the reservation ends by itself.
+        return Step.REFUSE if reserved_s(insight, wall_time) else Step.ADMIT
     now_s = datetime.fromisoformat(wall_time).timestamp()
     known = last.duplicate
     if known is None or known.age_s(now_s) > DUPLICATE_VALID_S:
@@ -76,6 +79,15 @@ def next_step(proxy: NodeIdentity, insight: Resource, wall_time: str) -> Step:
         return Step.WAIT if is_open(last) else Step.ADMIT
     # This also holds between two streams of the registered proxy, or a clone could win the race at each failover.
     return Step.REFRESH if known.age_s(now_s) > REFRESH_S else Step.REFUSE
+
+
+def reserved_s(insight: Resource, wall_time: str) -> float:
+    """Return for how many more seconds a proxy's name is kept for its machine, which may only be restarting."""
+    last = newest(insight)
+    if last is None or last.duplicate is None or not last.duplicate.refused:
+        return 0.0
+    now_s = datetime.fromisoformat(wall_time).timestamp()
+    return max(DUPLICATE_VALID_S - last.duplicate.age_s(now_s), 0.0)
 
 
 def displaced_by(proxy: NodeIdentity, view: View) -> DisplacedRun | None:
@@ -106,7 +118,7 @@ def duplicate_refusal(proxy: NodeIdentity, address: str) -> StreamRefused:
     return StreamRefused(
         "FAILED_PRECONDITION",
         f"{proxy.kind} {proxy.name!r}: is in use by another machine than this one at {address}; give this machine its "
-        "own name and token, or stop the other proxy",
+        "own name and token, or stop the other proxy and delete its resource",
     )
 
 

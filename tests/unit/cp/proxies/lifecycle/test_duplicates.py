@@ -138,8 +138,10 @@ def test_the_dataplane_of_a_stream_that_is_the_newest_again_is_written_again(at:
     ("age_s", "fields", "step"),
     [
         (0, {}, Step.REFUSE),
-        (0, {"state": "goodbye"}, Step.ADMIT),
-        (0, {"silent": True}, Step.ADMIT),
+        (REFRESH_S + 1, {"state": "goodbye"}, Step.REFUSE),
+        (REFRESH_S + 1, {"silent": True}, Step.REFUSE),
+        (DUPLICATE_VALID_S + 1, {"state": "goodbye"}, Step.ADMIT),
+        (DUPLICATE_VALID_S + 1, {"silent": True}, Step.ADMIT),
         (REFRESH_S + 1, {}, Step.REFRESH),
         (DUPLICATE_VALID_S + 1, {}, Step.ASK),
         (DUPLICATE_VALID_S + 1, {"disconnectTime": "2026-01-01T00:00:00Z"}, Step.ADMIT),
