@@ -21,7 +21,7 @@ from tests.support.cli.running import Cli
 from tests.support.cp.auth.login import glewlwyd
 from tests.support.policies.binding import BOUND, WITHOUT_RBAC
 from tests.support.policies.fixtures import show_logs
-from tests.support.policies.harness import HOST, Seen
+from tests.support.policies.harness import DEADLINE_S, HOST, Seen
 from tests.support.policies.opa import modules
 from tests.support.policies.ratelimit import needs_service, rate_limit_service
 from tests.support.policies.security import allowing
@@ -299,6 +299,33 @@ async def test_the_limit_is_divided_among_the_instances_that_take_traffic(mesh: 
         await set_state("Ready")
         await has_share(mesh, "backend-v1", 10)
         assert await admitted(mesh, mesh.ports.v1) == 10
+
+
+async def test_a_change_of_the_share_ends_no_request(mesh: Shop) -> None:
+    path = "/meshes/default/dataplanes/backend-v2"
+    second = await mesh.call("GET", path)
+    has_arrived = asyncio.Event()
+    may_end = asyncio.Event()
+
+    async def slowly(seen: Seen) -> web.Response:
+        has_arrived.set()
+        await may_end.wait()
+        return web.Response()
+
+    async with mesh.policy(LIMIT, inbound(AT_BACKENDS, http={"requestRate": daily(600)})):
+        await has_share(mesh, "backend-v1", 300)
+        updates = await mesh.proxies["backend-v1"].stat("listener_manager.listener_modified")
+        mesh.apps["v1"].answer = slowly
+        request = asyncio.create_task(mesh.request(mesh.ports.v1))
+        await asyncio.wait_for(has_arrived.wait(), DEADLINE_S)
+        for state, share in (("NotReady", 600), ("Ready", 300)):
+            second["networking"]["inbound"][0]["state"] = state
+            await mesh.call("PUT", path, second)
+            await has_share(mesh, "backend-v1", share)
+        may_end.set()
+        mesh.apps["v1"].forget()
+        assert (await request).status == 200
+        assert await mesh.proxies["backend-v1"].stat("listener_manager.listener_modified") == updates
 
 
 @pytest.mark.long
