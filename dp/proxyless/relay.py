@@ -18,7 +18,7 @@ from dp.cache.relay import ADS, Connect
 from dp.errors import Unwritable
 from dp.proxyless import files
 from dp.proxyless.cache import Cache, Client
-from dp.proxyless.messages import SECRET, DeltaResponse, LoadReport, Request
+from dp.proxyless.messages import LISTENER, SECRET, DeltaResponse, LoadReport, Request
 from dp.rpc import Method, RpcError, Stream
 from mesh.tasks.backoff import Backoff
 from mesh.tasks.concurrency import race
@@ -43,11 +43,13 @@ class Relay:
     Attributes:
         has_started: A control plane has sent the secrets, or said that there are none.
         refusal: Why the control planes refuse the workload; "" if they do not.
+        on_listeners: Is called with the names of all listeners when the applications have accepted a change.
     """
 
     def __init__(self, node: Any, connect: Connect, directory: Path) -> None:
         self.has_started, self.refusal = False, ""
         self._node, self._connect, self._directory = node, connect, directory
+        self.on_listeners: Callable[[list[str]], object] = lambda names: None
         self._cache = Cache()
         self._changed = asyncio.Event()
         self._interval = b""
@@ -159,7 +161,11 @@ class Relay:
             """The steps of a CA rotation wait for acknowledgements, so gRPC must have read the files by then."""
             await asyncio.sleep(2 * files.REFRESH_S if is_renewal else 0)
             await race(self._until(lambda: self._cache.is_settled(response.type_url)), timeout_s=ANSWER_S)
-            acks.append(self._cache.build_ack(response))
+            ack = self._cache.build_ack(response)
+            if response.type_url == LISTENER and not ack.HasField("error_detail"):
+                listeners = self._cache.resources[LISTENER]
+                self.on_listeners([name for name in listeners if listeners[name] is not None])
+            acks.append(ack)
             self._notify()
 
         waiting: set[asyncio.Task[None]] = set()

@@ -26,6 +26,7 @@ from dp.options import Options
 from dp.proxyless import files
 from dp.proxyless.messages import Node
 from dp.proxyless.relay import Relay
+from dp.proxyless.servers import is_still_serving, remember_servers
 from dp.reports import Reports, with_new_run_id
 from dp.rpc import Stream, serve_grpc
 from dp.runner import Signals, probed_socket
@@ -73,7 +74,9 @@ async def serving(options: Options) -> AsyncIterator[Relay]:
         await credential.start()
         stack.callback(asyncio.ensure_future(credential.run()).cancel)
         config = with_new_run_id(_confirmed(await fetch_bootstrap(options, "", time.monotonic)), private)
-        relay = Relay(_node(config["node"]), _Connections(config, options).stream, shared)
+        node = _node(config["node"], is_serving=await is_still_serving(private))
+        relay = Relay(node, _Connections(config, options).stream, shared)
+        relay.on_listeners = partial(remember_servers, private)
         relays.append(relay)
         await stack.enter_async_context(serve_grpc(str(shared / files.SOCKET), relay.methods))
         (shared / files.SOCKET).chmod(0o666)
@@ -116,11 +119,10 @@ def _confirmed(bootstrap: Bootstrap) -> Mapping[str, Any]:
     return parse_bootstrap(bootstrap.config)
 
 
-def _node(of_envoy: Mapping[str, Any]) -> Any:
+def _node(of_envoy: Mapping[str, Any], *, is_serving: bool) -> Any:
     """With a version, the workload gets no calls until its application has accepted the listener of a server."""
-    node = Node(
-        id=of_envoy["id"], cluster=of_envoy["cluster"], user_agent_version=installed_version("raftmesh")
-    )
+    version = "" if is_serving else installed_version("raftmesh")
+    node = Node(id=of_envoy["id"], cluster=of_envoy["cluster"], user_agent_version=version)
     metadata = of_envoy["metadata"]
     node.metadata.update({key: metadata[key] for key in metadata if not key.startswith("dataplane.admin.")})
     return node

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import shutil
+import signal
 import tempfile
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
@@ -15,6 +16,7 @@ import pytest
 from dp.errors import BootstrapRefused
 from dp.ports import free_ports
 from dp.proxyless.runner import serving
+from mesh.kinds.base import required
 from mesh.resource import PROXYLESS
 from tests.support.identity.harness import command
 from tests.support.policies.harness import HOST
@@ -178,6 +180,53 @@ async def test_calls_go_on_while_the_runner_restarts_and_then_follow_changes(mes
             return len(results) == 2
 
         await eventually(has_both)
+
+
+@pytest.mark.slow
+async def test_a_server_keeps_its_calls_when_its_runner_returns_unless_it_has_ended(mesh: GrpcMesh) -> None:
+    await mesh.start(MTLS)
+    await mesh.service("backend", {"kuma.io/service": "backend"})
+    web = await mesh.workload("web", "web")
+    options = mesh.runner("v1", {"inbound": [inbound("backend", port := free_ports(1)[0])]})
+
+    def insight() -> Any:
+        return required(mesh.worker.live.view.get("DataplaneInsight", "default", "v1")).spec
+
+    async with contextlib.AsyncExitStack() as stack:
+        async with serving(options):
+            server = await stack.enter_async_context(
+                application("python", options.proxyless_dir, "v1", f"{HOST}:{port}")
+            )
+            await web.sees(BACKEND, "v1")
+        await eventually(lambda: not insight().is_online)
+        # Like gRPC during its back-off, a stopped process listens, but asks for nothing.
+        server.process.send_signal(signal.SIGSTOP)
+        async with serving(options):
+            await eventually(lambda: insight().is_online)
+            assert insight().subscriptions[-1].state is None
+            server.process.send_signal(signal.SIGCONT)
+            assert await web.calls(BACKEND, 20) == {"v1": 20}
+    await eventually(lambda: not insight().is_online)
+    async with serving(options):
+        await eventually(lambda: insight().is_online)
+        assert insight().subscriptions[-1].state == "starting"
+
+
+@pytest.mark.slow
+async def test_a_denied_call_ends_after_the_servers_grace_time(
+    mesh: GrpcMesh, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("DRAIN_GRACE_MS", "500")
+    await mesh.start(MTLS)
+    await mesh.service("backend", {"kuma.io/service": "backend"})
+    web, _ = await asyncio.gather(mesh.workload("web", "web"), mesh.workload("v1", "backend"))
+    await web.sees(BACKEND, "v1")
+    arrived = mesh.directory / "arrived"
+    call = asyncio.create_task(web.calls(BACKEND, sleep="600000", touch=str(arrived)))
+    await eventually(arrived.exists)
+    await mesh.call("DELETE", "/meshes/default/meshtrafficpermissions/all")
+    assert await call == {"UNAVAILABLE": 1}
+    await web.sees(BACKEND, "PERMISSION_DENIED")
 
 
 class GrpcZone(Zone, GrpcMesh):

@@ -5,6 +5,7 @@
 It serves test.Shop at ADDRESS with its name, and echoes other streams; `insecure` is an xDS server without xDS
 credentials, and `plain` one without xDS. A call with the header `sleep` takes so many milliseconds. One with
 `fail: NAME` fails at that server, and of the calls with one value of `flaky`, every other one does.
+Only here, `touch: PATH` creates a file when the call arrives.
 
 Each line of its input is a JSON object with `target`, `method`, `count` and `headers`; the response is a line with the
 name, or the status, for each call.
@@ -15,6 +16,7 @@ from __future__ import annotations
 import collections
 import functools
 import json
+import os
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -37,6 +39,8 @@ class Service(grpc.GenericRpcHandler):  # type: ignore[type-arg]
 
     def _respond(self, request: bytes, context: Any) -> bytes:
         headers = dict(context.invocation_metadata())
+        if "touch" in headers:
+            open(headers["touch"], "w").close()
         if "sleep" in headers:
             time.sleep(int(headers["sleep"]) / 1000)
         self._attempts[flaky := headers.get("flaky", "")] += 1
@@ -51,7 +55,11 @@ def _echo(requests: Any, context: Any) -> Any:
 
 
 def serve(name: str, address: str, mode: str = "xds") -> Any:
-    server = grpc.server(ThreadPoolExecutor(8), [Service(name)], xds=mode != "plain")
+    grace_ms = os.environ.get("DRAIN_GRACE_MS")
+    options = (
+        [("grpc.experimental.server_config_change_drain_grace_time_ms", int(grace_ms))] if grace_ms else []
+    )
+    server = grpc.server(ThreadPoolExecutor(8), [Service(name)], options=options, xds=mode != "plain")
     if mode == "xds":
         server.add_secure_port(address, grpc.xds_server_credentials(grpc.insecure_server_credentials()))
     else:
