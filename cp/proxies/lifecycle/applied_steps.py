@@ -21,12 +21,14 @@ from mesh.naming import admin_name
 from mesh.proxies.mtls_rollout import OFF, STRICT, target, token_of
 from mesh.records import MTLS_STEP
 from mesh.view import Changes, View
+from xds.ecds.stream import has_generation
+from xds.envoy.messages.sockets import SPIRE_CLUSTER
 from xds.envoy.observability.admin import ADMIN_SECRET
 from xds.protocol.blocking import Blocked
 from xds.protocol.ordering import SECURED
 from xds.protocol.session import Session
 from xds.server.stream import Stream
-from xds.types import CLUSTER, FILTER, LISTENER, ROUTE, SECRET
+from xds.types import CLUSTER, FILTER, LISTENER, ROUTE, SECRET, Encoded
 
 LOOK_S = 0.2
 # Streams that are checked in one event-loop iteration.
@@ -35,6 +37,8 @@ _ADMIN = (admin_name(), admin_name(unified=True))
 
 IsCurrent = Callable[[str, str], bool]
 """(mesh, name of a proxy) -> whether it has the certificate that it should have."""
+IsAwaited = Callable[[Encoded], bool]
+"""Whether a step may change a cluster, listener or filter. One that Envoy rejects must not hold up other steps."""
 
 
 class _Switch(NamedTuple):
@@ -105,7 +109,13 @@ def _note(
         tokens += (switch.token,)
     if set(tokens) <= set(connection.applied_steps):
         return
-    if not has_applied(connection.stream):
+    if switch:
+        is_awaited: IsAwaited = _everything
+    elif all(transition.roots for transition in transitions.values() if transition.token in tokens):
+        is_awaited = _nothing  # replacing the CA of `Mesh.mtls` changes only secrets
+    else:
+        is_awaited = _depends_on_identities
+    if not has_applied(connection.stream, is_awaited):
         if switch is None or switch.token not in tokens or connection.held is None:
             return
         if switch.token in connection.applied_steps or not is_past(connection.stream.session, switch.target):
@@ -132,8 +142,22 @@ def _only_adds_trust(transition: Transition) -> bool:
     return transition.step == "trust" and bool(transition.roots)
 
 
-def has_applied(stream: Stream) -> bool:
-    """Return whether a proxy has accepted its clusters and listeners, with their filters, routes and secrets.
+def _everything(resource: Encoded) -> bool:
+    return True
+
+
+def _nothing(resource: Encoded) -> bool:
+    return False
+
+
+def _depends_on_identities(resource: Encoded) -> bool:
+    """Return whether a resource has TLS settings or permissions, or leads to a SPIRE agent."""
+    return b"TlsContext" in resource.body or has_generation(resource) or resource.name == SPIRE_CLUSTER
+
+
+def has_applied(stream: Stream, is_awaited: IsAwaited) -> bool:
+    """Return whether a proxy has accepted the awaited clusters, listeners and filters, with their routes, and all
+    secrets that it needs.
 
     Envoy acknowledges a listener before it asks for its secrets, so a quiet stream is not enough.
     """
@@ -142,18 +166,23 @@ def has_applied(stream: Stream) -> bool:
         return False
     if stream.node is not None and is_proxyless_node(stream.node):  # it only has what it has asked for
         secrets = {name: each.version for name, each in snapshot.get(SECRET, {}).items()}
-        is_outdated = any(session.differences(type_url) for type_url in SECURED)
+        is_outdated = is_awaited is not _nothing and any(
+            session.differences(type_url) for type_url in SECURED
+        )
         return session.quiet() and not is_outdated and secrets.items() <= session.versions(SECRET).items()
     secured = []
     for type_url in (*SECURED, FILTER):
         accepted = session.versions(type_url)
         for name, resource in snapshot.get(type_url, {}).items():
-            if accepted.get(name) != resource.version:
+            if accepted.get(name) != resource.version and is_awaited(resource):
                 return False
             secured.append(resource)
     accepted = session.versions(SECRET)
     missing = [name for name, each in snapshot.get(SECRET, {}).items() if accepted.get(name) != each.version]
-    missing += snapshot.get(ROUTE, {}).keys() - session.versions(ROUTE).keys()
+    missing_routes = snapshot.get(ROUTE, {}).keys() - session.versions(ROUTE).keys()
+    # A listener that waits for its routes is not in use yet, but new secrets also apply to its predecessor.
+    if is_awaited is not _nothing:
+        missing += missing_routes
     return not any(any(map(Blocked({name: 0.0}), secured)) for name in missing)
 
 
