@@ -10,7 +10,7 @@ from typing import Annotated
 import msgspec
 from aiohttp import web
 
-from cp.api.administration.revocations import TITLE, authorize_revocation, change_list
+from cp.api.administration.revocations import TITLE, change_mesh_list
 from cp.api.context import Context
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
@@ -19,7 +19,7 @@ from cp.api.routing import Json, route
 from cp.api.schemas import DURATION, FLAG, READ, TEXT, TIME, array, obj
 from cp.auth.revocations import ID, Revocations
 from cp.auth.rights import Right
-from cp.auth.tokens import of_dataplanes, of_proxies
+from cp.auth.tokens import of_proxies
 from cp.enrollment.readmission import TOKENS_MAX, WINDOW_S_MAX, expired_tokens, readmission_record
 from cp.limits import INDEX_WAIT_S
 from cp.net.request_body import read_object
@@ -27,6 +27,7 @@ from cp.problems import Problem, bad_request
 from cp.proxies.lifecycle.presence import insight_key
 from cp.runtime.provenance import request_id
 from cp.runtime.settings.external_services import external_backends
+from cp.runtime.settings.federation import is_federated
 from kds.submission import guard_unchanged, put_of
 from mesh.documents.codec import rfc3339
 from mesh.features import Feature
@@ -95,8 +96,7 @@ async def revoke_instance(request: web.Request, context: Context, mesh: str) -> 
         asked = msgspec.convert(await read_object(request, TITLE), _Revocation)
     except msgspec.ValidationError as error:
         raise bad_request(str(error), TITLE) from None
-    keys = of_dataplanes(mesh)
-    authorize_revocation(request, context, keys, "dataplane")
+    _authorize_list(request, context, mesh, TITLE)
     view = await view_for(request, context)
     if refusal := Feature.REVOKED_INSTANCES.refusal(view):
         raise Problem(409, TITLE, refusal)
@@ -116,7 +116,7 @@ async def revoke_instance(request: web.Request, context: Context, mesh: str) -> 
         known = known.with_id(entry.encode())
         return known.with_id(token.id) if _is_own(token, instance) else known
 
-    await change_list(request, context, keys, added_to, f"revoke the instance {instance.name[:200]}")
+    await change_mesh_list(request, context, mesh, added_to, f"revoke the instance {instance.name[:200]}")
     warnings = [*_token_warnings(token, instance), *_enforcement_warnings(view, mesh, dataplane)]
     if context.config.mode == "global":
         warnings.append("zones that run Kuma or an earlier release do not refuse revoked instances")
@@ -128,8 +128,7 @@ async def readmit_instance(request: web.Request, context: Context, mesh: str, na
     """End the revocation of the instance with this ID. Its token stays revoked."""
     if not INSTANCE_ID.fullmatch(name):
         raise bad_request("name: must be the ID of an instance in the list", READMIT_TITLE)
-    keys = of_dataplanes(mesh)
-    authorize_revocation(request, context, keys, "dataplane")
+    _authorize_list(request, context, mesh, READMIT_TITLE)
 
     def removed_from(known: Revocations) -> Revocations:
         others = _without(known, mesh, name)
@@ -137,7 +136,7 @@ async def readmit_instance(request: web.Request, context: Context, mesh: str, na
             raise Problem(404, READMIT_TITLE, f"no revoked instance of mesh {mesh!r} has the ID {name!r}")
         return others
 
-    await change_list(request, context, keys, removed_from, f"readmit {name[:200]}")
+    await change_mesh_list(request, context, mesh, removed_from, f"readmit {name[:200]}")
     return {}
 
 
@@ -154,12 +153,9 @@ async def readmit_tokens(request: web.Request, context: Context) -> Json:
         asked = msgspec.convert(await read_object(request, READMIT_TITLE), _Readmission)
     except msgspec.ValidationError as error:
         raise bad_request(str(error), READMIT_TITLE) from None
-    keys = of_proxies(asked.mesh)
-    context.access.authorize_resource(user_of(request, context), KINDS[keys.kind], keys.revocation_lists[0])
+    _authorize(request, context, asked.mesh, READMIT_TITLE)
     if context.config.mode == "global":
         raise Problem(405, READMIT_TITLE, "proxies connect to their zone; readmit them there")
-    if context.config.api_server.read_only:
-        raise Problem(405, READMIT_TITLE, "apiServer.readOnly is true: this control plane accepts no writes")
     view = await view_for(request, context)
     now_s = context.live.clock.now()
     until_s = int(now_s + _window_s(asked.valid_for))
@@ -177,6 +173,21 @@ async def readmit_tokens(request: web.Request, context: Context) -> Json:
             raise Problem(409, READMIT_TITLE, "write conflict: somebody else has readmitted tokens; retry")
         await context.live.wait_for(outcome.index, INDEX_WAIT_S)
     return {"expired": [token._asdict() for token in expired], "until": rfc3339(until_s * 1000)}
+
+
+def _authorize(request: web.Request, context: Context, mesh: str, title: str) -> None:
+    """Check that the caller may write the revocation list of a mesh, or of zone proxies. Raises Problem."""
+    keys = of_proxies(mesh)
+    context.access.authorize_resource(user_of(request, context), KINDS[keys.kind], keys.revocation_lists[0])
+    if context.config.api_server.read_only:
+        raise Problem(405, title, "apiServer.readOnly is true: this control plane accepts no writes")
+
+
+def _authorize_list(request: web.Request, context: Context, mesh: str, title: str) -> None:
+    """Also check that this control plane owns the list of revoked instances. Raises Problem."""
+    _authorize(request, context, mesh, title)
+    if is_federated(context.config, context.live.view):
+        raise Problem(405, title, "all zones get the revoked instances from Global; run the command there")
 
 
 def _window_s(text: str) -> float:
