@@ -3,23 +3,51 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import datetime
 
 from cp.auth.tokens import of_dataplanes, of_proxies, read_revocations
 from cp.enrollment.join_tokens import NO_NAME
 from mesh.health.diagnostic import Diagnostic, diagnostic
 from mesh.kinds.security.revoked_instances import revoked_instances
+from mesh.proxies.credential import credential_in
+from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.reader import Reader
 from mesh.records import JOIN_TOKEN_USES, REFUSAL
-from mesh.records.refusals import Refusal
+from mesh.records.refusals import REFUSAL_VALID_S, Refusal
 from mesh.records.values import JoinTokenUses
+from mesh.resource import Resource
 
 # A join token is announced with one in so many of its uses left. One with fewer uses is meant to be used up.
 USES_NOTICE = 5
 
 
+def is_current(refusal: Refusal, reader: Reader, now_s: float) -> bool:
+    """Return whether a refusal is recent, and the proxy has not been admitted since."""
+    if abs(now_s - refusal.at_s) > REFUSAL_VALID_S:
+        return False
+    insight = _insight(refusal, reader)
+    if insight is None or not insight.spec.subscriptions:
+        return True
+    try:
+        connected = datetime.fromisoformat(insight.spec.subscriptions[-1].connect_time or "")
+    except ValueError:
+        return True
+    return connected.timestamp() < int(refusal.at_s)
+
+
+def is_name_proven(refusal: Refusal, reader: Reader) -> bool:
+    """Return whether the token belongs to the named proxy. Any holder of a token can claim another's name."""
+    is_named = bool(refusal.proxy.mesh and refusal.token_name) and refusal.token_name == refusal.proxy.name
+    return is_named or credential_in(_insight(refusal, reader)).id == refusal.token_id
+
+
+def _insight(refusal: Refusal, reader: Reader) -> Resource | None:
+    return reader.get(INSIGHT_OF_KIND[refusal.proxy.kind], refusal.proxy.mesh, refusal.proxy.name)
+
+
 def current_refusals(reader: Reader, now_s: float) -> Iterator[Refusal]:
     """Yield the refusals that still last, as far as the log knows."""
-    return (refusal for refusal in REFUSAL.values(reader) if refusal.is_current(reader, now_s))
+    return (refusal for refusal in REFUSAL.values(reader) if is_current(refusal, reader, now_s))
 
 
 def admission_problems(reader: Reader, zone: str, now_s: float) -> Iterator[Diagnostic]:
@@ -69,7 +97,7 @@ def _of_refusal(reader: Reader, refusal: Refusal, zone: str) -> Diagnostic:
         code = "revoked-proxy-connects"
     else:
         code = "enrollment-refused" if refusal.is_join else "proxy-refused"
-    if refusal.is_name_proven(reader):
+    if is_name_proven(refusal, reader):
         return diagnostic(code, (*refusal.proxy, zone), "is refused by the control plane", detail)
     subject = ("Mesh", mesh, mesh, "") if mesh else ("Zone", "", zone, zone)
     client = f"a machine that claims the name {name!r}" if name else "a new machine"

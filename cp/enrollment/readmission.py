@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from cp.auth.tokens import of_proxies, read_revocations
-from cp.enrollment.problems import current_refusals
+from cp.enrollment.problems import current_refusals, is_name_proven
 from mesh.proxies.credential import credential_in
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.reader import Reader
@@ -40,7 +40,7 @@ def expired_tokens(reader: Reader, mesh: str, now_s: float) -> Iterator[ExpiredT
         is_candidate = refusal.proxy.mesh == mesh and refusal.has_expired and not refusal.is_join
         if is_candidate and not revocations.covers(refusal.claims):
             # The operator decides by this name, so it must not be one that the client has made up.
-            name = refusal.proxy.name if refusal.is_name_proven(reader) else refusal.token_name
+            name = refusal.proxy.name if is_name_proven(refusal, reader) else refusal.token_name
             refused.add((refusal.token_id, name))
             yield ExpiredToken(refusal.token_id, name, refusal.address)
     for kind in INSIGHT_OF_KIND.values():

@@ -101,6 +101,7 @@ CONTROLLER_PACKAGES: tuple[str, ...] = (
     "cp.pki.encryption",
     "cp.proxies.lifecycle",
     "cp.proxies.loading",
+    "cp.proxies.server",
     "cp.restore",
     "cp.services",
     "cp.write",

@@ -14,6 +14,7 @@ import random
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from dp.control_plane import PATIENCE_S, enroll
@@ -185,7 +186,7 @@ class Credential:
         """Write a new token for Envoy and for the next runner. After a failure, `_wait` tries again."""
         self._state, errors = state, []
         for write in (
-            lambda: write_token(self._options.current_token_path, state.token),
+            partial(write_token, self._options.current_token_path, state.token),
             self._save,
         ):
             try:

@@ -52,7 +52,7 @@ GUARD_PLAN = Record("guard-plan.", GuardPlan, unreadable=None, cached=32)
 JOIN_TOKEN_USES = Record("enrollment-uses-", JoinTokenUses)
 # By a hash of the mesh and the name of a proxy that has joined with such a token.
 JOINED_NAME = Record("enrollment-name-", JoinedName)
-# By hashes of the mesh and the ID of a token: why it was last refused (cp/enrollment/refusals.py).
+# By hashes of the mesh and the ID of a token: why it was last refused (cp/proxies/server/refusals.py).
 REFUSAL = Record("refusal.", Refusal, unreadable=None, cached=1024)
 # By the name of a revocation list: the IDs of expired tokens, and until when each is accepted, in Unix seconds.
 READMITTED_TOKENS = Record("readmitted.", dict[str, int], unreadable=None, cached=32)

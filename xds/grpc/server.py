@@ -11,8 +11,8 @@ from mesh.proxies.types import SERVER_LISTENER
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, named_extension, serialized, socket_address
-from xds.envoy.messages import hcm, revocation
-from xds.envoy.policies import permission
+from xds.envoy.messages import hcm
+from xds.envoy.policies import permission, revocation
 from xds.grpc import tls
 from xds.grpc.client import MANAGER, ROUTER
 from xds.model.identity import permissions

@@ -170,7 +170,7 @@ async def readmit_tokens(request: web.Request, context: Context) -> Json:
         actor = origin_of(request, context).actor
         outcome = await context.store.submit(Txn((put_of(record),), (guard,), actor, request_id(), cause))
         if not outcome.applied:
-            raise Problem(409, READMIT_TITLE, "write conflict: somebody else has readmitted tokens; retry")
+            raise Problem(409, READMIT_TITLE, "write conflict: another user has readmitted tokens; retry")
         await context.live.wait_for(outcome.index, INDEX_WAIT_S)
     return {"expired": [token._asdict() for token in expired], "until": rfc3339(until_s * 1000)}
 

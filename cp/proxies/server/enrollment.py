@@ -18,10 +18,10 @@ from aiohttp import web
 from cp.auth.issued.records import audit_token, record_of
 from cp.auth.tokens import InvalidToken, NoSigningKey, token_in, unverified_claims
 from cp.enrollment.join_tokens import CannotEnroll, enroll, verify_join_token
-from cp.enrollment.refusals import Refusals
 from cp.limits import INDEX_WAIT_S
 from cp.proxies.server.bootstrap import checked_dataplane, read_body
 from cp.proxies.server.bootstrap_request import BootstrapError
+from cp.proxies.server.refusals import Refusals
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from mesh.resource import Resource, ResourceKey

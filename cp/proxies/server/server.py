@@ -12,7 +12,6 @@ from aiohttp.typedefs import Handler, Middleware
 
 from cp.auth.pod_tokens import PodTokens
 from cp.auth.token_watch import TokenWatch
-from cp.enrollment.refusals import RecordingAuthenticator, Refusals
 from cp.net.listener import DpServer
 from cp.pki.certificates.server_tls import proxies_context, server_files, trust_anchors
 from cp.proxies.lifecycle.connections import Connections
@@ -23,6 +22,7 @@ from cp.proxies.lifecycle.reporting import CertificateOf, Reporter
 from cp.proxies.server.balance import Balancer, send_away_while_cut_off
 from cp.proxies.server.bootstrap import Bootstrap, Settings
 from cp.proxies.server.enrollment import Enroller
+from cp.proxies.server.refusals import RecordingAuthenticator, Refusals
 from cp.proxies.server.runner_reports import RunnerReports
 from cp.proxies.server.stream_authorization import BootstrapAdmission, TokenAdmission
 from cp.proxies.server.token_renewal import TokenRenewal

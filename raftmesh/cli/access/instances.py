@@ -27,7 +27,7 @@ class RevocationFlags:
     keep_connections: bool = flag(
         "--keep-connections",
         is_flag=True,
-        help="drain nothing; its open TCP connections and streams go on, too",
+        help="drain nothing; its open TCP connections and streams continue, too",
     )
 
 

@@ -1,16 +1,19 @@
 """The plan of a proxy whose present plan cannot be derived: the last one, with the present permissions.
 
-Whatever has failed, a new denial takes effect. A listener whose permissions cannot be derived either is removed.
+Whatever has failed, a new denial or revocation takes effect. A listener whose permissions cannot be derived either is
+removed.
 """
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
 from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.kinds.security.revoked_instances import RevokedInstance
 from mesh.policy.matching.proxy import proxy_in
 from xds.engine import Context, Query, derivation
 from xds.envoy.plans.patched import patched_resource
@@ -18,14 +21,22 @@ from xds.envoy.plans.sidecar import ProxyPlan
 from xds.envoy.resources.inbound import inbound_listener
 from xds.grpc.server import server_listener
 from xds.model.identity.permissions import KIND, permission_rules
+from xds.model.identity.spiffe import revoked_in
 from xds.model.inbound import Inbound
 from xds.model.inputs.client import Client
 from xds.model.inputs.policy_sets import members_of_kind, proxy_sets
 from xds.model.zone_proxy import ZoneListener
 
 
+class PortAccess(NamedTuple):
+    """The clients that a port admits."""
+
+    permissions: str
+    revoked: tuple[RevokedInstance, ...]
+
+
 @derivation
-def current_permissions(ctx: Context, mesh: str, name: str, client: Client) -> dict[int, str]:
+def current_permissions(ctx: Context, mesh: str, name: str, client: Client) -> dict[int, PortAccess]:
     """Return the permissions at each port of a Dataplane. A port is left out if they differ between its addresses."""
     resource, sets = DATAPLANE.get(ctx, mesh, name), proxy_sets(ctx, mesh, name, client.shadow)
     if resource is None or sets is None:
@@ -34,23 +45,27 @@ def current_permissions(ctx: Context, mesh: str, name: str, client: Client) -> d
     for endpoint, policies in zip(proxy_in(ctx, resource).endpoints, sets.endpoints, strict=True):
         rules = permission_rules(ctx, mesh, members_of_kind(ctx, policies, KIND), client.zone)
         by_port.setdefault(endpoint.port, set()).add(rules)
-    return {port: rules.pop() for port, rules in by_port.items() if len(rules) == 1}
+    revoked = revoked_in(ctx, mesh)
+    return {port: PortAccess(rules.pop(), revoked) for port, rules in by_port.items() if len(rules) == 1}
 
 
-def with_permissions(plan: ProxyPlan, by_port: Mapping[int, str]) -> ProxyPlan:
+def with_permissions(plan: ProxyPlan, by_port: Mapping[int, PortAccess]) -> ProxyPlan:
     """Return a plan whose listeners have these permissions, without the listeners for which that is not possible."""
     updated = ((item, _updated(item.query, by_port)) for item in plan.items)
     return plan._replace(items=tuple(item._replace(query=query) for item, query in updated if query))
 
 
-def _updated(query: Query, by_port: Mapping[int, str]) -> Query | None:
+def _updated(query: Query, by_port: Mapping[int, PortAccess]) -> Query | None:
     value: Any = query.args[0] if query.args else None
     if query.derivation is patched_resource:
         inner = _updated(value, by_port)
         return inner and Query(patched_resource, (inner, *query.args[1:]))
     if isinstance(value, Inbound) and query.derivation is inbound_listener:
-        if (permissions := by_port.get(value.facts.port)) is None:
+        if value.facts.port not in by_port:
             return None
+        permissions, revoked = by_port[value.facts.port]
+        if value.security is not None:
+            value = replace(value, security=dataclasses.replace(value.security, revoked=revoked))
         others = tuple(pair for pair in value.rules if pair[0] != KIND)
         return inbound_listener.query(
             replace(value, rules=(*others, (KIND, permissions)) if permissions else others)
@@ -58,6 +73,10 @@ def _updated(query: Query, by_port: Mapping[int, str]) -> Query | None:
     if isinstance(value, Inbound) and query.derivation is server_listener:
         return None  # it may also have to refuse calls for another policy
     if isinstance(value, ZoneListener):
-        secured = (chain for chain in value.chains if chain.security is not None)
-        return query if all(chain.permissions == by_port.get(value.port) for chain in secured) else None
+        secured = (
+            PortAccess(chain.permissions, chain.security.revoked)
+            for chain in value.chains
+            if chain.security is not None
+        )
+        return query if all(access == by_port.get(value.port) for access in secured) else None
     return query

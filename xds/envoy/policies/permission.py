@@ -22,8 +22,8 @@ from mesh.policy.merging.subset import Subset, Tag
 from mesh.resource import SERVICE_TAG
 from xds.envoy.draft import Draft, message, named_extension, stat_name
 from xds.envoy.limits import PERMISSIONS_KEPT
-from xds.envoy.messages import hcm, revocation
-from xds.envoy.policies import hooks
+from xds.envoy.messages import hcm
+from xds.envoy.policies import hooks, revocation
 from xds.model.identity.permissions import ByTags, Permissions, Rule, matches_id
 from xds.model.identity.tls import Security
 from xds.model.inbound import Inbound

@@ -22,9 +22,9 @@ from xds.envoy.draft import (
     serialized,
     wrap_value,
 )
-from xds.envoy.messages import hcm, revocation, routes, traffic_stats, transparency
+from xds.envoy.messages import hcm, routes, traffic_stats, transparency
 from xds.envoy.messages.sockets import ALPN_MESH, downstream_socket, server_socket
-from xds.envoy.policies import hooks
+from xds.envoy.policies import hooks, revocation
 from xds.envoy.policies.faultinjection import TAGS_HEADER, tags_header
 from xds.envoy.policies.permission import HTTP_RBAC
 from xds.envoy.resources.backends import GATEWAY_BUFFER_BYTES

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 from cp.auth.token_keys import stream_verifier
 from cp.auth.tokens import ZONE, of_dataplanes, token_in, unverified_claims
+from cp.enrollment.problems import is_current
 from cp.limits import TOKEN_CHARS_MAX
 from cp.proxies.lifecycle.node_identity import key_of
 from cp.runtime.reconciliation.controller import Context, Controller, Placement
@@ -133,7 +134,7 @@ def _is_news(refusal: Refusal, suffix: str, view: View) -> bool:
     known = REFUSAL.get(view, suffix)
     if known is None:
         return True
-    is_same = known.reason == refusal.reason and known.is_current(view, refusal.at_s)
+    is_same = known.reason == refusal.reason and is_current(known, view, refusal.at_s)
     return abs(refusal.at_s - known.at_s) >= (REFRESH_S if is_same else REPLACE_S)
 
 

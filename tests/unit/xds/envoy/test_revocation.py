@@ -1,0 +1,42 @@
+"""Which resources of a server a revocation changes."""
+
+from __future__ import annotations
+
+import base64
+
+from mesh.kinds.security.revoked_instances import Instance, RevokedInstance, instance_of, revocation_list_name
+from tests.support.xds.envoy.worlds import MTLS, dataplane, mesh, policy, view_of
+from xds.engine import Engine
+from xds.envoy.plans.fallback import current_permissions, with_permissions
+from xds.envoy.plans.sidecar import sidecar_plan
+from xds.model.inputs.client import Client
+
+STOLEN = Instance("default", "default", "web-2")
+SERVER = ("default", "backend", Client())
+ALLOW = {"from": [{"targetRef": {"kind": "Mesh"}, "default": {"action": "Allow"}}]}
+
+
+def engine_with(entries: str) -> Engine:
+    data = base64.b64encode(entries.encode()).decode()
+    secret = {"type": "Secret", "mesh": "default", "name": revocation_list_name("default"), "data": data}
+    permission = policy("MeshTrafficPermission", "all") | {"spec": ALLOW}
+    return Engine(view_of([mesh(mtls=MTLS), dataplane("backend"), permission, secret]))
+
+
+def test_a_revocation_reaches_a_server_whose_plan_cannot_be_derived() -> None:
+    last = engine_with("a-token").get(sidecar_plan, *SERVER)
+    assert last is not None
+    engine = engine_with(RevokedInstance(STOLEN).encode())
+    fallback = with_permissions(last, engine.get(current_permissions, *SERVER))
+    (changed,) = (item.query for item in fallback.items if item not in last.items)
+    assert STOLEN.id.encode() in engine.get(changed.derivation, *changed.args).body
+
+
+def test_only_a_pod_is_identified_by_its_uid() -> None:
+    def id_of(environment: str, uid: str) -> str:
+        return instance_of(
+            "default", "east", "db-0", {"kuma.io/env": environment, "raftmesh.io/pod-uid": uid}
+        ).id
+
+    assert id_of("kubernetes", "first") != id_of("kubernetes", "second")
+    assert id_of("universal", "first") == id_of("universal", "second")
