@@ -36,8 +36,11 @@ async def presented(proxy: Proxy) -> dict[str, str]:
     """Serial number -> first URI, of the certificates that an Envoy has for the mesh."""
     _, text = await proxy.admin.request("GET", "/certs")
     leaves = [leaf for each in json.loads(text)["certificates"] for leaf in each["cert_chain"]]
-    named = {leaf["serial_number"]: leaf["subject_alt_names"][0].get("uri") for leaf in leaves}
-    return {serial: uri for serial, uri in named.items() if uri}
+    first_uris = {}
+    for leaf in leaves:
+        if uris := [name["uri"] for name in leaf["subject_alt_names"] if "uri" in name]:
+            first_uris[leaf["serial_number"]] = uris[0]
+    return first_uris
 
 
 @contextlib.asynccontextmanager
