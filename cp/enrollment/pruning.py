@@ -1,4 +1,4 @@
-"""Deletes the records of expired tokens (cp/enrollment/join_tokens.py, cp/auth/issued/retention.py), and of past refusals."""
+"""Deletes the records of expired tokens, and of past refusals."""
 
 from __future__ import annotations
 
