@@ -102,6 +102,7 @@ nav:
     - audit.md
     - roles.md
     - security-profile.md
+    - confinement.md
     - encryption.md
     - threat-model.md
     - SECURITY.md

@@ -27,7 +27,7 @@ CONTROLLER_PACKAGES: tuple[str, ...] = (
     "kube.pods",
 )  # fmt: skip
 
-# At most one for each kind of the API server (kube/source/translation.py).
+# At most one for each mode and kind of the API server (kube/source/translation.py).
 TRANSLATORS: tuple[Translator[Any], ...] = (
     *custom_resources.OF_USERS,
     translators.OF_PODS,

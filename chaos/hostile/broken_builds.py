@@ -47,15 +47,14 @@ def _replacing_what_is_stored(check: Any) -> Any:
 
 
 def _overlooking_rules(meets: Any) -> Any:
-    def overlooking(when: Any, kind: Any, spec: Any) -> Any:
-        return meets(when, kind, replace(spec, rules=()) if getattr(spec, "rules", None) else spec)
+    def overlooking(when: Any, kind: Any, spec: Any, namespace: str) -> Any:
+        return meets(when, kind, replace(spec, rules=()) if getattr(spec, "rules", None) else spec, namespace)
 
     return overlooking
 
 
 def _with_access_logs_of_producers(kinds: Any) -> Any:
-    object.__setattr__(kinds["MeshAccessLog"], "producer_fields", ("backends",))  # the kind is frozen
-    return kinds
+    return {**kinds, "MeshAccessLog": kinds["MeshTimeout"]}
 
 
 def _without_zone(labels_of: Any) -> Any:
@@ -111,7 +110,7 @@ _PATCHES: dict[tuple[str, str], dict[str, Mapping[str, Callable[[Any], Any]]]] =
     },
     ("zone-contents", "ZoneContained"): {
         "access-logs-of-a-zone-apply-in-others": {
-            "mesh.registry:POLICY_KINDS": _with_access_logs_of_producers
+            "mesh.confinement.declarations:KIND_EFFECTS": _with_access_logs_of_producers
         },
         "producer-policy-reaches-foreign-services": {"mesh.policy.producers:_labels": _without_zone},
     },

@@ -36,9 +36,12 @@ from cp.runtime.settings.api_server import StaticAccess, Subjects
 from cp.runtime.settings.schema import Config
 from cp.runtime.settings.security_profile import writes_need_role
 from cp.runtime.view.live import LiveView
-from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
+from mesh.confinement.conditions import Context
+from mesh.confinement.effects import ALL_MESHES
+from mesh.confinement.uses import uses_of
+from mesh.documents.json_form import plain
 from mesh.registry import KINDS, Kind
-from mesh.resource import SERVICE_TAG, Resource, ResourceKey
+from mesh.resource import SERVICE_TAG, ResourceKey
 from mesh.view import KIND, Changes, View
 from raftstore.types import Commit
 
@@ -98,9 +101,12 @@ def access_denied(user: User, what: str) -> Problem:
     return Problem(403, "Access Denied", f'user "{user}" cannot {what}')
 
 
-def _is_cross_mesh(resource: Resource | None) -> bool:
-    conf = resource.spec.conf if resource is not None and MESH_GATEWAY.owns(resource) else None
-    return conf is not None and any(listener.cross_mesh for listener in conf.listeners)
+def _check_within_mesh(user: User, edit: Edit) -> None:
+    """Refuse a write of a resource that affects, or has affected, other meshes. Raises Problem (403)."""
+    for resource in filter(None, edit):
+        for use in uses_of(resource.kind, plain(resource.spec), Context()):
+            if use.effect is ALL_MESHES:
+                raise access_denied(user, f"write this {resource.kind}: {use.reason}")
 
 
 class Access:
@@ -150,10 +156,8 @@ class Access:
                 if kind.is_policy and ready_roles.owns_a_service(user):
                     raise access_denied(user, f"access the resource: {ready_roles.SERVICE_SCOPE}")
                 raise access_denied(user, "access the resource")
-            if ready_roles.is_limited(user) and any(map(_is_cross_mesh, edit)):
-                raise access_denied(
-                    user, "write a MeshGateway with crossMesh, which the proxies of other meshes get"
-                )
+            if ready_roles.is_limited(user):
+                _check_within_mesh(user, edit)
         elif kind.admin_only and not roles.may_read_secret(rules, kind, key):
             raise access_denied(user, f'access the resource of type "{kind.name}"')
 

@@ -63,6 +63,10 @@ def grants(config: Config, reader: Reader) -> Iterator[Grant]:
             f"run an egress, and get the keys of external services ({remedy})",
             is_risky=True,
         )
+    if "*" in config.runtime.kubernetes.trusted_namespaces:
+        remedy = "replace * in runtime.kubernetes.trustedNamespaces with the namespaces that you trust"
+        what = f"patch its proxies, and route or log its callers' requests anywhere ({remedy})"
+        yield Grant("every namespace", what, is_risky=True)
     if "/" in config.defaults.access_log_dirs:
         yield Grant(
             "authors of policies", "write to any file on the hosts of proxies (defaults.accessLogDirs)"

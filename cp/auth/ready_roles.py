@@ -11,6 +11,8 @@ from collections.abc import Iterator, Sequence
 
 from cp.auth.roles import Rules
 from cp.auth.users import ADMIN_GROUP, ONLY_MESH, User
+from mesh.confinement.declarations import kinds_allowed_for
+from mesh.confinement.effects import Owner
 from mesh.kinds.security.accessrole import (
     AccessKind,
     DpTokenMatch,
@@ -20,7 +22,6 @@ from mesh.kinds.security.accessrole import (
     Rule,
     TokenTag,
 )
-from mesh.registry import policies_with
 from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, SERVICE_TAG, WORKLOAD
 
 PREFIX = "mesh-system:role:"
@@ -39,8 +40,8 @@ _WRITE: tuple[AccessKind, ...] = ("CREATE", "UPDATE", "DELETE")
 _INSPECT: tuple[AccessKind, ...] = ("VIEW_CONFIG_DUMP", "VIEW_STATS", "VIEW_CLUSTERS")
 _SETTINGS = Rule(access=("VIEW_CONTROL_PLANE_METADATA",))
 # Policies for the calls to a service, which configure the proxies of its callers.
-_FOR_CALLERS = policies_with(lambda kind: kind.service_owner == "callers")
-_FOR_OWN_PROXIES = (*_FOR_CALLERS, *policies_with(lambda kind: kind.service_owner == "proxies"))
+_FOR_CALLERS = kinds_allowed_for(Owner.SERVICE, as_producer=True)
+_FOR_OWN_PROXIES = kinds_allowed_for(Owner.SERVICE)
 
 
 def group_of(role: str, mesh: str, service: str) -> str:

@@ -1,7 +1,6 @@
 """What is special about writing each kind: one table of hooks for each phase of a client's write (ADR 87).
 
-for each operation       AUTHORIZE      the secrets that its author must be allowed to read
-                         VALIDATE       the errors of a put, beyond those that admission finds; VALIDATE_DELETE
+for each operation       VALIDATE       the errors of a put, beyond those that admission finds; VALIDATE_DELETE
                                         those of a deletion
                          WARN           the warnings of a put
                          AFTER_PUT      further writes of the same transaction
@@ -16,13 +15,12 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 
-from cp.auth.roles import ROLE_KINDS, Edit
+from cp.auth.roles import ROLE_KINDS
 from cp.limits import INLINE_WORK_MAX
 from cp.problems import not_valid
 from cp.runtime.settings.data_source_files import file_errors
 from cp.runtime.settings.external_services import unusable_ca_errors
-from cp.runtime.settings.schema import Config
-from cp.write import denied_traffic, lost_identities, needed_secrets
+from cp.write import denied_traffic, lost_identities
 from cp.write.checks import DELETE, PROCESS
 from cp.write.enforcement import binding, unenforced
 from cp.write.kuma_zones import not_for_kuma
@@ -255,15 +253,6 @@ def with_warnings(results: Iterable[Result], after: View, *, is_single: bool = F
 
 # --- the tables --------------------------------------------------------------------------------
 
-AUTHORIZE: Hooks[Callable[[Edit, Config], Iterable[needed_secrets.Needed]]] = Hooks(
-    ("MeshProxyPatch", needed_secrets.of_patch),
-    ("MeshOPA", needed_secrets.of_opa),
-    (ALL_KINDS, needed_secrets.of_any_spec),
-    ("MeshOpenTelemetryBackend", needed_secrets.of_telemetry_backend),
-    ("MeshIdentity", needed_secrets.of_identity),
-    ("Mesh", needed_secrets.of_mesh),
-    ("MeshExternalService", needed_secrets.of_external_service),
-)
 VALIDATE: Hooks[Callable[[WriteContext, RequestedUpdate], Iterable[FieldError]]] = Hooks(
     ("Mesh", _mesh_errors),
     ("Mesh", _mode_errors),

@@ -33,7 +33,8 @@ from cp.write.checks import (
     expect_mesh,
     precondition_failed,
 )
-from cp.write.enforcement import binding
+from cp.write.enforcement import binding, namespaces
+from cp.write.needed_secrets import needed_secrets
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result, in_order
 from cp.write.plan import Plan, RequestedUpdate, WriteContext
 from mesh.admission.admit import admit_document, complete
@@ -125,23 +126,27 @@ class _Checker:
             check_writable(kind, self._config, view)
         if kind.scope == "mesh":
             expect_mesh(view, resource.mesh)
-        self._authorize(resource.key, Edit(admitted.previous, resource))
+        is_of_tenant = is_object and namespaces.is_of_tenant(resource, self._config)
+        if not is_of_tenant:
+            self._authorize(resource.key, Edit(admitted.previous, resource))
         if not is_object:
             check_owner(admitted.previous, resource, self._config)
         if fields := hidden_fields(resource):
             raise not_valid(PROCESS, [FieldError(field, STILL_HIDDEN) for field in fields])
         update = RequestedUpdate(admitted.previous, resource, operation, admitted)
         self._validate(update)
+        if is_of_tenant:
+            namespaces.check_namespace(resource, self._config)
         return update
 
     def _authorize(self, key: ResourceKey, edit: Edit) -> None:
         """Check the right to the write itself, and to read the secrets that it can disclose or use."""
         self._allowed(KINDS[key.kind], key, edit)
         if not self._own:
-            self._authorize_secrets(key.kind, edit)
+            self._authorize_secrets(edit)
 
-    def _authorize_secrets(self, kind: str, edit: Edit) -> None:
-        needed = (each for hook in hooks.AUTHORIZE.of(kind) for each in hook(edit, self._config))
+    def _authorize_secrets(self, edit: Edit) -> None:
+        needed = needed_secrets(edit, self._config)
         for secret, reason in (*binding.needed_rights(self._context, edit), *needed):
             try:
                 self._allowed(KINDS[secret.kind], secret)

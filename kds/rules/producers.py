@@ -14,6 +14,7 @@ import msgspec
 
 from kds.link_status import permissions_of
 from kds.rules.receiver import Withheld
+from mesh.confinement.uses import NotConfined
 from mesh.documents.plain_values import plain
 from mesh.policy import producers
 from mesh.policy.matching.destination import resolve
@@ -50,7 +51,7 @@ def forward_policy(policy: Resource, reader: Reader) -> Resource | Withheld:
     meta = Meta(*policy.key, policy.labels)
     try:
         spec = _confined(policy)
-    except producers.NotConfined as error:
+    except NotConfined as error:
         return Withheld(policy.key, str(error))
     to = []
     for entry in spec["to"]:

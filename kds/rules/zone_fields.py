@@ -22,6 +22,8 @@ from typing import Any
 
 import msgspec
 
+from mesh.confinement.declarations import kinds_allowed_for
+from mesh.confinement.effects import Owner
 from mesh.formats.dns_names import is_1123_label, label_key_errors
 from mesh.kinds.proxies.pods import parse_service_tag
 from mesh.limits import NAME_CHARS_MAX
@@ -67,6 +69,7 @@ LABELS: Mapping[str, Rule] = MappingProxyType(
 )
 """By key; `*` stands for all others."""
 
+PRODUCER_KINDS = kinds_allowed_for(Owner.ZONE, as_producer=True)
 _SHOWN = {"*": Rule.SHOWN}
 _ONLY_SHOWN = (
     "DataplaneInsight HostnameGenerator MeshExternalService MeshGateway MeshIdentity MeshOpenTelemetryBackend "
@@ -88,8 +91,8 @@ FIELDS: Mapping[str, Mapping[str, Rule]] = MappingProxyType(
         "ZoneServices": {"availableServices": Rule.OFFERS, "availableServices[].tags": Rule.TAGS},
         "ZoneEgress": {"zone": Rule.GLOBAL, **_SHOWN},
         "Dataplane": {**_rows(Rule.TAGS, "inbound[].tags gateway.tags", "networking."), **_SHOWN},
-        **dict.fromkeys(policies_with(lambda kind: kind.producer_fields), _OF_PRODUCERS),
-        **dict.fromkeys(policies_with(lambda kind: not kind.producer_fields), _SHOWN),
+        **dict.fromkeys(policies_with(lambda kind: kind.name in PRODUCER_KINDS), _OF_PRODUCERS),
+        **dict.fromkeys(policies_with(lambda kind: kind.name not in PRODUCER_KINDS), _SHOWN),
         **dict.fromkeys(_ONLY_SHOWN.split(), _SHOWN),
     }
 )

@@ -1,4 +1,4 @@
-"""The fields of routes and ReferenceGrants that the mesh reads, and their watches. Their CRDs need not be installed."""
+"""The fields of routes that the mesh reads, and their watches. Their CRDs need not be installed."""
 
 from __future__ import annotations
 
@@ -6,15 +6,14 @@ from typing import Any
 
 import msgspec
 
-from kube.api.objects import ApiKind, ApiObject, Fields, Json, Meta, Watch
+from kube.api.objects import ApiKind, Fields, Json, Meta, Watch
+from kube.api.reference_grants import GROUP
 from kube.resources.conversion import author_of
 
-GROUP = "gateway.networking.k8s.io"
 # Kuma's, so that the conditions which it has left are replaced.
 CONTROLLER = "gateways.kuma.io/controller"
 HTTP_ROUTE = ApiKind(GROUP, "v1", "HTTPRoute", "httproutes")
 GRPC_ROUTE = ApiKind(GROUP, "v1", "GRPCRoute", "grpcroutes")
-REFERENCE_GRANT = ApiKind(GROUP, "v1beta1", "ReferenceGrant", "referencegrants")
 
 
 class BackendRef(Fields, frozen=True):
@@ -70,33 +69,6 @@ class Route(Fields, frozen=True):
     author: str = ""
 
 
-class Peer(Fields, frozen=True):
-    group: str = ""
-    kind: str = ""
-    namespace: str = ""
-    name: str = ""
-
-
-class GrantSpec(Fields, frozen=True):
-    from_: tuple[Peer, ...] = msgspec.field(default=(), name="from")
-    to: tuple[Peer, ...] = ()
-
-
-class ReferenceGrant(ApiObject, frozen=True):
-    spec: GrantSpec = GrantSpec()
-
-    def allows(self, kind: str, namespace: str, service: str) -> bool:
-        """Return whether routes of a kind in a namespace may refer to a Service beside this grant."""
-        return any(
-            (each.group, each.kind, each.namespace) == (GROUP, kind, namespace) for each in self.spec.from_
-        ) and any(is_service(each.group, each.kind) and each.name in ("", service) for each in self.spec.to)
-
-
-def is_service(group: str, kind: str) -> bool:
-    """Return whether a reference is to a Service. Early versions of the specification wrote its group as "core"."""
-    return kind == "Service" and group in ("", "core")
-
-
 def is_of_service(parent: Json) -> bool:
     """Return whether an item of `parentRefs` is a Service. As in Kuma, its group may be left at the default."""
     return parent.get("kind") == "Service" and parent.get("group", GROUP) in ("", "core", GROUP)
@@ -120,4 +92,3 @@ def _of_mesh(route: Route) -> Route | None:
 
 HTTP_ROUTES: Watch[Route] = Watch(HTTP_ROUTE, Route, optional=True, keep=_of_mesh)
 GRPC_ROUTES: Watch[Route] = Watch(GRPC_ROUTE, Route, optional=True, keep=_of_mesh)
-GRANTS: Watch[ReferenceGrant] = Watch(REFERENCE_GRANT, ReferenceGrant, optional=True)

@@ -15,10 +15,10 @@ from typing import NamedTuple
 
 from cp.write.checks import control_plane_of
 from kube.api.objects import NAMESPACES, Json, Watch
+from kube.api.reference_grants import GRANTS, is_service
 from kube.gateway_api import rules
 from kube.gateway_api.objects import (
     CONTROLLER,
-    GRANTS,
     GRPC_ROUTES,
     HTTP_ROUTES,
     BackendRef,
@@ -26,7 +26,6 @@ from kube.gateway_api.objects import (
     Rule,
     is_of_service,
     is_own_status,
-    is_service,
 )
 from kube.gateway_api.services import Target, find_service, is_foreign, uses_tags
 from kube.pods.translators import SERVICES

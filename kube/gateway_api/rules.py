@@ -10,9 +10,9 @@ import msgspec
 
 from kube.api.objects import Json
 from kube.gateway_api.objects import BackendRef, Rule
+from mesh.confinement.command_operators import restricted_in_text
 from mesh.formats.durations import parse_ns
 from mesh.kinds.policy_checks import FAILING_BACKEND
-from mesh.policy.command_operators import restricted_in_text
 
 Resolve = Callable[[BackendRef], Json | None]
 """Returns the backendRef of a MeshHTTPRoute for a reference; None if that is invalid."""

@@ -14,18 +14,20 @@ from cp.problems import Problem
 from cp.runtime.settings.federation import is_federated
 from cp.runtime.settings.schema import Config
 from cp.write.checks import MESH_NOT_FOUND, PROCESS, Allowed
+from cp.write.enforcement.namespaces import namespace_owner
 from cp.write.operations import PutOp
 from cp.write.planner import check_put
 from cp.write.provided_cas import ca_errors, is_missing_secret
 from kube.api.objects import Json
 from mesh.admission.custom_resources import key_of, kind_of, labels_of, namespace_of
+from mesh.confinement.effects import ZONE_ADDRESS
 from mesh.documents.kubernetes import SECRET_TYPES
 from mesh.errors import INVALID_DETAIL, FieldError
 from mesh.kinds.base import required
 from mesh.kinds.mesh import MESH
 from mesh.reader import Reader
 from mesh.registry import KINDS, Kind
-from mesh.resource import MANAGED_BY, ORIGIN, POLICY_ROLE, Resource, ResourceKey
+from mesh.resource import MANAGED_BY, ORIGIN, Resource, ResourceKey
 
 CHANGED_BY = "raftmesh.io/changed-by"
 """The annotation with the user who last changed the content or the labels of an object. The webhook sets it."""
@@ -66,27 +68,19 @@ def admit(obj: Json, config: Config, reader: Reader) -> Admitted:
 
 
 def rights_of(obj: Json, config: Config) -> Allowed:
-    """Return what the author of an object may use. RBAC has allowed the object itself; Secrets belong to the system
-    namespace. Others may only read from proxies with policies that apply in their own namespace."""
+    """Return the rights of an object's author. RBAC has allowed the object; Secrets belong to the system namespace."""
     is_operator = namespace_of(obj) in ("", config.system_namespace)
-    reaches_others = False
 
     def allowed(kind: Kind, key: ResourceKey, edit: Edit | None = None) -> None:
-        nonlocal reaches_others
-        if edit is not None and edit.after is not None:
-            reaches_others = edit.after.labels.get(POLICY_ROLE) not in ("consumer", "workload-owner")
-        if kind.name in SECRET_TYPES and not is_operator and (reaches_others or key.name):
+        if kind.name in SECRET_TYPES and not is_operator:
             raise Problem(403, "Forbidden", f"only allowed in the system namespace {config.system_namespace}")
-        if kind.name == "MeshZoneAddress" and not allows_zone_proxies(config, namespace_of(obj)):
-            raise Problem(403, "Forbidden", NO_ZONE_PROXIES)
 
     return allowed
 
 
 def allows_zone_proxies(config: Config, namespace: str) -> bool:
     """Return whether a namespace may have the ingress or egress of a mesh, and publish its address."""
-    allowed = config.runtime.kubernetes.zone_proxy_namespaces
-    return "*" in allowed or namespace in (*allowed, config.system_namespace)
+    return namespace == config.system_namespace or ZONE_ADDRESS.allows(namespace_owner(namespace, config))
 
 
 def missing_mesh(mesh: str) -> str:

@@ -7,13 +7,17 @@ version stays in force.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from itertools import chain
 from typing import Any, NamedTuple
 
 from cp.write.checks import control_plane_of
 from kube.api.objects import SECRET, ApiKind, Event, Json, Watch
+from kube.api.reference_grants import GRANTS
 from kube.resources.conversion import Admitted, admit, author_of, is_left_by_kuma
 from kube.resources.crds import CUSTOM_KINDS
 from kube.source.effects import EFFECTIVE, EFFECTS, ref_of
+from kube.source.grants import grant_refusal
 from kube.source.translation import Condition, Inputs, Patch, Translation, Translator, with_conditions
 from mesh.admission.admit import complete
 from mesh.admission.custom_resources import key_of, kind_of, labels_of
@@ -24,6 +28,7 @@ from mesh.documents.ownership import MIRROR
 from mesh.health.status.statuses import KINDS as KINDS_WITH_EFFECT
 from mesh.kinds.base import required
 from mesh.kinds.mesh import MESH
+from mesh.registry import ROUTE_KINDS
 from mesh.resource import ResourceKey
 
 ACCEPTED = "Accepted"
@@ -56,11 +61,16 @@ def translate(obj: Custom, inputs: Inputs) -> Translation:
     if document["kind"] == SECRET.kind and MIRROR in labels_of(document):
         return Translation(kept=(key_of(document, required(kind_of(document))),), hands_over=True)
     admitted = admit(document, config, reader)
+    if admitted.resource is not None and (refusal := grant_refusal(admitted.resource, inputs)):
+        admitted = Admitted(admitted.key, None, "Refused", refusal)
     if (resource := admitted.resource) is None:
         # Objects and their Mesh arrive in any order, and a Secret has no condition to say so.
         is_usual = admitted.reason == "MeshNotFound" and document["kind"] != SECRET.kind
         events = () if is_usual else (Event(admitted.reason, admitted.message),)
-        return Translation(kept=(admitted.key,), events=events, refusal=admitted.message, detail=admitted)
+        # The last valid version of a route must not outlast its grants.
+        stored = reader.get(*admitted.key)
+        kept = () if stored is not None and grant_refusal(stored, inputs) else (admitted.key,)
+        return Translation(kept=kept, events=events, refusal=admitted.message, detail=admitted)
     has_defaults = _HAS_DEFAULTS in (document["metadata"].get("annotations") or {})
     defaults = default_policies(resource) if MESH.owns(resource) and not has_defaults else []
     return Translation(
@@ -135,9 +145,13 @@ def _difference(before: Any, wanted: Any) -> Any:
     return dict.fromkeys(before.keys() - wanted.keys()) | changed
 
 
-def _of_kind(kind: ApiKind) -> Translator[Custom]:
+def _of_kind(kind: ApiKind) -> tuple[Translator[Custom], ...]:
     watch: Watch[Custom] = Watch(kind, dict, keep=kept_of)
-    return Translator(watch=watch, translate=translate, report=report, mode="any", holds_deletions=True)
+    translator = Translator(watch=watch, translate=translate, report=report, mode="any", holds_deletions=True)
+    if kind.kind not in ROUTE_KINDS:
+        return (translator,)
+    # Global has no tenants, and no right to read grants.
+    return replace(translator, mode="global"), replace(translator, mode="zone", reads=(GRANTS,))
 
 
 def _kept_secret(document: Json) -> Custom | None:
@@ -146,6 +160,6 @@ def _kept_secret(document: Json) -> Custom | None:
 
 SECRETS: Watch[Custom] = Watch(SECRET, dict, system_only=True, keep=_kept_secret)
 OF_USERS: tuple[Translator[Custom], ...] = (
-    *map(_of_kind, CUSTOM_KINDS.values()),
+    *chain.from_iterable(map(_of_kind, CUSTOM_KINDS.values())),
     Translator(watch=SECRETS, translate=translate, mode="any", holds_deletions=True),
 )

@@ -25,6 +25,7 @@ from kube.injection.patches import check_patch, mistakes_of
 from kube.resources.conversion import describe, is_left_by_kuma, missing_mesh, rights_of
 from kube.resources.crds import CONTAINER_PATCH, CUSTOM_KINDS
 from kube.resources.gateway_instances import GATEWAY_INSTANCE, spec_of
+from kube.source.grants import grant_warnings
 from kube.webhooks import defaults
 from kube.webhooks.reviews import Request, Response
 from mesh.admission.custom_resources import key_of, kind_of, labels_of, namespace_of
@@ -126,6 +127,7 @@ class ResourceWebhooks:
                 raise
             return Response(warnings=[describe(problem, request.kind)])
         warnings = await self._review(request, made)
+        warnings += grant_warnings(required(made.results[0].resource), self._config)
         return Response(warnings=[*warnings, *await self._advice(obj, made.results[0].key)])
 
     async def _without_mesh(self, request: Request, operation: PutOp, view: View) -> Response:

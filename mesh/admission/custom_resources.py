@@ -10,6 +10,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from mesh.admission.labels import ControlPlane
+from mesh.confinement.declarations import effect_of_kind
+from mesh.confinement.effects import ANY_NAMESPACE
 from mesh.documents.kubernetes import CLUSTER_SCOPED, DEFAULT_MESH, SECRET_TYPES
 from mesh.documents.ownership import SOURCE_KIND, SOURCE_NAMESPACE
 from mesh.errors import FieldError, Invalid
@@ -37,10 +39,6 @@ GROUP, VERSION = "kuma.io", "v1alpha1"
 COMPUTED_LABELS = (MESH, K8S_NAMESPACE, ORIGIN, ZONE, ENV, POLICY_ROLE)
 """The labels that Kuma shows on an object, too."""
 _NOT_OF_USERS = frozenset({*COMPUTED_LABELS, DISPLAY_NAME, SOURCE_KIND, SOURCE_NAMESPACE, CANARY})
-# They concern the whole mesh, wherever they are.
-_SYSTEM_ONLY = frozenset(
-    {"HostnameGenerator", "MeshExternalService", "MeshIdentity", "MeshOpenTelemetryBackend", "MeshTrust"}
-)
 _PROXIES = frozenset({"Dataplane", "ZoneIngress", "ZoneEgress"})
 _SECRET_KINDS = {secret_type: kind for kind, secret_type in SECRET_TYPES.items()}
 _FIELDS = frozenset({"apiVersion", "kind", "metadata", "spec", "status"})
@@ -87,7 +85,7 @@ def placement_refusal(obj: Json, kind: Kind, control_plane: ControlPlane) -> str
         return f"metadata.namespace: must be set for a {kind.name}"
     if control_plane.mode == "global":
         return f"on Global, a {kind.name} can be created only in the system namespace {system}"
-    if kind.name in _SYSTEM_ONLY or kind.name in SECRET_TYPES:
+    if not effect_of_kind(kind.name).allows(ANY_NAMESPACE):
         return f"a {kind.name} can be created only in the system namespace {system}"
     return ""
 

@@ -28,6 +28,8 @@ Declaring a kind
 3. Declare `KIND = PolicyKind(name="MeshTimeout", ...)`, or `Kind(...)` for what is not a policy.  `mesh.registry` finds
    it in any module of this package, and every list of kinds is derived from these declarations (ADR 88).
 
+4. Declare the effects of the kind and of its fields in `mesh/confinement`. Until then, only administrators write it.
+
 Reading a kind
 --------------
 `DATAPLANE.get(reader, mesh, name)` and `DATAPLANE.list(reader, mesh)` return resources with typed specs and
@@ -257,10 +259,6 @@ class PolicyKind(Kind[SpecT], Generic[SpecT, ConfigT]):
     protocols: for each setting of an entry that depends on the protocol, the protocols to which it applies.
     needs_http: it closes the selected ports that have another protocol.
     log_files: returns the paths of the files that a config makes proxies write (ADR 61).
-    producer_fields: the fields of `default` that only affect the calls to the target, and so may apply in other zones
-        (mesh/policy/producers.py). Without any, a policy that a zone writes stays in that zone.
-    service_owner: for what the ready role service-owner may write it: the service's own "proxies", also for the
-        "callers" of the service, or not at all.
     grpc_settings: the settings that proxyless gRPC follows, or that do not concern it (mesh/policy/proxyless.py).
     protects: it is a security policy, so a proxyless workload that cannot follow it refuses calls (ADR 133).
     """
@@ -281,8 +279,6 @@ class PolicyKind(Kind[SpecT], Generic[SpecT, ConfigT]):
     protocols: Mapping[str, frozenset[str]] = field(default_factory=dict)
     needs_http: bool = False
     log_files: Callable[[ConfigT], Iterable[str]] | None = None
-    producer_fields: tuple[str, ...] = ()
-    service_owner: Literal["proxies", "callers"] | None = None
     grpc_settings: tuple[str, ...] = ()
     protects: bool = True
 

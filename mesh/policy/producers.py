@@ -10,24 +10,24 @@ evaluates one (`mesh.policy.matching.proxy.item_of`), because its Global may run
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any
 
+from mesh.confinement.declarations import effect_of_kind
+from mesh.confinement.effects import BACKEND, Owner
+from mesh.confinement.uses import NotConfined, forbidden_use, values_with
+from mesh.documents.json_form import plain
+from mesh.formats.dns_names import is_1123_label
 from mesh.kinds.proxies.pods import parse_service_tag
+from mesh.kinds.services.service_key import ServiceKey
 from mesh.policy.metadata import Meta, Role
-from mesh.registry import POLICY_KINDS
-from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ZONE
+from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, MESH, SERVICE_TAG, ZONE
 
 Json = dict[str, Any]
 
 TARGET_KINDS = ("MeshService", "MeshHTTPRoute")
 # A policy that selects a gateway or a route applies to all its traffic, whatever `to` says.
 _TOP_KINDS = ("Mesh", "MeshSubset", "MeshService", "MeshServiceSubset", "Dataplane")
-_HEADER_FIELDS = ("requestHeaderModifier", "responseHeaderModifier", "requestHeadersToAdd")
-
-
-class NotConfined(ValueError):
-    """A policy could affect more than the calls to its zone's services. The message names the field."""
 
 
 def confine_spec(policy: Meta, spec: Mapping[str, Any]) -> Json:
@@ -35,17 +35,60 @@ def confine_spec(policy: Meta, spec: Mapping[str, Any]) -> Json:
 
     Raises NotConfined.
     """
-    if policy.kind not in POLICY_KINDS or not POLICY_KINDS[policy.kind].producer_fields:
+    if not effect_of_kind(policy.kind).allows(Owner.ZONE, as_producer=True):
         raise NotConfined(f"a {policy.kind} of a zone does not apply in other zones; write it on Global")
     if not policy.namespace or not spec.get("to") or spec.get("from") or spec.get("rules"):
         raise NotConfined("spec: a producer policy must have a namespace and 'to', and no 'from' or 'rules'")
     if (spec.get("targetRef") or {"kind": "Mesh"})["kind"] not in _TOP_KINDS:
         raise NotConfined(f"spec.targetRef.kind: must be one of {', '.join(_TOP_KINDS)}")
-    return {**spec, "to": [_entry(policy, each, f"spec.to[{n}]") for n, each in enumerate(spec["to"])]}
+    if use := forbidden_use(Owner.ZONE, policy.kind, spec, as_producer=True):
+        raise NotConfined(f"{use.reason} (not allowed in other zones)")
+    confined: Json = plain(spec)  # a copy, whose references are replaced
+    for position, entry in enumerate(confined["to"]):
+        entry["targetRef"] = _target(policy, entry["targetRef"], f"spec.to[{position}]")
+    for path, ref in values_with(BACKEND, policy.kind, confined):
+        in_zone = _backend(policy, ref, path)
+        ref.clear()
+        ref.update(in_zone)
+    return confined
+
+
+def foreign_backends(policy: Meta, spec: Mapping[str, Any]) -> dict[str, ServiceKey]:
+    """Return, by field, the backends of a producer policy that are in other namespaces.
+
+    Raises:
+        NotConfined: A backend may belong to no namespace, so that nobody can grant its use.
+    """
+    backends = {}
+    for path, ref in values_with(BACKEND, policy.kind, spec):
+        _check_has_namespace(ref, path)
+        backend = ServiceKey.from_reference(policy.mesh, ref, policy.namespace)
+        if not is_1123_label(backend.namespace):
+            raise NotConfined(f"{path}: must name a valid namespace")
+        if backend.namespace != policy.namespace:
+            backends[path] = backend
+    return backends
+
+
+def _check_has_namespace(ref: Json, path: str) -> None:
+    if ref["kind"] not in ("MeshService", "MeshServiceSubset"):
+        raise NotConfined(
+            f"{path}.kind: a {ref['kind']} would get the calls of other namespaces; use a MeshService"
+        )
+    if ref["kind"] == "MeshService" and any(ref.get(field) for field in ("port", "labels", "sectionName")):
+        return
+    # Otherwise the name is a tag, which a machine may have, and which these tags would override.
+    if not parse_service_tag(ref.get("name") or "") or ref.get("labels"):
+        raise NotConfined(
+            f"{path}: may name any machine; use a MeshService with a port, or NAME_NAMESPACE_svc_PORT"
+        )
+    for tag in (SERVICE_TAG, MESH):
+        if tag in (ref.get("tags") or {}):
+            raise NotConfined(f"{path}.tags: {tag} may select another owner's service; remove it")
 
 
 def in_own_namespace(policy: Meta, target: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return a target of `to`. Labels of a producer select in its namespace only, since it applies to all proxies."""
+    """Return a target or backend. A producer applies to all proxies, so its labels default to its namespace."""
     labels = target.get("labels")
     if policy.role is not Role.PRODUCER or not policy.namespace or not labels or K8S_NAMESPACE in labels:
         return target
@@ -60,8 +103,7 @@ def may_configure_tag(policy: Meta, target: Mapping[str, Any]) -> bool:
     return tag is not None and tag[1] == policy.namespace
 
 
-def _entry(policy: Meta, entry: Json, path: str) -> Json:
-    target = entry["targetRef"]
+def _target(policy: Meta, target: Json, path: str) -> Json:
     if target["kind"] not in TARGET_KINDS:
         raise NotConfined(f"{path}.targetRef.kind: must be one of {', '.join(TARGET_KINDS)}")
     labels, port = _labels(policy, target, f"{path}.targetRef")
@@ -71,33 +113,7 @@ def _entry(policy: Meta, entry: Json, path: str) -> Json:
     ref = {"kind": target["kind"], "labels": labels}
     if section := target.get("sectionName") or (port and str(port)):
         ref["sectionName"] = section
-    rest = {field: value for field, value in entry.items() if field != "targetRef"}
-    return {"targetRef": ref, **_value(policy, rest, path)}
-
-
-def _value(policy: Meta, value: Any, path: str) -> Any:
-    """Any part of an element of `to`, with confined backends."""
-    if isinstance(value, list):
-        return [_value(policy, each, f"{path}[{n}]") for n, each in enumerate(value)]
-    if not isinstance(value, dict):
-        return value
-    return {field: _field(policy, field, each, f"{path}.{field}") for field, each in value.items()}
-
-
-def _field(policy: Meta, field: str, value: Any, path: str) -> Any:
-    if field == "backendRef":
-        return _backend(policy, value, path)
-    if field == "backendRefs":
-        return [_backend(policy, each, f"{path}[{n}]") for n, each in enumerate(value)]
-    if field == "default" and (others := sorted(value.keys() - POLICY_KINDS[policy.kind].producer_fields)):
-        raise NotConfined(f"{path}.{others[0]}: would affect the hosts of other zones; remove it")
-    if field in _HEADER_FIELDS and any("%" in text for text in _header_values(value)):
-        raise NotConfined(f"{path}: a value with '%' would send data of the calling proxy; remove it")
-    return _value(policy, value, path)
-
-
-def _header_values(modifier: Json) -> Iterator[str]:
-    return (header["value"] for field in ("set", "add") for header in modifier.get(field) or ())
+    return ref
 
 
 def _backend(policy: Meta, ref: Json, path: str) -> Json:

@@ -7,6 +7,7 @@ from pathlib import Path
 from scripts.reference import (
     chart,
     commands,
+    confinement,
     crossings,
     differences,
     kinds,
@@ -25,6 +26,7 @@ _INDEX = """\
 - [Values](chart-values.md) of the Helm chart
 - [Commands](commands.md) and their flags
 - [Labels and annotations](annotations.md) on Kubernetes
+- [Who may set each field](confinement.md), and whom it may affect
 - [Combinations of features](crossings.md), and those that are not supported
 - [Known differences](differences.md) from running without a mesh, and all limits and timeouts
 - [Flags and variables of kumactl and kuma-dp](kuma-flags.md), and what raftmesh does with them
@@ -40,6 +42,7 @@ def pages() -> dict[Path, str]:
         "chart-values.md": chart.page(),
         "commands.md": commands.page(),
         "annotations.md": labels.page(),
+        "confinement.md": confinement.page(),
         "crossings.md": crossings.page(),
         "differences.md": differences.page(),
         "kuma-flags.md": kuma_flags.page(),

@@ -79,7 +79,9 @@ class KubernetesZone:
         else:
             await images.build(self.cluster)
             # Each mesh has its ingress in its own namespace, whose name is not known yet.
-            values["controlPlane"]["config"] = {"runtime": {"kubernetes": {"zoneProxyNamespaces": ["*"]}}}
+            # That namespace also has policies of every kind, as it does on Kuma.
+            namespaces = {"zoneProxyNamespaces": ["*"], "trustedNamespaces": ["*"]}
+            values["controlPlane"]["config"] = {"runtime": {"kubernetes": namespaces}}
             await chart.install(self.cluster, values)
 
     async def until_has_mesh(self, mesh: str) -> None:

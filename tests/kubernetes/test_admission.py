@@ -15,7 +15,8 @@ import yaml
 
 from chaos.commands import CommandFailed
 from kube.api.objects import ApiKind
-from kube.gateway_api.objects import GROUP, HTTP_ROUTE
+from kube.api.reference_grants import GROUP
+from kube.gateway_api.objects import HTTP_ROUTE
 from raftmesh.cli.chart.install import render
 from tests.support.certificates import make_certificate
 from tests.support.kubernetes import derived

@@ -53,6 +53,8 @@ class Kubernetes(Section, frozen=True):
     workload_labels: the first of these labels that a pod has names its workload; without any, its service account does.
     zone_proxy_namespaces: the only ones besides the system namespace whose Services can make a pod a zone proxy; `*`
     for all. inbound_tags_disabled: in meshes with only MeshServices, inbounds have no tags, as in Kuma 3.0.
+    trusted_namespaces: those that may patch their proxies, and route or log their callers' requests anywhere, as in
+    Kuma (docs/confinement.md); `*` for all.
     gateway_instances: create a Deployment and a Service for each MeshGatewayInstance.
     """
 
@@ -61,6 +63,7 @@ class Kubernetes(Section, frozen=True):
     control_plane_service_name: ObjectName = "kuma-control-plane"
     workload_labels: tuple[str, ...] = ()
     zone_proxy_namespaces: tuple[str, ...] = ()
+    trusted_namespaces: tuple[str, ...] = ()
     inbound_tags_disabled: bool = False
     gateway_instances: bool = False
     injector: Injector = Injector()

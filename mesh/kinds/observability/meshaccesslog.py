@@ -221,8 +221,6 @@ KIND = PolicyKind(
     has_otel_backends=True,
     holds_credentials=True,
     log_files=_log_files,
-    # No producer_fields: it makes proxies write files or call collectors.
-    service_owner="proxies",
     validate=validate,
     warn=policy_checks.warnings,
     description="Where proxies log connections and requests.",

@@ -189,7 +189,6 @@ KIND = PolicyKind(
     in_kumactl=True,
     order=1500,
     has_otel_backends=True,
-    service_owner="proxies",
     pattern_warnings=_pattern_warnings,
     validate=validate,
     warn=policy_checks.warnings,

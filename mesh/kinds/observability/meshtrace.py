@@ -180,7 +180,6 @@ KIND = PolicyKind(
     order=700,
     has_otel_backends=True,
     holds_credentials=True,
-    service_owner="proxies",
     validate=validate,
     warn=policy_checks.warnings,
     description="Where proxies report the spans of requests.",

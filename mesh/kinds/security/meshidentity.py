@@ -216,18 +216,6 @@ def ca_secret_names(identity: Resource) -> tuple[str, str]:
     return certificate, key
 
 
-def sources_on_replicas(identity: Resource) -> list[str]:
-    """Return the fields of an identity's CA that name a file or variable of the replicas, which belongs to no mesh."""
-    bundled = bundled_of(identity)
-    ca = (bundled and bundled.ca) or Ca()
-    sources = {"privateKey": ca.private_key, "certificate": ca.certificate}
-    return [
-        f"spec.provider.bundled.ca.{field}"
-        for field, source in sources.items()
-        if source is not None and source.type in ("File", "EnvVar")
-    ]
-
-
 def origin_of(trust: Resource[MeshTrust, MeshTrustStatus]) -> str:
     """Return the KRI of the MeshIdentity for which a zone wrote a MeshTrust; "" if a user did."""
     origin = trust.status.origin if trust.status else None

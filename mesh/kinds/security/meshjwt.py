@@ -214,7 +214,6 @@ KIND = PolicyKind(
     order=1150,
     to_of_gateways=True,
     needs_http=True,
-    # No service_owner: it can lift what the owner of the mesh requires.
     validate=validate,
     warn=_warn,
     description="Verifies the tokens of end users, and allows requests by claim, method and path.",

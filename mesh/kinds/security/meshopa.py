@@ -203,7 +203,6 @@ KIND = PolicyKind(
     short="mopa",
     order=1160,
     holds_credentials=True,
-    # No service_owner: Rego can reach the files and sockets of a proxy.
     validate=validate,
     warn=policy_checks.warnings,
     description="Lets Open Policy Agent decide about the HTTP requests that proxies receive.",

@@ -124,7 +124,6 @@ KIND = PolicyKind(
     from_is_rules=True,
     decides_paths=True,
     order=300,
-    # No service_owner: it can lift what the owner of the mesh requires.
     validate=validate,
     warn=policy_checks.warnings,
     description="Whether a proxy accepts plaintext traffic, and its TLS versions and ciphers.",

@@ -113,7 +113,6 @@ KIND = PolicyKind(
     in_kumactl=True,
     decides_paths=True,
     order=1100,
-    service_owner="proxies",
     validate=validate,
     warn=_warn,
     description="Which clients may send traffic to which proxies.",

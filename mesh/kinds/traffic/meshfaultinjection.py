@@ -144,7 +144,6 @@ KIND = PolicyKind(
     to_of_gateways=True,
     by_caller=True,
     protocols={"default.http": REQUESTS},
-    service_owner="proxies",
     validate=validate,
     warn=partial(
         policy_checks.warnings,

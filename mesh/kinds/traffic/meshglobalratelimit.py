@@ -208,7 +208,6 @@ KIND = PolicyKind(
     protects=False,
     to_of_gateways=True,
     protocols={"default.http": REQUESTS},
-    # No service_owner: its URL makes proxies connect to any address.
     validate=validate,
     warn=policy_checks.warnings,
     description="Limits the rate of requests to all instances of a service together.",

@@ -146,14 +146,6 @@ def _warn(resource: Resource[MeshHealthCheck]) -> Iterator[str]:
             )
 
 
-# All but `eventLogPath`, which makes proxies write a file.
-_OF_PRODUCERS = (
-    "interval timeout unhealthyThreshold healthyThreshold initialJitter intervalJitter intervalJitterPercent "
-    "healthyPanicThreshold failTrafficOnPanic alwaysLogHealthCheckFailures noTrafficInterval tcp http grpc "
-    "reuseConnection"
-)
-
-
 KIND = PolicyKind(
     name="MeshHealthCheck",
     path="meshhealthchecks",
@@ -173,8 +165,6 @@ KIND = PolicyKind(
         "default.tcp": frozenset({"tcp"}),
     },
     log_files=lambda config: [config.event_log_path] if config.event_log_path else [],
-    producer_fields=tuple(_OF_PRODUCERS.split()),
-    service_owner="proxies",
     validate=validate,
     warn=_warn,
     description="How the endpoints of a destination are probed.",

@@ -132,7 +132,6 @@ KIND = PolicyKind(
     short="mp",
     in_kumactl=True,
     order=500,
-    # No service_owner: it can lift what the owner of the mesh requires.
     validate=validate,
     warn=partial(policy_checks.warnings, old_targets=False),
     description="Which traffic to destinations outside the mesh a proxy allows.",

@@ -185,7 +185,6 @@ KIND = PolicyKind(
     to_of_gateways=True,
     by_caller=True,
     protocols={"default.local.http": REQUESTS, "default.local.tcp": REQUESTS | BYTES},
-    service_owner="proxies",
     validate=validate,
     warn=_warn,
     description="Limits the rate of inbound requests and connections.",

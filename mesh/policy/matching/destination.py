@@ -17,6 +17,7 @@ from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.pods import parse_service_tag
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.metadata import Meta, Origin, Role, with_section
+from mesh.policy.producers import in_own_namespace
 from mesh.policy.values import Item, TargetRef
 from mesh.reader import Reader
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, ZONE, ResourceKey, section_of
@@ -59,6 +60,7 @@ def resolve_backend(reader: Reader, author: Meta, ref: TargetRef, zone: str) -> 
     A name in a route of Global refers to the MeshService of the client's zone. Among resources with the same labels,
     those of other zones come last, oldest first: a zone cannot attract traffic by publishing a similar service.
     """
+    ref = in_own_namespace(author, ref)
     resolved = resolve(reader, author, ref)
     if not resolved and zone and not author.written_in and ref["kind"] == "MeshService":
         here = Meta(author.kind, author.mesh, author.name, {**author.labels, ORIGIN: "zone", ZONE: zone})

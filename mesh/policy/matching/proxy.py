@@ -14,13 +14,14 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from mesh.confinement.uses import NotConfined
 from mesh.documents.plain_values import plain
 from mesh.kinds.base import required
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
 from mesh.policy.limits import ITEMS_KEPT
 from mesh.policy.metadata import Meta, Origin, Role
-from mesh.policy.producers import NotConfined, confine_spec
+from mesh.policy.producers import confine_spec
 from mesh.policy.values import Item
 from mesh.reader import Reader
 from mesh.registry import KINDS

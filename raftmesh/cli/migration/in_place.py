@@ -141,6 +141,8 @@ def chart_values(inventory: Inventory) -> dict[str, Any]:
     # Kuma allows zone proxies in every namespace, and they must keep working. `doctor` warns of this value.
     settings["runtime.kubernetes.zoneProxyNamespaces"] = ["*"]
     settings["defaults.securityProfile"] = "compatible"
+    # The same holds for the policies that Kuma allows in every namespace.
+    settings["runtime.kubernetes.trustedNamespaces"] = ["*"]
     name = _Installation.of(inventory.config).name
     prefix = name.removesuffix("-control-plane")
     control_plane: dict[str, Any] = {

@@ -9,7 +9,8 @@ import msgspec
 
 from kube.api.cache import Objects
 from kube.api.objects import NAMESPACES, Ref
-from kube.gateway_api.objects import GRANTS, GROUP, GRPC_ROUTE, HTTP_ROUTE, REFERENCE_GRANT
+from kube.api.reference_grants import GRANTS, GROUP, REFERENCE_GRANT
+from kube.gateway_api.objects import GRPC_ROUTE, HTTP_ROUTE
 from kube.gateway_api.routes import OF_GRPC_ROUTES, OF_HTTP_ROUTES
 from kube.pods.translators import SERVICES
 from kube.source.translation import Inputs

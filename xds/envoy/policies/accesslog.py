@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from mesh.confinement.command_operators import restricted_in_format
 from mesh.formats.log_formats import may_write_log
 from mesh.kinds.base import required
 from mesh.kinds.observability.meshaccesslog import KIND, Backend, Format, OpenTelemetryBackend
-from mesh.policy.command_operators import restricted_in_format
 from xds.envoy.draft import Draft, Fields, named_extension
 from xds.envoy.messages import hcm
 from xds.envoy.messages.collectors import any_value, http_service, otel_collector

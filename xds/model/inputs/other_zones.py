@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple, TypeVar
 
 from mesh.admission.labels import ZONE_EGRESS_LISTENER
+from mesh.formats.addresses import is_local
 from mesh.kinds.base import required
 from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS, ZONE_INGRESS, ZONE_SERVICES
 from mesh.kinds.services.meshservice import MESH_SERVICE
@@ -22,7 +23,6 @@ from mesh.kinds.services.others import MESH_ZONE_ADDRESS
 from mesh.kinds.zone import ZONE
 from mesh.proxies.host_addresses import ip_of
 from mesh.proxies.identity import zone_of_proxy
-from mesh.proxies.local_addresses import is_local
 from mesh.proxies.serving import is_serving
 from mesh.proxies.silence import SILENT, is_silent
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG

@@ -55,7 +55,7 @@ async def test_the_values_have_kumas_zone_certificate_and_settings(
             "defaults": {"skipMeshCreation": True},
             "config": {
                 "xdsServer": {"dataplaneDeregistrationDelay": "30s"},
-                "runtime": {"kubernetes": {"zoneProxyNamespaces": ["*"]}},
+                "runtime": {"kubernetes": {"zoneProxyNamespaces": ["*"], "trustedNamespaces": ["*"]}},
                 "defaults": {"securityProfile": "compatible"},
                 "dpServer": {"additionalCertDir": CERTIFICATE_DIR},
             },

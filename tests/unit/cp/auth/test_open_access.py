@@ -25,6 +25,7 @@ ADMINS_ARE_ALL = {"KUMA_ACCESS_STATIC_ADMIN_RESOURCES_GROUPS": "mesh-system:auth
         ({"RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_TYPE": "none"}, logging.WARNING, "dpServer.authn.dpProxy.type"),
         ({"RAFTMESH_DIAGNOSTICS_INTERFACE": "0.0.0.0"}, logging.INFO, "every client may read metrics"),
         ({"RAFTMESH_RUNTIME_KUBERNETES_ZONE_PROXY_NAMESPACES": "*"}, logging.WARNING, "may run an egress"),
+        ({"RAFTMESH_RUNTIME_KUBERNETES_TRUSTED_NAMESPACES": "*"}, logging.WARNING, "may patch its proxies"),
         (ADMINS_ARE_ALL, logging.WARNING, "every user with a token may read and write secrets"),
         ({"KUMA_ACCESS_TYPE": "rbac"}, logging.WARNING, "every user with a token may write everything"),
     ],

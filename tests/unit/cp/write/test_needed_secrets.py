@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from cp.auth.roles import Edit
-from cp.write.needed_secrets import of_external_service
+from cp.write.needed_secrets import needed_secrets
 from mesh.documents.codec import decode
 from tests.support.kubernetes.custom_resources import config_of
 from tests.support.mesh.kinds.documents import faults
@@ -24,7 +24,7 @@ def external(address: str, **more: Any) -> dict[str, Any]:
 
 @pytest.mark.parametrize("address", [*LOCAL_IPS, *LOCAL_NAMES, *REMOTE])
 def test_a_local_endpoint_needs_an_administrator(address: str) -> None:
-    needed = of_external_service(Edit(None, decode(external(address))), config_of())
+    needed = needed_secrets(Edit(None, decode(external(address))), config_of())
     assert [secret.key.kind for secret in needed] == ([] if address in REMOTE else ["GlobalSecret"])
 
 

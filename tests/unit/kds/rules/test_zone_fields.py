@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-import msgspec
 import pytest
 from msgspec import inspect as mi
 
-from kds.rules.zone_fields import FIELDS, LABELS, Rule
+from kds.rules.zone_fields import FIELDS, LABELS, PRODUCER_KINDS, Rule
 from mesh.kinds.base import Kds
-from mesh.registry import KINDS, POLICY_KINDS, policies_with
+from mesh.registry import KINDS, POLICY_KINDS
 from tests.support.paths import ROOT
 
 PAGE = ROOT / "docs" / "zones.md"
@@ -54,17 +53,6 @@ def test_rows_and_declared_fields_agree(kind: str) -> None:
     assert "zone" not in declared or rows["zone"] is Rule.GLOBAL
 
 
-def test_every_setting_of_a_producer_policy_is_decided() -> None:
-    refused = {"MeshHealthCheck": {"eventLogPath"}}
-    for kind in policies_with(lambda kind: kind.producer_fields):
-        if kind.endswith("Route"):
-            paths = leaves(mi.type_info(KINDS[kind].spec_type))
-            declared = {leaf.split(".default.")[1].split("[]")[0] for leaf in paths if ".default." in leaf}
-        else:
-            declared = {field.encode_name for field in msgspec.structs.fields(POLICY_KINDS[kind].config_type)}
-        assert declared == {*POLICY_KINDS[kind].producer_fields, *refused.get(kind, ())}, kind
-
-
 def table() -> Iterator[str]:
     def lines(owner: str, rows: Mapping[str, Rule]) -> Iterator[str]:
         for rule in dict.fromkeys(rows.values()):
@@ -74,7 +62,7 @@ def table() -> Iterator[str]:
     yield from lines("labels", LABELS)
     kinds: dict[tuple[tuple[str, Rule], ...], list[str]] = {}
     for kind, rows in FIELDS.items():
-        is_other = kind in POLICY_KINDS and not POLICY_KINDS[kind].producer_fields
+        is_other = kind in POLICY_KINDS and kind not in PRODUCER_KINDS
         kinds.setdefault(tuple(rows.items()), []).append("all other policies" if is_other else kind)
     for shared, names in kinds.items():
         yield from lines(", ".join(sorted(set(names))), dict(shared))

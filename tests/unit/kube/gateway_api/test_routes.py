@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from chaos.stored_resources import view_of
-from kube.gateway_api.objects import GROUP, is_of_service
+from kube.api.reference_grants import GROUP
+from kube.gateway_api.objects import is_of_service
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.producers import confine_spec
 from tests.support.kubernetes.derived import Json, namespace, pod, service, zone_of

@@ -43,6 +43,7 @@ from tests.support.xds.envoy.worlds import policy as policy_document
 
 MESHES = view_of([mesh(), mesh("new", compatibility="3.0"), to_document(version_record())])
 NEW = {"kuma.io/mesh": "new"}
+TRUSTED = {"RAFTMESH_RUNTIME_KUBERNETES_TRUSTED_NAMESPACES": "shop"}
 RULES = [{"default": {"idleTimeout": "1m"}}]
 NAME, NAMESPACE, ROLE = "kuma.io/display-name", "k8s.kuma.io/namespace", "kuma.io/policy-role"
 
@@ -137,7 +138,7 @@ PATCH = {"cluster": {"operation": "Add", "value": "name: a\nconnectTimeout: soon
             "Invalid",
             "value",
         ),
-        (logging("shop", service("web")), {}, "Refused", "read from the hosts of proxies"),
+        (logging("shop", service("web")), TRUSTED, "Refused", "read from the hosts of proxies"),
         (logging("shop", ALL), {}, "Accepted", ""),
         (logging(SYSTEM, service("web")), {}, "Accepted", ""),
         (timeout(SYSTEM, ALL, labels={"kuma.io/zone": "default"}), CONNECTED, "Accepted", ""),
@@ -356,4 +357,4 @@ def policies_with_format(text: str) -> list[Json]:
 )
 def test_a_producer_may_use_only_the_allowed_command_operators(text: str, reason: str) -> None:
     for policy in policies_with_format(text):
-        assert admitted(policy).reason == reason, policy
+        assert admitted(policy, **TRUSTED).reason == reason, policy

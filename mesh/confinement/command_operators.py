@@ -48,8 +48,6 @@ ALLOWED = frozenset(
     )
 )
 
-# The fields beneath which text is a format: those of header modifiers, and those of access logs.
-_FORMAT_FIELDS = frozenset({"set", "add", "format", "body", "attributes"})
 # An escaped percent sign, a whole operator, or a stray percent sign.
 _TOKEN = re.compile(r"%%|%(?P<name>[A-Z0-9_]+)(?:\([^()]*\))?(?::[0-9]+)?%|%")
 # The three letters tell an operator from percent-encoding, and from the specifiers of a time format.
@@ -66,25 +64,18 @@ def restricted_in_format(text: str) -> Iterator[str]:
             yield f"%{token['name']}%"
 
 
-def restricted_in_spec(value: Any, path: str, *, is_format: bool = False) -> Iterator[tuple[str, str]]:
-    """Yield the field and the operator for each restricted operator in a spec.
-
-    Args:
-        value: The spec, or a part of it, as JSON values.
-        path: The field that holds the value.
-        is_format: Whether the value is beneath a field that is known to hold formats.
-    """
+def texts_in(value: Any, path: str = "", *, with_keys: bool = False) -> Iterator[tuple[str, str]]:
+    """Yield each string in a JSON value with its path, optionally including the keys of objects."""
     if isinstance(value, str):
-        operators = restricted_in_format(value) if is_format else restricted_in_text(value)
-        yield from ((path, operator) for operator in operators)
+        yield path, value
     elif isinstance(value, list):
         for position, item in enumerate(value):
-            yield from restricted_in_spec(item, f"{path}[{position}]", is_format=is_format)
+            yield from texts_in(item, f"{path}[{position}]", with_keys=with_keys)
     elif isinstance(value, dict):
         for field, item in value.items():
-            yield from restricted_in_spec(field, path)
-            holds_format = is_format or field in _FORMAT_FIELDS
-            yield from restricted_in_spec(item, f"{path}.{field}", is_format=holds_format)
+            if with_keys:
+                yield path, field
+            yield from texts_in(item, f"{path}.{field}" if path else field, with_keys=with_keys)
 
 
 def restricted_in_text(text: str) -> Iterator[str]:

@@ -1,0 +1,67 @@
+"""Confines a Kubernetes namespace to the effects whose allow lists include it (mesh/confinement, ADR 155)."""
+
+from __future__ import annotations
+
+from cp.problems import Problem
+from cp.runtime.settings.schema import Config
+from mesh.confinement.effects import Owner
+from mesh.confinement.uses import NotConfined, forbidden_use
+from mesh.documents.json_form import plain
+from mesh.kinds.services.service_key import ServiceKey
+from mesh.policy.metadata import Meta, Role
+from mesh.policy.producers import foreign_backends
+from mesh.redaction import secret_references
+from mesh.resource import Resource
+
+_SETTINGS = {
+    Owner.TRUSTED_NAMESPACE: "runtime.kubernetes.trustedNamespaces",
+    Owner.ZONE_PROXY_NAMESPACE: "runtime.kubernetes.zoneProxyNamespaces",
+}
+
+
+def namespace_owner(namespace: str, config: Config) -> Owner:
+    """Return the flags of a namespace other than the system namespace."""
+    settings = config.runtime.kubernetes
+    owner = Owner.NAMESPACE
+    if {"*", namespace}.intersection(settings.trusted_namespaces):
+        owner |= Owner.TRUSTED_NAMESPACE
+    if {"*", namespace}.intersection(settings.zone_proxy_namespaces):
+        owner |= Owner.ZONE_PROXY_NAMESPACE
+    return owner
+
+
+def is_of_tenant(resource: Resource, config: Config) -> bool:
+    """Return whether a resource from Kubernetes is in a namespace other than the system namespace."""
+    return resource.namespace not in ("", config.system_namespace)
+
+
+def check_namespace(resource: Resource, config: Config) -> None:
+    """Check that the namespace of a resource may cause all its effects. Raises Problem (403)."""
+    for field, name in secret_references(resource):
+        raise _forbidden(f'{field} refers to the Secret "{name}"', Owner.NOBODY, config)
+    is_producer = Meta(*resource.key, resource.labels).role is Role.PRODUCER
+    owner = namespace_owner(resource.namespace, config)
+    if use := forbidden_use(owner, resource.kind, plain(resource.spec), as_producer=is_producer):
+        if is_producer:
+            reason = f"a producer policy applies in all namespaces, and {use.reason}"
+            raise _forbidden(reason, use.effect.producers, config)
+        raise _forbidden(use.reason, use.effect.owners, config)
+    try:
+        backends_needing_grants(resource, config)
+    except NotConfined as error:
+        raise _forbidden(str(error), Owner.TRUSTED_NAMESPACE, config) from None
+
+
+def backends_needing_grants(resource: Resource, config: Config) -> dict[str, ServiceKey]:
+    """Return, by field, the backends of a namespace's resource whose owners must consent. Raises NotConfined."""
+    meta = Meta(*resource.key, resource.labels)
+    # Other policies only redirect the calls of their own namespace.
+    if meta.role is not Role.PRODUCER or Owner.TRUSTED_NAMESPACE in namespace_owner(meta.namespace, config):
+        return {}
+    return foreign_backends(meta, plain(resource.spec))
+
+
+def _forbidden(reason: str, allowed: Owner, config: Config) -> Problem:
+    places = [f"the system namespace {config.system_namespace}"]
+    places += [setting for owner, setting in _SETTINGS.items() if owner in allowed]
+    return Problem(403, "Forbidden", f"{reason} (only allowed in {' and '.join(places)})")

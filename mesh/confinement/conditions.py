@@ -1,0 +1,97 @@
+"""The effects that only some values of a field have. Values are in JSON form, and may not have been validated yet."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from mesh.confinement import effects
+from mesh.confinement.command_operators import restricted_in_format, texts_in
+from mesh.confinement.effects import Effect
+from mesh.formats.addresses import is_local
+
+
+class Context(NamedTuple):
+    """The facts outside a spec on which its effects depend.
+
+    Attributes:
+        reaches_egress: Whether the resource can apply to a ZoneEgress. That of a namespace or another zone cannot.
+        admin_port: The port of Envoy's admin interface.
+    """
+
+    reaches_egress: bool = False
+    admin_port: int = 0
+
+
+@dataclass(frozen=True, eq=False)
+class Condition:
+    """An effect that depends on the value of a field.
+
+    Attributes:
+        subject: The values that have the effect, as the subject of a sentence.
+        test: Returns something true if a value has the effect. A text names the offending part of the value.
+        only_if_new: An author may keep such a value if the stored resource has it.
+    """
+
+    effect: Effect
+    subject: str
+    remedy: str
+    test: Callable[[Any, Context], bool | str]
+    only_if_new: bool = False
+
+
+def _restricted_operator(value: Any, context: Context) -> str:
+    return next((operator for _, text in texts_in(value) for operator in restricted_in_format(text)), "")
+
+
+def _ca_file(field: str) -> Condition:
+    def file_name(conf: Any, context: Context) -> bool | str:
+        source = conf.get(field) if isinstance(conf, Mapping) else None
+        return isinstance(source, Mapping) and source.get("file") is not None and repr(source["file"])
+
+    return Condition(effects.SHARED_HOSTS, f"a {field} file", "use a Secret", file_name, only_if_new=True)
+
+
+FORMAT = Condition(
+    effects.ENVIRONMENT,
+    "a command operator that is not on the allow list",
+    "remove it, or write %% for a percent sign",
+    _restricted_operator,
+)
+# The health checks of external services run on the ZoneEgress.
+EGRESS_FORMAT = Condition(
+    effects.SHARED_HOSTS,
+    "in a mesh-wide health check, a command operator that is not on the allow list",
+    FORMAT.remedy,
+    lambda value, context: context.reaches_egress and _restricted_operator(value, context),
+)
+ANY_OPERATOR = Condition(effects.CALLER_DATA, "a value with '%'", "remove it", lambda value, _: "%" in value)
+LOCAL_ADDRESS = Condition(
+    effects.SHARED_HOSTS,
+    "a loopback or link-local address",
+    "use another address",
+    lambda value, _: is_local(value),
+)
+# Any name may resolve to loopback, and the admin interface can show the proxy's token.
+ADMIN_PORT = Condition(
+    effects.SHARED_HOSTS,
+    "the port of Envoy's admin interface",
+    "use another port",
+    lambda port, context: port == context.admin_port,
+)
+CA_FILES = (_ca_file("cert"), _ca_file("key"))
+# Unlike the files of a Mesh, these count even if they are unchanged, because the author chooses the trust domain.
+REPLICA_SOURCE = Condition(
+    effects.SHARED_HOSTS,
+    "a file or variable of the replicas",
+    "use a Secret",
+    lambda source_type, _: source_type not in ("Secret", "InsecureInline"),
+)
+OTEL_VARIABLES = Condition(
+    effects.ENVIRONMENT,
+    "a backend that gets the credentials in OTEL_* variables",
+    "set spec.env.mode to Disabled",
+    lambda spec, _: (spec.get("env") or {}).get("mode") != "Disabled",
+)
+CROSS_MESH = Condition(effects.ALL_MESHES, "a cross-mesh listener", "remove it", lambda value, _: bool(value))

@@ -1,0 +1,50 @@
+"""The identity of a service: its mesh, zone, namespace and name.
+
+A service is spelled in several ways: by a resource, a `kuma.io/service` tag, or a reference. Code that compares
+services converts each spelling to a ServiceKey first, because a bare name exists in many namespaces.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from mesh.kinds.proxies.pods import parse_service_tag
+from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ZONE
+
+
+class ServiceKey(NamedTuple):
+    """Identifies a service.
+
+    Attributes:
+        zone: Empty for the service in all zones, which is what a tag or a role names.
+        namespace: Empty for a service outside Kubernetes. It never stands for "any namespace".
+        name: The name that its owner chose, without the namespace or the suffix of a copy.
+    """
+
+    mesh: str
+    zone: str
+    namespace: str
+    name: str
+
+    @classmethod
+    def from_reference(cls, mesh: str, ref: Mapping[str, Any], default_namespace: str) -> ServiceKey:
+        """Return the service in a targetRef or backendRef. Its name is empty if labels select several services."""
+        if labels := ref.get("labels"):
+            namespace = labels.get(K8S_NAMESPACE, default_namespace)
+            return cls(mesh, labels.get(ZONE, ""), namespace, labels.get(DISPLAY_NAME, ""))
+        name = ref.get("name") or ""
+        if parse_service_tag(name):
+            return cls.from_tag(mesh, name)
+        return cls(mesh, "", ref.get("namespace") or default_namespace, name)
+
+    @classmethod
+    def from_tag(cls, mesh: str, tag: str) -> ServiceKey:
+        """Return the service that a `kuma.io/service` tag names, in a Dataplane or in a certificate."""
+        name, namespace, _ = parse_service_tag(tag) or (tag, "", 0)
+        return cls(mesh, "", namespace, name)
+
+    @property
+    def qualified_name(self) -> str:
+        """The name for users: `NAME.NAMESPACE`, or `NAME` outside Kubernetes."""
+        return f"{self.name}.{self.namespace}" if self.namespace else self.name

@@ -1,0 +1,144 @@
+"""A namespace affects other proxies only in the calls to its own services, whether or not a webhook has run."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+import pytest
+
+from kube.api.cache import Objects
+from kube.api.objects import Ref
+from kube.api.reference_grants import GRANTS
+from kube.source.custom_resources import Custom, translate
+from kube.source.translation import Inputs, Translation
+from mesh.documents.codec import decode
+from mesh.features import version_record
+from mesh.policy.matching.destination import resolve_backend
+from mesh.policy.matching.proxy import item_of
+from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, MESH, SERVICE_TAG, Resource
+from mesh.view import View
+from tests.support.kubernetes.custom_resources import SYSTEM, Json, config_of, custom, service
+from tests.support.kubernetes.routes import grant
+from tests.support.xds.envoy.worlds import mesh, mesh_service, view_of
+
+TRUSTED = {"RAFTMESH_RUNTIME_KUBERNETES_TRUSTED_NAMESPACES": "guest"}
+WEB = service("web")
+PAY = service("pay", namespace="shop", port=80)
+SUBSET = {"kind": "MeshServiceSubset", "name": "web_guest_svc_80", "tags": {"version": "2"}}
+
+
+def translated(
+    obj: Json, grants: Sequence[Json] = (), stored: Sequence[Resource] = (), **environ: str
+) -> Translation:
+    cache: Objects[Any] = Objects(GRANTS)
+    cache.replace("", {})
+    for document in grants:
+        cache.put(
+            Ref(document["metadata"]["namespace"], "grant"), "uid", msgspec.convert(document, GRANTS.type)
+        )
+    view = View.of([decode(mesh()), version_record(), *stored])
+    return translate(Custom(obj, ""), Inputs(config_of(**environ), view, {GRANTS: cache}))
+
+
+def routes(backend: Json, target: Json = WEB) -> list[Json]:
+    """Return a route for each field that can name a backend."""
+    matches = [{"path": {"type": "PathPrefix", "value": "/"}}]
+    mirror = {"type": "RequestMirror", "requestMirror": {"backendRef": backend}}
+    rules = [
+        ("MeshTCPRoute", {"default": {"backendRefs": [backend]}}),
+        ("MeshHTTPRoute", {"matches": matches, "default": {"backendRefs": [backend]}}),
+        ("MeshHTTPRoute", {"matches": matches, "default": {"filters": [mirror]}}),
+    ]
+    return [custom(kind, "r", "guest", to=[{"targetRef": target, "rules": [rule]}]) for kind, rule in rules]
+
+
+def grant_for(route: Json, name: str = "pay", namespace: str = "shop") -> Json:
+    document = grant(namespace, name, route["kind"], of="guest")
+    document["spec"]["from"][0]["group"] = "kuma.io"
+    return document
+
+
+@pytest.mark.parametrize(
+    "backend",
+    [
+        PAY,
+        service("pay_shop_svc_80"),
+        service("pay_shop_svc_80", namespace="guest", port=80),
+        SUBSET | {"name": "pay_shop_svc_80"},
+        {"kind": "MeshService", "labels": {DISPLAY_NAME: "pay", K8S_NAMESPACE: "shop"}, "port": 80},
+    ],
+)
+def test_a_backend_in_another_namespace_needs_its_grant(backend: Json) -> None:
+    for route in routes(backend):
+        others = [grant_for(route, name="stock"), grant_for(route, namespace="guest")]
+        assert "without a ReferenceGrant in namespace shop" in translated(route, others).refusal
+        assert translated(route, [grant_for(route)]).resources
+        assert translated(route, **TRUSTED).resources
+
+
+@pytest.mark.parametrize(
+    "backend",
+    [
+        service("billing"),
+        SUBSET | {"name": "billing"},
+        SUBSET | {"tags": {SERVICE_TAG: "pay_shop_svc_80"}},
+        SUBSET | {"tags": {MESH: "other"}},
+        {"kind": "MeshExternalService", "name": "bank", "port": 80},
+    ],
+)
+def test_only_a_consumer_may_have_a_backend_without_a_namespace(backend: Json) -> None:
+    for route in routes(backend)[:2]:
+        assert "trustedNamespaces" in translated(route).refusal
+    for route in routes(backend, service("web", namespace="shop"))[:2]:
+        assert translated(route).refusal == ""
+
+
+@pytest.mark.parametrize("backend", [service("web-v2", port=80), SUBSET])
+def test_an_own_backend_needs_no_grant(backend: Json) -> None:
+    assert all(translated(route).resources for route in routes(backend))
+
+
+def test_the_labels_of_a_backend_select_in_the_namespace_of_the_route() -> None:
+    backend = {"kind": "MeshService", "labels": {DISPLAY_NAME: "pay"}, "port": 80}
+    route = item_of(translated(routes(backend)[0]).resources[0])
+    services = [
+        mesh_service(f"pay.{namespace}") | {"labels": {DISPLAY_NAME: "pay", K8S_NAMESPACE: namespace}}
+        for namespace in ("bank", "guest")
+    ]
+    resolved = resolve_backend(view_of(services), route.meta, backend, "east")
+    assert [destination.meta.name for destination in resolved] == ["pay.guest"]
+
+
+def test_an_invalid_edit_does_not_preserve_a_route_without_its_grant() -> None:
+    route = routes(PAY)[0]
+    stored = translated(route, [grant_for(route)]).resources
+    invalid = route | {"spec": {"to": 1}}
+    assert translated(invalid, [grant_for(route)], stored).kept
+    assert not translated(invalid, [], stored).kept
+
+
+LOG = {"backends": [{"type": "Tcp", "tcp": {"address": "logs:5000"}}]}
+SELECTOR = {"meshService": {"matchLabels": {"app": "pay"}}}
+
+
+@pytest.mark.parametrize(
+    ("kind", "spec"),
+    [
+        ("MeshProxyPatch", {"default": {"appendModifications": [{"cluster": {"operation": "Remove"}}]}}),
+        ("MeshOPA", {"default": {"agentConfig": {"inlineString": "labels: {}"}}}),
+        ("MeshAccessLog", {"to": [{"targetRef": WEB, "default": LOG}]}),
+        ("MeshHealthCheck", {"to": [{"targetRef": WEB, "default": {"tcp": {}, "eventLogPath": "/tmp/a"}}]}),
+        ("MeshMultiZoneService", {"selector": SELECTOR, "ports": [{"port": 80}]}),
+    ],
+)
+def test_some_effects_need_a_trusted_namespace(kind: str, spec: Json) -> None:
+    assert "trustedNamespaces" in translated(custom(kind, "a", "shop", **spec), **TRUSTED).refusal
+    for namespace in ("guest", SYSTEM):
+        assert translated(custom(kind, "a", namespace, **spec), **TRUSTED).refusal == ""
+
+
+def test_not_even_a_trusted_namespace_refers_to_a_secret() -> None:
+    policy = custom("MeshOPA", "a", "guest", default={"agentConfig": {"secret": "agent"}})
+    assert 'refers to the Secret "agent"' in translated(policy, **TRUSTED).refusal

@@ -1,0 +1,61 @@
+"""Every field that users can write has a declared effect, and the ready roles agree with the declarations."""
+
+from __future__ import annotations
+
+import pytest
+
+from cp.auth import ready_roles
+from cp.auth.roles import Edit, may_write
+from cp.auth.users import User
+from mesh.confinement.declarations import FIELD_EFFECTS, KIND_EFFECTS, kinds_allowed_for
+from mesh.confinement.effects import UNDECLARED, Effect, Owner
+from mesh.confinement.plain_fields import PLAIN_FIELDS
+from mesh.confinement.uses import all_fields, fields_of
+from mesh.kinds.base import Model
+from mesh.registry import KINDS
+from mesh.resource import Resource
+
+
+def test_every_writable_kind_is_declared() -> None:
+    assert KIND_EFFECTS.keys() == {kind.name for kind in KINDS.values() if kind.path and not kind.read_only}
+
+
+@pytest.mark.parametrize("kind", KIND_EFFECTS)
+def test_every_field_is_declared(kind: str) -> None:
+    missing = [path for path, field in all_fields(KINDS[kind].spec_type) if UNDECLARED in field.declaration]
+    assert missing == [], "add them to declarations.py or plain_fields.py in mesh/confinement"
+
+
+def test_no_declaration_is_stale_or_repeated() -> None:
+    for struct in {*PLAIN_FIELDS, *FIELD_EFFECTS}:
+        declared = [*PLAIN_FIELDS.get(struct, "").split(), *FIELD_EFFECTS.get(struct, ())]
+        assert sorted(declared) == sorted(field.name for field in fields_of(struct)), struct
+
+
+def test_no_owner_may_set_an_undeclared_field() -> None:
+    class New(Model):
+        path: str
+
+    assert [field.declaration for field in fields_of(New)] == [(UNDECLARED,)]
+    assert not UNDECLARED.owners | UNDECLARED.producers
+
+
+def test_a_mesh_owner_writes_the_declared_kinds() -> None:
+    user = User("jane", (ready_roles.group_of(ready_roles.MESH_OWNER, "shop", ""),))
+    rules = ready_roles.rules_of(user, reaches_pods=True)
+    for kind, effect in KIND_EFFECTS.items():
+        resource = Resource(kind, "shop" if KINDS[kind].scope == "mesh" else "", "shop")
+        assert may_write(rules, Edit(None, resource)) == effect.allows(Owner.MESH), kind
+
+
+@pytest.mark.parametrize("as_producer", [False, True])
+def test_the_kinds_of_a_service_owner_have_no_unchecked_effect(as_producer: bool) -> None:
+    """The role grants whole kinds, or their `to`. A forbidden field within them needs a check of its own."""
+    for kind in kinds_allowed_for(Owner.SERVICE, as_producer=as_producer):
+        for path, field in all_fields(KINDS[kind].spec_type):
+            if as_producer and path.startswith(("from", "rules")):
+                continue
+            for declared in field.declaration:
+                effect = declared if isinstance(declared, Effect) else declared.effect
+                is_checked = effect.secret_kind is not None
+                assert is_checked or effect.allows(Owner.SERVICE, as_producer=as_producer), (kind, path)
