@@ -14,6 +14,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
+from itertools import islice
 
 from cp.auth.roles import ROLE_KINDS
 from cp.limits import INLINE_WORK_MAX
@@ -32,6 +33,8 @@ from mesh import write_hooks
 from mesh.admission.admit import complete
 from mesh.admission.defaults import default_policies
 from mesh.admission.validation import validate_delete
+from mesh.confinement.format_syntax import format_errors
+from mesh.documents.json_form import plain
 from mesh.errors import FieldError
 from mesh.features import Feature
 from mesh.health import permissions, protocols, service_modes, service_ports
@@ -42,6 +45,7 @@ from mesh.health.status.opa import opa_warnings
 from mesh.kinds.security.meshopa import KIND as MESH_OPA
 from mesh.kinds.traffic import meshglobalratelimit
 from mesh.kinds.zone import ZONE_INSIGHT
+from mesh.limits import ERRORS_MAX
 from mesh.policy.binding import BINDABLE_KINDS
 from mesh.policy.proxyless import mesh_refusal
 from mesh.proxies.external_access import is_unreachable
@@ -82,6 +86,11 @@ def _mode_errors(plan: WriteContext, update: RequestedUpdate) -> Iterable[FieldE
 def _patch_errors(plan: WriteContext, update: RequestedUpdate) -> Iterable[FieldError]:
     """Find what Envoy would refuse."""
     return proxypatch_values.validation_errors(update.resource.spec, plan.patch_budget)
+
+
+def _format_errors(plan: WriteContext, update: RequestedUpdate) -> Iterable[FieldError]:
+    """Find the log formats and header values that Envoy would refuse."""
+    return islice(format_errors(update.resource.kind, plain(update.resource.spec)), ERRORS_MAX)
 
 
 def _loading_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
@@ -259,6 +268,7 @@ VALIDATE: Hooks[Callable[[WriteContext, RequestedUpdate], Iterable[FieldError]]]
     (("Mesh", "Dataplane"), _loading_errors),
     (("Mesh", "Dataplane"), _proxyless_errors),
     ("MeshProxyPatch", _patch_errors),
+    (POLICY_KINDS, _format_errors),
     ("AccessRole", _role_errors),
     (("Mesh", *POLICY_KINDS), binding.label_errors),
     (policies_with(lambda kind: not kind.in_kumactl), _new_policy_errors),

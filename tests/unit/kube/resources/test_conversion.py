@@ -314,7 +314,7 @@ def test_the_author_is_the_user_or_else_the_newest_manager_of_the_content() -> N
     assert author_of({"metadata": {}}) == ""
 
 
-def policies_with_format(text: str) -> list[Json]:
+def policies_with_format(text: str, namespace: str = "shop") -> list[Json]:
     """Return a producer policy for each field that Envoy reads as a format."""
     headers = [{"name": "a", "value": text}]
     filters = [
@@ -339,7 +339,9 @@ def policies_with_format(text: str) -> list[Json]:
         )
     for backend in backends:
         entries.append(("MeshAccessLog", {"default": {"backends": [backend]}}))
-    return [custom(kind, "a", "shop", to=[{"targetRef": service("web"), **entry}]) for kind, entry in entries]
+    return [
+        custom(kind, "a", namespace, to=[{"targetRef": service("web"), **entry}]) for kind, entry in entries
+    ]
 
 
 @pytest.mark.parametrize(
@@ -350,11 +352,36 @@ def policies_with_format(text: str) -> list[Json]:
         ("%COALESCE({})%", "Refused"),
         ("%CEL(request.path)%", "Refused"),
         ("%PROTOCOL%%HOSTNAME%", "Refused"),
-        ("%NO_SUCH_OPERATOR%", "Refused"),
-        ("%REQ(a,%UNKNOWN(b)%", "Refused"),
-        ("100%", "Refused"),
+        ("%START_TIME(%UNKNOWN(b)%", "Refused"),
     ],
 )
 def test_a_producer_may_use_only_the_allowed_command_operators(text: str, reason: str) -> None:
     for policy in policies_with_format(text):
         assert admitted(policy, **TRUSTED).reason == reason, policy
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "%NO_SUCH_OPERATOR%",
+        "100%",
+        "%REQ%",
+        "%REQ(a?b?c)%",
+        "%PROTOCOL(a)%",
+        "%PROTOCOL:3%",
+        "%START_TIME(%n)%",
+    ],
+)
+def test_nobody_may_write_a_malformed_format(text: str) -> None:
+    for policy in policies_with_format(text, SYSTEM):
+        assert "command operator" in admitted(policy).message, policy
+
+
+@pytest.mark.parametrize(
+    ("text", "kinds"),
+    [("%KUMA_MESH%", {"MeshAccessLog"}), ("%START_TIME(%a, %d)%", {"MeshAccessLog", "MeshHTTPRoute"})],
+)
+def test_a_format_is_checked_as_envoy_gets_it(text: str, kinds: set[str]) -> None:
+    assert {
+        policy["kind"] for policy in policies_with_format(text, SYSTEM) if admitted(policy).resource
+    } == kinds
