@@ -43,6 +43,7 @@ from mesh.health.log_files import log_file_warnings
 from mesh.health.outbounds import unreachable_outbounds
 from mesh.health.status.opa import opa_warnings
 from mesh.kinds.security.meshopa import KIND as MESH_OPA
+from mesh.kinds.security.meshopa import is_sandboxed
 from mesh.kinds.traffic import meshglobalratelimit
 from mesh.kinds.zone import ZONE_INSIGHT
 from mesh.limits import ERRORS_MAX
@@ -192,6 +193,7 @@ def _check_rego(plan: Plan) -> None:
                 f"spec.default.appendPolicies[{index}].rego",
                 each.rego.read(lambda _: b""),
                 not each.ignore_decision,
+                is_sandboxed(result.resource),
             )
             for index, each in enumerate(result.resource.spec.default.append_policies or ())
             if not each.rego.secret_name

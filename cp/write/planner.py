@@ -127,7 +127,9 @@ class _Checker:
         if kind.scope == "mesh":
             expect_mesh(view, resource.mesh)
         is_of_tenant = is_object and namespaces.is_of_tenant(resource, self._config)
-        if not is_of_tenant:
+        if is_of_tenant:
+            resource = namespaces.with_trust_label(resource, self._config)
+        else:
             self._authorize(resource.key, Edit(admitted.previous, resource))
         if not is_object:
             check_owner(admitted.previous, resource, self._config)

@@ -108,7 +108,11 @@ class Agent:
         try:
             if "error" in document:
                 raise ValueError(document["error"])
-            modules = [rego.Module(**each) for each in document["modules"]]
+            sandboxed = document.get("sandboxed", ())
+            modules = [
+                rego.Module(**fields, is_sandboxed=position in sandboxed)
+                for position, fields in enumerate(document["modules"])
+            ]
             await asyncio.to_thread(rego.write_bundle, self._opa, modules, self._files / "bundle")
             await self._start("bundle", document["config"])
         except ValueError as error:

@@ -11,11 +11,18 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from dp.opa import sandbox
+
 COMPILE_S = 30.0
 PACKAGE = "raftmesh_decision"
 # As with OPA's Envoy plugin, if only the bundles of the configuration have policies.
 DEFAULT_PACKAGE = ("envoy", "authz")
+_SANDBOX_HINT = (
+    "; outside runtime.kubernetes.trustedNamespaces, a namespace may call only its own functions, "
+    "and built-in ones without I/O"
+)
 _NEW_SYNTAX = re.compile(r"\bif\b")
+_ANNOTATION = re.compile(r"(#\s*)METADATA")
 # xds/envoy/resources/opa.lua asks for `result`. It leaves `parsed_body` out if the body should be JSON; if it is not,
 # the request is denied. A `deny` that collects messages holds if it has any.
 _DECISION = """package {package}
@@ -46,11 +53,18 @@ allowed if {{
 
 
 class Module(NamedTuple):
-    """name: in messages. decides: its package is part of the decision."""
+    """One module.
+
+    Attributes:
+        name: Its name in messages.
+        decides: Whether its package is part of the decision.
+        is_sandboxed: Whether it may call only the functions of dp/opa/sandbox.py and of other sandboxed modules.
+    """
 
     name: str
     rego: str
     decides: bool = True
+    is_sandboxed: bool = False
 
 
 class RegoError(ValueError):
@@ -81,6 +95,18 @@ def write_bundle(
         OSError: OPA did not run, or not in time.
     """
     deadline = time.monotonic() + timeout_s
+    sandboxed = [module for module in modules if module.is_sandboxed]
+    # Capabilities apply to a whole bundle, so the sandboxed modules are first compiled without the others.
+    if 0 < len(sandboxed) < len(modules):
+        with tempfile.TemporaryDirectory(dir=directory.parent) as parent:
+            _compile(opa, sandboxed, Path(parent, "bundle"), deadline, check_only=check_only)
+    _compile(opa, modules, directory, deadline, check_only=check_only)
+
+
+def _compile(
+    opa: str, modules: Sequence[Module], directory: Path, deadline: float, *, check_only: bool
+) -> None:
+    in_sandbox = bool(modules) and all(module.is_sandboxed for module in modules)
     directory.mkdir()
     versions, packages, names = {}, [], {}
     for index, module in enumerate(modules):
@@ -89,6 +115,9 @@ def write_bundle(
         versions[f"/{file.name}"], package = _parse(opa, module, file, deadline)
         if check_only:
             file.write_text(_without_annotations(module.rego), encoding="utf-8")
+        elif module.is_sandboxed:
+            # This text will run, so only its comments may change.
+            file.write_text(_ANNOTATION.sub(r"\1_METADATA", module.rego), encoding="utf-8")
         packages.append(package)
         names[file.name] = module.name
     deciding = {package for package, module in zip(packages, modules, strict=True) if module.decides}
@@ -101,15 +130,19 @@ def write_bundle(
         directory, _DECISION.format(package=PACKAGE, conditions="\n".join(conditions)), packages, versions
     )
     arguments = ["check", "--format=json", "--max-errors=-1", "--bundle", str(directory)]
-    if check_only:
-        arguments += ["--capabilities", str(_write_offline_capabilities(opa, directory, deadline))]
+    if check_only or in_sandbox:
+        arguments += [
+            "--capabilities",
+            str(_write_offline_capabilities(opa, directory, deadline, in_sandbox)),
+        ]
     for error in _run(opa, arguments, deadline).get("errors", ()):
         if not (check_only and error["message"].startswith("undefined function data.")):
             name = names.get(Path(error.get("location", {}).get("file", "")).name)
             if name is None:
                 reason = f"`allow` must be true or false, and `deny` no function ({error['message']})"
                 raise RegoError(modules[0].name, reason)
-            raise RegoError(name, _describe(error))
+            is_restricted = in_sandbox and error["message"].startswith("undefined function")
+            raise RegoError(name, _describe(error) + (_SANDBOX_HINT if is_restricted else ""))
 
 
 def write_denial(directory: Path) -> None:
@@ -132,9 +165,13 @@ def _without_annotations(rego: str) -> str:
     return rego.replace("METADATA", "_METADATA")
 
 
-def _write_offline_capabilities(opa: str, directory: Path, deadline: float) -> Path:
+def _write_offline_capabilities(opa: str, directory: Path, deadline: float, in_sandbox: bool) -> Path:
     """Write the capabilities of this OPA without network access, and return the file."""
     capabilities = _run(opa, ["capabilities", "--current"], deadline)
+    if in_sandbox:
+        capabilities["builtins"] = [
+            builtin for builtin in capabilities["builtins"] if sandbox.is_allowed(builtin["name"])
+        ]
     file = directory / "capabilities.json"
     file.write_text(json.dumps(capabilities | {"allow_net": []}))
     return file

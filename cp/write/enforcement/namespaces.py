@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from cp.problems import Problem
 from cp.runtime.settings.schema import Config
-from mesh.confinement.effects import Owner
+from mesh.confinement.effects import KEYS, Owner
 from mesh.confinement.uses import NotConfined, forbidden_use
 from mesh.documents.json_form import plain
+from mesh.kinds.security import meshopa
 from mesh.kinds.services.service_key import ServiceKey
 from mesh.policy.metadata import Meta, Role
 from mesh.policy.producers import foreign_backends
@@ -33,6 +36,13 @@ def namespace_owner(namespace: str, config: Config) -> Owner:
 def is_of_tenant(resource: Resource, config: Config) -> bool:
     """Return whether a resource from Kubernetes is in a namespace other than the system namespace."""
     return resource.namespace not in ("", config.system_namespace)
+
+
+def with_trust_label(resource: Resource, config: Config) -> Resource:
+    """Return a namespace's resource with the label that exempts its Rego from the sandbox, if it is trusted."""
+    if meshopa.KIND.owns(resource) and KEYS.allows(namespace_owner(resource.namespace, config)):
+        return replace(resource, labels={**resource.labels, meshopa.TRUSTED: "true"})
+    return resource
 
 
 def check_namespace(resource: Resource, config: Config) -> None:

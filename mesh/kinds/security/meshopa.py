@@ -20,10 +20,12 @@ from mesh.kinds.policy_checks import Errors
 from mesh.kinds.policy_structs import TargetRef
 from mesh.kinds.security.meshidentity import SecretRef
 from mesh.reader import Reader
-from mesh.resource import Resource
+from mesh.resource import POLICY_ROLE, Resource
 
 AGENT_FEATURE = "feature-opa-agent"
 """A runner announces it if it has found OPA."""
+TRUSTED = "raftmesh.io/trusted"
+"""The label that the control plane sets on the MeshOPAs of a trusted namespace."""
 
 # Each module costs the runner, and a replica that has OPA, up to two processes.
 MODULES_MAX = 16
@@ -129,6 +131,11 @@ class MeshOPA(Model):
 
     target_ref: TargetRef | None = None
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
+
+
+def is_sandboxed(policy: Resource) -> bool:
+    """Return whether the modules of a policy may call only the built-in functions without I/O (ADR 156)."""
+    return policy.labels.get(POLICY_ROLE, "system") != "system" and TRUSTED not in policy.labels
 
 
 def sources_of(config: PolicyConfig) -> Iterator[tuple[str, TextSource]]:

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import base64
+import json
 import socket
 from pathlib import Path
 
 import pytest
 
-from dp.opa.rego import Module, RegoError, check_modules
+from dp.opa.agent import Agent
+from dp.opa.rego import Module, RegoError, check_modules, write_bundle
 from tests.support.policies.opa import OPA, needs_opa
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.process, needs_opa]
 
@@ -33,3 +37,37 @@ def test_a_schema_file_is_not_opened(tmp_path: Path) -> None:
 def test_a_module_with_annotations_is_still_compiled(tmp_path: Path) -> None:
     with pytest.raises(RegoError, match="line 6: undefined function"):
         check_with_schema((tmp_path / "absent.json").as_uri(), "allow if absent(1)")
+
+
+PLATFORM = Module("platform", "package platform\nsetting(name) := opa.runtime()[name]\nallow := true")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("call", ["opa.runtime()", "http.send({})", 'data.platform.setting("config")'])
+def test_a_sandboxed_module_has_no_io(call: str, tmp_path: Path) -> None:
+    tenant = Module("tenant", f"package tenant\nallow if {call}")
+    write_bundle(OPA, [PLATFORM, tenant], tmp_path / "trusted")
+    with pytest.raises(RegoError, match=r"tenant: line 2: undefined function .*trustedNamespaces"):
+        write_bundle(OPA, [PLATFORM, tenant._replace(is_sandboxed=True)], tmp_path / "sandboxed")
+
+
+@pytest.mark.slow
+async def test_the_agent_runs_a_sandboxed_module_only_without_io(
+    tmp_path_factory: pytest.TempPathFactory,
+) -> None:
+    agent = Agent(OPA, tmp_path_factory.mktemp("opa"))
+
+    def update(condition: str) -> None:
+        schema = '# METADATA\n# schemas:\n# - input: {"$ref": "file:///absent.json"}'
+        module = {"name": "tenant", "rego": f"package tenant\n\n{schema}\nallow if {condition}"}
+        agent.update(
+            base64.b64encode(json.dumps({"modules": [module], "config": "", "sandboxed": [0]}).encode())
+        )
+
+    try:
+        update("opa.runtime()")
+        await eventually(lambda: "undefined function opa.runtime" in agent.problem, "the module is refused")
+        update('io.jwt.decode(input.token)[1].role in {"admin"}')
+        await eventually(lambda: not agent.problem, "the module runs")
+    finally:
+        await agent.close()

@@ -150,15 +150,20 @@ def document_secret(ctx: Context, mesh: str, names: Names) -> Encoded:
 def _document(ctx: Context, mesh: str, names: Names) -> dict[str, Any]:
     """Raises ValueError if a source cannot be read: a decision without one of its modules could allow too much."""
     policies = [policy for name in names if (policy := KIND.get(ctx, mesh, name)) is not None]
-    modules, config, secret = [], "", partial(secret_value, ctx, mesh)
+    modules: list[dict[str, Any]] = []
+    config = ""
+    secret = partial(secret_value, ctx, mesh)
     if sum(len(each.spec.default.append_policies or ()) for each in policies) > MODULES_MAX:
         raise ValueError(f"its MeshOPAs have more than {MODULES_MAX} modules; join some")
     configuring = [each for each in policies if each.spec.default.agent_config is not None][-1:]
+    sandboxed = []
     for policy in policies:
         default, where = policy.spec.default, f"MeshOPA {policy.display_name}"
         try:
             for index, module in enumerate(default.append_policies or ()):
                 name = where = f"MeshOPA {policy.display_name}, appendPolicies[{index}]"
+                if meshopa.is_sandboxed(policy):
+                    sandboxed.append(len(modules))
                 modules.append(
                     {"name": name, "rego": module.rego.read(secret), "decides": not module.ignore_decision}
                 )
@@ -167,4 +172,5 @@ def _document(ctx: Context, mesh: str, names: Names) -> dict[str, Any]:
                 meshopa.check_agent_config(config := default.agent_config.read(secret))
         except ValueError as error:
             raise ValueError(f"{where}: {error}") from None
-    return {"modules": modules, "config": config}
+    # The positions are listed apart, because an older runner fails on an unknown field of a module.
+    return {"modules": modules, "config": config} | ({"sandboxed": sandboxed} if sandboxed else {})

@@ -15,13 +15,16 @@ from kube.source.custom_resources import Custom, translate
 from kube.source.translation import Inputs, Translation
 from mesh.documents.codec import decode
 from mesh.features import version_record
+from mesh.kinds.security import meshopa
 from mesh.policy.matching.destination import resolve_backend
 from mesh.policy.matching.proxy import item_of
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, MESH, SERVICE_TAG, Resource
 from mesh.view import View
 from tests.support.kubernetes.custom_resources import SYSTEM, Json, config_of, custom, service
 from tests.support.kubernetes.routes import grant
+from tests.support.policies.opa import modules
 from tests.support.xds.envoy.worlds import mesh, mesh_service, view_of
+from xds.envoy.resources.opa import _document
 
 TRUSTED = {"RAFTMESH_RUNTIME_KUBERNETES_TRUSTED_NAMESPACES": "guest"}
 WEB = service("web")
@@ -142,3 +145,12 @@ def test_some_effects_need_a_trusted_namespace(kind: str, spec: Json) -> None:
 def test_not_even_a_trusted_namespace_refers_to_a_secret() -> None:
     policy = custom("MeshOPA", "a", "guest", default={"agentConfig": {"secret": "agent"}})
     assert 'refers to the Secret "agent"' in translated(policy, **TRUSTED).refusal
+
+
+def test_the_rego_of_an_untrusted_namespace_is_sent_as_sandboxed() -> None:
+    policies = []
+    for namespace in (SYSTEM, "guest", "shop"):
+        obj = custom("MeshOPA", "a", namespace, {meshopa.TRUSTED: "true"}, default=modules("package a"))
+        policies += translated(obj, **TRUSTED).resources
+    document = _document(View.of(policies), "default", tuple(policy.name for policy in policies))
+    assert document["sandboxed"] == [2]
