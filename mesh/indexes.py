@@ -19,11 +19,12 @@ from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
 from mesh.kinds.proxies.pods import is_headless_inbound, is_of_headless, is_pod, workload_name
 from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.kinds.services.meshservice import MESH_SERVICE
+from mesh.limits import FREE_PORTS
 from mesh.naming import copy_name
 from mesh.records import FAILURE
 from mesh.records.record import RECORD_KIND
 from mesh.registry import KINDS, POLICY_KINDS, ROUTE_KINDS
-from mesh.resource import CREDENTIAL, DISPLAY_NAME, SERVICE_TAG, Resource, is_binding
+from mesh.resource import CREDENTIAL, DISPLAY_NAME, POLICY_ROLE, SERVICE_TAG, Resource, is_binding
 
 Parts = tuple[str, ...]
 Rule = Callable[[Resource], Iterable[Parts]]
@@ -191,6 +192,16 @@ def _references(policy: Any) -> Iterator[Any]:
             yield from getattr(rule.default, "backend_refs", None) or ()
 
 
+def _charged_to_namespace(resource: Resource) -> Iterable[Parts]:
+    """The resources that count towards the budget of a namespace (ADR 157)."""
+    if MESH_SERVICE.owns(resource):
+        is_charged = len(resource.spec.ports) > FREE_PORTS
+    else:
+        is_charged = resource.labels.get(POLICY_ROLE) == "producer"
+    if is_charged and resource.namespace:
+        yield resource.mesh, resource.zone, resource.namespace
+
+
 def _by_token(insight: Resource) -> Iterable[Parts]:
     credential = (getattr(insight.spec, "metadata", None) or {}).get(CREDENTIAL)
     if isinstance(credential, dict) and "registeredBytes" in credential:
@@ -236,6 +247,12 @@ INDEXES: Mapping[str, Index] = MappingProxyType(
             Index("registered_by_token", ("id",), _INSIGHTS, _by_token),
             Index("by_copy_name", ("kind", "mesh", "name"), SHARED_KINDS, _by_copy_name),
             Index("failure_record", (), frozenset({RECORD_KIND}), _failure_record),
+            Index(
+                "charged_to_namespace",
+                ("mesh", "zone", "namespace"),
+                _POLICIES | {"MeshService"},
+                _charged_to_namespace,
+            ),
             Index("by_zone", ("kind", "zone"), None, _by_zone),
         )
     }

@@ -57,3 +57,9 @@ STATUS_WORK_MAX = 500_000
 STATUSES_WORK_MAX = 5_000_000
 # Findings of one sort in a status, because people read them.
 STATUS_FINDINGS_MAX = 10
+
+DEFAULT_BUDGET_MIB = 16
+"""The memory that one owner may add to another owner's proxy: a thirty-second of a sidecar's default limit."""
+
+FREE_PORTS = 16
+"""The ports of one Kubernetes Service that are not charged to the budget of its namespace."""

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Generic, Protocol, TypeVar
 
 from mesh.proxies import mtls_rollout
-from mesh.records import IDENTITY_ARRIVALS, MTLS_STEP
+from mesh.records import CHARGED_POLICIES, IDENTITY_ARRIVALS, MTLS_STEP
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -93,6 +93,9 @@ def _delete_with_mesh(draft: Draft, mesh: Resource) -> None:
     draft.delete_contents(mesh.name)
     if IDENTITY_ARRIVALS.stored(draft.view, mesh.name) is not None:
         draft.delete(IDENTITY_ARRIVALS.key(mesh.name))
+    for suffix in CHARGED_POLICIES.suffixes(draft.view):
+        if suffix.rpartition(".")[0] == mesh.name:
+            draft.delete(CHARGED_POLICIES.key(suffix))
 
 
 AFTER_PUT: Hooks[Callable[[Draft, Update], None]] = Hooks(("Mesh", _begin_mtls_rollout))

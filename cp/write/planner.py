@@ -33,7 +33,7 @@ from cp.write.checks import (
     expect_mesh,
     precondition_failed,
 )
-from cp.write.enforcement import binding, namespaces
+from cp.write.enforcement import binding, budgets, namespaces
 from cp.write.needed_secrets import needed_secrets
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result, in_order
 from cp.write.plan import Plan, RequestedUpdate, WriteContext
@@ -186,6 +186,7 @@ class _Planner(_Checker):
         if resource.mesh and self._base.get("Mesh", "", resource.mesh) is not None:
             self._plan.guard(Exists(Key("Mesh", "", resource.mesh)))
         self._guard_record(resource.key, operation.expect, previous)
+        budgets.charge(self._plan, update, self._allowed)
         self._plan.put(resource)
         warnings = [text for warn in hooks.WARN.of(resource.kind) for text in warn(self._plan, resource)]
         for hook in hooks.AFTER_PUT.of(resource.kind):

@@ -15,6 +15,7 @@ from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.reconciler import Result, Writes
 from cp.runtime.settings.federation import is_federated
 from cp.runtime.settings.schema import Config
+from cp.write.enforcement.budgets import namespace_refusal, needs_namespace_budget
 from kds.apply.batch import Batch
 from kds.rules.held_changes import Age
 from kds.rules.receiver import Refused
@@ -37,6 +38,8 @@ KUBERNETES = "kubernetes"
 AUTHOR_CHARS_MAX = 200
 # How often a deleted resource that is in use is checked, and one whose present owner has not been read yet.
 IN_USE_CHECK_S, OWNER_CHECK_S = 2.0, 0.5
+# The wait before a resource that exceeds its budget is tried again, for each refused resource of its namespace.
+BUDGET_CHECK_S = 2.0
 
 
 class FromKubernetes:
@@ -118,6 +121,7 @@ class Copies:
         self.created = 0
         self._config, self._graph = config, graph
         self._changed: set[ResourceKey] = set()
+        self._charged: dict[ResourceKey, Resource] = {}  # admitted, but perhaps not in the view yet
         self._deleted_by: dict[ResourceKey, str] = {}
 
     def concerns(self, key: ResourceKey, view: View) -> bool:
@@ -141,12 +145,13 @@ class Copies:
         """Return the writes that a resource needs, or when to look again."""
         self.refused.pop(key, None)
         self.in_use.pop(key, None)
+        self._charged.pop(key, None)
         self.missing.discard(key)
         batch = Batch(view, rules := FromKubernetes(self._config, view), needs_mesh=True)
         stored, result = view.get(*key), None
         if self._graph.claimants(key):
             self._deleted_by.pop(key, None)
-            result = self._put(key, batch, now)
+            result = self._put(key, batch, view, now)
             if result is None and stored is not None and rules.owns(stored):
                 result = self._hand_over(stored, view)
         elif stored is None or not rules.owns(stored):
@@ -163,19 +168,26 @@ class Copies:
         self._changed.discard(key)
         return result
 
-    def _put(self, key: ResourceKey, batch: Batch, now: float) -> Result:
+    def _put(self, key: ResourceKey, batch: Batch, view: View, now: float) -> Result:
         if (wanted := self._graph.wanted(key)) is None:
             return None
         (source, resource), stored = wanted, batch.get(key)
         if stored is not None and self._awaits_owner(stored, source):
             return now + OWNER_CHECK_S
         merged = (source.translator.merge or with_computed_fields)(resource, stored)
+        is_charged = needs_namespace_budget(merged, stored, self._config)
+        if is_charged and (reason := self._budget_refusal(merged, view)):
+            self.refused[key] = Refused(key, reason)
+            waiting = sum(other.name.endswith(f".{merged.namespace}") for other in self.refused)
+            return now + BUDGET_CHECK_S * max(waiting, 1)
         if refusal := batch.receive(merged, lambda new, old: Age()):
             self.refused[key] = refusal
         if not batch.units:
             if stored is not None:
                 self._graph.share_memory(source, stored)
             return None
+        if is_charged:
+            self._charged[key] = merged
         translation = self._graph.translation(source)
         if stored is None:
             _add_absent(batch, translation.initial)
@@ -186,6 +198,13 @@ class Copies:
             f"{KUBERNETES}:{author}" if author else KUBERNETES if source.translator.holds_deletions else ACTOR
         )
         return _writes(batch, "changed in Kubernetes", actor)
+
+    def _budget_refusal(self, resource: Resource, view: View) -> str:
+        """Check the namespace's budget, counting the resources that may share a transaction with this one."""
+        pending = [
+            (key, other) for key, other in self._charged.items() if other.namespace == resource.namespace
+        ]
+        return namespace_refusal(view.with_changes(view.index, pending)[0], resource, self._config)
 
     def _hand_over(self, stored: Resource, view: View) -> Writes | None:
         if not all(self._graph.translation(each).hands_over for each in self._graph.claimants(stored.key)):

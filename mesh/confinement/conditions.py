@@ -10,6 +10,10 @@ from mesh.confinement import effects
 from mesh.confinement.command_operators import restricted_in_format, texts_in
 from mesh.confinement.effects import Effect
 from mesh.formats.addresses import is_local
+from mesh.formats.durations import parse_ns
+
+_REPETITIONS_MAX = 100
+_INTERVAL_MS_MIN = 100
 
 
 class Context(NamedTuple):
@@ -43,6 +47,13 @@ class Condition:
 
 def _restricted_operator(value: Any, context: Context) -> str:
     return next((operator for _, text in texts_in(value) for operator in restricted_in_format(text)), "")
+
+
+def _is_short(interval: str, context: Context) -> bool:
+    try:
+        return parse_ns(interval) < _INTERVAL_MS_MIN * 10**6
+    except ValueError:
+        return True
 
 
 def _ca_file(field: str) -> Condition:
@@ -95,3 +106,7 @@ OTEL_VARIABLES = Condition(
     lambda spec, _: (spec.get("env") or {}).get("mode") != "Disabled",
 )
 CROSS_MESH = Condition(effects.ALL_MESHES, "a cross-mesh listener", "remove it", lambda value, _: bool(value))
+MANY_REPETITIONS = Condition(
+    effects.LOAD, f"a number above {_REPETITIONS_MAX}", "lower it", lambda count, _: count > _REPETITIONS_MAX
+)
+SHORT_INTERVAL = Condition(effects.LOAD, f"an interval below {_INTERVAL_MS_MIN}ms", "raise it", _is_short)

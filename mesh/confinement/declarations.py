@@ -16,7 +16,15 @@ from mesh.kinds.observability import meshaccesslog
 from mesh.kinds.proxies import meshgateway
 from mesh.kinds.security import meshidentity, meshopa
 from mesh.kinds.services import meshexternalservice
-from mesh.kinds.traffic import meshcircuitbreaker, meshhealthcheck, meshhttproute, meshtcproute, meshtimeout
+from mesh.kinds.traffic import (
+    meshcircuitbreaker,
+    meshhealthcheck,
+    meshhttproute,
+    meshloadbalancingstrategy,
+    meshretry,
+    meshtcproute,
+    meshtimeout,
+)
 
 Declaration = tuple[Effect | Condition, ...]
 
@@ -43,6 +51,8 @@ KIND_EFFECTS: Mapping[str, Effect] = {
 SPEC_CONDITIONS: Mapping[str, Declaration] = {"MeshOpenTelemetryBackend": (conditions.OTEL_VARIABLES,)}
 """Conditions on a whole spec, for effects that the absence of a field has."""
 
+_COUNT = (conditions.MANY_REPETITIONS,)
+_INTERVAL = (conditions.SHORT_INTERVAL,)
 _INBOUND: Mapping[str, Declaration] = {"from": (effects.PROXIES,), "rules": (effects.PROXIES,)}
 
 FIELD_EFFECTS: Mapping[type, Mapping[str, Declaration]] = {
@@ -53,15 +63,24 @@ FIELD_EFFECTS: Mapping[type, Mapping[str, Declaration]] = {
     meshaccesslog.JsonValue: {"value": (conditions.FORMAT,)},
     meshaccesslog.OpenTelemetryBackend: {"body": (conditions.FORMAT,)},
     meshcircuitbreaker.MeshCircuitBreaker: _INBOUND,
+    meshcircuitbreaker.OutlierDetection: {"interval": _INTERVAL},
     meshexternalservice.Endpoint: {"address": (conditions.LOCAL_ADDRESS,), "port": (conditions.ADMIN_PORT,)},
     meshgateway.Listener: {"crossMesh": (conditions.CROSS_MESH,)},
     meshhealthcheck.Http: {"requestHeadersToAdd": (conditions.EGRESS_FORMAT,)},
-    meshhealthcheck.PolicyConfig: {"eventLogPath": (effects.OUTPUT,)},
+    meshhealthcheck.PolicyConfig: {
+        "eventLogPath": (effects.OUTPUT,),
+        "interval": _INTERVAL,
+        "noTrafficInterval": _INTERVAL,
+    },
     meshhttproute.RequestMirror: {"backendRef": (effects.BACKEND,)},
     meshhttproute.RouteConfig: {"backendRefs": (effects.BACKEND,)},
     meshidentity.SecureDataSource: {"type": (conditions.REPLICA_SOURCE,)},
+    meshloadbalancingstrategy.LeastRequest: {"choiceCount": _COUNT},
     # OPA's configuration can load any Rego, and send files and variables to any host.
     meshopa.PolicyConfig: {"agentConfig": (effects.KEYS,)},
+    meshretry.Grpc: {"numRetries": _COUNT},
+    meshretry.Http: {"numRetries": _COUNT, "hostSelectionMaxAttempts": _COUNT},
+    meshretry.Tcp: {"maxConnectAttempt": _COUNT},
     meshtcproute.RouteConfig: {"backendRefs": (effects.BACKEND,)},
     meshtimeout.MeshTimeout: _INBOUND,
     policy_structs.HeaderKeyValue: {"value": (conditions.ANY_OPERATOR, conditions.FORMAT)},

@@ -80,6 +80,7 @@ OUTPUT = Effect(
     owners=_TENANTS,
     producers=Owner.TRUSTED_NAMESPACE,
 )
+LOAD = Effect("load", "multiplies the work of proxies", owners=_TENANTS, producers=Owner.TRUSTED_NAMESPACE)
 SAFEGUARDS = Effect(
     "safeguards",
     "can lift the checks that the mesh owner requires of the selected proxies",

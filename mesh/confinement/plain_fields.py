@@ -117,7 +117,7 @@ PLAIN_FIELDS: Mapping[type, str] = {
     meshcircuitbreaker.From: "targetRef default",
     meshcircuitbreaker.MeshCircuitBreaker: "targetRef to",
     meshcircuitbreaker.OutlierDetection: (
-        "disabled interval baseEjectionTime maxEjectionPercent splitExternalAndLocalErrors detectors "
+        "disabled baseEjectionTime maxEjectionPercent splitExternalAndLocalErrors detectors "
         "healthyPanicThreshold"
     ),
     meshcircuitbreaker.PolicyConfig: "connectionLimits outlierDetection",
@@ -165,9 +165,9 @@ PLAIN_FIELDS: Mapping[type, str] = {
     meshhealthcheck.Http: "disabled path expectedStatuses",
     meshhealthcheck.MeshHealthCheck: "targetRef to",
     meshhealthcheck.PolicyConfig: (
-        "interval timeout unhealthyThreshold healthyThreshold initialJitter intervalJitter "
-        "intervalJitterPercent healthyPanicThreshold failTrafficOnPanic alwaysLogHealthCheckFailures "
-        "noTrafficInterval tcp http grpc reuseConnection"
+        "timeout unhealthyThreshold healthyThreshold initialJitter intervalJitter intervalJitterPercent "
+        "healthyPanicThreshold failTrafficOnPanic alwaysLogHealthCheckFailures tcp http grpc "
+        "reuseConnection"
     ),
     meshhealthcheck.Tcp: "disabled send receive",
     meshhealthcheck.To: "targetRef default",
@@ -224,7 +224,7 @@ PLAIN_FIELDS: Mapping[type, str] = {
     meshloadbalancingstrategy.FilterState: "key",
     meshloadbalancingstrategy.FromZone: "zones",
     meshloadbalancingstrategy.HashPolicy: "type terminal header cookie connection queryParameter filterState",
-    meshloadbalancingstrategy.LeastRequest: "choiceCount activeRequestBias",
+    meshloadbalancingstrategy.LeastRequest: "activeRequestBias",
     meshloadbalancingstrategy.LoadBalancer: "type roundRobin leastRequest ringHash random maglev",
     meshloadbalancingstrategy.LocalZone: "affinityTags",
     meshloadbalancingstrategy.LocalityAwareness: "disabled localZone crossZone",
@@ -279,17 +279,16 @@ PLAIN_FIELDS: Mapping[type, str] = {
     meshratelimit.Tcp: "disabled connectionRate",
     meshratelimit.To: "targetRef default",
     meshretry.BackOff: "baseInterval maxInterval",
-    meshretry.Grpc: "numRetries perTryTimeout backOff rateLimitedBackOff retryOn",
+    meshretry.Grpc: "perTryTimeout backOff rateLimitedBackOff retryOn",
     meshretry.HostSelection: "predicate tags updateFrequency",
     meshretry.Http: (
-        "numRetries perTryTimeout backOff rateLimitedBackOff retryOn retriableResponseHeaders "
-        "retriableRequestHeaders hostSelection hostSelectionMaxAttempts"
+        "perTryTimeout backOff rateLimitedBackOff retryOn retriableResponseHeaders retriableRequestHeaders "
+        "hostSelection"
     ),
     meshretry.MeshRetry: "targetRef to",
     meshretry.PolicyConfig: "tcp http grpc",
     meshretry.RateLimitedBackOff: "resetHeaders maxInterval",
     meshretry.ResetHeader: "name format",
-    meshretry.Tcp: "maxConnectAttempt",
     meshretry.To: "targetRef default",
     meshservice.DataplaneRef: "name",
     meshservice.Identity: "type value",

@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from mesh.confinement.costs import MIB, costs_of, estimate_bytes
 from mesh.confinement.declarations import effect_of_kind
 from mesh.confinement.effects import BACKEND, Owner
 from mesh.confinement.uses import NotConfined, forbidden_use, values_with
@@ -20,6 +21,7 @@ from mesh.documents.json_form import plain
 from mesh.formats.dns_names import is_1123_label
 from mesh.kinds.proxies.pods import parse_service_tag
 from mesh.kinds.services.service_key import ServiceKey
+from mesh.limits import DEFAULT_BUDGET_MIB
 from mesh.policy.metadata import Meta, Role
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, MESH, SERVICE_TAG, ZONE
 
@@ -50,7 +52,20 @@ def confine_spec(policy: Meta, spec: Mapping[str, Any]) -> Json:
         in_zone = _backend(policy, ref, path)
         ref.clear()
         ref.update(in_zone)
+    _check_size(policy, confined)
     return confined
+
+
+def _check_size(policy: Meta, spec: Json) -> None:
+    """Check one policy against the default budget. The sending zone's own check and settings are not trusted."""
+    costs = list(costs_of(policy.kind, spec, policy.namespace))
+    sizes = estimate_bytes([(cost, 1) for cost in costs])
+    if sum(sizes) > DEFAULT_BUDGET_MIB * MIB:
+        field = costs[sizes.index(max(sizes))].field
+        raise NotConfined(
+            f"{field}: would add more than {DEFAULT_BUDGET_MIB} MiB to the proxies of other zones; "
+            "reduce it, or ask an administrator to write it on Global"
+        )
 
 
 def foreign_backends(policy: Meta, spec: Mapping[str, Any]) -> dict[str, ServiceKey]:

@@ -19,7 +19,15 @@ from mesh.records.permissions import Permissions
 from mesh.records.record import Record
 from mesh.records.refusals import Refusal
 from mesh.records.tokens import IssuedToken
-from mesh.records.values import Called, Epoch, Failure, JoinedName, JoinTokenUses, ServiceAccountKeys
+from mesh.records.values import (
+    Called,
+    ChargedPolicies,
+    Epoch,
+    Failure,
+    JoinedName,
+    JoinTokenUses,
+    ServiceAccountKeys,
+)
 
 # --- the cluster -------------------------------------------------------------------------------
 # The version that all replicas support (mesh/features.py).
@@ -64,6 +72,8 @@ MTLS_STEP = Record("mtls-rollout.", int, unreadable=0)
 MTLS_SKIPPED = Record("mtls-skipped.", str)
 # By mesh: its version changes with each proxy that newly needs an issuer (cp/write/lost_identities.py).
 IDENTITY_ARRIVALS = Record("identity-arrivals-", str)
+# By MESH.HASH, with a hash of the owner (cp/write/enforcement/budgets.py).
+CHARGED_POLICIES = Record("charged-policies.", ChargedPolicies)
 # By a hash of the workload: the destinations that its proxies load at once (mesh/records/loading.py).
 CALLED = Record("called.", Called, unreadable=None, cached=1024)
 

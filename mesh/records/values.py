@@ -16,6 +16,12 @@ GENERATORS = "generators"
 """The reporter of failures of generated resources: whichever worker runs the generators."""
 
 
+class ChargedPolicies(msgspec.Struct, frozen=True):
+    """The policies that count towards the budget of one owner. Some may have been deleted since."""
+
+    keys: tuple[ResourceKey, ...] = ()
+
+
 class Epoch(msgspec.Struct, frozen=True):
     """id: "" until the record is written. confirmed: the tokens of the held changes that an operator confirmed."""
 

@@ -7,6 +7,7 @@ from typing import Annotated, Literal
 from msgspec import Meta
 
 from cp.runtime.settings.section import Count, Duration, Limits, Port, Secret, Section, TlsVersion
+from mesh.limits import DEFAULT_BUDGET_MIB
 
 
 class Http(Section, frozen=True):
@@ -178,8 +179,13 @@ class TokenLimits(Section, frozen=True):
 
 
 class Access(Section, frozen=True):
-    """type: whether rights come from `access.static`, or from AccessRoles (docs/rights.md)."""
+    """type: whether rights come from `access.static`, or from AccessRoles (docs/rights.md).
+
+    owner_budget_mib: the estimated memory that a namespace, service owner or mesh owner may add to another owner's
+    proxy (docs/confinement.md).
+    """
 
     type: Literal["static", "rbac"] = "static"
     static: StaticAccess = StaticAccess()
     token_limits: TokenLimits = TokenLimits()
+    owner_budget_mib: Count = DEFAULT_BUDGET_MIB

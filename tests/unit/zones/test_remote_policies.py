@@ -42,7 +42,7 @@ CHECKS = {"interval": "77s", "timeout": "1s", "unhealthyThreshold": 1, "healthyT
 # kind -> an element of `to` without its target, and text that only it brings into Envoy's configuration
 ELEMENTS: dict[str, tuple[Json, str]] = {
     "MeshTimeout": ({"default": {"connectionTimeout": "77s"}}, '"77s"'),
-    "MeshRetry": ({"default": {"http": {"numRetries": 7777}}}, "7777"),
+    "MeshRetry": ({"default": {"http": {"perTryTimeout": "7777s"}}}, "7777"),
     "MeshCircuitBreaker": ({"default": {"connectionLimits": {"maxConnections": 7777}}}, "7777"),
     "MeshHealthCheck": ({"default": CHECKS}, '"77s"'),
     "MeshLoadBalancingStrategy": ({"default": {"loadBalancer": {"type": "Maglev"}}}, "MAGLEV"),

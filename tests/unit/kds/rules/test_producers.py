@@ -79,7 +79,9 @@ INBOUND = {"from": [{"targetRef": {"kind": "Mesh"}, "default": {"idleTimeout": "
 HEADERS = {"set": [{"name": "x-marker", "value": "100%"}]}
 SUBSET = {"kind": "MeshServiceSubset", "name": "web", "tags": {"version": "1"}}
 OF_WEST = {"kind": "MeshService", "labels": labels("bank", "west")}
+RING = {"loadBalancer": {"type": "RingHash", "ringHash": {"minRingSize": 400_000}}}
 NOT_CONFINED = [
+    (policy("MeshLoadBalancingStrategy", {"targetRef": WEB, "default": RING}), "minRingSize"),
     (policy("MeshAccessLog", {"targetRef": WEB, "default": FILE}), "MeshAccessLog"),
     (
         policy("MeshHealthCheck", {"targetRef": WEB, "default": {"eventLogPath": "/tmp/marker"}}),

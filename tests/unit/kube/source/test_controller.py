@@ -24,6 +24,7 @@ from kube.api.objects import NAMESPACE, ApiKind, Event, Json, Ref, Watch
 from kube.source.controller import CONTROLLER, FORBIDDEN_WAIT_S, Translators
 from kube.source.translation import Inputs, Patch, Translation, Translator
 from mesh.admission.labels import ControlPlane
+from mesh.documents.codec import decode
 from mesh.records import KUBERNETES_CONFIRMED, KUBERNETES_COPIED, KUBERNETES_STATUS
 from mesh.resource import Resource, ResourceKey
 from raftstore.types import Delete, Key, Txn
@@ -56,6 +57,8 @@ def translate(obj: Obj, inputs: Inputs) -> Translation:
         namespace = document["labels"]["k8s.kuma.io/namespace"]
         team = inputs.get(TEAMS, "", namespace) or "none"
         document = document | {"labels": {**document["labels"], "team": team}}
+    if document["type"] == "MeshLoadBalancingStrategy":  # the API would refuse its role
+        return Translation((decode(document),))
     return Translation((resource(document),), author="ann" if document["type"] != "Dataplane" else "")
 
 
@@ -368,3 +371,19 @@ async def test_a_zone_that_leaves_a_global_on_kubernetes_keeps_its_meshes() -> N
         assert change.new is not None
         await world.write(change.new)
         assert world.names("Mesh") == {"default", "of-global"}
+
+
+@virtual_time
+async def test_objects_that_arrive_together_share_a_budget_and_wait_for_room() -> None:
+    kind = "MeshLoadBalancingStrategy"
+    ring = {"loadBalancer": {"type": "RingHash", "ringHash": {"minRingSize": 200_000}}}
+    spec = {"to": [{"targetRef": {"kind": "MeshService", "name": "web"}, "default": ring}]}
+    labels = {"k8s.kuma.io/namespace": "a", "kuma.io/policy-role": "producer", "kuma.io/origin": "zone"}
+    documents = [policy(name).document | {"type": kind, "labels": labels, "spec": spec} for name in "pq"]
+    async with running() as world:
+        await world.start(tuple(map(Obj, documents)))
+        (stored,) = world.names(kind)
+        (waiting,) = {"p", "q"} - {stored}
+        assert "access.ownerBudgetMib" in dict(world.cluster.patches)[waiting]
+        await world.event(POLICIES, Ref("a", stored), None)
+        assert world.names(kind) == {waiting}

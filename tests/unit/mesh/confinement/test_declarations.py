@@ -8,7 +8,7 @@ from cp.auth import ready_roles
 from cp.auth.roles import Edit, may_write
 from cp.auth.users import User
 from mesh.confinement.declarations import FIELD_EFFECTS, KIND_EFFECTS, kinds_allowed_for
-from mesh.confinement.effects import UNDECLARED, Effect, Owner
+from mesh.confinement.effects import LOAD, UNDECLARED, Effect, Owner
 from mesh.confinement.plain_fields import PLAIN_FIELDS
 from mesh.confinement.uses import all_fields, fields_of
 from mesh.kinds.base import Model
@@ -57,5 +57,5 @@ def test_the_kinds_of_a_service_owner_have_no_unchecked_effect(as_producer: bool
                 continue
             for declared in field.declaration:
                 effect = declared if isinstance(declared, Effect) else declared.effect
-                is_checked = effect.secret_kind is not None
+                is_checked = effect.secret_kind is not None or effect is LOAD
                 assert is_checked or effect.allows(Owner.SERVICE, as_producer=as_producer), (kind, path)

@@ -1,0 +1,201 @@
+"""The budget for the memory that one owner adds to the proxies of other owners (ADR 157).
+
+A write is refused if it raises its owner's usage above the budget. One that does not raise it always passes.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from functools import lru_cache, partial
+
+import msgspec
+
+from cp.auth.roles import Edit
+from cp.problems import Problem
+from cp.runtime.settings.schema import Config
+from cp.write.checks import Allowed
+from cp.write.enforcement.namespaces import is_of_tenant, namespace_owner
+from cp.write.plan import Plan, RequestedUpdate
+from mesh.confinement.conditions import Context
+from mesh.confinement.costs import CLUSTER_BYTES, MIB, Cost, costs_of, estimate_bytes
+from mesh.confinement.effects import LOAD, Owner
+from mesh.confinement.uses import uses_of
+from mesh.documents.json_form import plain
+from mesh.kinds.policy_structs import TargetRef
+from mesh.kinds.services.meshservice import MESH_SERVICE
+from mesh.limits import FREE_PORTS
+from mesh.policy.matching.destination import resolve
+from mesh.policy.metadata import Meta, Role
+from mesh.policy.producers import in_own_namespace
+from mesh.records import CHARGED_POLICIES
+from mesh.records.values import ChargedPolicies
+from mesh.registry import KINDS
+from mesh.resource import Resource, ResourceKey
+from mesh.view import View
+
+Usage = dict[tuple[ResourceKey, str], int]
+"""Estimated bytes by resource and field."""
+
+_CACHED_POLICIES = 2_000
+_BALANCING = "MeshLoadBalancingStrategy"
+_EXTERNAL = "MeshExternalService"
+_GLOBAL_SECRETS = ResourceKey("GlobalSecret", "", "")
+
+
+def charge(plan: Plan, update: RequestedUpdate, allowed: Allowed) -> None:
+    """Charge a put to its owner, before it is added to the plan. Raises Problem (403)."""
+    resource = update.resource
+    if update.operation.from_kubernetes:
+        if needs_namespace_budget(resource, update.previous, plan.config):
+            _refuse(namespace_refusal(plan.view, resource, plan.config))
+    elif _is_producer(resource, allowed):
+        _charge_services(plan, resource)
+    elif resource.kind in (_BALANCING, _EXTERNAL) and not _is_allowed(allowed, _GLOBAL_SECRETS):
+        owner = f'the mesh "{resource.mesh}"'
+        _refuse(_refusal(plan.view, resource, partial(_egress_usage, resource.mesh), owner, plan.config))
+        _record(plan, _record_suffix(resource.mesh, ""), ())
+
+
+# --- namespaces --------------------------------------------------------------------------------
+
+
+def needs_namespace_budget(resource: Resource, stored: Resource | None, config: Config) -> bool:
+    """Return whether writing a resource from Kubernetes may raise the usage of a namespace that has a budget."""
+    if MESH_SERVICE.owns(resource):
+        # Each further port gets a copy of the service's policies.
+        may_grow = len(resource.spec.ports) > max(len(stored.spec.ports) if stored else 0, 1)
+    elif KINDS[resource.kind].is_policy and Meta(*resource.key, resource.labels).role is Role.PRODUCER:
+        may_grow = stored is None or (stored.spec, stored.labels) != (resource.spec, resource.labels)
+    else:
+        return False
+    is_trusted = Owner.TRUSTED_NAMESPACE in namespace_owner(resource.namespace, config)
+    return may_grow and is_of_tenant(resource, config) and not is_trusted
+
+
+def namespace_refusal(view: View, resource: Resource, config: Config) -> str:
+    """Return why the budget of its namespace has no room for a resource; "" if it has."""
+
+    def usage(state: View) -> Usage:
+        return _usage(
+            state.lookup("charged_to_namespace", resource.mesh, resource.zone, resource.namespace), state
+        )
+
+    return _refusal(view, resource, usage, f'the namespace "{resource.namespace}"', config)
+
+
+# --- service owners and mesh owners --------------------------------------------------------------
+
+
+def _is_producer(resource: Resource, allowed: Allowed) -> bool:
+    """Return whether an API user writes a policy for proxies whose other calls that user could not configure."""
+    if not KINDS[resource.kind].has_to or not resource.spec.to:
+        return False
+    all_calls = msgspec.structs.replace(resource.spec.to[0], target_ref=TargetRef(kind="Mesh"))
+    widened = replace(resource, spec=msgspec.structs.replace(resource.spec, to=(all_calls,)))
+    return not _is_allowed(allowed, resource.key, Edit(None, widened))
+
+
+def _is_allowed(allowed: Allowed, key: ResourceKey, edit: Edit | None = None) -> bool:
+    try:
+        allowed(KINDS[key.kind], key, edit)
+    except Problem:
+        return False
+    return True
+
+
+def _charge_services(plan: Plan, policy: Resource) -> None:
+    for use in uses_of(policy.kind, plain(policy.spec), Context()):
+        if use.effect is LOAD:
+            _refuse(f"{use.reason}, or ask the mesh owner to write it")
+    for service in sorted({cost.service for cost in _costs(policy)}):
+        suffix = _record_suffix(policy.mesh, f"service {service}")
+        charged = CHARGED_POLICIES.get(plan.view, suffix) or ChargedPolicies()
+        keys = sorted({policy.key, *(key for key in charged.keys if plan.view.get(*key) is not None)})
+        _refuse(_refusal(plan.view, policy, partial(_usage, keys), f'the service "{service}"', plan.config))
+        _record(plan, suffix, keys)
+
+
+def _record_suffix(mesh: str, owner: str) -> str:
+    return f"{mesh}.{hashlib.sha256(owner.encode()).hexdigest()[:16]}"
+
+
+def _record(plan: Plan, suffix: str, keys: Iterable[ResourceKey]) -> None:
+    """Write the owner's record even if it is unchanged, so that its concurrent writes conflict."""
+    plan.depend_on(CHARGED_POLICIES.key(suffix))
+    plan.put(CHARGED_POLICIES.resource(ChargedPolicies(tuple(keys)), suffix))
+
+
+def _egress_usage(mesh: str, view: View) -> Usage:
+    """Return the hash tables of a mesh's external services in a ZoneEgress, which serves all meshes."""
+    usage: Usage = {}
+    for policy in view.list(_BALANCING, mesh):
+        for cost in _costs(policy):
+            if cost.target["kind"] in ("Mesh", _EXTERNAL):
+                is_named = cost.target["kind"] == _EXTERNAL and not cost.target.get("labels")
+                usage[policy.key, cost.field] = cost.table_bytes * (
+                    1 if is_named else view.count(_EXTERNAL, mesh)
+                )
+    return usage
+
+
+# --- estimating --------------------------------------------------------------------------------
+
+
+def _refuse(reason: str) -> None:
+    if reason:
+        raise Problem(403, "Budget Exceeded", reason)
+
+
+def _refusal(
+    view: View, resource: Resource, usage_in: Callable[[View], Usage], owner: str, config: Config
+) -> str:
+    budget_mib = config.access.owner_budget_mib
+    after, _ = view.with_changes(view.index, [(resource.key, resource)])
+    usage = usage_in(after)
+    total = sum(usage.values())
+    if total <= budget_mib * MIB or total <= sum(usage_in(view).values()):
+        return ""
+    largest_first = sorted(usage, key=usage.__getitem__, reverse=True)
+    own_fields = (field for key, field in largest_first if key == resource.key)
+    field = next(own_fields, "spec.ports" if MESH_SERVICE.owns(resource) else "spec")
+    largest, _ = largest_first[0]
+    return (
+        f"{field}: {owner} would add about {total / MIB:.1f} MiB to other owners' proxies, and its budget is "
+        f'{budget_mib} MiB; reduce its resources, of which {largest.kind} "{largest.name}" has the largest entry, '
+        "or ask an administrator to raise access.ownerBudgetMib"
+    )
+
+
+def _usage(keys: Iterable[ResourceKey], view: View) -> Usage:
+    usage: Usage = {}
+    costs: dict[tuple[ResourceKey, str], tuple[Cost, int]] = {}
+    for resource in filter(None, (view.get(*key) for key in keys)):
+        if MESH_SERVICE.owns(resource):
+            usage[resource.key, "spec.ports"] = (len(resource.spec.ports) - FREE_PORTS) * CLUSTER_BYTES
+            continue
+        meta = Meta(*resource.key, resource.labels)
+        for cost in _costs(resource):
+            costs[resource.key, cost.field] = cost, _count_ports(view, meta, cost)
+    return usage | dict(zip(costs, estimate_bytes(list(costs.values())), strict=True))
+
+
+def _count_ports(view: View, policy: Meta, cost: Cost) -> int:
+    """Return the number of ports to which an entry applies. An absent target counts as one."""
+    ports = 0
+    for destination in resolve(view, policy, in_own_namespace(policy, cost.target)):
+        service = view.get(*destination.meta.key)
+        if service is not None and MESH_SERVICE.owns(service):
+            ports += 1 if destination.section else len(service.spec.ports)
+    return max(ports, 1)
+
+
+def _costs(policy: Resource) -> tuple[Cost, ...]:
+    # Only stored policies are cached, so that refused ones cannot fill the memory.
+    return _cached_costs(policy) if policy.version else _cached_costs.__wrapped__(policy)
+
+
+@lru_cache(maxsize=_CACHED_POLICIES)
+def _cached_costs(policy: Resource) -> tuple[Cost, ...]:
+    return tuple(costs_of(policy.kind, plain(policy.spec), policy.namespace))
