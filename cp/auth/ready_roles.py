@@ -22,6 +22,7 @@ from mesh.kinds.security.accessrole import (
     Rule,
     TokenTag,
 )
+from mesh.kinds.services.service_key import ServiceKey
 from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, SERVICE_TAG, WORKLOAD
 
 PREFIX = "mesh-system:role:"
@@ -97,14 +98,14 @@ def _rules(mesh: str, service: str, reaches_pods: bool) -> Rules:
     return (*common, *_of_service(mesh, service, reaches_pods))
 
 
-def _destinations(service: str) -> Iterator[RefMatch]:
+def _destinations(mesh: str, service: str) -> Iterator[RefMatch]:
     """Yield the references to a service that cannot select a namesake in another namespace (ADR 137)."""
     yield RefMatch(kind="MeshService", name=service, namespace="")
     # Even a zone without pods gets the Kubernetes Services of other zones.
     yield RefMatch(kind="MeshService", labels={DISPLAY_NAME: service, **_ON_MACHINES})
-    name, _, namespace = service.rpartition(".")
-    if name and namespace:
-        yield RefMatch(kind="MeshService", labels={DISPLAY_NAME: name, K8S_NAMESPACE: namespace})
+    key = ServiceKey.from_qualified_name(mesh, service)
+    if key.namespace:
+        yield RefMatch(kind="MeshService", labels={DISPLAY_NAME: key.name, K8S_NAMESPACE: key.namespace})
 
 
 def _of_service(mesh: str, service: str, reaches_pods: bool) -> Rules:
@@ -118,7 +119,7 @@ def _of_service(mesh: str, service: str, reaches_pods: bool) -> Rules:
         RefMatch(kind="Dataplane", labels={SERVICE_TAG: service}),
     )
     own = tuple(Qualifier(target_ref=each) for each in proxies)
-    calls = tuple(Qualifier(to=RefSection(target_ref=ref)) for ref in _destinations(service))
+    calls = tuple(Qualifier(to=RefSection(target_ref=ref)) for ref in _destinations(mesh, service))
     tags = (TokenTag(name=SERVICE_TAG, value=service), TokenTag(name="version", value="*"))
     tokens = tuple(Qualifier(dp_token=DpTokenMatch(tags=each)) for each in (tags[:1], tags))
     return (

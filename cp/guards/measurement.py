@@ -89,9 +89,8 @@ class Period:
         return "" if canary is None else f"{canary.service} {canary.to}" if "=" in canary.to else canary.to
 
     def _name(self, target: Target) -> str:
-        """A canary knows the service of a namespace by its stored name."""
-        is_qualified = self._canary is not None and target.namespace
-        return f"{target.name}.{target.namespace}" if is_qualified else target.name
+        """Return the name of a destination in a scope. A namesake in another namespace has another."""
+        return target.service.qualified_name
 
     def _by_version(self, mesh: str, target: Target, values: Values) -> Iterator[tuple[bool, Values]]:
         """The shares of an edge whose version is known, each with whether it is the new one."""
@@ -100,8 +99,7 @@ class Period:
         service, (key, _, value) = self._canary.service, self._canary.to.rpartition("=")
         if key and target.kind == INBOUND and values.instances:
             for name, share in values.instances.items():
-                keys = self._view.lookup("by_display_name", "Dataplane", mesh, name)
-                if dataplane := self._view.get("Dataplane", mesh, keys[0].name if keys else name):
+                if dataplane := self._view.get("Dataplane", mesh, name):
                     yield version_of(dataplane, service, key) == value, share
         elif not key or (target.kind != INBOUND and self._name(target) != service):
             yield self._name(target) == self._plan.new_service, values
@@ -219,7 +217,12 @@ async def drained_since(traffic: Traffic, plan: GuardPlan, start: float) -> int:
         for source, target, connections, reported_at in count_drained(summary, end, window_s)
         if reported_at > start
         and is_within(
-            scope, Call(source.mesh, ANY_CALLER if target.kind == INBOUND else source.name, target.name)
+            scope,
+            Call(
+                source.mesh,
+                ANY_CALLER if target.kind == INBOUND else source.name,
+                target.service.qualified_name,
+            ),
         )
     )
 

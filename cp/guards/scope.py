@@ -17,10 +17,14 @@ from cp.observability.drains.proxies import drain_time_s, is_likely_to_drain, on
 from cp.observability.traffic.names import Names, source_of
 from cp.write.impact import Impact, ProxyChange, meshes_of
 from mesh.documents.codec import to_document
+from mesh.kinds.base import required
+from mesh.kinds.services.service_key import ServiceKey
+from mesh.policy.matching.destination import resolve
+from mesh.policy.metadata import Meta
 from mesh.proxies.identity import services_of
 from mesh.records.guards import Call
 from mesh.registry import KINDS
-from mesh.resource import DISPLAY_NAME, Resource, ResourceKey
+from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from xds.envoy.explain.paths import Path, Paths, Socket
 from xds.types import CLUSTER
@@ -92,8 +96,8 @@ def _of_resource(resource: Resource, view: View) -> Iterator[Call]:
     if resource.kind == "Dataplane":
         yield from _both_ways(resource)
     elif kind.is_destination:
-        yield Call(mesh, "", resource.display_name)
-    elif kind.is_policy and (names := _destinations(resource)):
+        yield Call(mesh, "", ServiceKey.from_resource(resource).qualified_name)
+    elif kind.is_policy and (names := _destinations(resource, view)):
         yield from (Call(mesh, "", name) for name in names)
     else:
         yield from (Call(each, "", "") for each in meshes_of(view, [resource.key]))
@@ -107,7 +111,7 @@ def _both_ways(dataplane: Resource) -> Iterator[Call]:
         yield from (Call(dataplane.mesh, "", name) for name in services_of(dataplane))
 
 
-def _destinations(policy: Resource) -> set[str]:
+def _destinations(policy: Resource, view: View) -> set[str]:
     """The services that a policy names in `to` and in its backends; none if it may affect others, too."""
     spec = to_document(policy)["spec"]
     if spec.keys() - {"targetRef", "to"}:
@@ -115,13 +119,17 @@ def _destinations(policy: Resource) -> set[str]:
     refs = [to["targetRef"] for to in spec.get("to") or ()]
     rules = (rule for to in spec.get("to") or () for rule in to.get("rules") or ())
     refs += [ref for rule in rules for ref in rule["default"].get("backendRefs") or ()]
-    names = {
-        ""
-        if ref["kind"] == "MeshHTTPRoute"
-        else ref.get("name") or (ref.get("labels") or {}).get(DISPLAY_NAME, "")
-        for ref in refs
-    }
-    return set() if "" in names else names
+    names = set()
+    for ref in refs:
+        service = ServiceKey.from_reference(policy.mesh, ref, "")
+        if ref["kind"] == "MeshHTTPRoute" or not service.name:
+            return set()
+        names.add(service.qualified_name)
+        if ref.get("name") and not ref.get("namespace"):
+            names.add(ref["name"])  # the calls to a service known by tags are counted by its tag
+        for destination in resolve(view, Meta(*policy.key, policy.labels), ref):
+            names.add(ServiceKey.from_resource(required(view.get(*destination.meta.key))).qualified_name)
+    return names
 
 
 class _Proxies:
@@ -153,9 +161,9 @@ class _Proxies:
         """The destinations of an outbound listener, its routes, a cluster or its endpoints; None for others."""
         if (target := self._target(proxy.mesh, name)) is not None:
             if type_url == CLUSTER:
-                return {target.name}
+                return {target.service.qualified_name}
             paths = (path for path in self._paths_of(proxy).values() if path.addressed == name)
-            return {target.name}.union(*(self._reached(proxy.mesh, path) for path in paths))
+            return {target.service.qualified_name}.union(*(self._reached(proxy.mesh, path) for path in paths))
         address, _, port = name.removeprefix("outbound:").rpartition(":")
         if name.startswith("outbound:") and port.isdecimal():
             path = self._paths_of(proxy).get((address, int(port)))
@@ -169,7 +177,11 @@ class _Proxies:
 
     def _reached(self, mesh: str, path: Path) -> set[str]:
         names = (path.addressed, *(each.cluster for each in path.upstreams))
-        return {target.name for name in names if (target := self._target(mesh, name)) is not None}
+        return {
+            target.service.qualified_name
+            for name in names
+            if (target := self._target(mesh, name)) is not None
+        }
 
     def _calls_to(self, proxies: set[ResourceKey]) -> Iterator[Call]:
         """The calls that end at some proxies, by whichever name they are made."""
@@ -185,4 +197,4 @@ class _Proxies:
         for mesh, upstream in upstreams:
             target = self._target(mesh, upstream.cluster)
             if target is not None and any(each.key in proxies for each in self._paths.servers(upstream)):
-                yield Call(mesh, "", target.name)
+                yield Call(mesh, "", target.service.qualified_name)

@@ -9,6 +9,7 @@ from mesh.formats.dns_names import is_1035_label
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.services.meshservice import MESH_SERVICE
+from mesh.kinds.services.service_key import ServiceKey
 from mesh.proxies.selection import is_selected
 from mesh.reader import Reader
 from mesh.resource import ENV, MANAGED_BY, Resource
@@ -70,8 +71,7 @@ def _served_ports(reader: Reader, dataplane: Resource, service: str) -> set[int]
     first = next(others, None)
     if first is None:
         return set()
-    for key in reader.lookup("by_display_name", "MeshService", dataplane.mesh, service):
-        stored = reader.get(*key)
-        if stored is not None and stored.zone in ("", dataplane.zone):
+    for stored in ServiceKey(dataplane.mesh, "", "", service).mesh_services(reader):
+        if stored.zone in ("", dataplane.zone):
             return {each.port for each in stored.spec.ports or ()} if MANAGED_BY in stored.labels else set()
     return _ports(first).get(service, set()) if first.name < dataplane.name else set()

@@ -13,6 +13,7 @@ from mesh.health.proxies import ProxySummary, zone_of
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.zoneproxy import ZONE_INGRESS, ZONE_SERVICES, ZoneIngress, ZoneServices
 from mesh.kinds.services.meshservice import MESH_SERVICE
+from mesh.kinds.services.service_key import ServiceKey
 from mesh.proxies.selection import dataplanes_of
 from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
@@ -96,8 +97,7 @@ def services_of(reader: Reader, proxies: Proxies, own_zone: str) -> list[Service
 
 def service_name(resource: Resource) -> str:
     """Return the name of the service that a resource declares."""
-    namespace = resource.namespace
-    return f"{resource.display_name}.{namespace}" if namespace else resource.display_name
+    return ServiceKey.from_resource(resource).qualified_name
 
 
 def _add_declared(

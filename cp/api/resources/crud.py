@@ -190,7 +190,10 @@ def find_by_kri(view: View, text: str) -> Resource | None:
     exact = view.get(kind.name, mesh, kri.name)
     for resource in ([exact] if exact else []) + list(view.list(kind.name, mesh)):
         # Resources written before labels were computed have no zone label: they belong to this zone.
-        if resource.display_name == kri.name and resource.zone in ("", kri.zone):
+        if (resource.display_name, resource.namespace) == (kri.name, kri.namespace) and resource.zone in (
+            "",
+            kri.zone,
+        ):
             return resource
     return None
 

@@ -71,7 +71,8 @@ def dead_ends(evidence: Evidence) -> Iterator[ProbableCause]:
             )
             problem = replace(problem, severity="warning") if is_unused else problem
             suspects = any_of(
-                of_resources(dataplane.key), of_service(target.mesh, target.name, "left", "deleted")
+                of_resources(dataplane.key),
+                of_service(target.mesh, target.service.qualified_name, "left", "deleted"),
             )
             yield _uncounted(
                 ProbableCause(problem, suspects, is_configured=True, covers={dataplane.key}), source, target
@@ -193,7 +194,7 @@ def without_instances(evidence: Evidence, target: Target) -> ProbableCause:
     """Return the cause of a destination that has no Dataplane, or does not exist any more."""
     name, service = service_name(target), evidence.service(target)
     resource = evidence.view.get(service.type, service.mesh, service.resource) if service else None
-    has_left = of_service(target.mesh, target.name, "left", "deleted")
+    has_left = of_service(target.mesh, target.service.qualified_name, "left", "deleted")
     is_unknown = service is None and not any(map(has_left, evidence.newest_changes()))
     detail = f"there is no such service{evidence.did_you_mean(target.mesh, name)}" if is_unknown else ""
     if resource is not None and resource.kind == "MeshService":
@@ -204,7 +205,7 @@ def without_instances(evidence: Evidence, target: Target) -> ProbableCause:
         detail = f"no Dataplane has {_pairs(labels)}" if labels else ""
     subject = "Service", target.mesh, name, target.zone or evidence.zone
     problem = diagnostic("no-instances", subject, "is called, but has no instances", detail, name)
-    return ProbableCause(problem, of_service(target.mesh, target.name), is_configured=True)
+    return ProbableCause(problem, of_service(target.mesh, target.service.qualified_name), is_configured=True)
 
 
 def _is_still_wanted(evidence: Evidence, source: Source, target: Target, last_seen: float) -> bool:
@@ -214,7 +215,7 @@ def _is_still_wanted(evidence: Evidence, source: Source, target: Target, last_se
         each.spec.networking.outbound and not each.spec.networking.transparent_proxying for each in callers
     ):
         return False
-    has_left = of_service(target.mesh, target.name, "left", "deleted")
+    has_left = of_service(target.mesh, target.service.qualified_name, "left", "deleted")
     left_s = next((each.time_s for each in evidence.newest_changes() if has_left(each)), last_seen)
     if last_seen < left_s - CALLED_S or evidence.traffic.now > last_seen + WANTED_S:
         return False

@@ -78,7 +78,7 @@ def _cause(evidence: Evidence, drained: Drained) -> Noted | None:
         is_of_mesh,
         evidence.of_policies(POLICY_KINDS, proxies),
         of_service(mesh, drained.source.name, "updated"),
-        of_service(mesh, drained.target.name, "updated", "deleted"),
+        of_service(mesh, drained.target.service.qualified_name, "updated", "deleted"),
     )
     changes = evidence.newest_changes(earliest - _DELIVERY_S)
     return max(

@@ -17,7 +17,7 @@ from mesh.health.diagnostic import Diagnostic
 from mesh.health.proxies import ProxySummary
 from mesh.health.services import ServiceSummary
 from mesh.health.topology import Topology
-from mesh.kinds.proxies.pods import name_in_zone
+from mesh.kinds.services.service_key import ServiceKey
 from mesh.policy.inspection.provenance import Callee, applies_to_port, mesh_wide_values, sections_of
 from mesh.policy.matching.proxy import item_of, proxy_of
 from mesh.policy.matching.targetref import consider, matched
@@ -326,7 +326,10 @@ def of_service(mesh: str, name: str, *actions: str) -> Suspects:
     def belongs(resource: Resource) -> bool:
         if resource.kind == "Dataplane":
             return name in (*resource.spec.services, caller_name(resource))
-        return resource.kind.endswith("Service") and name in (resource.display_name, name_in_zone(resource))
+        # External services have no tenants, so their host names leave the system namespace out.
+        if resource.kind in ("MeshExternalService", "MeshMultiZoneService") and name == resource.display_name:
+            return True
+        return resource.kind.endswith("Service") and name == ServiceKey.from_resource(resource).qualified_name
 
     return lambda noted: (
         noted.change.mesh == mesh
@@ -341,7 +344,7 @@ def any_of(*suspects: Suspects) -> Suspects:
 
 def service_name(target: Target) -> str:
     """Return the name of a destination as the topology has it."""
-    return f"{target.name}.{target.namespace}" if target.namespace else target.name
+    return target.service.qualified_name
 
 
 def named(policy: Resource) -> str:

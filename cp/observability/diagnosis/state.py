@@ -193,9 +193,10 @@ def _unknown_names(evidence: Evidence) -> Iterator[ProbableCause]:
             proxy.caller,
             (name_in_zone(evidence.resource(proxy)),),
         )
-        cause = ProbableCause(
-            problem, of_service(proxy.mesh, wanted, "left", "deleted"), True, is_counted=False
-        )
+        # The host name of a Kubernetes Service begins with NAME.NAMESPACE.
+        names = (wanted, ".".join(proxy.unknown_name.split(".")[:2]))
+        suspects = any_of(*(of_service(proxy.mesh, name, "left", "deleted") for name in names))
+        cause = ProbableCause(problem, suspects, True, is_counted=False)
         cause.calls[Call(proxy.caller, proxy.mesh, wanted, proxy.mesh)] = Rates()
         yield cause
 

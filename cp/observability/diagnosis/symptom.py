@@ -102,7 +102,7 @@ class Symptom:
         """Suspects the instance that failed; if that is not known, all of the service."""
         if self.failure.instance and not self.failure.via and len(self.servers) == 1:
             return of_resources(self.servers[0].key)
-        return of_service(self.target.mesh, self.target.name)
+        return of_service(self.target.mesh, self.target.service.qualified_name)
 
     def setting(self, kind: str, path: str) -> Setting | None:
         """Return a value in force at the end that saw the failure, or else at the other."""

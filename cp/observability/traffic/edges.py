@@ -12,6 +12,7 @@ import msgspec
 
 from cp.observability.traffic.failures import Failure, Reason
 from mesh.documents.json_form import rfc3339
+from mesh.kinds.services.service_key import ServiceKey
 from xds.types import LATENCY_BOUNDS_MS as LATENCY_BOUNDS_MS
 
 TAGGED = "Service"
@@ -47,12 +48,17 @@ class Target(NamedTuple):
     zone: str = ""
     protocol: str = "http"
 
+    @property
+    def service(self) -> ServiceKey:
+        """The service of this port. The name of an inbound, or of a service known by tags, is its whole tag."""
+        return ServiceKey(self.mesh, self.zone, self.namespace, self.name)
+
     def addressed(self) -> Target:
         """Return the destination as callers know it: only a MeshService belongs to one zone."""
         return Target(*self[:5], self.zone if self.kind == "MeshService" else "", "")
 
     def __str__(self) -> str:
-        name = f"{self.name}.{self.namespace}" if self.namespace else self.name
+        name = self.service.qualified_name
         return f"{name}:{self.port}" if self.port else name
 
 
@@ -277,7 +283,7 @@ class Query(msgspec.Struct, frozen=True):
 
     def is_of_service(self, source: Source, target: Target) -> bool:
         """Return whether an edge has the service at one of its ends; True if the query names none."""
-        return self.service in ("", source.name, target.name)
+        return self.service in ("", source.name, target.name) or self.service == target.service.qualified_name
 
 
 _Rows = tuple[Source, list[tuple[int, Values]]]

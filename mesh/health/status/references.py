@@ -11,6 +11,7 @@ from mesh.health.status.population import backend_refs, backends_of
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.pods import parse_service_tag
 from mesh.kinds.security.transition import transition_of
+from mesh.kinds.services.service_key import ServiceKey
 from mesh.naming import EGRESS_SERVICE, domain_prefix, service_id
 from mesh.policy.matching.destination import REAL_KINDS, Destination, describe_ref, may_be_tag, resolve
 from mesh.policy.matching.proxy import has_tags, item_of
@@ -125,7 +126,7 @@ class References:
         if ref["kind"] != "MeshService" or mesh is None or mesh.spec.mesh_services_mode == "Disabled":
             return False
         is_served = bool(reader.lookup("dataplane_by_service", self._mesh, name))
-        return is_served and not reader.lookup("by_display_name", "MeshService", self._mesh, name)
+        return is_served and not ServiceKey(self._mesh, "", "", name).mesh_services(reader)
 
     def _is_empty(self, destination: Destination) -> bool:
         """Whether it is a MeshService of this zone that selects no Dataplane."""

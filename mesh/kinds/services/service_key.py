@@ -1,4 +1,4 @@
-"""The identity of a service: its mesh, zone, namespace and name.
+"""The identity of a service: its mesh, zone, namespace and name (ADR 158).
 
 A service is spelled in several ways: by a resource, a `kuma.io/service` tag, or a reference. Code that compares
 services converts each spelling to a ServiceKey first, because a bare name exists in many namespaces.
@@ -10,7 +10,8 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from mesh.kinds.proxies.pods import parse_service_tag
-from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ZONE
+from mesh.reader import Reader
+from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ZONE, Resource
 
 
 class ServiceKey(NamedTuple):
@@ -43,6 +44,27 @@ class ServiceKey(NamedTuple):
         """Return the service that a `kuma.io/service` tag names, in a Dataplane or in a certificate."""
         name, namespace, _ = parse_service_tag(tag) or (tag, "", 0)
         return cls(mesh, "", namespace, name)
+
+    @classmethod
+    def from_resource(cls, service: Resource) -> ServiceKey:
+        """Return the service that a resource, or a copy of it, declares."""
+        return cls(service.mesh, service.zone, service.namespace, service.display_name)
+
+    @classmethod
+    def from_qualified_name(cls, mesh: str, text: str) -> ServiceKey:
+        """Return the service that a user names as `NAME` or `NAME.NAMESPACE`."""
+        name, _, namespace = text.rpartition(".")
+        return cls(mesh, "", namespace, name) if name and namespace else cls(mesh, "", "", text)
+
+    def includes(self, other: ServiceKey) -> bool:
+        """Return whether another key is this service, or its part in one zone."""
+        return self in (other, other._replace(zone=""))
+
+    def mesh_services(self, reader: Reader) -> list[Resource]:
+        """Return the MeshServices of this service."""
+        keys = reader.lookup("by_display_name", "MeshService", self.mesh, self.name)
+        namesakes = filter(None, (reader.get(*key) for key in keys))
+        return [service for service in namesakes if self.includes(ServiceKey.from_resource(service))]
 
     @property
     def qualified_name(self) -> str:

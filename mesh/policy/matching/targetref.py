@@ -259,6 +259,8 @@ def is_referenced(by: Meta, name: str, resource: Meta) -> bool:
     zones = {zone for zone in (by.written_in, resource.written_in) if zone}
     if resource.is_of_other_zone and not by.written_in:
         return name == resource.name  # otherwise any zone could attract the policies of Global
+    if resource.role is not Role.SYSTEM and resource.namespace != by.namespace and name != resource.name:
+        return False  # otherwise any namespace could attract the policies of others
     return name in (resource.name, resource.display_name) and len(zones) <= 1
 
 

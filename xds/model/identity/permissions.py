@@ -33,7 +33,7 @@ from mesh.policy.values import MESH, Entry, Item, TargetRef, target_of
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.proxies.identity import services_of, trust_domain
 from xds.engine import Context, derivation
-from xds.model.identity.server_identities import identities_of
+from xds.model.identity.server_identities import identities_of, mesh_services_of_tag
 from xds.model.identity.spiffe import spiffe_ids_of, trusts
 from xds.model.inputs.facts import destination
 from xds.model.inputs.policy_config import Names, policy_of, text_of
@@ -317,8 +317,8 @@ def _of_service(ctx: Context, mesh: str, zone: str, service: str) -> Aliases:
         *ctx.lookup("dataplane_by_service", mesh, service),
         *ctx.lookup("dataplane_by_workload", mesh, workload_of_service(service)),
     )
-    services = ctx.lookup("by_display_name", "MeshService", mesh, service)
-    return _aliases(ctx, mesh, zone, (key.name for key in proxies), (key.name for key in services))
+    services = mesh_services_of_tag(ctx, mesh, service)
+    return _aliases(ctx, mesh, zone, (key.name for key in proxies), services)
 
 
 @derivation

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
-from mesh.kinds.proxies.pods import parse_service_tag
+from mesh.kinds.services.service_key import ServiceKey
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, derivation
 from xds.model.identity.spiffe import spiffe_ids_of, spiffe_of
@@ -67,6 +67,12 @@ def service_certified(ctx: Context, mesh: str, service: str, zone: str) -> bool:
 
 
 @derivation
+def mesh_services_of_tag(ctx: Context, mesh: str, tag: str) -> tuple[str, ...]:
+    """Return the stored names of the MeshServices, in all zones, of the service that a tag names."""
+    return tuple(service.name for service in ServiceKey.from_tag(mesh, tag).mesh_services(ctx))
+
+
+@derivation
 def service_ids(ctx: Context, mesh: str, service: str, zone: str) -> tuple[str, ...]:
     """Return the SPIFFE IDs of the proxies of a service known by tags; in other zones, those of its MeshServices there.
 
@@ -74,10 +80,9 @@ def service_ids(ctx: Context, mesh: str, service: str, zone: str) -> tuple[str, 
     """
     proxies = ctx.lookup("dataplane_by_service", mesh, service)
     ids = {each for key in proxies for each in spiffe_ids_of(ctx, mesh, key.name, zone)}
-    name, namespace, _ = parse_service_tag(service) or (service, "", 0)
-    for key in ctx.lookup("by_display_name", "MeshService", mesh, name):
-        facts = destination(ctx, *key)
-        if facts is not None and facts.zone not in ("", zone) and namespace in ("", facts.namespace):
+    for name in mesh_services_of_tag(ctx, mesh, service):
+        facts = destination(ctx, "MeshService", mesh, name)
+        if facts is not None and facts.zone not in ("", zone):
             ids |= {value for kind, value in facts.identities if kind == "SpiffeID"}
     return tuple(sorted(ids))
 

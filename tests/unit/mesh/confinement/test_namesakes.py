@@ -1,0 +1,77 @@
+"""No look-up confuses a service with one of the same name in another namespace."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from cp.api.resources.crud import find_by_kri
+from cp.guards.scope import scope_of
+from cp.observability.traffic.names import Names
+from mesh.documents.codec import decode
+from mesh.naming import kri_of
+from mesh.policy.matching.targetref import find_route
+from mesh.policy.metadata import Meta
+from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, POLICY_ROLE, ZONE, Resource
+from mesh.view import View
+from tests.support.xds.envoy.worlds import mesh, mesh_service, policy
+from xds.model.identity.permissions import _of_service
+from xds.model.identity.server_identities import service_ids
+
+
+def spiffe_id(namespace: str) -> str:
+    return f"spiffe://default.west.mesh.local/{namespace or 'machine'}"
+
+
+def pay(namespace: str) -> Resource:
+    document = mesh_service(f"pay.{namespace}" if namespace else "pay")
+    document["spec"]["identities"] = [{"type": "SpiffeID", "value": spiffe_id(namespace)}]
+    place = {K8S_NAMESPACE: namespace, ENV: "kubernetes"} if namespace else {}
+    return decode(document | {"labels": {DISPLAY_NAME: "pay", ZONE: "west", **place}})
+
+
+SERVICES = [pay(""), pay("guest"), pay("shop")]
+VIEW = View.of([decode(mesh()), *SERVICES])
+TAGS = pytest.mark.parametrize(("tag", "namespace"), [("pay", ""), ("pay_shop_svc_80", "shop")])
+
+
+@TAGS
+def test_a_caller_accepts_only_the_certificates_of_the_service(tag: str, namespace: str) -> None:
+    assert service_ids(Names(VIEW, "east"), "default", tag, "east") == (spiffe_id(namespace),)
+
+
+@TAGS
+def test_a_denial_finds_the_other_identities_of_the_service(tag: str, namespace: str) -> None:
+    assert list(dict(_of_service(Names(VIEW, "east"), "default", "east", tag))) == [spiffe_id(namespace)]
+
+
+def test_an_identifier_finds_the_resource_of_its_namespace() -> None:
+    assert [find_by_kri(VIEW, kri_of(service)) for service in SERVICES] == SERVICES
+
+
+@pytest.mark.parametrize(
+    ("ref", "names"),
+    [
+        ({"name": "pay"}, {"pay"}),
+        ({"name": "pay", "namespace": "shop"}, {"pay.shop"}),
+        ({"name": "pay_shop_svc_80"}, {"pay.shop", "pay_shop_svc_80"}),
+        ({"labels": {DISPLAY_NAME: "pay"}}, {"pay", "pay.guest", "pay.shop"}),
+    ],
+)
+def test_a_guard_watches_the_services_that_a_policy_means(ref: dict[str, Any], names: set[str]) -> None:
+    to = [{"targetRef": {"kind": "MeshService", **ref}, "default": {"idleTimeout": "1s"}}]
+    timeout = decode(policy("MeshTimeout", "t", to=to))
+    after, _ = VIEW.with_changes(1, [(timeout.key, timeout)])
+    assert {call.service for call in scope_of(VIEW, after, [timeout.key], None, "")} == names
+
+
+def test_a_route_of_a_namespace_does_not_attract_the_policies_of_others() -> None:
+    labels = {DISPLAY_NAME: "split", K8S_NAMESPACE: "guest", POLICY_ROLE: "producer"}
+    route = replace(decode(policy("MeshHTTPRoute", "split.guest")), labels=labels)
+    view = View.of([route])
+    of_platform = Meta("MeshTimeout", "default", "t", {K8S_NAMESPACE: "kuma-system"})
+    assert find_route(view, of_platform, "split") is None
+    assert find_route(view, of_platform, "split.guest") is not None
+    assert find_route(view, replace(of_platform, labels=labels), "split") is not None
