@@ -47,7 +47,7 @@ class Descending:
         return self.text > other.text
 
 
-def _selection(ref: TargetRef) -> tuple[int, int, bool]:
+def selection_rank(ref: TargetRef) -> tuple[int, int, bool]:
     """How precisely a top-level targetRef selects: by its kind, then by a name, then by a section. Labels do not count:
     Kuma compares them like a reference to all Dataplanes."""
     if ref["kind"] != "Dataplane":
@@ -59,7 +59,7 @@ def policy_key(policy: Item) -> tuple[Any, ...]:
     """Sort key of whole policies, least to most important."""
     ref, meta = target_of(policy), policy.meta
     tags = len(ref.get("tags") or ()) if ref["kind"] == "MeshGateway" else 0
-    return (*_selection(ref), meta.origin, meta.role, tags, Descending(meta.display_name))
+    return (*selection_rank(ref), meta.origin, meta.role, tags, Descending(meta.display_name))
 
 
 def outbound_key(entry: Entry) -> tuple[Any, ...]:
@@ -67,7 +67,7 @@ def outbound_key(entry: Entry) -> tuple[Any, ...]:
     meta, target = entry.source.meta, entry.target
     sectioned = target["kind"] == "MeshService" and bool(target.get("sectionName"))
     return (
-        *_selection(entry.top),
+        *selection_rank(entry.top),
         meta.origin,
         meta.role,
         KIND_RANK.get(target["kind"], 0),
@@ -79,7 +79,7 @@ def outbound_key(entry: Entry) -> tuple[Any, ...]:
 def inbound_key(entry: Entry) -> tuple[Any, ...]:
     """Sort key of `from` and `rules` elements."""
     meta = entry.source.meta
-    return (*_selection(entry.top), meta.origin, meta.role, Descending(meta.display_name))
+    return (*selection_rank(entry.top), meta.origin, meta.role, Descending(meta.display_name))
 
 
 def sort_policies(policies: Iterable[Item]) -> list[Item]:

@@ -26,10 +26,11 @@ from mesh.health.status.references import Missing, References
 from mesh.limits import STATUS_FINDINGS_MAX, STATUS_WORK_MAX, STATUSES_WORK_MAX
 from mesh.policy.binding import binding_policies, describe
 from mesh.policy.matching.proxy import has_tags, item_of, proxy_in
+from mesh.policy.precedence import policy_key, selection_rank
 from mesh.proxies.selection import builtin_gateways
 from mesh.reader import Reader
 from mesh.registry import POLICY_KINDS, ROUTE_KINDS
-from mesh.resource import Resource
+from mesh.resource import POLICY_ROLE, Resource
 from mesh.work import Meter, Overrun, run_metered
 
 KINDS = (*POLICY_KINDS, "MeshGateway")
@@ -326,8 +327,23 @@ def _remedy(own: Element, winners: set[Element]) -> str:
         return "a MeshHTTPRoute replaces the MeshTCPRoutes of its destination: move the backends there"
     if any(each.policy.meta == own.policy.meta for each in winners):
         return "a later element of a policy takes precedence: put the less specific one first"
-    is_by_name = own.term is None and all(each.term is None for each in winners)
-    return _BY_NAME if is_by_name else CODES["policy-overridden"][1]
+    return _precedence_remedy(own, max(winners, key=lambda winner: policy_key(winner.policy)))
+
+
+def _precedence_remedy(own: Element, winner: Element) -> str:
+    """Return the remedy for the first criterion of mesh/policy/precedence.py in which two policies differ."""
+    general = CODES["policy-overridden"][1]
+    losing = own.policy.meta
+    winning = winner.policy.meta
+    if selection_rank(own.entry.top) != selection_rank(winner.entry.top):
+        return general
+    if winning.origin > losing.origin:
+        return f"a zone's policy takes precedence over Global's, whatever their names: {general}"
+    if winning.role > losing.role:
+        higher, lower = (meta.labels.get(POLICY_ROLE, "system") for meta in (winning, losing))
+        return f"the role {higher} takes precedence over the role {lower}, whatever the names: {general}"
+    is_by_name = own.term is None and winner.term is None and winning.display_name < losing.display_name
+    return _BY_NAME if is_by_name else general
 
 
 def _names(kind: str, elements: set[Element]) -> tuple[str, ...]:

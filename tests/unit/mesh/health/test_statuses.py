@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -269,3 +270,27 @@ def test_a_lifted_request_timeout_that_loses_to_the_equal_default_is_a_mistake()
     lifted = {"requestTimeout": "0s"}
     assert "timeouts has no effect" in warnings_in(world(timeout("timeouts", http=lifted)))
     assert not warnings_in(world(timeout("a-timeouts", http=lifted)))
+
+
+@pytest.mark.parametrize(
+    ("own_labels", "other_labels", "reason"),
+    [
+        ({}, {}, "whose name sorts first"),
+        (
+            {},
+            {"kuma.io/policy-role": "workload-owner"},
+            "role workload-owner takes precedence over the role system",
+        ),
+        ({"kuma.io/origin": "global"}, {}, "a zone's policy takes precedence over Global's"),
+    ],
+)
+def test_the_remedy_names_the_criterion_that_decides(
+    own_labels: Json, other_labels: Json, reason: str
+) -> None:
+    changes = []
+    for name, mode, labels in (("b", "Strict", own_labels), ("a", "Permissive", other_labels)):
+        stored = resource(policy("MeshTLS", name, rules=[{"default": {"mode": mode}}]))
+        changes.append((stored.key, replace(stored, labels={**stored.labels, **labels})))
+    view, _ = world().with_changes(2, changes)
+    status = status_of(view, {"type": "MeshTLS", "name": "b"})
+    assert status.state == "Overridden" and reason in status.findings[0].remedy
