@@ -1,0 +1,93 @@
+"""The features that a case can have. Each is active on the path of its calls, but neither fails nor repeats one."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from chaos.workloads.dimensions import Workload
+
+Json = dict[str, Any]
+
+PORT = 10_000
+CACHE = "cache"
+IDENTITY = "MeshIdentity"
+
+_MESH = {"kind": "Mesh"}
+_BACKEND = {"kind": "MeshService", "name": "backend"}
+_SERVERS = {"kind": "Dataplane", "labels": {"kuma.io/workload": "backend"}}
+_RATE = {"requestRate": {"num": 600, "interval": "1s"}}
+
+
+def _to(default: Json) -> Json:
+    return {"targetRef": _MESH, "to": [{"targetRef": _MESH, "default": default}]}
+
+
+def at_servers(default: Json) -> Json:
+    """Return the spec of a policy for the inbounds of all servers."""
+    return {"targetRef": _SERVERS, "rules": [{"default": default}]}
+
+
+def route_rule(service: str, prefix: str | None) -> Json:
+    """Return the rule of a route to a service; with a path prefix, of a MeshHTTPRoute."""
+    rule: Json = {"default": {"backendRefs": [{"kind": "MeshService", "name": service, "port": PORT}]}}
+    if prefix is not None:
+        rule["matches"] = [{"path": {"type": "PathPrefix", "value": prefix}}]
+    return rule
+
+
+POLICIES: Mapping[str, Json] = {
+    "MeshAccessLog": _to({"backends": [{"type": "File", "file": {"path": "/dev/null"}}]}),
+    "MeshCircuitBreaker": _to({"connectionLimits": {"maxRequests": 500}}),
+    "MeshFaultInjection": at_servers({"http": [{"delay": {"value": "1ms", "percentage": 100}}]}),
+    "MeshGlobalRateLimit": at_servers({"http": _RATE}),
+    "MeshHealthCheck": _to({"interval": "2s", "noTrafficInterval": "2s", "timeout": "30s", "tcp": {}}),
+    "MeshHTTPRoute": {"to": [{"targetRef": _BACKEND, "rules": [route_rule("backend", "/")]}]},
+    "MeshJWT": at_servers({"providers": []}),
+    "MeshLoadBalancingStrategy": _to({"loadBalancer": {"type": "LeastRequest"}}),
+    "MeshMetric": {
+        "default": {"backends": [{"type": "Prometheus", "prometheus": {"port": 5670, "path": "/"}}]}
+    },
+    "MeshOPA": {
+        "targetRef": _SERVERS,
+        "default": {
+            "appendPolicies": [{"rego": {"inlineString": "package app\nallow := true"}}],
+            "authConfig": {"timeout": "30s"},
+        },
+    },
+    "MeshPassthrough": {"default": {"passthroughMode": "None"}},
+    "MeshProxyPatch": {
+        "default": {"appendModifications": [{"cluster": {"operation": "Add", "value": "name: patched"}}]}
+    },
+    "MeshRateLimit": at_servers({"local": {"http": _RATE}}),
+    # No server responds with these, so a retry never hides a failure.
+    "MeshRetry": _to({"http": {"retryOn": ["409"]}, "grpc": {"retryOn": ["ResourceExhausted"]}}),
+    "MeshTCPRoute": {"to": [{"targetRef": _BACKEND, "rules": [route_rule("backend", None)]}]},
+    "MeshTimeout": _to({"connectionTimeout": "20s", "http": {"requestTimeout": "1h"}}),
+    "MeshTLS": {"rules": [{"default": {"tlsVersion": {"min": "TLS13"}}}]},
+    "MeshTrace": {
+        "default": {"backends": [{"type": "Zipkin", "zipkin": {"url": "http://127.0.0.1:9411/api/v2/spans"}}]}
+    },
+    "MeshTrafficPermission": at_servers(
+        {"deny": [{"spiffeID": {"type": "Exact", "value": "spiffe://other/web"}}]}
+    ),
+}
+"""The spec of one policy of each kind. `policies` adds the provider of the MeshJWT."""
+
+FEATURES = (*POLICIES, CACHE, IDENTITY)
+
+UNSUPPORTED: Mapping[Workload, frozenset[str]] = {
+    # These policies close its ports, and its runner has no cache (docs/proxyless.md).
+    Workload.PROXYLESS: frozenset({"MeshJWT", "MeshOPA", "MeshTLS", CACHE}),
+}
+
+
+def policies(features: Collection[str], jwt_provider: Json) -> dict[str, Json]:
+    """Return the specs of the policies among some features, by kind.
+
+    Args:
+        features: The active features.
+        jwt_provider: The provider of the MeshJWT, which must accept the tokens that the caller sends.
+    """
+    specs = {**POLICIES, "MeshJWT": at_servers({"providers": [jwt_provider]})}
+    return {kind: spec for kind, spec in specs.items() if kind in features}
