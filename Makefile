@@ -111,7 +111,7 @@ test-faults:
 .PHONY: test-long
 test-long: setup opa ## run the part of test-all that CI leaves to the night (ADR 134)
 	$(call pytest,3,long,$(TIERS))
-	@$(MAKE) --no-print-directory test-wheel test-compose HOWTO=yes test-crossings applications judges
+	@$(MAKE) --no-print-directory test-wheel test-compose HOWTO=yes test-crossings applications fault-matrix judges
 
 # Test files run side by side; those with processes mostly wait. ARGS=-n0 runs one after the other. In the usual folders
 # of xdist, the paths of sockets would be too long. The files stay if a test fails. $(call pytest,workers,markers,folders)
@@ -203,6 +203,10 @@ largest: setup ## serve the largest valid resources of every kind, in all shapes
 .PHONY: outages
 outages: setup ## cause outages of a live control plane under traffic: [ARGS="load-balancer-away --keep"]
 	$(WITH_OPA) $(BIN)/python -m chaos.outages $(ARGS)
+
+.PHONY: fault-matrix
+fault-matrix: setup opa ## as root, cross outages with workloads, credentials and features: [ARGS="proxyless disk-is-full"]
+	@$(call where_possible,$@,$(BIN)/python -m tests.fault_matrix $(ARGS))
 
 .PHONY: crossings
 crossings: setup opa ## as root, test all triples of destination, identity and policy, then broken builds: [ARGS=--verbose]

@@ -124,6 +124,7 @@ nav:
   - faults.md
   - benchmarks.md
   - crossings.md
+  - fault-matrix.md
   - kubernetes-rig.md
   - dependencies.md
   - releasing.md

@@ -4,6 +4,10 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
+from pathlib import Path
+
+from chaos.commands import run
+from chaos.processes.namespaces import Network
 
 
 def isolated(command: Sequence[str], *, all_users: bool = False) -> list[str]:
@@ -27,3 +31,10 @@ def isolated(command: Sequence[str], *, all_users: bool = False) -> list[str]:
         "-c",
         " && ".join(steps) + "; exit $?",
     ]
+
+
+async def use_absent_resolver(directory: Path, network: Network) -> None:
+    """Inside `isolated`, name a DNS server at which nothing listens, so that names outside the mesh fail at once."""
+    resolv_conf = directory / "resolv.conf"
+    resolv_conf.write_text(f"nameserver {network.client_address}\n")
+    await run("mount", "--bind", str(resolv_conf), "/etc/resolv.conf")

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
 from chaos.harness.clusters import KDS_PORT, POLL_S, PROXY_PORT, START_S, Cluster, Replica
 from chaos.harness.machines import THIS_BUILD, LoadBalancer, Machine
 from chaos.harness.proxies import Proxy, border, dataplane
-from chaos.harness.traffic import Traffic, request
+from chaos.harness.traffic import Sender, Traffic, request
 from chaos.processes.namespaces import Network
 from chaos.trials import RigFailed, merged, until
 from raftstore.net.certificates import create_ca
@@ -184,17 +185,22 @@ class MeshHarness:
 
         ports: by default those of the caller's outbounds with the tag of the service.
         """
-        ports, streak = ports or caller.ports_of(service), list[str]()
+        senders = [partial(request, caller, port) for port in ports or caller.ports_of(service)]
+        return await self.traffic_from(f"{caller.name} to {service}", senders, *instances)
+
+    async def traffic_from(self, name: str, senders: Sequence[Sender], *instances: Proxy) -> Traffic:
+        """Like `traffic`, with functions that each send one request."""
+        streak: list[str] = []
 
         async def flows() -> bool:
-            for port in ports:
-                streak.append((await request(caller, port)).served_by)
+            for send in senders:
+                streak.append((await send()).served_by)
             if not all(streak):
                 streak.clear()
-            return len(streak) >= IN_A_ROW * len(ports) and {each.name for each in instances} <= set(streak)
+            return len(streak) >= IN_A_ROW * len(senders) and {each.name for each in instances} <= set(streak)
 
-        await until(f"{caller.name} reaches {service}", flows, START_S, 0.1)
-        self._traffic.append(Traffic(f"{caller.name} to {service}", caller, ports))
+        await until(f"requests from {name} succeed", flows, START_S, 0.1)
+        self._traffic.append(Traffic(name, senders))
         return self._traffic[-1]
 
     # --- faults -----------------------------------------------------------------------------------

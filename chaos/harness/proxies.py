@@ -32,6 +32,7 @@ INBOUND_PORTS, APPLICATION_PORT, FIRST_OUTBOUND_PORT, BORDER_PORT, READINESS_POR
     10002,
     9902,
 )
+STREAM_PATH = "/stream"  # the response to it never ends
 REDIRECTION = {"redirectPortInbound": 15006, "redirectPortOutbound": 15001}
 
 
@@ -82,6 +83,15 @@ async def get(machine: Machine, port: int, path: str = "/") -> tuple[int, str]:
     return int(head.split()[1]), body.decode(errors="replace")
 
 
+async def _stream(writer: asyncio.StreamWriter) -> None:
+    """Send a byte each second, until that raises OSError."""
+    writer.write(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
+    while True:
+        writer.write(b"1\r\n.\r\n")
+        await writer.drain()
+        await asyncio.sleep(1)
+
+
 class Proxy(Machine):
     """A proxy that registers itself, and an application that answers each request with the machine's name.
 
@@ -93,6 +103,7 @@ class Proxy(Machine):
     options: list[str]
     kuma_dp = ""  # the program of Kuma's runner, to run instead of `dp run`; it takes one control plane
     registers_itself = True  # otherwise its Dataplane must be written beforehand
+    token_option = "--dataplane-token-file"  # the option that names the file with `token`
     status = 200  # of the responses of its application
     _application: asyncio.Server | None = None
 
@@ -134,7 +145,7 @@ class Proxy(Machine):
             command.append(f"--dataplane-file={document}")
         else:
             command += [f"--mesh={self.document['mesh']}", f"--name={self.document['name']}"]
-        await self.launch(*command, f"--dataplane-token-file={token}", *self.options)
+        await self.launch(*command, f"{self.token_option}={token}", *self.options)
         if wait:
             await until(f"{self.name} is ready", self.is_ready, START_S, 0.25)
 
@@ -166,6 +177,8 @@ class Proxy(Machine):
         with contextlib.closing(writer), contextlib.suppress(OSError, EOFError, asyncio.CancelledError):
             while True:
                 request = await reader.readuntil(b"\r\n\r\n")
+                if request.startswith(f"GET {STREAM_PATH} ".encode()):
+                    await _stream(writer)
                 head = f"HTTP/1.1 {self.status} {HTTPStatus(self.status).phrase}"
                 writer.write(f"{head}\r\nContent-Length: {len(self.name)}\r\n\r\n{self.name}".encode())
                 if b"connection: close" in request.lower():

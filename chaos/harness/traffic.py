@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import NamedTuple
 
 from chaos.harness.machines import Machine
@@ -24,6 +24,9 @@ class Request(NamedTuple):
     reason: str = ""
 
 
+Sender = Callable[[], Awaitable[Request]]
+
+
 async def request(caller: Machine, port: int) -> Request:
     """Send one request to a port on the caller's loopback."""
     sent_at = time.monotonic()
@@ -39,26 +42,26 @@ async def request(caller: Machine, port: int) -> Request:
 
 
 class Traffic:
-    """Eight requests a second, to the ports by turns, however long each takes.
+    """Eight requests a second, from the senders by turns, however long each takes.
 
     requests: those that have ended. excused: pairs of times between which a request may be sent and fail.
     """
 
-    def __init__(self, name: str, caller: Machine, ports: Sequence[int]) -> None:
+    def __init__(self, name: str, senders: Sequence[Sender]) -> None:
         self.name = name
         self.requests: list[Request] = []
         self.excused: list[tuple[float, float]] = []
         self.began_at = time.monotonic()
         self._is_sending = True
-        self._task = asyncio.create_task(self._send(caller, ports))
+        self._task = asyncio.create_task(self._send(senders))
 
-    async def _send(self, caller: Machine, ports: Sequence[int]) -> None:
-        async def one(port: int) -> None:
-            self.requests.append(await request(caller, port))
+    async def _send(self, senders: Sequence[Sender]) -> None:
+        async def one(send: Sender) -> None:
+            self.requests.append(await send())
 
         async with asyncio.TaskGroup() as tasks:
-            for port in itertools.takewhile(lambda _: self._is_sending, itertools.cycle(ports)):
-                tasks.create_task(one(port))
+            for send in itertools.takewhile(lambda _: self._is_sending, itertools.cycle(senders)):
+                tasks.create_task(one(send))
                 await asyncio.sleep(PAUSE_S)
 
     async def stop(self) -> None:

@@ -33,3 +33,7 @@ class ClocksDoNoHarm(Violation):
 
 class BadInstancesAreAvoided(Violation):
     """A caller kept using a bad instance, left a healthy one, or avoided one that `doctor` did not name."""
+
+
+class CredentialsAreKept(Violation):
+    """A fault of a runner's disk, or time that passed, locked a proxy out with no remedy at the control plane."""

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from chaos.guarantees import Violation
 from chaos.harness.clusters import POLL_S
+from chaos.harness.machines import THIS_BUILD
 from chaos.harness.mesh import MeshHarness
 from chaos.processes.namespaces import Network
 
@@ -17,9 +18,14 @@ class Rig(MeshHarness):
     """A harness that raises `promise` if a check or a request fails."""
 
     def __init__(
-        self, directory: Path, network: Network, promise: type[Violation], environ: Mapping[str, str]
+        self,
+        directory: Path,
+        network: Network,
+        promise: type[Violation],
+        environ: Mapping[str, str],
+        build: Sequence[str] = THIS_BUILD,
     ) -> None:
-        super().__init__(directory, network, environ)
+        super().__init__(directory, network, environ, build)
         self._promise = promise
 
     async def watch(self, seconds: float) -> None:

@@ -64,7 +64,7 @@ POLICIES: Mapping[str, Json] = {
     "MeshRetry": _to({"http": {"retryOn": ["409"]}, "grpc": {"retryOn": ["ResourceExhausted"]}}),
     "MeshTCPRoute": {"to": [{"targetRef": _BACKEND, "rules": [route_rule("backend", None)]}]},
     "MeshTimeout": _to({"connectionTimeout": "20s", "http": {"requestTimeout": "1h"}}),
-    "MeshTLS": {"rules": [{"default": {"tlsVersion": {"min": "TLS13"}}}]},
+    "MeshTLS": {"rules": [{"default": {"tlsVersion": {"min": "TLS12", "max": "TLS13"}}}]},
     "MeshTrace": {
         "default": {"backends": [{"type": "Zipkin", "zipkin": {"url": "http://127.0.0.1:9411/api/v2/spans"}}]}
     },

@@ -13,9 +13,8 @@ import time
 from collections.abc import Sequence
 from functools import partial
 
-from chaos.commands import run
 from chaos.guarantees import Violation
-from chaos.harness.isolation import isolated
+from chaos.harness.isolation import isolated, use_absent_resolver
 from chaos.harness.kit import former_build
 from chaos.harness.machines import THIS_BUILD
 from chaos.harness.mesh import MeshHarness
@@ -98,10 +97,7 @@ async def _prepare_machines(directory: pathlib.Path, network: Network) -> None:
     directory.chmod(0o755)  # databases do not run as root
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
-    # The mount is private to this run. Nothing listens at that address, so unknown names fail at once.
-    resolv_conf = directory / "resolv.conf"
-    resolv_conf.write_text(f"nameserver {network.client_address}\n")
-    await run("mount", "--bind", str(resolv_conf), "/etc/resolv.conf")
+    await use_absent_resolver(directory, network)
 
 
 def main(arguments: Sequence[str]) -> int:

@@ -8,7 +8,7 @@ import os
 import signal
 import socket
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -29,11 +29,15 @@ REQUEST_S = 10.0
 
 @dataclass(frozen=True)
 class Pod:
-    """A ready pod. pids: by the name of each running container, its first process as the test sees it."""
+    """A ready pod. pids: by the name of each running container, its first process as the test sees it.
+
+    headers: what its clients add to each request.
+    """
 
     name: str
     address: str
     pids: Mapping[str, int]
+    headers: Mapping[str, str] = field(default_factory=dict)
 
     @classmethod
     def of(cls, listed: Json) -> Pod:
@@ -60,7 +64,9 @@ class Pod:
     def session(self, *, keep_alive: bool = True) -> aiohttp.ClientSession:
         """A client that resolves names and connects as the pod's application does. It never retries."""
         resolv_conf = (self.root(next(iter(self.pids))) / "etc/resolv.conf").read_text()
-        return session_in(self.network, _Resolver(self.network, resolv_conf), keep_alive=keep_alive)
+        session = session_in(self.network, _Resolver(self.network, resolv_conf), keep_alive=keep_alive)
+        session.headers.update(self.headers)
+        return session
 
     async def request(self, url: str, headers: Mapping[str, str] | None = None) -> tuple[int, str]:
         """GET on a new connection: the status and the body, or NO_RESPONSE and the error."""

@@ -90,15 +90,22 @@ class Application:
 
 
 @contextlib.asynccontextmanager
-async def application(language: str, shared: Path | None, *arguments: str) -> AsyncIterator[Application]:
-    """Run an application inside the block. shared: the directory of its runner."""
+async def application(
+    language: str, shared: Path | None, *arguments: str, prefix: Sequence[str] = ()
+) -> AsyncIterator[Application]:
+    """Run an application inside the block.
+
+    Args:
+        shared: The directory of its runner.
+        prefix: A command that runs it, for example in another network namespace.
+    """
     # With that variable, a server on Node would accept its listener.
     environ = {**os.environ, **GRPC_VARIABLES, "GRPC_XDS_EXPERIMENTAL_RBAC": "true"}
     if shared is not None:
         environ["GRPC_XDS_BOOTSTRAP"] = str(shared / "bootstrap.json")
     command, pipe = await asyncio.to_thread(program, language), asyncio.subprocess.PIPE
     process = await asyncio.create_subprocess_exec(
-        *command, *arguments, stdin=pipe, stdout=pipe, env=environ, limit=1 << 24
+        *prefix, *command, *arguments, stdin=pipe, stdout=pipe, env=environ, limit=1 << 24
     )
     try:
         yield Application(process)

@@ -1,0 +1,320 @@
+"""The mesh of one case: a control plane, a caller, and the only server of the service "backend"."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import time
+from collections.abc import AsyncIterator
+from functools import partial
+from pathlib import Path
+
+from chaos.commands import CommandFailed, run
+from chaos.harness import kit
+from chaos.harness.clusters import START_S, Cluster
+from chaos.harness.machines import PROXY_UID, Machine
+from chaos.harness.mesh import HIDING_KINDS, MESH, STRICT_MTLS
+from chaos.harness.proxies import APPLICATION_PORT, FIRST_OUTBOUND_PORT, REDIRECTION, STREAM_PATH, Proxy
+from chaos.harness.traffic import TIMEOUT_S, Request, Traffic
+from chaos.outages.rig import Rig
+from chaos.outages.scenarios.restores import watch_until
+from chaos.processes.clocks import WallClock
+from chaos.trials import until
+from chaos.workloads.dimensions import Case, Credential, Workload
+from chaos.workloads.features import CACHE, IDENTITY, PORT, Json, at_servers, policies, route_rule
+from mesh.resource import PROXYLESS
+from tests.applications.deployment import SERVICE, resource
+from tests.support.mesh.gateways import mesh_gateway
+from tests.support.policies.opa import OPA
+from tests.support.policies.tokens import Issuer
+from tests.support.proxyless.harness import Application, application
+from tests.support.zones import documents
+
+ISSUER = Issuer()
+DAY_S = 86_400
+# All lead to the same server. "report" and "mail" exist from the start, and "fresh" is created after the fault.
+SERVICES = ("backend", "report", "mail", "fresh")
+_EVERYBODY = [
+    {"spiffeID": {"type": "Prefix", "value": f"spiffe://{domain}"}}
+    for domain in (MESH, f"{MESH}.default.mesh.local")
+]
+
+
+def state_disk(proxy: Proxy) -> Path:
+    """Return the file system on which a runner keeps its renewed token and its cache."""
+    return proxy.directory / "state"
+
+
+class Scene:
+    """Builds the mesh of a case, and makes calls as its workload does. Methods raise the rig's promise.
+
+    Attributes:
+        clocks: The wall clocks of all machines.
+        traffic: The caller's steady calls to "backend", of which none may fail.
+    """
+
+    cluster: Cluster
+    caller: Proxy
+    server: Proxy
+    traffic: Traffic
+
+    def __init__(self, rig: Rig, case: Case, exits: contextlib.AsyncExitStack) -> None:
+        self.rig = rig
+        self.case = case
+        self.clocks: list[WallClock] = []
+        self._exits = exits
+        self._token_lifetime = ""
+        self._is_proxyless = case.workload is Workload.PROXYLESS
+        self._protocol = "grpc" if self._is_proxyless else "http"
+        self._grpc_applications: dict[Proxy, Application] = {}
+        self._one_grpc_call = asyncio.Lock()
+        self._bearer = f"Authorization: Bearer {ISSUER.token(exp=int(time.time()) + 400 * DAY_S)}"
+
+    @property
+    def proxies(self) -> tuple[Proxy, Proxy]:
+        return self.caller, self.server
+
+    async def start(self, replicas: int, token_lifetime_s: int) -> None:
+        """Start everything, including the traffic."""
+        self._token_lifetime = f"{token_lifetime_s}s"
+        self.cluster = await self.rig.cluster(size=replicas, start=False)
+        for replica in self.cluster.replicas:
+            await self._give_clock(replica)
+        await self.cluster.start()
+        await self.cluster.put(*self._resources())
+        self.caller = await self.add_proxy("web-1")
+        self.server = await self.add_proxy("backend-1")
+        await asyncio.gather(*map(self.boot, self.proxies))
+        await self.start_traffic()
+
+    # --- calls ------------------------------------------------------------------------------------
+
+    async def start_traffic(self) -> None:
+        """Wait until calls succeed, and keep sending them. `rig.verdict` stops them."""
+        await self.until_served("backend")
+        self.traffic = await self.rig.traffic_from(
+            "web to backend", [partial(self.call, "backend")], self.server
+        )
+
+    async def call(self, service: str) -> Request:
+        """Make one call."""
+        sent_at = time.monotonic()
+        if self._is_proxyless:
+            async with self._one_grpc_call:
+                (result,) = await self._grpc_applications[self.caller].calls(f"xds:///{service}:{PORT}")
+            return Request(sent_at, result) if result.startswith("backend") else Request(sent_at, "", result)
+        try:
+            return Request(
+                sent_at, await self.caller.run(*self._curl(service, "/"), "--max-time", str(TIMEOUT_S))
+            )
+        except CommandFailed as error:
+            return Request(sent_at, "", str(error).rpartition("curl: ")[2])
+
+    async def is_served(self, service: str = "backend") -> bool:
+        return bool((await self.call(service)).served_by)
+
+    async def until_served(self, service: str) -> None:
+        await watch_until(self.rig, f"a call to {service} succeeds", partial(self.is_served, service))
+
+    @contextlib.asynccontextmanager
+    async def open_stream(self) -> AsyncIterator[None]:
+        """Check that one response flows during the whole block. The gRPC application cannot open a stream."""
+        if self._is_proxyless:
+            yield
+            return
+        client = await self.caller.spawn("stream", *self._curl("backend", STREAM_PATH), "--no-buffer")
+
+        async def has_begun() -> bool:
+            return bool(client.log_tail())
+
+        await until("the stream has begun", has_begun)
+        yield
+        self.rig.check(client.running, f"an open stream was cut: {client.log_tail()}")
+        await client.kill()
+
+    def _curl(self, service: str, path: str) -> list[str]:
+        host = self.caller.address if self.case.workload is Workload.GATEWAY else "127.0.0.1"
+        authority = f"{host}:{_local_port(service)}"
+        if self.case.workload.is_redirected:
+            authority = f"{service}.svc.mesh.local:{PORT}"
+        return [
+            "curl",
+            "--silent",
+            "--show-error",
+            "--fail",
+            "--header",
+            self._bearer,
+            f"http://{authority}{path}",
+        ]
+
+    # --- the operator -----------------------------------------------------------------------------
+
+    async def deny(self) -> None:
+        """Stop the traffic, deny all callers, and wait until that takes effect."""
+
+        async def is_denied() -> bool:
+            return not await self.is_served()
+
+        await self.rig.verdict()
+        await self.cluster.put(resource("MeshTrafficPermission", "deny", at_servers({"deny": _EVERYBODY})))
+        await watch_until(self.rig, "the denial takes effect", is_denied)
+
+    async def check_changes_apply(self) -> None:
+        """Check that the caller learns of a new service, and the server of a denial."""
+        await self.cluster.put(self._service("fresh"))
+        await self.until_served("fresh")
+        await self.deny()
+
+    async def until_doctor_says(self, text: str) -> None:
+        async def says() -> bool:
+            await self.rig.watch(2)
+            return text in " ".join((await self.cluster.raftmesh("doctor", check=False)).split())
+
+        await watch_until(self.rig, f"doctor says {text!r}", says)
+
+    # --- machines ---------------------------------------------------------------------------------
+
+    async def add_proxy(self, name: str, *, copy_of: Proxy | None = None) -> Proxy:
+        """Return a machine that `boot` can start. A copy has the name, credential and disk of its original."""
+        proxy = await self.rig.proxy_machine(self.cluster, name)
+        proxy.document = self._dataplane((copy_of or proxy).name, proxy.address)
+        proxy.options += self._options(proxy)
+        if self.case.credential is Credential.JOIN:
+            proxy.token_option = "--join-token-file"
+        proxy.token = copy_of.token if copy_of else await self._token(proxy)
+        if self.case.workload.is_redirected:
+            await proxy.redirect()
+        for disk in (proxy.work_dir, state_disk(proxy)):
+            await self._mount(disk)
+        if copy_of:
+            await run("cp", "--archive", f"{state_disk(copy_of)}/.", str(state_disk(proxy)))
+        await self._give_clock(proxy)
+        return proxy
+
+    async def boot(self, proxy: Proxy, *, wait: bool = True) -> None:
+        """Start the runner and the application of a machine on which nothing runs."""
+        await proxy.start(wait=False)
+        if self._is_proxyless and wait:
+            await self.start_grpc_application(proxy)
+        if wait:
+            await watch_until(self.rig, f"{proxy.name} is ready", proxy.is_ready)
+
+    async def start_grpc_application(self, proxy: Proxy) -> None:
+        shared = proxy.work_dir / "grpc"
+
+        async def has_bootstrap() -> bool:
+            return (shared / "bootstrap.json").exists() and await proxy.is_ready()
+
+        await until(f"{proxy.name} has a bootstrap", has_bootstrap, START_S, 0.25)
+        arguments = [proxy.name] if proxy is self.caller else [proxy.name, f"{proxy.address}:{PORT}"]
+        variables = [f"{name}={value}" for name, value in proxy.environ.items()]
+        prefix = proxy.network.inside(proxy.number, ["env", *variables])
+        running = application("python", shared, *arguments, prefix=prefix)
+        self._grpc_applications[proxy] = await self._exits.enter_async_context(running)
+
+    async def _give_clock(self, machine: Machine) -> None:
+        self.clocks.append(await kit.own_clock(machine))
+
+    async def _mount(self, disk: Path) -> None:
+        owner = PROXY_UID if self.case.workload.is_redirected else os.geteuid()
+        disk.mkdir()
+        await run("mount", "-t", "tmpfs", "-o", f"size=8m,mode=700,uid={owner}", "tmpfs", str(disk))
+        self._exits.push_async_callback(run, "umount", "--lazy", str(disk))
+
+    def _options(self, proxy: Proxy) -> list[str]:
+        options = [f"--work-dir={proxy.work_dir}", f"--state-dir={state_disk(proxy)}"]
+        options.append("--proxyless" if self._is_proxyless else "--keep-envoy")
+        if CACHE in self.case.features:
+            options.append(f"--cache-dir={state_disk(proxy) / 'cache'}")
+        if "MeshOPA" in self.case.features:
+            options.append(f"--opa-path={OPA}")
+        return options
+
+    async def _token(self, proxy: Proxy) -> str:
+        # This also waits for the signing key of the mesh.
+        await self.rig.token_for(self.cluster, proxy.document)
+        request: Json = {"mesh": MESH, "validFor": self._token_lifetime}
+        match self.case.credential:
+            case Credential.BOUND:
+                return str(
+                    await self.cluster.call(
+                        "POST", "/tokens/dataplane", request | {"dataplane": proxy.document}
+                    )
+                )
+            case Credential.UNBOUND:
+                return str(await self.cluster.call("POST", "/tokens/dataplane", request | {"unbound": True}))
+        request |= {"dataplane": proxy.document, "uses": 10, "tokenValidFor": self._token_lifetime}
+        return str(await self.cluster.call("POST", "/tokens/join", request))
+
+    # --- resources --------------------------------------------------------------------------------
+
+    def _dataplane(self, name: str, address: str) -> Json:
+        service = name.partition("-")[0]
+        workload = self.case.workload
+        tags = {SERVICE: service, "kuma.io/protocol": self._protocol}
+        inbound: Json = {"port": PORT, "tags": tags}
+        if not self._is_proxyless:
+            inbound |= {"serviceAddress": "127.0.0.1", "servicePort": APPLICATION_PORT}
+        networking: Json = {"inbound": [inbound]}
+        if workload.is_redirected:
+            loading = "OnDemand" if workload is Workload.ON_DEMAND else "All"
+            networking["transparentProxying"] = {**REDIRECTION, "loading": loading}
+        elif service == "web" and workload is Workload.GATEWAY:
+            networking = {"gateway": {"type": "BUILTIN", "tags": {SERVICE: service}}}
+        elif service == "web" and workload is Workload.SIDECAR:
+            networking["outbound"] = [
+                {
+                    "port": _local_port(called),
+                    "backendRef": {"kind": "MeshService", "name": called, "port": PORT},
+                }
+                for called in SERVICES
+            ]
+        return {
+            "type": "Dataplane",
+            "mesh": MESH,
+            "name": name,
+            "labels": {"kuma.io/workload": service},
+            "networking": {"address": address, **networking},
+        }
+
+    def _resources(self) -> list[Json]:
+        mesh: Json = {
+            "type": "Mesh",
+            "name": MESH,
+            "labels": {PROXYLESS: "true"} if self._is_proxyless else {},
+            "meshServices": {"mode": "Exclusive"},
+            "skipCreatingInitialPolicies": HIDING_KINDS,
+        }
+        if IDENTITY in self.case.features:
+            resources = [mesh, resource(IDENTITY, "main", documents.IDENTITY)]
+        else:
+            resources = [mesh | {"mtls": STRICT_MTLS}]
+        resources.append(resource("MeshTrafficPermission", "allow", at_servers({"allow": _EVERYBODY})))
+        resources += [self._service("report"), self._service("mail")]
+        specs = policies(self.case.features, ISSUER.provider())
+        resources += [resource(kind, "feature", spec) for kind, spec in specs.items()]
+        if self.case.workload is Workload.GATEWAY:
+            resources += _gateway_resources()
+        return resources
+
+    def _service(self, name: str) -> Json:
+        ports = [{"port": PORT, "targetPort": PORT, "appProtocol": self._protocol}]
+        return resource(
+            "MeshService", name, {"selector": {"dataplaneTags": {SERVICE: "backend"}}, "ports": ports}
+        )
+
+
+def _local_port(service: str) -> int:
+    """Return the port of the caller's outbound, or of the gateway's listener, for a service."""
+    return FIRST_OUTBOUND_PORT + SERVICES.index(service)
+
+
+def _gateway_resources() -> list[Json]:
+    listeners = [{"port": _local_port(name), "protocol": "HTTP", "tags": {"to": name}} for name in SERVICES]
+    resources = [mesh_gateway(MESH, "web", listeners)]
+    for name in SERVICES:
+        listener = {"kind": "MeshGateway", "name": "web", "tags": {"to": name}}
+        to = [{"targetRef": {"kind": "Mesh"}, "rules": [route_rule(name, "/")]}]
+        resources.append(resource("MeshHTTPRoute", f"to-{name}", {"targetRef": listener, "to": to}))
+    return resources
