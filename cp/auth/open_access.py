@@ -11,6 +11,7 @@ from cp.auth import roles
 from cp.auth.users import AUTHENTICATED, UNAUTHENTICATED, User
 from cp.runtime.settings.schema import Config
 from cp.runtime.settings.security_profile import writes_need_role
+from mesh.proxies.coverage import has_mesh_ca
 from mesh.reader import Reader
 
 # Rights that only administrators have by default, with what they permit.
@@ -80,7 +81,16 @@ def grants(config: Config, reader: Reader) -> Iterator[Grant]:
             f"read where the metrics of proxies are, on port {prometheus.port} (monitoringAssignmentServer)"
         )
         yield Grant("every client", what)
+    if config.mode == "global":
+        yield from _by_shared_cas(reader)
     yield from _by_role(reader) if config.access.type == "rbac" else _by_settings(config, reader)
+
+
+def _by_shared_cas(reader: Reader) -> Iterator[Grant]:
+    if count := sum(has_mesh_ca(reader, mesh.name) for mesh in reader.list("Mesh")):
+        meshes = "the mesh" if count == 1 else f"the {count} meshes"
+        remedy = "`raftmesh mesh migrate-identity` gives each zone a CA of its own"
+        yield Grant("every zone", f"issue any identity of {meshes} with Mesh.mtls ({remedy})")
 
 
 def _by_settings(config: Config, reader: Reader) -> Iterator[Grant]:

@@ -12,6 +12,7 @@ from cp.auth.open_access import grants, log_level, summary
 from cp.runtime.settings.loader import load
 from tests.support.cp.auth.access import binding, role
 from tests.support.cp.worker import OPEN
+from tests.support.xds.envoy.worlds import MTLS, mesh
 
 ADMINS_ARE_ALL = {"KUMA_ACCESS_STATIC_ADMIN_RESOURCES_GROUPS": "mesh-system:authenticated"}
 
@@ -48,3 +49,9 @@ def test_nothing_is_said_of_what_is_closed() -> None:
     }
     found = list(grants(load(None, closed).config, view_of([])))
     assert len(found) == 1
+
+
+def test_global_says_that_its_zones_share_a_ca() -> None:
+    config = load(None, {"RAFTMESH_MODE": "global"}).config
+    assert "every zone may issue any identity" in summary(list(grants(config, view_of([mesh(mtls=MTLS)]))))
+    assert "every zone" not in summary(list(grants(config, view_of([mesh()]))))
