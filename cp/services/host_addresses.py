@@ -17,7 +17,7 @@ from typing import NamedTuple
 from cp.runtime.reconciliation.controller import Context, Controller, suffix_of
 from cp.runtime.reconciliation.reconciler import Result, Writes
 from kds.submission import guard_unchanged, put_of
-from mesh.formats.addresses import is_local, is_localhost
+from mesh.kinds.proxies.addresses import is_local, is_localhost
 from mesh.proxies.host_addresses import KINDS, host_names, ip_of
 from mesh.records import HOST_ADDRESS
 from mesh.records.record import RECORD_KIND

@@ -15,8 +15,8 @@ from kds.rules import producers, zone_fields
 from kds.rules.policies_3_0 import INBOUND_PART
 from kds.rules.receiver import Withheld
 from kds.rules.zone_fields import Rule
-from mesh.formats.addresses import is_local, is_loopback
 from mesh.indexes import SHARED_KINDS
+from mesh.kinds.proxies.addresses import is_local, is_loopback
 from mesh.naming import copy_name
 from mesh.reader import Reader
 from mesh.records import ZONE_HOLDER, ZONE_PERMISSIONS

@@ -9,8 +9,8 @@ from typing import Any, NamedTuple
 from mesh.confinement import effects
 from mesh.confinement.command_operators import restricted_in_format, texts_in
 from mesh.confinement.effects import Effect
-from mesh.formats.addresses import is_local
 from mesh.formats.durations import parse_ns
+from mesh.kinds.proxies.addresses import is_local
 
 _REPETITIONS_MAX = 100
 _INTERVAL_MS_MIN = 100

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from mesh.formats.addresses import is_local
+from mesh.kinds.proxies.addresses import is_local
 from mesh.proxies.host_addresses import ip_of
 from mesh.proxies.self_registration import Rule, fields_of, outline
 from mesh.records.record import HasRecords

@@ -17,8 +17,8 @@ from enum import Enum, auto
 
 from cp.proxies.lifecycle.node_identity import NodeIdentity
 from cp.proxies.lifecycle.presence import belongs_to_proxy, insight_key, is_open, newest
-from mesh.formats.addresses import is_loopback
 from mesh.kinds.observability.insights import DUPLICATE_VALID_S, DisplacedRun
+from mesh.kinds.proxies.addresses import is_loopback
 from mesh.kinds.proxies.pods import is_pod
 from mesh.proxies.serving import said_goodbye
 from mesh.resource import Resource

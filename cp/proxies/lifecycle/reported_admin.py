@@ -10,7 +10,7 @@ import ipaddress
 from collections.abc import Mapping
 from typing import Any
 
-from mesh.formats.addresses import is_local
+from mesh.kinds.proxies.addresses import is_local
 from xds.config_source import NodeInfo
 
 # Keys of the node's metadata in its insight. Kuma's bootstraps contain the port, too.

@@ -40,7 +40,7 @@ from cp.problems import Problem
 from cp.proxies.lifecycle import reported_admin
 from cp.proxies.lifecycle.node_identity import key_of
 from cp.proxies.lifecycle.reported_admin import is_loopback
-from mesh.formats.addresses import is_local
+from mesh.kinds.proxies.addresses import is_local
 from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.proxies.host_addresses import ip_of, is_ip
 from mesh.proxies.types import INSIGHT_OF_KIND

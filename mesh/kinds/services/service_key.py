@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from mesh.kinds.proxies.pods import parse_service_tag
 from mesh.reader import Reader
-from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ZONE, Resource
+from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, Resource, zone_in
 
 
 class ServiceKey(NamedTuple):
@@ -33,7 +33,7 @@ class ServiceKey(NamedTuple):
         """Return the service in a targetRef or backendRef. Its name is empty if labels select several services."""
         if labels := ref.get("labels"):
             namespace = labels.get(K8S_NAMESPACE, default_namespace)
-            return cls(mesh, labels.get(ZONE, ""), namespace, labels.get(DISPLAY_NAME, ""))
+            return cls(mesh, zone_in(labels), namespace, labels.get(DISPLAY_NAME, ""))
         name = ref.get("name") or ""
         if parse_service_tag(name):
             return cls.from_tag(mesh, name)

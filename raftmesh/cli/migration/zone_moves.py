@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from mesh.formats.addresses import is_local
+from mesh.kinds.proxies.addresses import is_local
 from raftmesh.cli.migration.global_source import GlobalInventory, ZoneThere
 from raftmesh.cli.migration.kuma import at
 from raftmesh.cli.tables import table

@@ -15,8 +15,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple, TypeVar
 
 from mesh.admission.labels import ZONE_EGRESS_LISTENER
-from mesh.formats.addresses import is_local
 from mesh.kinds.base import required
+from mesh.kinds.proxies.addresses import is_local
 from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS, ZONE_INGRESS, ZONE_SERVICES
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.kinds.services.others import MESH_ZONE_ADDRESS

@@ -8,12 +8,12 @@ from typing import Any
 import msgspec
 import pytest
 
+from chaos.stored_resources import unvalidated
 from kube.api.cache import Objects
 from kube.api.objects import Ref
 from kube.api.reference_grants import GRANTS
 from kube.source.custom_resources import Custom, translate
 from kube.source.translation import Inputs, Translation
-from mesh.documents.codec import decode
 from mesh.features import version_record
 from mesh.kinds.security import meshopa
 from mesh.policy.matching.destination import resolve_backend
@@ -41,7 +41,7 @@ def translated(
         cache.put(
             Ref(document["metadata"]["namespace"], "grant"), "uid", msgspec.convert(document, GRANTS.type)
         )
-    view = View.of([decode(mesh()), version_record(), *stored])
+    view = View.of([unvalidated(mesh()), version_record(), *stored])
     return translate(Custom(obj, ""), Inputs(config_of(**environ), view, {GRANTS: cache}))
 
 

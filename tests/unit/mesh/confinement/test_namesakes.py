@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
+from chaos.stored_resources import unvalidated
 from cp.api.resources.crud import find_by_kri
 from cp.guards.scope import scope_of
 from cp.observability.traffic.names import Names
-from mesh.documents.codec import decode
 from mesh.naming import kri_of
 from mesh.policy.matching.targetref import find_route
 from mesh.policy.metadata import Meta
@@ -29,11 +29,11 @@ def pay(namespace: str) -> Resource:
     document = mesh_service(f"pay.{namespace}" if namespace else "pay")
     document["spec"]["identities"] = [{"type": "SpiffeID", "value": spiffe_id(namespace)}]
     place = {K8S_NAMESPACE: namespace, ENV: "kubernetes"} if namespace else {}
-    return decode(document | {"labels": {DISPLAY_NAME: "pay", ZONE: "west", **place}})
+    return unvalidated(document | {"labels": {DISPLAY_NAME: "pay", ZONE: "west", **place}})
 
 
 SERVICES = [pay(""), pay("guest"), pay("shop")]
-VIEW = View.of([decode(mesh()), *SERVICES])
+VIEW = View.of([unvalidated(mesh()), *SERVICES])
 TAGS = pytest.mark.parametrize(("tag", "namespace"), [("pay", ""), ("pay_shop_svc_80", "shop")])
 
 
@@ -62,14 +62,14 @@ def test_an_identifier_finds_the_resource_of_its_namespace() -> None:
 )
 def test_a_guard_watches_the_services_that_a_policy_means(ref: dict[str, Any], names: set[str]) -> None:
     to = [{"targetRef": {"kind": "MeshService", **ref}, "default": {"idleTimeout": "1s"}}]
-    timeout = decode(policy("MeshTimeout", "t", to=to))
+    timeout = unvalidated(policy("MeshTimeout", "t", to=to))
     after, _ = VIEW.with_changes(1, [(timeout.key, timeout)])
     assert {call.service for call in scope_of(VIEW, after, [timeout.key], None, "")} == names
 
 
 def test_a_route_of_a_namespace_does_not_attract_the_policies_of_others() -> None:
     labels = {DISPLAY_NAME: "split", K8S_NAMESPACE: "guest", POLICY_ROLE: "producer"}
-    route = replace(decode(policy("MeshHTTPRoute", "split.guest")), labels=labels)
+    route = replace(unvalidated(policy("MeshHTTPRoute", "split.guest")), labels=labels)
     view = View.of([route])
     of_platform = Meta("MeshTimeout", "default", "t", {K8S_NAMESPACE: "kuma-system"})
     assert find_route(view, of_platform, "split") is None
