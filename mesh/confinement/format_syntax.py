@@ -95,11 +95,16 @@ def format_errors(kind: str, spec: Mapping[str, Any]) -> Iterator[FieldError]:
     for field, value in values_with(FORMAT, kind, spec):
         for path, text in texts_in(value, field):
             if kind == "MeshAccessLog":
-                reason = syntax_error(_PLACEHOLDER.sub("-", text))
+                reason = syntax_error(_TOKEN.sub(_fill_placeholder, text))
             else:
                 reason = syntax_error(text) or _split_error(path, text)
             if reason:
                 yield FieldError(path, reason)
+
+
+def _fill_placeholder(token: re.Match[str]) -> str:
+    """Only whole tokens count: Kuma's own cases have placeholders between escaped percent signs."""
+    return _PLACEHOLDER.sub("-", token[0])
 
 
 def _split_error(path: str, text: str) -> str:
