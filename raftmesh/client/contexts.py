@@ -234,6 +234,12 @@ def select_control_plane(
         selected = ContextFile(config_file).current(context) if config_file else ControlPlane()
         if selected == ControlPlane():  # a user who names a token must not act with the local one
             selected = ControlPlane(token=token)
+        elif token and token != selected.token:
+            # The token may be for another control plane, and the context may have more rights.
+            raise Error(
+                f'RAFTMESH_CP_TOKEN is set, but does not apply to the context "{selected.name}"; '
+                "name its control plane with --cp-address, or unset it"
+            )
     if not ca_cert_file:
         return replace(
             selected, ca_cert_file=selected.ca_cert_file or os.environ.get("RAFTMESH_CP_CA_CERT_FILE", "")

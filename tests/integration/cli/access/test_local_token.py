@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import os
 import stat
 import sys
@@ -23,6 +24,7 @@ from cp.auth.login import local_token
 from cp.auth.login.local_admin import SESSION_S, InvalidLink, LocalAdmin, write_token
 from dp.ports import free_ports
 from raftmesh.cli.common import Connection
+from raftmesh.client.contexts import ControlPlane
 from raftmesh.demo import client
 from raftmesh.demo.processes import Process, python
 from raftmesh.demo.scenario import until
@@ -340,6 +342,19 @@ async def test_a_token_in_plain_text_causes_a_warning(
 def test_a_token_in_the_environment_replaces_the_local_one(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("RAFTMESH_CP_TOKEN", "of a reader")
     assert parse_flags(Connection, "get", "meshes", "--no-config").control_plane().token == "of a reader"
+
+
+async def test_a_context_does_not_ignore_a_token_in_the_environment(
+    cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file = tmp_path / "config"
+    context = ControlPlane("prod", ("http://127.0.0.1:1",)).document()
+    contexts = [{"name": "prod", "controlPlane": "prod"}]
+    file.write_text(json.dumps({"controlPlanes": [context], "contexts": contexts, "currentContext": "prod"}))
+    monkeypatch.setenv("RAFTMESH_CP_TOKEN", "of a reader")
+    assert (
+        'does not apply to the context "prod"' in (await cli("get", "meshes", "--config-file", str(file))).err
+    )
 
 
 @pytest.mark.slow
