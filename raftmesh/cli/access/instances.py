@@ -12,7 +12,7 @@ from raftmesh.cli.command import command, group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import mesh_option
-from raftmesh.cli.output import confirm_write, show
+from raftmesh.cli.output import confirm_write, narration, show
 from raftmesh.cli.parameters import flag, output_option, pass_flags
 
 
@@ -32,7 +32,7 @@ class RevocationFlags:
 
 
 @command("dataplane")
-@click.argument("name")
+@click.argument("name", help="the name of the Dataplane")
 @pass_flags(RevocationFlags)
 @mesh_option()
 @output_option()
@@ -63,7 +63,7 @@ def readmit() -> None:
 
 
 @readmit.command("dataplane")
-@click.argument("name")
+@click.argument("name", help="the name or ID of the revoked instance")
 @mesh_option()
 @output_option()
 @connection_options
@@ -101,16 +101,24 @@ class ReadmissionFlags:
 @readmit.command()
 @pass_flags(ReadmissionFlags)
 @mesh_option()
+@output_option()
 @connection_options
-def expired_tokens(flags: ReadmissionFlags, mesh: str, connection: Connection) -> None:
+def expired_tokens(flags: ReadmissionFlags, mesh: str, output: str, connection: Connection) -> None:
     """Accept the expired tokens of proxies for a while, so that their runners renew them."""
+    with narration(output):
+        readmitted = _readmit_tokens(flags, mesh, connection)
+    show(output, {"readmitted": readmitted})
+
+
+def _readmit_tokens(flags: ReadmissionFlags, mesh: str, connection: Connection) -> list[str]:
+    """List the expired tokens, ask, and return the IDs of those that were readmitted."""
     client = connection.client()
     body = {"mesh": "" if flags.zone_proxies else mesh, "validFor": flags.valid_for}
     listed = client.call("POST", "/tokens/readmissions", body=body).body["expired"]
     tokens = [token for token in listed if flags.name in ("", token["name"])]
     if not tokens:
         print("no such proxy has an expired token that is not revoked")
-        return
+        return []
     for token in tokens:
         attempt = f", refused at {token['address']}" if token["address"] else ""
         print(f"{token['name'] or '(any name)'}: token {token['id']}{attempt}")
@@ -119,6 +127,8 @@ def expired_tokens(flags: ReadmissionFlags, mesh: str, connection: Connection) -
         ids = sorted({token["id"] for token in tokens})
         result = client.call("POST", "/tokens/readmissions", body={**body, "ids": ids}).body
         print(f"these tokens are accepted until {result['until']}; replace those that no runner renews")
+        return ids
+    return []
 
 
 def _revoked_path(mesh: str) -> str:
