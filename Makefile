@@ -252,11 +252,11 @@ KUBE_TOOLS ?= $(abspath .venv-kubernetes)
 ON_KUBERNETES = export KUBE_TOOLS=$(KUBE_TOOLS); [ $$(id -u) != 0 ] || tests/support/kubernetes/cluster.sh tools /tmp;
 
 .PHONY: test-kubernetes
-test-kubernetes: setup
+test-kubernetes: setup opa
 	@$(ON_KUBERNETES) $(BIN)/python -m pytest tests/kubernetes -rs -n 2 --dist loadgroup -m 'not long' $(ARGS)
 
 .PHONY: kubernetes
-kubernetes: setup ## as root, run all tests on a real Kubernetes cluster, also the long ones: [ARGS="-k rolling"]
+kubernetes: setup opa ## as root, run all tests on a real Kubernetes cluster, also the long ones: [ARGS="-k rolling"]
 	@$(ON_KUBERNETES) $(BIN)/python -m pytest tests/kubernetes -rs $(ARGS)
 	@$(ON_KUBERNETES) [ -n '$(ARGS)' ] || $(BIN)/python -m tests.crossings --only other_zone=PODS --worlds 2
 

@@ -27,3 +27,7 @@ class FailsClosed(Violation):
 
 class StrangersCostLittle(Violation):
     """A peer made a replica spend more than the budget for a stranger, a token or a zone."""
+
+
+class NamespaceContained(Violation):
+    """The owner of a namespace, service or mesh affected more than its own proxies and the calls to its services."""

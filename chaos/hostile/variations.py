@@ -71,28 +71,30 @@ def examples(strategy: st.SearchStrategy[T], count: int, number: int = 0) -> lis
     return drawn
 
 
-def fields_of(kind_name: str) -> dict[Path, mi.Type]:
+def fields_of(kind_name: str, depth_max: int = _DEPTH_MAX) -> dict[Path, mi.Type]:
     """The type of each field of a kind's documents that has no fields itself, with labels and status."""
     kind = KINDS[kind_name]
     found: dict[Path, mi.Type] = {("labels",): _LABELS}
-    found.update(_leaves(mi.type_info(kind.spec_type), ("spec",) if kind.wrapped else ()))
+    found.update(_leaves(mi.type_info(kind.spec_type), ("spec",) if kind.wrapped else (), depth_max))
     if kind.status_type is not None:
-        found.update(_leaves(mi.type_info(kind.status_type), ("status",)))
+        found.update(_leaves(mi.type_info(kind.status_type), ("status",), depth_max))
     return found
 
 
-def _leaves(info: mi.Type, path: Path) -> Iterator[tuple[Path, mi.Type]]:
-    if len(path) > _DEPTH_MAX:
+def _leaves(info: mi.Type, path: Path, depth_max: int) -> Iterator[tuple[Path, mi.Type]]:
+    if len(path) > depth_max:
         return
     if isinstance(info, mi.Metadata) and (info.extra or {}).get("format") != "duration":
-        yield from _leaves(info.type, path)
+        yield from _leaves(info.type, path, depth_max)
     elif isinstance(info, mi.UnionType):
-        yield from _leaves(next(each for each in info.types if not isinstance(each, mi.NoneType)), path)
+        yield from _leaves(
+            next(each for each in info.types if not isinstance(each, mi.NoneType)), path, depth_max
+        )
     elif isinstance(info, mi.VarTupleType):
-        yield from _leaves(info.item_type, (*path, 0))
+        yield from _leaves(info.item_type, (*path, 0), depth_max)
     elif isinstance(info, mi.StructType) and info.fields:
         for field in info.fields:
-            yield from _leaves(field.type, (*path, field.encode_name))
+            yield from _leaves(field.type, (*path, field.encode_name), depth_max)
     else:
         yield path, info
 

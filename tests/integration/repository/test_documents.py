@@ -16,6 +16,8 @@ from chaos import guarantees
 from chaos.containers import faults as container_faults
 from chaos.hostile import broken_builds as insecure
 from chaos.hostile import promises, trial
+from chaos.hostile.tenants import broken_builds as unconfined
+from chaos.hostile.tenants.scenario import TENANTS
 from chaos.outages import promises as outage_promises
 from chaos.outages import trial as outage_trial
 from chaos.processes import faults
@@ -179,6 +181,9 @@ def test_every_security_guarantee_names_its_attacks_and_insecure_builds() -> Non
     assert {build.attack for build in insecure.BROKEN} == trial.ATTACKS.keys()
     for promise, row in table.items():
         attacks, builds = (set(re.findall(r"`([^`]+)`", cell)) for cell in row.split("|")[-3:-1])
+        if promise == promises.NamespaceContained.__name__:
+            assert (attacks, builds) == ({tenant.name for tenant in TENANTS}, set(unconfined.BROKEN))
+            continue
         known = [build for build in insecure.BROKEN if build.breaks == promise]
         assert (attacks, builds) == ({each.attack for each in known}, {each.name for each in known}), promise
 
