@@ -249,6 +249,12 @@ def non_negative_duration(value: str | None, path: str) -> Errors:
         yield FieldError(path, "must not be negative when defined")
 
 
+def header_text(text: str | None, path: str) -> Errors:
+    """Refuse the characters for which Envoy rejects a route or cluster that has the text in an HTTP header."""
+    if text and any(character in text for character in "\0\r\n"):
+        yield FieldError(path, "must not contain a line break or a null character")
+
+
 def greater_than_zero(value: int | None, path: str) -> Errors:
     if value is not None and value <= 0:
         yield FieldError(path, "must be greater than 0")

@@ -14,7 +14,7 @@ from mesh.kinds import policy_checks
 from mesh.kinds.base import Duration, Model, PolicyKind
 from mesh.kinds.policy_checks import Errors
 from mesh.kinds.policy_structs import REQUESTS, HeaderName, TargetRef
-from mesh.kinds.traffic.meshratelimit import OnRateLimit
+from mesh.kinds.traffic.meshratelimit import OnRateLimit, response_header_errors
 from mesh.reader import Reader
 from mesh.resource import Resource
 
@@ -167,6 +167,7 @@ def _config(config: PolicyConfig, path: str) -> Errors:
         yield from policy_checks.in_range(
             http.on_rate_limit.status, f"{path}.http.onRateLimit.status", 400, 511
         )
+        yield from response_header_errors(http.on_rate_limit.headers, f"{path}.http.onRateLimit.headers")
 
 
 def _rate(rate: Rate | None, path: str) -> Errors:

@@ -132,6 +132,10 @@ def _config(config: PolicyConfig, path: str) -> Errors:
         yield FieldError(f"{path}.eventLogPath", "must be a valid path when defined")
     if config.http is not None and config.http.path == "":
         yield FieldError(f"{path}.http.path", policy_checks.DEFINED)
+    if config.http is not None:
+        yield from policy_checks.header_text(config.http.path, f"{path}.http.path")
+    if config.grpc is not None:
+        yield from policy_checks.header_text(config.grpc.authority, f"{path}.grpc.authority")
     for index, status in enumerate((config.http and config.http.expected_statuses) or ()):
         yield from policy_checks.in_range(status, f"{path}.http.expectedStatuses[{index}]", 100, 599)
 

@@ -316,6 +316,8 @@ def _hash_policies(policies: Sequence[HashPolicy], path: str) -> Errors:
             yield FieldError(at, policy_checks.DEFINED)
         elif policy.cookie and policy.cookie.path is not None and not policy.cookie.path.startswith("/"):
             yield FieldError(f"{at}.path", "must be an absolute path")
+        elif policy.type == "Header" and policy.header:
+            yield from policy_checks.header_text(policy.header.name, f"{at}.name")
 
 
 def _warn(resource: Resource[MeshLoadBalancingStrategy]) -> Iterator[str]:

@@ -147,6 +147,19 @@ def _config(config: PolicyConfig, path: str) -> Errors:
             yield from policy_checks.greater_than_zero(
                 http.on_rate_limit.status, f"{at}.http.onRateLimit.status"
             )
+            yield from response_header_errors(http.on_rate_limit.headers, f"{at}.http.onRateLimit.headers")
+
+
+def response_header_errors(headers: HeadersToAdd | None, path: str) -> Errors:
+    """Refuse the header for which Envoy rejects a rate limit filter."""
+    if headers is None:
+        return
+    for field, entries in (("set", headers.set), ("add", headers.add)):
+        for index, header in enumerate(entries or ()):
+            if header.name == "host":
+                yield FieldError(
+                    f"{path}.{field}[{index}].name", "a response cannot have the header host; remove it"
+                )
 
 
 def _rate(rate: Rate | None, path: str) -> Errors:
