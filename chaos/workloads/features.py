@@ -17,6 +17,8 @@ _MESH = {"kind": "Mesh"}
 _BACKEND = {"kind": "MeshService", "name": "backend"}
 _SERVERS = {"kind": "Dataplane", "labels": {"kuma.io/workload": "backend"}}
 _RATE = {"requestRate": {"num": 600, "interval": "1s"}}
+# A service with HTTP or gRPC only gets a TCP probe if the probe of its own protocol is disabled.
+_TCP_PROBE = {"tcp": {}, "http": {"disabled": True}, "grpc": {"disabled": True}}
 
 
 def _to(default: Json) -> Json:
@@ -41,7 +43,7 @@ POLICIES: Mapping[str, Json] = {
     "MeshCircuitBreaker": _to({"connectionLimits": {"maxRequests": 500}}),
     "MeshFaultInjection": at_servers({"http": [{"delay": {"value": "1ms", "percentage": 100}}]}),
     "MeshGlobalRateLimit": at_servers({"http": _RATE}),
-    "MeshHealthCheck": _to({"interval": "2s", "noTrafficInterval": "2s", "timeout": "30s", "tcp": {}}),
+    "MeshHealthCheck": _to({"interval": "2s", "noTrafficInterval": "2s", "timeout": "30s", **_TCP_PROBE}),
     "MeshHTTPRoute": {"to": [{"targetRef": _BACKEND, "rules": [route_rule("backend", "/")]}]},
     "MeshJWT": at_servers({"providers": []}),
     "MeshLoadBalancingStrategy": _to({"loadBalancer": {"type": "LeastRequest"}}),
