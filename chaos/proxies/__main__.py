@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from chaos.proxies.broken_builds import BROKEN
 from chaos.proxies.schedule import Schedule, outcome
 from chaos.sim.runner import in_order
+from chaos.workloads.dimensions import Case
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -30,16 +31,19 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--seed", type=int, metavar="N", help="run only this seed, and print its trace")
     parser.add_argument("--logs", action="store_true", help="with --seed: add the log of the workers")
     parser.add_argument("--build", choices=BROKEN, metavar="NAME", help="with --seed: use this broken build")
+    parser.add_argument(
+        "--case", type=Case.parse, help="with --seed: use this case, written as in chaos/proxies/cases.txt"
+    )
     options = parser.parse_args(arguments)
     logging.lastResort = logging.NullHandler()  # workers also log while a finished schedule is torn down
     if options.seed is None:
-        if options.logs or options.build:
-            parser.error("--logs and --build need --seed")
+        if options.logs or options.build or options.case:
+            parser.error("--logs, --build and --case need --seed")
         jobs = options.jobs or len(os.sched_getaffinity(0))
         return _many(options.first_seed, options.seeds, options.minutes, jobs)
-    schedule = Schedule(
-        options.seed, BROKEN[options.build].patches if options.build else {}, logs=options.logs
-    )
+    build = BROKEN.get(options.build)
+    case = options.case or (build.case if build else None)
+    schedule = Schedule(options.seed, build.patches if build else {}, case=case, logs=options.logs)
     found = schedule.violation()
     print("\n".join(schedule.trace))
     if found is not None:

@@ -8,8 +8,11 @@ from typing import Any, NamedTuple
 
 from chaos.guarantees import Violation
 from chaos.proxies import validator
+from chaos.proxies.cases import plain
+from chaos.proxies.processes import BEGIN_S
 from chaos.proxies.schedule import Schedule, outcome
 from chaos.trials import Patches, returns
+from chaos.workloads.dimensions import Case
 from mesh.proxies.serving import said_goodbye
 
 SEEDS_MAX = 30
@@ -22,11 +25,12 @@ class Build(NamedTuple):
     breaks: type[Violation]
     first_seed: int
     patches: Patches
+    case: Case = plain()
 
     def violations(self) -> list[str]:
         """The first schedule that shows what the build breaks, with its violation, if there is one."""
         for seed in range(self.first_seed, self.first_seed + SEEDS_MAX):
-            found = Schedule(seed, self.patches).violation()
+            found = Schedule(seed, self.patches, case=self.case).violation()
             if isinstance(found, self.breaks):
                 return [f"seed {seed}: {type(found).__name__}: {found}"]
         return []
@@ -34,8 +38,9 @@ class Build(NamedTuple):
 
 def of_correct_build(builds: Iterable[Build]) -> list[str]:
     """What the correct build violates in the schedules of these broken ones, which must be nothing."""
-    found = {seed: outcome(seed)[0] for seed in sorted({each.first_seed for each in builds})}
-    return [f"seed {seed}: {violation}" for seed, violation in found.items() if violation]
+    schedules = dict.fromkeys((build.first_seed, build.case) for build in builds)
+    outcomes = [(seed, case, outcome(seed, case)[0]) for seed, case in schedules]
+    return [f"seed {seed}, case {case}: {violation}" for seed, case, violation in outcomes if violation]
 
 
 def _delays(**fields: float) -> Patches:
@@ -84,6 +89,18 @@ BROKEN = {
         validator.ProxyStranded, 7, {"cp.proxies.server.balance:_can_leave": returns(False)}
     ),
     "restore-holds-nothing": Build(
-        validator.OlderEndpoints, 3, {"cp.restore.holds:Holds._hold": returns(None)}
+        validator.OlderEndpoints, 3, {"cp.restore.holds:Holds._hold": returns(None)}, plain("restore")
+    ),
+    "newest-stream-is-the-proxy": Build(
+        validator.InstanceDisplaced,
+        5,
+        {"cp.proxies.lifecycle.duplicates:duplicate_address": returns("")},
+        plain("machine-is-duplicated"),
+    ),
+    "tokens-never-expire": Build(
+        validator.CredentialMisjudged,
+        5,
+        {"cp.auth.tokens:time_for": returns(BEGIN_S + 60)},
+        plain("five-weeks-pass"),
     ),
 }

@@ -18,12 +18,13 @@ from random import Random
 from typing import IO, Any, NamedTuple, TypeVar, cast
 
 from chaos.memory.store import MemoryStore
-from chaos.proxies.processes import BEGIN_S, Machine, Process, now
+from chaos.proxies.processes import BEGIN_S, Machine, Process, now, true_time
 from chaos.trials import Patches, returns
 from cp.pki.certificates.x509 import self_signed
 from cp.process.worker import Component, Worker
 from cp.runtime.settings.loader import load_tree
 from cp.runtime.settings.schema import Config
+from mesh.view import View
 from raftstore.errors import Unavailable, UnknownOutcome
 from raftstore.limits import RESTORE_EPOCH_GAP, SILENCE_S
 from raftstore.port import Checksum, Member, Status
@@ -39,14 +40,12 @@ ELECTION_S = (0.3, 3.0)
 
 @cache
 def settings(node_id: str, workers: int, *, has_peers: bool) -> Config:
-    """Proxies need no tokens, and nothing runs that has no bearing on endpoints and only costs time."""
-    none = {"type": "none"}
+    """Nothing runs that has no bearing on endpoints and only costs time."""
     return load_tree(
         {
             "workers": workers,
             "raft": {"nodeId": node_id, "tlsDir": "/nonexistent" if has_peers else ""},
             "defaults": {"skipMeshCreation": True},
-            "dpServer": {"authn": {"dpProxy": none, "zoneProxy": none}},
             "xdsServer": {
                 "silentProxies": {"retention": f"{RETENTION_S}s"},
                 "consistencyCheckInterval": "0s",
@@ -191,7 +190,7 @@ class Replica(Machine):
         self.workers: list[SimWorker] = []
         self.is_cut, self.has_power = False, True
         self.away_since = math.inf
-        self._applied = 0
+        self.applied = 0
         self._random = Random(cluster.random.random())
 
     @property
@@ -204,10 +203,10 @@ class Replica(Machine):
 
     def format(self, state: State) -> None:
         """Begin with this state, and an empty log."""
-        self._applied = 0
+        self.applied = 0
         self.disk = MemoryStore(
             node_id=self.id,
-            clock_ms=lambda: self.cluster.entries[self._applied].time_ms,
+            clock_ms=lambda: self.cluster.entries[self.applied].time_ms,
             state=state,
             bookmark_s=3600.0,
         )
@@ -260,12 +259,12 @@ class Replica(Machine):
     async def _apply(self) -> None:
         entries = self.cluster.entries
         while True:
-            await self.cluster.until(lambda: self.has_quorum and self._applied < len(entries))
+            await self.cluster.until(lambda: self.has_quorum and self.applied < len(entries))
             await asyncio.sleep(self._random.uniform(0.001, 0.01))
-            while self.has_quorum and self._applied < len(entries):
-                entry = entries[self._applied]
+            while self.has_quorum and self.applied < len(entries):
+                entry = entries[self.applied]
                 outcome = await self.disk.submit(entry.txn)
-                self._applied += 1
+                self.applied += 1
                 if entry.proposer is self:
                     entry.outcome.set_result(outcome)
 
@@ -281,7 +280,7 @@ class Replica(Machine):
 
     async def commit(self, txn: Txn, timeout_s: float) -> Outcome:
         leader = await self._reach_leader(timeout_s)
-        time_ms = int((BEGIN_S + now() + leader.offset_s) * 1000)
+        time_ms = int((true_time() + leader.offset_s) * 1000)
         entry = Entry(txn, time_ms, self, asyncio.get_running_loop().create_future())
         self.cluster.entries.append(entry)
         self.cluster.notify()
@@ -289,7 +288,7 @@ class Replica(Machine):
 
     async def read_index(self, timeout_s: float) -> int:
         await self._reach_leader(timeout_s)
-        return self.disk.state.index + len(self.cluster.entries) - self._applied
+        return self.disk.state.index + len(self.cluster.entries) - self.applied
 
     def status(self) -> Status:
         cluster, index = self.cluster, self.disk.state.index
@@ -317,6 +316,7 @@ class Cluster:
         self.leader: Replica | None = None
         self.term = 0
         self.steady_since = math.inf
+        self._newest_view = View.empty()
         self._progress = asyncio.Event()
         self._election: asyncio.TimerHandle | None = None
         self._consensus = Process(Machine())
@@ -327,6 +327,13 @@ class Cluster:
     @property
     def workers(self) -> list[SimWorker]:
         return [each for replica in self.replicas for each in replica.workers]
+
+    @property
+    def newest_view(self) -> View:
+        """The most recent view that any worker has had."""
+        views = [self._newest_view, *(worker.live.view for worker in self.workers)]
+        self._newest_view = max(views, key=lambda view: view.index)
+        return self._newest_view
 
     async def until(self, condition: Callable[[], object]) -> None:
         while not condition():
@@ -364,6 +371,13 @@ class Cluster:
             self.leader, self.term = self.random.choice(electable), self.term + 1
             self._counts["leader elected"] += 1
         self.changed()
+
+    def compact(self) -> None:
+        """Drop the entries that all replicas have applied."""
+        count = min(replica.applied for replica in self.replicas)
+        del self.entries[:count]
+        for replica in self.replicas:
+            replica.applied -= count
 
     def restore(self, backup: State) -> None:
         """Kill all replicas, and put a backup on their disks."""

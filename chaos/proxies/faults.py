@@ -30,7 +30,7 @@ class Faults:
         self._busy: set[Proxy | Replica] = set()
 
     @contextlib.asynccontextmanager
-    async def _during(self, random: Random, *subjects: Proxy | Replica) -> AsyncIterator[None]:
+    async def during(self, random: Random, *subjects: Proxy | Replica) -> AsyncIterator[None]:
         """The body begins a fault, and this waits for its end."""
         self._busy.update(subjects)
         yield
@@ -61,7 +61,7 @@ class Faults:
         self, random: Random, situation: str, end: Callable[[Proxy], None], among: Sequence[Proxy] = ()
     ) -> None:
         proxies = [random.choice(among)] if among else self._some_proxies(random)
-        async with self._during(random, *proxies):
+        async with self.during(random, *proxies):
             for proxy in proxies:
                 self._world.happens(situation, f"{proxy.name} ({proxy.runner.name})")
                 end(proxy)
@@ -75,9 +75,11 @@ class Faults:
         if chance < 0.4:
             world.happens("proxy restarted", proxy.name)
             proxy.start()
-        elif chance < 0.55:
+            return
+        proxy.is_replaced = True
+        if chance < 0.55:
             world.happens("proxy moved to another address", proxy.name)
-            world.add(proxy.service, name=proxy.name, runner=proxy.runner)
+            world.add(proxy.service, copy_of=proxy)
         else:
             world.happens("proxy replaced", proxy.name)
             world.add(proxy.service, runner=proxy.runner)
@@ -99,7 +101,7 @@ class Faults:
         addresses = frozenset(each.address for each in proxies)
         cut = Cut("closed" if random.random() < 0.5 else "dropped", addresses, frozenset(replicas))
         between = f"{' '.join(sorted(addresses))} | {_ids(cut.replicas)}"
-        async with self._during(random):
+        async with self.during(random):
             self._world.happens(f"{what} ({cut.kind})", between)
             self._world.network.cut(cut)
         self._world.note(f"healed: {between}")
@@ -125,7 +127,7 @@ class Faults:
     async def cut_replica_from_peers(self, random: Random) -> None:
         replicas = self._some_replicas(random) if len(self._cluster.replicas) > 1 else []
         if replicas:
-            async with self._during(random, *replicas):
+            async with self.during(random, *replicas):
                 self._world.happens("replica cut from its peers", _ids(replicas))
                 self._set_cut(replicas, is_cut=True)
             self._world.note(f"back with its peers: {_ids(replicas)}")
@@ -145,7 +147,7 @@ class Faults:
                 "worker": [random.choice(workers)],
             }
             what = random.choice(list(choices))
-            async with self._during(random, replica):
+            async with self.during(random, replica):
                 if what == "worker":
                     await self._kill_one_of(choices[what][0], Random(now()))
                 self._world.happens(f"{what} frozen", replica.id)
@@ -184,7 +186,7 @@ class Faults:
         replicas, how = self._some_replicas(random), random.choice(("stopped", "killed", "lost power"))
         if random.random() < 0.3:
             self._world.spawn(self.kill_proxy(Random(random.random())))
-        async with self._during(random, *replicas):
+        async with self.during(random, *replicas):
             for replica in replicas:
                 self._world.happens(f"replica {how}", replica.id)
                 await replica.stop() if how == "stopped" else replica.kill(loses_power=how == "lost power")

@@ -131,10 +131,13 @@ class Network:
     def _between(self, address: str, replica: Replica) -> set[str]:
         return {each.kind for each in self._cuts if address in each.addresses and replica in each.replicas}
 
-    def _update(self) -> None:
+    def forget_closed(self) -> None:
         self._connections = [
             each for each in self._connections if each.is_open or each.clear_since == math.inf
         ]
+
+    def _update(self) -> None:
+        self.forget_closed()
         for connection in self._connections:
             kinds = self._between(connection.address, connection.worker.replica)
             connection.drop_packets("dropped" in kinds)

@@ -22,6 +22,7 @@ from chaos.virtual_time import VirtualLoop
 T = TypeVar("T")
 
 BEGIN_S = 1.8e9  # Unix seconds at which a simulation begins
+DAY_S = 86_400
 CALLBACKS_MAX = 400_000  # ten times those of a long schedule
 _CURRENT: contextvars.ContextVar[Process | None] = contextvars.ContextVar("process", default=None)
 
@@ -37,6 +38,16 @@ def _owner(handle: Any) -> str:
 def now() -> float:
     """Seconds since the simulation began."""
     return asyncio.get_running_loop().time()
+
+
+def true_time() -> float:
+    """Return the time of a correct system clock, in Unix seconds."""
+    return cast("ProcessLoop", asyncio.get_running_loop()).true_time()
+
+
+def pass_time(seconds: float) -> None:
+    """Advance all system clocks, but not `now`. No process may be running."""
+    cast("ProcessLoop", asyncio.get_running_loop()).switched_off_s += seconds
 
 
 class Machine:
@@ -71,6 +82,11 @@ class Process:
     def kill(self) -> None:
         self.runs, self.is_dead = False, True
 
+    def release(self) -> None:
+        """End the tasks of a dead process, so that their memory is freed."""
+        self.runs = True
+        cast("ProcessLoop", asyncio.get_running_loop()).cancel_tasks(self)
+
 
 class _Ready(deque[asyncio.Handle]):
     """The queue of a loop. It hands out `nothing` in place of a callback whose process does not run."""
@@ -104,13 +120,28 @@ class ProcessLoop(VirtualLoop):
         nothing = asyncio.Handle(int, (), self)
         nothing.cancel()
         self._ready = _Ready(nothing)
-        self._tasks: dict[asyncio.Task[Any], None] = {}
+        self._tasks: dict[asyncio.Task[Any], Process | None] = {}
+        self.switched_off_s = 0.0
+
+    def true_time(self) -> float:
+        return BEGIN_S + self.switched_off_s + self.time()
 
     def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
         task = super().create_task(coro, **options)
-        self._tasks[task] = None
+        context = options.get("context")
+        self._tasks[task] = _CURRENT.get() if context is None else context.get(_CURRENT)
         task.add_done_callback(self._tasks.pop)
         return task
+
+    def run_in_executor(self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:  # type: ignore[override,unused-ignore]
+        """Run the function at once. Virtual time would run away while a real thread signs a certificate."""
+        return super().run_in_executor(None, func, *args)
+
+    def cancel_tasks(self, process: Process) -> None:
+        for task, owner in self._tasks.items():
+            if owner is process:
+                task.cancel()
+        self.resume()
 
     def _run_once(self) -> None:
         """A timer may fire a rounding error early, and be set again for the rest, as that of a health stream is. A real
@@ -143,19 +174,19 @@ def run(work: Coroutine[Any, Any, T]) -> T:
             loop.set_exception_handler(lambda *_: None)
             loop.end()
 
-    with _clocks(loop.time), asyncio.Runner(loop_factory=lambda: loop) as runner:
+    with _clocks(loop), asyncio.Runner(loop_factory=lambda: loop) as runner:
         return runner.run(ended())
 
 
 @contextlib.contextmanager
-def _clocks(elapsed: Callable[[], float]) -> Iterator[None]:
+def _clocks(loop: ProcessLoop) -> Iterator[None]:
     """Replace the clocks of the module `time`, also where they are the default of a parameter. Work takes no time."""
 
     def system() -> float:
         process = _CURRENT.get()
-        return BEGIN_S + elapsed() + (process.machine.offset_s if process else 0.0)
+        return loop.true_time() + (process.machine.offset_s if process else 0.0)
 
-    clocks = {"time": system, "monotonic": elapsed, "perf_counter": elapsed, "thread_time": float}
+    clocks = {"time": system, "monotonic": loop.time, "perf_counter": loop.time, "thread_time": float}
 
     def replaced(default: Any) -> Any:
         name = _clock_name(default)

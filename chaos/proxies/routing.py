@@ -5,10 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from chaos.workloads.dimensions import Case, Workload
 from xds.proto import msg_of_url
-from xds.types import CLUSTER, ENDPOINT, LISTENER
+from xds.types import CHECKED, CLUSTER, ENDPOINT, LISTENER
 
 _TAKES_REQUESTS = (0, 1)  # envoy.config.core.v3.HealthStatus: UNKNOWN, HEALTHY
+# This is in the type URL of the filter, also if its configuration is discovered.
+_HTTP_MANAGER = b"HttpConnectionManager"
 
 
 class Route(NamedTuple):
@@ -34,12 +37,14 @@ class Route(NamedTuple):
         return ", ".join(parts if self.speaks_http else [*parts, "no HTTP listener"])
 
 
-def route_of(resources: Mapping[str, Mapping[str, bytes]], service: str, port: int, before: Route) -> Route:
+def route_of(
+    case: Case, resources: Mapping[str, Mapping[str, bytes]], service: str, port: int, before: Route
+) -> Route:
     """The route to a service whose outbound has this port. While a cluster warms, its former version serves."""
     listeners = resources.get(LISTENER, {})
-    speaks_http = any(
-        b"HttpConnectionManager" in listeners[name] for name in listeners if name.endswith(f":{port}")
-    )
+    bodies = [listeners[name] for name in listeners if name.endswith(f":{port}")]
+    may_be_tcp = "MeshTCPRoute" in case.features
+    speaks_http = any(may_be_tcp or _HTTP_MANAGER in body for body in bodies)
     name = next((each for each in resources.get(CLUSTER, ()) if service in each), None)
     if name is None:
         return Route(speaks_http)
@@ -56,4 +61,11 @@ def route_of(resources: Mapping[str, Mapping[str, bytes]], service: str, port: i
     }
     best = min(priorities.values(), default=0)
     first = frozenset(address for address, priority in priorities.items() if priority == best)
-    return Route(speaks_http, frozenset(priorities), first, bool(cluster.health_checks))
+    # The probes of a MeshHealthCheck do not excuse a death that the control plane has missed.
+    is_checked = bool(cluster.health_checks) and assignment.cluster_name.endswith(CHECKED)
+    return Route(speaks_http, frozenset(priorities), first, is_checked or is_always_checked(case))
+
+
+def is_always_checked(case: Case) -> bool:
+    """Return whether callers avoid dead endpoints by themselves, as gRPC does."""
+    return case.workload is Workload.PROXYLESS

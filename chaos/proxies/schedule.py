@@ -12,11 +12,15 @@ from functools import cache
 from random import Random
 
 from chaos.proxies import processes
+from chaos.proxies.case_faults import CASE_FAULTS
+from chaos.proxies.cases import case_of
 from chaos.proxies.cluster import CLEANUP_AGE_S, WITHOUT_SOCKETS
+from chaos.proxies.deployment.kubernetes import ADMITTING_PODS
 from chaos.proxies.faults import OF_NETWORK, OF_PROXIES, OF_REPLICAS, Faults
 from chaos.proxies.processes import now
 from chaos.proxies.world import World
 from chaos.trials import Patches, apply
+from chaos.workloads.dimensions import Case, Workload
 
 DURATION_S = 150.0
 SETTLE_S = CLEANUP_AGE_S + 300.0
@@ -25,12 +29,15 @@ _ONE_KEY: Patches = {"cryptography.hazmat.primitives.asymmetric.rsa:generate_pri
 
 
 class Schedule:
-    """One seed. Every third restores a backup. patches: those of a broken build.
+    """One seed. patches: those of a broken build. case: replaces the case of the seed.
 
     counts: how often each situation occurred. trace: what happened; with `logs`, also the workers' log.
     """
 
-    def __init__(self, seed: int, patches: Patches | None = None, *, logs: bool = False) -> None:
+    def __init__(
+        self, seed: int, patches: Patches | None = None, *, case: Case | None = None, logs: bool = False
+    ) -> None:
+        self.case = case or case_of(seed)
         self.seed, self._patches, self._logs = seed, patches or {}, logs
         self.counts: Counter[str] = Counter()
         self.trace: list[str] = []
@@ -38,8 +45,9 @@ class Schedule:
     def violation(self) -> Exception | None:
         """Run it in virtual time; returns what was violated."""
         random.seed(self.seed)  # for the jitter of the control plane
+        for_pods = ADMITTING_PODS if self.case.workload is Workload.POD else {}
         try:
-            with apply({**WITHOUT_SOCKETS, **_ONE_KEY}), apply(self._patches):
+            with apply({**WITHOUT_SOCKETS, **_ONE_KEY, **for_pods}), apply(self._patches):
                 processes.run(self._run())
         except Exception as error:  # noqa: BLE001 - whatever a worker raises is a finding
             return error
@@ -48,8 +56,8 @@ class Schedule:
     async def _run(self) -> None:
         chance = Random(self.seed)
         size, workers_each = chance.choice(((3, 1), (3, 1), (3, 1), (3, 1), (1, 1), (1, 2), (3, 2)))
-        world = World(chance, size, workers_each, self.counts, self.trace)
-        world.note(f"{size} replicas with {workers_each} workers each")
+        world = World(self.case, chance, size, workers_each, self.counts, self.trace)
+        world.note(f"{size} replicas with {workers_each} workers each; case {self.case}")
         with self._logging_to(world):
             story = world.spawn(self._story(world, Random(chance.random())))
             story.add_done_callback(
@@ -63,9 +71,10 @@ class Schedule:
         # Each schedule has a mix of its own: with all faults at once, few limits would ever run out.
         groups = [each for each in (OF_NETWORK, OF_REPLICAS, OF_REPLICAS) if chance.random() < 0.6]
         mix = [*OF_PROXIES, *(each for group in groups for each in chance.sample(group, 3))]
-        pause_s, end = chance.choice((6.0, 15.0, 30.0)), now() + DURATION_S
-        if self.seed % 3 == 0:
-            running.append(world.spawn(faults.restore(Random(chance.random()))))
+        pause_s = chance.choice((6.0, 15.0, 30.0))
+        if self.case.fault != "none":
+            running += await CASE_FAULTS[self.case.fault](world, faults, Random(chance.random()))
+        end = now() + DURATION_S
         while now() < end:
             running.append(world.spawn(chance.choice(mix)(faults, Random(chance.random()))))
             await asyncio.sleep(chance.expovariate(1 / pause_s))
@@ -89,8 +98,8 @@ class Schedule:
             logging.disable(disabled)
 
 
-def outcome(seed: int) -> tuple[str, Counter[str]]:
+def outcome(seed: int, case: Case | None = None) -> tuple[str, Counter[str]]:
     """The violation of a seed or "", and how often each situation occurred."""
-    schedule = Schedule(seed)
+    schedule = Schedule(seed, case=case)
     found = schedule.violation()
     return "" if found is None else f"{type(found).__name__}: {found}", schedule.counts

@@ -9,12 +9,18 @@ from __future__ import annotations
 import math
 from collections import Counter, defaultdict
 from collections.abc import Sequence
+from typing import Any
 
+from cryptography import x509
+
+from chaos.guarantees import Violation
 from chaos.outages.promises import NeverBackwards, SilenceIsNotDeath
 from chaos.proxies.cluster import CLEANUP_AGE_S, RETENTION_S, Cluster
-from chaos.proxies.processes import now
+from chaos.proxies.processes import now, true_time
 from chaos.proxies.proxy import KUMA_DP, Proxy
-from chaos.proxies.routing import Route
+from chaos.proxies.routing import Route, is_always_checked
+from xds.proto import msg_of_url
+from xds.types import SECRET
 
 # Seconds for which a dead instance may get requests: if its worker saw the connection close, if that worker has failed
 # as well, and if nothing was seen.
@@ -63,17 +69,41 @@ class OlderEndpoints(NeverBackwards):
     """After a restore, a caller got endpoints that it had already left behind, or lost one that is newer."""
 
 
+class InstanceDisplaced(SilenceIsNotDeath):
+    """A copy of a machine became an endpoint while the original was in touch with the control plane."""
+
+
+class CredentialMisjudged(Violation):
+    """A proxy was admitted with an invalid credential, or was left with an invalid certificate."""
+
+
+def check_certificates(proxy: Proxy) -> None:
+    """Raise CredentialMisjudged if a proxy has a certificate that is not valid now."""
+    for name, body in proxy.client.resources.get(SECRET, {}).items():
+        secret: Any = msg_of_url(SECRET).FromString(body)
+        if chain := secret.tls_certificate.certificate_chain.inline_bytes:
+            leaf = x509.load_pem_x509_certificate(chain)
+            if (
+                not leaf.not_valid_before_utc.timestamp()
+                <= true_time()
+                < leaf.not_valid_after_utc.timestamp()
+            ):
+                raise CredentialMisjudged(f"the certificate {name} of {proxy.name} is not valid now")
+
+
 class Validator:
     """Call `route_changed` for each change at a caller, and `check` twice a second. Both raise a Violation.
 
     restored_at: of the last restore. confirming_since: when the operator began to confirm what it holds back.
-    confirmed_at: when there last was something to confirm.
+    confirmed_at: when there last was something to confirm. originals: the machine from which each clone was copied.
     """
 
     def __init__(self, cluster: Cluster, proxies: Sequence[Proxy], counts: Counter[str]) -> None:
         self._cluster, self._proxies, self._counts = cluster, proxies, counts
         self.restored_at = self.confirmed_at = -math.inf
         self.confirming_since = math.inf
+        self.originals: dict[Proxy, Proxy] = {}
+        self._contested: set[str] = set()
         self._heard_at: dict[Proxy, float] = defaultdict(lambda: -math.inf)
         # By (caller, address): when the caller last had it in its first priority.
         self._first_until: dict[tuple[Proxy, str], float] = {}
@@ -87,7 +117,15 @@ class Validator:
         return next(each for each in self._proxies if each.address == address)
 
     def _instances(self, service: str) -> list[Proxy]:
-        return [each for each in self._proxies if each.service == service]
+        return [proxy for proxy in self._proxies if proxy.service == service and proxy not in self.originals]
+
+    def _is_contested(self, service: str) -> bool:
+        """Whether a clone may have taken the place of an instance. Then only the final state is checked."""
+        for clone, original in self.originals.items():
+            is_disturbed = max(original.in_touch_since, self._cluster.steady_since) > clone.started_at
+            if is_disturbed and not clone.process.is_dead:
+                self._contested.add(original.service)
+        return service in self._contested
 
     # --- what must never happen ---
 
@@ -95,6 +133,11 @@ class Validator:
         after = caller.routes[service]
         self._counts["caller checks silent instances"] += after.is_checked and not before.is_checked
         self._counts["caller keeps a last resort"] += bool((after.listed - after.first) & before.first)
+        if self._is_contested(service):
+            return
+        for clone in self.originals:
+            if clone.address in after.listed:
+                raise InstanceDisplaced(f"{caller.name} got the clone {_named(clone)}: {after}")
         # An operator who confirms a difference accepts that it may be a step back.
         if self.confirmed_at < max(self.restored_at, self._released_at[caller] - 0.1) or self.restored_at < 0:
             for address in sorted(before.listed - after.listed):
@@ -110,6 +153,9 @@ class Validator:
             return
         # A caller that was away may get the news of an earlier Envoy at this address, or of an earlier silence.
         if instance.leaving_since < math.inf or instance.listening_since > now() - NEWS_S:
+            return
+        # The same holds for an Envoy that has started from its cache, until the control plane has heard of it.
+        if instance.admitted_at > now() - NEWS_S:
             return
         heard_at = self._heard_at[instance]
         what = f"{caller.name} lost {_named(instance)}, which runs and was last heard at {heard_at:.1f}"
@@ -175,6 +221,8 @@ class Validator:
         for caller in self._proxies:
             if caller.in_touch_since < now() - NEWS_S and self._released_at[caller] >= self.restored_at:
                 for service, route in caller.routes.items():
+                    if self._is_contested(service):
+                        continue
                     for instance in self._instances(service):
                         self._check_instance(caller, instance, route)
 
@@ -239,6 +287,8 @@ class Validator:
     def _deleted_at(self, instance: Proxy) -> float:
         """From when a dead instance must be no endpoint: after the retention time if no other is missing, otherwise
         after the clean-up age; never while it is the last."""
+        if instance.is_pod:
+            return math.inf  # Kubernetes decides when a pod is deleted
         peers = [each for each in self._instances(instance.service) if each.leaving_since == math.inf]
         served = min((max(each.in_touch_since, each.listening_since) for each in peers), default=math.inf)
         silent_at = max(self._unused_at(instance), self._cluster.steady_since)
@@ -256,7 +306,7 @@ class Validator:
                 return f"{_named(proxy)} has no stream, or no configuration"
             for service, route in proxy.routes.items():
                 alive = frozenset(each.address for each in running if each.service == service)
-                if route != Route(True, alive, alive):
+                if route != Route(True, alive, alive, is_always_checked(proxy.case)):
                     return f"{proxy.name} has for {service}: {route}; alive are {' '.join(sorted(alive))}"
         return ""
 

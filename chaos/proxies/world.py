@@ -3,22 +3,26 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import itertools
 import logging
 import math
 from collections import Counter
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Iterator
+from ipaddress import IPv4Network
 from random import Random
 from typing import Any
 
 from chaos.guarantees import Violation
 from chaos.proxies.cluster import Cluster, SimWorker
+from chaos.proxies.deployment import documents, kubernetes
 from chaos.proxies.network import Network
 from chaos.proxies.processes import now
-from chaos.proxies.proxy import KUMA_DP, MESH, OURS, Proxy, Runner
+from chaos.proxies.proxy import KUMA_DP, OURS, Proxy, Runner
 from chaos.proxies.routing import Route
 from chaos.proxies.validator import LiveInstanceUnused, Validator
 from chaos.trials import RigFailed
+from chaos.workloads.dimensions import Case, Workload
 from cp.problems import Problem
 from cp.restore.epoch import epoch_number, epoch_of
 from cp.restore.witnesses import held_proxies
@@ -26,9 +30,11 @@ from cp.write.operations import PutOp
 from cp.write.writer import Origin
 from mesh.records import RESTORE_EPOCH
 from mesh.records.values import Epoch
+from mesh.resource import Resource
 from raftstore.errors import StoreError
 
 CHECK_S = 0.5
+_NETWORK = IPv4Network("10.1.0.0/16")
 
 
 class WorkerFailed(Violation):
@@ -39,9 +45,10 @@ class World(logging.Handler):
     """failure: gets the first violation, and any error of the simulation itself. It also handles the workers' log."""
 
     def __init__(
-        self, random: Random, size: int, workers_each: int, counts: Counter[str], trace: list[str]
+        self, case: Case, random: Random, size: int, workers_each: int, counts: Counter[str], trace: list[str]
     ) -> None:
         super().__init__()
+        self.case = case
         self.random, self.counts, self._trace = random, counts, trace
         self.cluster = Cluster(Random(random.random()), size, workers_each, counts)
         self.network = Network()
@@ -83,17 +90,37 @@ class World(logging.Handler):
 
     # --- proxies ---
 
-    def add(self, service: str, *, name: str = "", runner: Runner | None = None) -> Proxy:
-        """Start a proxy at a new address."""
+    def add(self, service: str, *, runner: Runner | None = None, copy_of: Proxy | None = None) -> Proxy:
+        """Start a proxy at a new address. A copy has the name, the runner and the disk of its original."""
         number, random = next(self._numbers), Random(self.random.random())
+        name = f"{service}-{number}"
+        if self.case.workload is Workload.POD:
+            name += f".{kubernetes.NAMESPACE}"
+        if copy_of is not None:
+            name = copy_of.name
+            runner = copy_of.runner
+        if self.case.workload is Workload.PROXYLESS:
+            runner = OURS
         runner = runner or (KUMA_DP if random.random() < 0.3 else OURS)
-        name = name or f"{service}-{number}"
-        proxy = Proxy(name, f"10.1.0.{number}", runner, self.cluster, self.network, random)
+        address = str(_NETWORK[number])
+        proxy = Proxy(name, address, runner, self.case, self.cluster, self.network, random)
+        # A pod that moves is a new pod with the same name.
+        if copy_of is None or (proxy.is_pod and copy_of.is_replaced):
+            proxy.provision()
+        else:
+            proxy.given_token = copy_of.given_token
+            # The cached listeners cannot be bound at another address.
+            proxy.disk = dataclasses.replace(copy_of.disk, cache=None)
         proxy.on_route, proxy.on_event = self._route_changed, self._event
         self.proxies.append(proxy)
         self.note(f"{name} starts at {proxy.address} under {runner.name}")
         proxy.start()
         return proxy
+
+    def _pods(self) -> Iterator[Resource]:
+        for proxy in self.proxies:
+            if not proxy.is_replaced and proxy not in self.validator.originals:
+                yield kubernetes.pod_dataplane(proxy.dataplane, uid=proxy.address, is_ready=proxy.is_ready)
 
     def _event(self, proxy: Proxy, what: str) -> None:
         self.counts[f"proxy {what}"] += 1
@@ -109,13 +136,19 @@ class World(logging.Handler):
 
     # --- phases ---
 
-    async def prepare(self, instances: int) -> None:
-        """Start the replicas, create the mesh, and start two callers, that many backends and one ledger."""
+    async def start_control_plane(self) -> None:
+        """Start the replicas, and create the mesh of the case."""
         for replica in self.cluster.replicas:
             replica.start()
         await self.cluster.until(lambda: self.cluster.steady_since < math.inf)
-        mesh = {"type": "Mesh", "name": MESH, "skipCreatingInitialPolicies": ["*"]}
-        await self._write(self.cluster.workers[0], mesh)
+        for document in documents.resources(self.case):
+            await self.write(self.cluster.workers[0], document)
+        if self.case.workload is Workload.POD:
+            self.spawn(kubernetes.copy_pods(self.cluster, self._pods))
+
+    async def prepare(self, instances: int) -> None:
+        """Start the control plane, two callers, that many backends and one ledger."""
+        await self.start_control_plane()
         for service in ["backend"] * instances + ["ledger"]:
             self.add(service)
         await asyncio.sleep(1.0)
@@ -141,7 +174,7 @@ class World(logging.Handler):
 
     # --- the operator ---
 
-    async def _write(self, worker: SimWorker, document: dict[str, Any]) -> None:
+    async def write(self, worker: SimWorker, document: dict[str, Any]) -> None:
         await worker.process.spawn(worker.resources.write([PutOp(document)], Origin("operator")))
 
     async def _operate(self) -> None:
@@ -159,7 +192,7 @@ class World(logging.Handler):
             self.happens("operator confirms", "; ".join(f"{key.name}: {held[key].changes}" for key in held))
             self.validator.confirmed_at = now()
             try:
-                await self._write(
+                await self.write(
                     worker,
                     RESTORE_EPOCH.document(Epoch(epoch.id, (*epoch.confirmed, *tokens)), epoch_number(view)),
                 )

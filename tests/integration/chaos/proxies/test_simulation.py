@@ -2,16 +2,28 @@
 
 from __future__ import annotations
 
+import asyncio
+import copy
 import subprocess
 import sys
+from collections import Counter
+from random import Random
 
 import pytest
 
+from chaos.proxies import processes
+from chaos.proxies.cases import computed_cases, plain, stored_cases
+from chaos.proxies.cluster import WITHOUT_SOCKETS
+from chaos.proxies.deployment.documents import resources
 from chaos.proxies.schedule import Schedule
+from chaos.proxies.world import World
+from chaos.trials import apply
+from chaos.workloads.dimensions import Workload
+from chaos.workloads.features import POLICIES
 
 
 def test_a_dead_stream_does_not_undo_the_goodbye_of_its_successor() -> None:
-    schedule = Schedule(4)
+    schedule = Schedule(4, case=plain())
     assert schedule.violation() is None
     assert all(
         schedule.counts[each] for each in ("proxy lost power", "proxy restarted", "proxy said goodbye")
@@ -19,19 +31,46 @@ def test_a_dead_stream_does_not_undo_the_goodbye_of_its_successor() -> None:
 
 
 def test_the_last_proxy_to_return_from_a_long_outage_is_not_deleted() -> None:
-    schedule = Schedule(27667282)
+    schedule = Schedule(27667282, case=plain())
     assert schedule.violation() is None
     assert schedule.counts["replica cut from all proxies (dropped)"]
 
 
 def test_the_hold_of_many_ends_with_the_clean_up_age() -> None:
-    assert Schedule(27667375).violation() is None
+    assert Schedule(27667375, case=plain()).violation() is None
+
+
+@pytest.mark.slow
+def test_the_seeds_have_the_covering_array_of_all_dimensions() -> None:
+    assert stored_cases() == computed_cases(), "run `python -m chaos.proxies.cases`"
+
+
+@pytest.mark.slow
+def test_each_row_of_the_policies_changes_the_configuration_of_a_proxy() -> None:
+    case = plain()._replace(workload=Workload.REDIRECTED)
+
+    async def rows_without_effect() -> list[str]:
+        world = World(case, Random(0), 1, 1, Counter(), [])
+        await world.prepare(instances=1)
+        kinds = []
+        # In this order, the MeshTCPRoute is written before the MeshHTTPRoute that takes precedence.
+        for kind in reversed(list(POLICIES)):
+            before = [copy.deepcopy(proxy.client.resources) for proxy in world.proxies]
+            _, policy = resources(case._replace(features=frozenset({kind})))
+            await world.write(world.cluster.workers[0], policy)
+            await asyncio.sleep(2.0)
+            if before == [proxy.client.resources for proxy in world.proxies]:
+                kinds.append(kind)
+        return kinds
+
+    with apply(WITHOUT_SOCKETS):
+        assert processes.run(rows_without_effect()) == []
 
 
 @pytest.mark.slow
 @pytest.mark.long
 def test_the_trace_of_a_seed_repeats() -> None:
-    command = [sys.executable, "-m", "chaos.proxies", "--seed", "3"]
+    command = [sys.executable, "-m", "chaos.proxies", "--seed", "4"]
     first, second = (
         subprocess.run(command, capture_output=True, text=True, check=True).stdout for _ in range(2)
     )
