@@ -17,6 +17,9 @@ _KUMA = {each for each in OtherZone if each.is_kuma}
 _ON_KUBERNETES = {each for each in OtherZone if each.is_on_kubernetes}
 _TAKES_PART = but(OtherZone.RAFTMESH)  # that value also stands for a case without another zone
 _INBOUND = fields("from", "rules") | kinds("MeshOPA")
+_AT_EGRESSES = fields("rules") & kinds(
+    "MeshAccessLog", "MeshFaultInjection", "MeshRateLimit", "MeshTimeout", "MeshTrafficPermission"
+)
 _NOT_BUILTIN = but(Via.BUILTIN_GATEWAY)
 _MESH = {"type": "Mesh", "name": "example"}
 _IDENTITY = resource("MeshIdentity", "example", "main", IDENTITY)
@@ -117,9 +120,20 @@ _IDENTITIES = (
 
 _SELECTORS = (
     impossible(
-        "The mesh has no proxy in front of these destinations.",
+        "The mesh has no proxy in front of another mesh's gateway.",
         policy=_INBOUND,
-        destination={To.EXTERNAL, To.OTHER_MESH},
+        destination={To.OTHER_MESH},
+    ),
+    impossible(
+        "In front of an external service, only an egress that is a Dataplane can be selected.",
+        policy=_INBOUND,
+        destination={To.EXTERNAL},
+        path=but(Via.ZONE_DATAPLANES),
+    ),
+    impossible(
+        "For incoming traffic, an egress takes only `rules` of logs, faults, rate limits, timeouts and permissions.",
+        policy=_INBOUND - _AT_EGRESSES,
+        destination={To.EXTERNAL},
     ),
     impossible("A policy for a whole proxy has no sections.", policy=fields("default"), by={By.SECTION}),
     impossible(

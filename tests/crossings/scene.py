@@ -71,6 +71,8 @@ class Scene:
         self.caller = await self.world.party(caller_of(self.case))
         if self.target.sort.hosts:
             self.server = await self.world.party(self.target.sort.hosts[0])
+        elif self.case.path is Path.ZONE_DATAPLANES:
+            (self.server,) = await self.world.passed(self.target.sort)
 
     async def until(self, what: str, condition: Callable[[], Awaitable[T | None]]) -> T:
         """The first true result of `condition`. Raises Violated."""
@@ -93,8 +95,9 @@ class Scene:
         if case.policy.kind == "MeshOPA":
             return {"targetRef": _dataplane(self.server, case.by)} | given
         if field in ("from", "rules"):
+            section = target.name if target.sort.hosts else "egress"
             top = _dataplane(self.server, case.by) | (
-                {"sectionName": target.name} if case.by is By.SECTION else {}
+                {"sectionName": section} if case.by is By.SECTION else {}
             )
             source = {"targetRef": {"kind": "Mesh"}} if field == "from" else {}
             return {"targetRef": top, field: [source | given]}

@@ -40,7 +40,10 @@ def neighbour(scene: Scene) -> Target | None:
     case = scene.case
     if case.policy.field == "to":
         return None if case.path is Path.BUILTIN_GATEWAY else scene.second
-    is_own_port = case.by is By.SECTION and case.destination is not Destination.OTHER_MESH
+    is_own_port = case.by is By.SECTION and case.destination not in (
+        Destination.OTHER_MESH,
+        Destination.EXTERNAL,
+    )
     return scene.second if case.policy.field != "default" and is_own_port else None
 
 

@@ -108,9 +108,7 @@ RULES: tuple[Rule, ...] = (
     ),
     impossible(
         "A builtin gateway takes the settings of requests by listener or route, and a producer can name neither.",
-        policy=kinds(
-            "MeshHTTPRoute", "MeshLoadBalancingStrategy", "MeshRetry", "MeshTCPRoute", "MeshTimeout"
-        ),
+        policy=kinds("MeshHTTPRoute", "MeshRetry", "MeshTCPRoute", "MeshTimeout"),
         path={Via.BUILTIN_GATEWAY},
         written={Written.PRODUCER},
     ),

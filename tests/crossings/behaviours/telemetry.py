@@ -33,7 +33,9 @@ async def access_log(scene: Scene) -> None:
     proxy = scene.caller if is_outbound else scene.server
     path = proxy.log_dir / f"{uuid.uuid4().hex}.log"
     file = proxy.file(path)
-    start = f"{'OUTBOUND' if is_outbound else 'INBOUND'} {scene.mesh} "
+    # An egress logs the calls that it receives as leaving the mesh.
+    is_leaving = is_outbound or scene.case.destination is Destination.EXTERNAL
+    start = f"{'OUTBOUND' if is_leaving else 'INBOUND'} {scene.mesh} "
     lines = set() if has_requests(scene) else {f"{start}-"}
     spared: set[str] = set()
 

@@ -100,6 +100,14 @@ def edit_gateway_listener(draft: Draft, listener: GatewayListener) -> None:
     _edit_proxies(draft, listener.to_configs)
 
 
+def hashing_config(destinations: Iterable[KindConfigs]) -> KindConfigs:
+    """Return the config of this kind for the first of a route's destinations that has hash policies."""
+    for configs in destinations:
+        if _hash_policies(configs):
+            return tuple((kind, text) for kind, text in configs if kind == KIND.name)
+    return ()
+
+
 def _edit_proxies(draft: Draft, configs: KindConfigs) -> None:
     if any(policy.type in ("Connection", "SourceIP") for policy in _hash_policies(configs)):
         for proxy in hcm.tcp_proxies(draft):

@@ -7,8 +7,9 @@ a listener also returns all clusters to which it refers (make before break needs
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
+from functools import partial
 from typing import Any, NamedTuple
 
 import msgspec
@@ -146,6 +147,11 @@ class Backends:
         )
         self._legacy = legacy
         self._items: dict[str, tuple[Item, ...]] = {}
+        self._configs: dict[str, Callable[[], KindConfigs]] = {}
+
+    def configs_of(self, cluster: str) -> KindConfigs:
+        """Return the policy configs for the destination of a cluster; none if it has not been added."""
+        return self._configs[cluster]() if cluster in self._configs else ()
 
     def items(self) -> Iterator[Item]:
         """Yield the clusters and assignments of all references, in their order."""
@@ -157,6 +163,9 @@ class Backends:
         name = cluster_name(facts, port, self._profile)
         if name not in self._items:
             self._items[name] = backend_items(self._ctx, self._profile, facts.kind, facts.name, port.number)
+            self._configs[name] = partial(
+                policy_sets.destination_configs, self._ctx, self._profile.policies, facts.kri, port.section
+            )
         return name
 
     def add_service(self, tags: Pairs) -> str:
@@ -165,6 +174,9 @@ class Backends:
         name = tagged_cluster_name(named, dict(self._profile.gateway or ()))
         if name not in self._items:
             self._items[name] = service_backend_items(self._ctx, self._profile, name, tags)
+            self._configs[name] = partial(
+                policy_sets.service_configs, self._ctx, self._profile.policies, named.get(SERVICE_TAG, "")
+            )
         return name
 
     def add_ref(self, kri: str, ref: Mapping[str, Any], *, http: bool = False) -> str:

@@ -13,6 +13,7 @@ from mesh.policy.merging.merge import hash_matches
 from mesh.work import spend
 from xds.engine import Context
 from xds.envoy.policies import hooks
+from xds.envoy.policies.loadbalancing import hashing_config
 from xds.envoy.resources import cross_mesh as crossmesh
 from xds.envoy.resources.backends import Backends, Item, Profile
 from xds.envoy.resources.destinations import mirrors_of
@@ -222,7 +223,10 @@ class _Planner:
             filters = default.get("filters") or []
             splits = shares(served.backends, origin, default.get("backendRefs") or ())
             mirrors = tuple(mirrors_of(served.backends, origin, filters))
-            yield routes.Rule(matches, filters, splits, mirrors, "", self._configs_of_route(served, origin))
+            # A cluster has the algorithm of its destination, but Envoy takes the hash policies from the route.
+            hashing = hashing_config(served.backends.configs_of(split.cluster) for split in splits)
+            configs = dict(hashing) | dict(self._configs_of_route(served, origin))
+            yield routes.Rule(matches, filters, splits, mirrors, "", tuple(configs.items()))
 
     def _configs_of_route(self, served: _Served, kri: str) -> KindConfigs:
         """The configs of the policies for one MeshHTTPRoute."""

@@ -578,3 +578,17 @@ def test_routes_do_not_change_with_the_filters_of_a_host_name() -> None:
     assert name in str(protected[LISTENER])
     assert routes["typedPerFilterConfig"][name]["disabled"]
     assert [host["name"] for host in routes["virtualHosts"] if name in host["typedPerFilterConfig"]] == ["a"]
+
+
+def test_a_route_has_the_hash_policies_of_its_destination() -> None:
+    hashed = {"type": "Header", "header": {"name": "x-user"}}
+    default = {"loadBalancer": {"type": "RingHash"}, "hashPolicies": [hashed]}
+    spec = {"to": [{"targetRef": {"kind": "MeshService", "name": "web"}, "default": default}]}
+    sticky = {"type": "MeshLoadBalancingStrategy", "mesh": "default", "name": "sticky", "spec": spec}
+    policies = [route("MeshHTTPRoute", HTTP_RULES), sticky]
+    resources = config(documents({"port": 80, "protocol": "HTTP"}, routes=policies))
+    (routes,) = resources[ROUTE].values()
+    elsewhere, to_web = routes["virtualHosts"][0]["routes"]
+    assert resources[CLUSTER][cluster_name()]["lbPolicy"] == "RING_HASH"
+    assert to_web["route"]["hashPolicy"] == [{"header": {"headerName": "x-user"}}]
+    assert "hashPolicy" not in elsewhere["route"]
