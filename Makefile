@@ -176,6 +176,10 @@ soak: setup ## simulate replicas, then proxies, for MINUTES=n each, with new see
 	$(BIN)/python -m chaos.sim --minutes $(MINUTES) --jobs $(JOBS) --stats --first-seed $(SOAK_SEED)
 	$(BIN)/python -m chaos.proxies --minutes $(PROXY_MINUTES) --jobs $(JOBS) --first-seed $(SOAK_SEED)
 
+.PHONY: churn
+churn: setup ## check that a replica's memory levels off while services come and go under new names
+	$(BIN)/python -m chaos.proxies.churn $(ARGS)
+
 .PHONY: agreement
 agreement: setup ## compare inspection, configurations and peers in SEEDS=n random worlds, new ones or from FIRST_SEED=k on
 	$(BIN)/python -m tests.agreement.check --seeds $(SEEDS) --first-seed $(SOAK_SEED) $(ARGS)

@@ -26,6 +26,8 @@ GATHER_S = 0.25
 # In parts of the time after which a destination is unloaded: a call renews an entry that is older than the first, but
 # only that long after the last write.
 RENEW_AFTER, WRITE_AFTER = 1 / 4, 1 / 32
+# The last call may be later than its entry by both of these.
+REMOVE_AFTER = 1 + RENEW_AFTER + WRITE_AFTER
 # For how long a worker must have received reports before it unloads anything: the control plane may have been away.
 LISTEN_S_MAX = 3600.0
 
@@ -81,6 +83,8 @@ class Memories:
         is_observed = before.is_observed or notes.is_observed
         is_urgent = bool(places.keys() - known.keys()) or is_observed != before.is_observed
         is_due = stored is None or abs(now - stored.modified_ms / 1000) >= self._unload_s * WRITE_AFTER
+        # Each new destination is a write, so a steady supply of them would otherwise postpone the rest for ever.
+        is_due = is_due or _is_overdue(known, places, now, self._unload_s)
         if not (is_urgent or (is_due and places != known)):
             del self.notes[caller]
             return None
@@ -91,6 +95,17 @@ class Memories:
         )
 
 
+def _is_overdue(
+    stored: Mapping[Place, int], wanted: Mapping[Place, int], now: float, unload_s: float
+) -> bool:
+    """Return whether the renewal or removal of an entry has been due for longer than the pause between writes."""
+    for place, called_at in stored.items():
+        due_after = RENEW_AFTER if place in wanted else REMOVE_AFTER
+        if wanted.get(place) != called_at and now - called_at >= unload_s * (due_after + WRITE_AFTER):
+            return True
+    return False
+
+
 def merged(
     known: Mapping[Place, int], calls: Mapping[Place, int], now: float, unload_s: float, *, may_unload: bool
 ) -> dict[Place, int]:
@@ -99,9 +114,7 @@ def merged(
     for place, at in calls.items():
         if place in places and at - places[place] >= unload_s * RENEW_AFTER:
             places[place] = at
-    oldest = now - unload_s * (
-        1 + RENEW_AFTER + WRITE_AFTER
-    )  # the last call may be that much later than its entry
+    oldest = now - unload_s * REMOVE_AFTER
     if may_unload:
         places = {place: at for place, at in places.items() if at > oldest}
     for place, at in calls.items():

@@ -161,14 +161,31 @@ class Table:
         self._series_count = sum(map(len, self._series.values()))
 
     def expire_calls(self, now: float) -> None:
-        """Forget old calls. A full table also forgets its oldest tenth, as far as that has no counts any more."""
+        """Forget old calls.
+
+        Whatever has reached its limit also forgets its oldest tenth, as far as that has no counts any more. Otherwise
+        services that have come and gone would keep new ones out for a month.
+        """
         self._counts.expire(now)
-        oldest = now - limits.CALLS_KEPT_S
-        self._observed = {source: spans for source, spans in self._observed.items() if spans[-1][1] > oldest}
-        if len(self) >= self._edges_max:
-            uncounted = now - (limits.STEPS + 1) * limits.STEP_S
-            oldest = max(oldest, min(sorted(self._last)[self._edges_max // 10], uncounted))
-        for source, target, row in [each for each in self.edges() if self._last[each[2]] <= oldest]:
+        observed_until = _expired_until(
+            [spans[-1][1] for spans in self._observed.values()], limits.SOURCES_MAX, now
+        )
+        self._observed = {
+            source: spans for source, spans in self._observed.items() if spans[-1][1] > observed_until
+        }
+        last_calls = {
+            source: [self._last[row] for row in rows.values()] for source, rows in self._rows.items()
+        }
+        table_until = _expired_until(
+            [at for times in last_calls.values() for at in times], self._edges_max, now
+        )
+        until = {
+            source: max(table_until, _expired_until(times, limits.EDGES_PER_SOURCE_MAX, now))
+            for source, times in last_calls.items()
+        }
+        for source, target, row in list(self.edges()):
+            if self._last[row] > until[source]:
+                continue
             self._dropped_at = max(self._dropped_at, self._last[row])
             self._free.append(self._rows[source].pop(target))
             self._targets.pop(target, None)
@@ -311,6 +328,15 @@ class Table:
             while len(merged) > limits.SPANS_MAX:
                 merged.remove(min(merged[:-1], key=lambda span: span[1] - span[0]))
             self._observed[source] = merged
+
+
+def _expired_until(last_seen: Sequence[float], capacity: int, now: float) -> float:
+    """Return the time up to which entries are forgotten, given when each was last seen, and their limit."""
+    too_old = now - limits.CALLS_KEPT_S
+    if len(last_seen) < capacity:
+        return too_old
+    uncounted = now - (limits.STEPS + 1) * limits.STEP_S
+    return max(too_old, min(sorted(last_seen)[capacity // 10], uncounted))
 
 
 def _fill(by_row: dict[int, Values], sums: Sums, factor: float) -> None:

@@ -215,6 +215,18 @@ def test_what_is_not_called_for_long_is_unloaded_and_can_be_asked_for_again() ->
     assert (envoy.loaded, envoy.answered) == ({A, B}, {B})
 
 
+@pytest.mark.slow
+def test_a_steady_supply_of_new_destinations_does_not_postpone_unloading() -> None:
+    plane = Plane(70)
+    envoy = Envoy(plane)
+    for number in range(1, 62):
+        envoy.ask(address_of(number))
+        for _ in range(8):
+            plane.wait(1800)
+            plane.report(0)
+    assert plane.remembered() & {"s0", "s1", "s61"} == {"s0", "s61"}
+
+
 def test_nothing_is_unloaded_without_reports_nor_by_the_first_one_after_an_outage() -> None:
     plane = Plane()
     Envoy(plane).ask(A, B)

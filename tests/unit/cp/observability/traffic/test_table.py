@@ -10,7 +10,7 @@ from cp.observability.traffic.counting.series import Key
 from cp.observability.traffic.counting.table import Table
 from cp.observability.traffic.edges import Query, Source, Target, encode_part
 from cp.observability.traffic.failures import Failure, Reason
-from cp.observability.traffic.limits import CALLS_KEPT_S
+from cp.observability.traffic.limits import CALLS_KEPT_S, EDGES_PER_SOURCE_MAX, SOURCES_MAX
 from cp.observability.traffic.summary import summarise
 from tests.support.cp.observability.traffic.zone import START
 
@@ -45,6 +45,23 @@ def test_a_full_table_warns_and_later_reuses_the_oldest_rows() -> None:
         sorted(each.total() for each in table.totals().values()) == [60, 120]
         and "may be missing" in found.warnings[0]
     )
+
+
+def test_former_destinations_of_a_caller_make_room_for_new_ones() -> None:
+    table = Table()
+    call(table, START, *(f"preview-{number}" for number in range(EDGES_PER_SOURCE_MAX)))
+    table.expire_calls(now := START + 7200)
+    call(table, now, "new")
+    assert "new" in {target.name for _, target, _ in table.edges()}
+
+
+def test_former_callers_make_room_for_new_ones() -> None:
+    table = Table()
+    for number in range(SOURCES_MAX):
+        table.add(Source("m", f"preview-{number}"), Sample(START - 30, START, [], []), ())
+    table.expire_calls(now := START + 7200)
+    call(table, now, "a")
+    assert Source("m", "web") in dict(table.respond(Query(), [], [], now).observed)
 
 
 def test_another_failure_after_a_pause_has_its_own_beginning() -> None:
