@@ -269,7 +269,11 @@ def _operations(context: Context, keys: Keys, change: Callable[[Revocations], Re
     # Global would overwrite its own lists in a zone.
     is_local = keys != USER and is_federated(context.config, view)
     lists = (LOCAL_REVOCATIONS,) if is_local else keys.kuma_revocation_lists
-    value = change(read_lists(view, lists).pruned(context.live.clock.now())).encode()
+    known = read_lists(view, lists)
+    # The owner of a mesh can write any expiry into its list, which would end a revocation after that user's own.
+    if not keys.mesh:
+        known = known.pruned(context.live.clock.now())
+    value = change(known).encode()
     if len(value) > LIST_BYTES_MAX:
         raise Problem(409, TITLE, f"{lists[0].name} is full; rotate the signing key, then delete this secret")
     # Global writes both secrets of a mesh, for zones that run Kuma.

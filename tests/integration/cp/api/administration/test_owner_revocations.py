@@ -1,0 +1,55 @@
+"""Revocations where mesh owners take part: they can write their mesh's list, and other meshes may be hidden."""
+
+from __future__ import annotations
+
+import base64
+
+import pytest
+
+from cp.auth.ready_roles import MESH_OWNER, group_of
+from cp.auth.tokens import unverified_claims
+from mesh.kinds.security.revoked_instances import revocation_list_name
+from tests.support.cp.auth.access import SETTINGS, apply, until_there, user
+from tests.support.cp.worker import Answer, Api, ApiFactory
+
+MESHES = ("bank", "shop")
+OWNER_OF_BOTH = [group_of(MESH_OWNER, mesh, "") for mesh in MESHES]
+Headers = dict[str, str]
+
+
+@pytest.fixture
+async def api(make_api: ApiFactory) -> Api:
+    api = await make_api(**SETTINGS | {"KUMA_ACCESS_TYPE": "static"})
+    await until_there(api, "GlobalSecret", "admin-user-token")
+    for mesh in MESHES:
+        await api.mesh(mesh)
+    return api
+
+
+async def issue(api: Api, mesh: str, headers: Headers) -> str:
+    """Generate a proxy token, and return its ID."""
+    token = await api.call("POST", "/tokens/dataplane", {"mesh": mesh, "name": "web-1"}, headers=headers)
+    return str(unverified_claims(token.text)["jti"])
+
+
+async def revoke(api: Api, headers: Headers | None = None, **fields: str) -> Answer:
+    return await api.call("POST", "/tokens/revocations", fields, headers=headers or {})
+
+
+async def status_of(api: Api, token_id: str) -> str:
+    return str((await api.get(f"/tokens?name={token_id}")).json["items"][0]["status"])
+
+
+async def write_list(api: Api, mesh: str, text: str, headers: Headers) -> Answer:
+    data = base64.b64encode(text.encode()).decode()
+    secret = {"type": "Secret", "mesh": mesh, "name": revocation_list_name(mesh), "data": data}
+    return await apply(api, secret, headers=headers)
+
+
+async def test_an_owner_cannot_make_a_revocation_expire(api: Api) -> None:
+    eve = await user(api, "eve", *OWNER_OF_BOTH)
+    token_id = await issue(api, "shop", eve)
+    assert (await write_list(api, "shop", f"{token_id},expires:{token_id}:1", eve)).status == 200
+    assert (await revoke(api, type="user", name="eve")).status == 200
+    assert (await revoke(api, type="dataplane", mesh="shop", id="unrelated")).status == 200
+    assert await status_of(api, token_id) == "revoked"
