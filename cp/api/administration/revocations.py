@@ -166,11 +166,19 @@ async def _revoke_issued(request: web.Request, context: Context, issuer: str) ->
                 ids_by_keys.setdefault(keys_of(token), set()).add(token.id)
         if not ids_by_keys:
             return revoked
-        # The owner of a mesh can fill its list, which must not save the user tokens.
+        # The owner of a mesh can fill its list, which must not save the tokens of other lists.
+        failures: list[Problem] = []
         for keys in sorted(ids_by_keys, key=lambda keys: keys.mesh):
             change = partial(Revocations.with_ids, token_ids=ids_by_keys[keys])
-            await _change(request, context, keys, change, f"revoke the tokens issued by {issuer[:200]}")
-            revoked += sorted(ids_by_keys[keys])
+            try:
+                await _change(request, context, keys, change, f"revoke the tokens issued by {issuer[:200]}")
+            except Problem as problem:
+                failures.append(problem)
+            else:
+                revoked += sorted(ids_by_keys[keys])
+        if failures:
+            reasons = "; ".join(problem.detail for problem in failures)
+            raise Problem(failures[0].status, TITLE, f'some tokens of "{issuer}" are still valid: {reasons}')
     raise Problem(409, TITLE, f'"{issuer}" keeps issuing tokens; revoke that user by name')
 
 

@@ -6,6 +6,7 @@ import base64
 
 import pytest
 
+from cp.api.administration.revocations import LIST_BYTES_MAX
 from cp.auth.ready_roles import MESH_OWNER, group_of
 from cp.auth.tokens import unverified_claims
 from mesh.kinds.security.revoked_instances import revocation_list_name
@@ -53,3 +54,12 @@ async def test_an_owner_cannot_make_a_revocation_expire(api: Api) -> None:
     assert (await revoke(api, type="user", name="eve")).status == 200
     assert (await revoke(api, type="dataplane", mesh="shop", id="unrelated")).status == 200
     assert await status_of(api, token_id) == "revoked"
+
+
+async def test_a_full_list_saves_no_token_of_another_mesh(api: Api) -> None:
+    eve = await user(api, "eve", *OWNER_OF_BOTH)
+    token_ids = {mesh: await issue(api, mesh, eve) for mesh in MESHES}
+    assert (await write_list(api, "bank", "x" * LIST_BYTES_MAX, eve)).status == 200
+    response = await revoke(api, type="user", name="eve")
+    assert response.status == 409 and "bank is full" in response.text
+    assert await status_of(api, token_ids["shop"]) == "revoked"
