@@ -44,6 +44,7 @@ from mesh.health.outbounds import unreachable_outbounds
 from mesh.health.status.opa import opa_warnings
 from mesh.kinds.security.meshopa import KIND as MESH_OPA
 from mesh.kinds.security.meshopa import is_sandboxed
+from mesh.kinds.security.revoked_instances import REVOKED_INSTANCES_MAX, parse_instances, revocation_list_name
 from mesh.kinds.traffic import meshglobalratelimit
 from mesh.kinds.zone import ZONE_INSIGHT
 from mesh.limits import ERRORS_MAX
@@ -129,6 +130,17 @@ def _role_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldE
     for number, rule in enumerate(update.resource.spec.rules):
         if "TAP" in rule.access and (refusal := Feature.TAP.refusal(plan.view)):
             yield FieldError(f"rules[{number}].access", refusal)
+
+
+def _revocation_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
+    """Find too many revoked instances. They also take memory in a ZoneEgress, which serves all meshes."""
+    secret, previous = update.resource, update.previous
+    if secret.name != revocation_list_name(secret.mesh) or update.admitted.faults:
+        return
+    # A list that was merged after a restore may already be longer.
+    stored_count = len(parse_instances(secret.mesh, previous.spec.value())) if previous else 0
+    if len(parse_instances(secret.mesh, secret.spec.value())) > max(REVOKED_INSTANCES_MAX, stored_count):
+        yield FieldError("data", f"must list at most {REVOKED_INSTANCES_MAX} revoked instances; remove some")
 
 
 def _role_warnings(plan: Plan, role: Resource) -> Iterator[str]:
@@ -272,6 +284,7 @@ VALIDATE: Hooks[Callable[[WriteContext, RequestedUpdate], Iterable[FieldError]]]
     ("MeshProxyPatch", _patch_errors),
     (POLICY_KINDS, _format_errors),
     ("AccessRole", _role_errors),
+    ("Secret", _revocation_errors),
     (("Mesh", *POLICY_KINDS), binding.label_errors),
     (policies_with(lambda kind: not kind.in_kumactl), _new_policy_errors),
 )

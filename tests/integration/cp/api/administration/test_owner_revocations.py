@@ -9,7 +9,7 @@ import pytest
 from cp.api.administration.revocations import LIST_BYTES_MAX
 from cp.auth.ready_roles import MESH_OWNER, group_of
 from cp.auth.tokens import unverified_claims
-from mesh.kinds.security.revoked_instances import revocation_list_name
+from mesh.kinds.security.revoked_instances import REVOKED_INSTANCES_MAX, revocation_list_name
 from tests.support.cp.auth.access import SETTINGS, apply, until_there, user
 from tests.support.cp.worker import Answer, Api, ApiFactory
 
@@ -63,3 +63,10 @@ async def test_a_full_list_saves_no_token_of_another_mesh(api: Api) -> None:
     response = await revoke(api, type="user", name="eve")
     assert response.status == 409 and "bank is full" in response.text
     assert await status_of(api, token_ids["shop"]) == "revoked"
+
+
+async def test_the_limit_of_instances_holds_for_a_list_that_is_written_by_hand(api: Api) -> None:
+    eve = await user(api, "eve", *OWNER_OF_BOTH)
+    entries = [f"instance:east:web-{number}::keep" for number in range(REVOKED_INSTANCES_MAX + 1)]
+    assert (await write_list(api, "shop", ",".join(entries[1:]), eve)).status == 200
+    assert "revoked instances" in (await write_list(api, "shop", ",".join(entries), eve)).text
