@@ -14,6 +14,7 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.auth import token_of, user_of
+from cp.api.requests.kinds import may_see
 from cp.api.resources.crud import origin_of
 from cp.api.routing import Json, route
 from cp.api.schemas import FLAG, TEXT, array, obj, one_of
@@ -143,7 +144,7 @@ async def revoke_tokens(request: web.Request, context: Context) -> Json:
     keeps_issued = asked.keep_issued or asked.user == ADMIN.name
     issuer = asked.issued_by or ("" if keeps_issued else asked.user)
     issued = await _revoke_issued(request, context, issuer) if issuer else []
-    response = {"warnings": _warnings(context, asked)}
+    response = {"warnings": _warnings(request, context, asked, keys)}
     return response | {"issued": issued} if issuer else response
 
 
@@ -182,11 +183,20 @@ async def _revoke_issued(request: web.Request, context: Context, issuer: str) ->
     raise Problem(409, TITLE, f'"{issuer}" keeps issuing tokens; revoke that user by name')
 
 
-def _warnings(context: Context, asked: _Request) -> list[str]:
+def _warnings(request: web.Request, context: Context, asked: _Request, keys: Keys) -> list[str]:
     """Return the access that remains after a revocation."""
     view = context.live.view
     warnings = []
     token = ISSUED_TOKEN.get(view, asked.id)
+    if token is not None and keys_of(token) != keys:
+        # This is no error, because the holder of a mesh's key can sign a token with the ID of another.
+        own_list = keys_of(token).revocation_lists[0]
+        if may_see(request, context, KINDS[own_list.kind], own_list):
+            warnings.append(
+                "the recorded token with this ID has another type or mesh, so this did not revoke it; "
+                f"run `raftmesh revoke token --id {token.id}`"
+            )
+        return warnings
     user = token.name if token and token.type == "user" else asked.user
     if user and (remaining := usable_tokens_of(view, user, context.live.clock.now())):
         warnings.append(

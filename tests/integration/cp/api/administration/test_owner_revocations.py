@@ -9,6 +9,7 @@ import pytest
 from cp.api.administration.revocations import LIST_BYTES_MAX
 from cp.auth.ready_roles import MESH_OWNER, group_of
 from cp.auth.tokens import unverified_claims
+from cp.auth.users import ONLY_MESH
 from mesh.kinds.security.revoked_instances import REVOKED_INSTANCES_MAX, revocation_list_name
 from tests.support.cp.auth.access import SETTINGS, apply, until_there, user
 from tests.support.cp.worker import Answer, Api, ApiFactory
@@ -70,3 +71,11 @@ async def test_the_limit_of_instances_holds_for_a_list_that_is_written_by_hand(a
     entries = [f"instance:east:web-{number}::keep" for number in range(REVOKED_INSTANCES_MAX + 1)]
     assert (await write_list(api, "shop", ",".join(entries[1:]), eve)).status == 200
     assert "revoked instances" in (await write_list(api, "shop", ",".join(entries), eve)).text
+
+
+async def test_an_id_of_another_list_causes_a_warning_and_discloses_nothing(api: Api) -> None:
+    token_id = await issue(api, "bank", await user(api, "bob", *OWNER_OF_BOTH))
+    assert "did not revoke it" in (await revoke(api, type="dataplane", mesh="shop", id=token_id)).text
+    eve = await user(api, "eve", *OWNER_OF_BOTH, ONLY_MESH + "shop")
+    bob_id = (await api.get("/tokens?name=bob")).json["items"][0]["id"]
+    assert (await revoke(api, eve, type="dataplane", mesh="shop", id=bob_id)).json == {"warnings": []}
