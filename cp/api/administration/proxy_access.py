@@ -18,7 +18,7 @@ from cp.api.resources.crud import origin_of
 from cp.api.routing import Json, route
 from cp.api.schemas import DURATION, FLAG, READ, TEXT, TIME, array, obj
 from cp.auth.revocations import ID, Revocations
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from cp.auth.tokens import of_proxies
 from cp.enrollment.readmission import TOKENS_MAX, WINDOW_S_MAX, expired_tokens, readmission_record
 from cp.limits import INDEX_WAIT_S
@@ -73,6 +73,7 @@ class _Readmission(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rena
 @route(
     "GET /meshes/{mesh}/revoked-instances",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="tokens",
     response=obj({"items": array(_INSTANCE)}),
     parameters=READ,
@@ -86,6 +87,7 @@ async def list_revoked_instances(request: web.Request, context: Context, mesh: s
 @route(
     "POST /meshes/{mesh}/revoked-instances",
     right=Right.WRITE,
+    scope=Scope.MESH,
     tag="tokens",
     response=obj({"instance": _INSTANCE, "warnings": array(TEXT)}),
     body=obj({"name": TEXT}, {"zone": TEXT, "podUid": TEXT, "keepConnections": FLAG}),
@@ -123,7 +125,13 @@ async def revoke_instance(request: web.Request, context: Context, mesh: str) -> 
     return {"instance": _document(entry), "warnings": warnings}
 
 
-@route("DELETE /meshes/{mesh}/revoked-instances/{name}", right=Right.WRITE, tag="tokens", response=obj({}))
+@route(
+    "DELETE /meshes/{mesh}/revoked-instances/{name}",
+    right=Right.WRITE,
+    scope=Scope.MESH,
+    tag="tokens",
+    response=obj({}),
+)
 async def readmit_instance(request: web.Request, context: Context, mesh: str, name: str) -> Json:
     """End the revocation of the instance with this ID. Its token stays revoked."""
     if not INSTANCE_ID.fullmatch(name):
@@ -143,6 +151,7 @@ async def readmit_instance(request: web.Request, context: Context, mesh: str, na
 @route(
     "POST /tokens/readmissions",
     right=Right.WRITE,
+    scope=Scope.MESH,
     tag="tokens",
     response=obj({"expired": array(obj({"id": TEXT, "name": TEXT, "address": TEXT})), "until": TIME}),
     body=obj({}, {"mesh": TEXT, "ids": array(TEXT), "validFor": DURATION}),

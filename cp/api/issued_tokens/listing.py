@@ -8,11 +8,12 @@ from cp.api.context import Context
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import may_see
+from cp.api.requests.scope import mesh_in_scope
 from cp.api.resources.lists import next_page, page_of
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, PAGES, READ, TEXT, array, obj, one_of, page, query
 from cp.auth.issued.records import keys_of, unrevoked
-from cp.auth.rights import Right
+from cp.auth.rights import Right, Scope
 from mesh.documents.codec import rfc3339
 from mesh.records import ISSUED_TOKEN
 from mesh.records.tokens import IssuedToken
@@ -28,6 +29,7 @@ _TOKEN = obj(
 @route(
     "GET /tokens",
     right=Right.READ,
+    scope=Scope.MESH,
     tag="tokens",
     response=page(_TOKEN),
     parameters=(
@@ -63,6 +65,9 @@ def _is_selected(request: web.Request, token: IssuedToken) -> bool:
 
 
 def _is_visible(request: web.Request, context: Context, token: IssuedToken) -> bool:
+    # Even the user's own tokens can name a hidden mesh, in their groups.
+    if not mesh_in_scope(request, token.mesh):
+        return False
     user = user_of(request, context)
     if user.name in token.issuers or (token.type, token.name) == ("user", user.name):
         return True

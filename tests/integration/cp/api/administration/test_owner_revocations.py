@@ -79,3 +79,22 @@ async def test_an_id_of_another_list_causes_a_warning_and_discloses_nothing(api:
     eve = await user(api, "eve", *OWNER_OF_BOTH, ONLY_MESH + "shop")
     bob_id = (await api.get("/tokens?name=bob")).json["items"][0]["id"]
     assert (await revoke(api, eve, type="dataplane", mesh="shop", id=bob_id)).json == {"warnings": []}
+
+
+async def test_an_owner_with_hidden_meshes_manages_the_credentials_of_its_own(api: Api) -> None:
+    await issue(api, "bank", await user(api, "eve", *OWNER_OF_BOTH))
+    eve = await user(api, "eve", *OWNER_OF_BOTH, ONLY_MESH + "shop")
+    token_id = await issue(api, "shop", eve)
+    listed = await api.get("/tokens", headers=eve)
+    assert token_id in listed.text and "bank" not in listed.text
+    for mesh, status in (("shop", 200), ("bank", 403)):
+        path, instance = f"/meshes/{mesh}/revoked-instances", {"name": "web-1", "zone": "default"}
+        instance_id = (await api.call("POST", path, instance)).json["instance"]["id"]
+        responses = [
+            await api.call("POST", path, instance, headers=eve),
+            await api.get(path, headers=eve),
+            await api.delete(f"{path}/{instance_id}", headers=eve),
+            await api.call("POST", "/tokens/readmissions", {"mesh": mesh}, headers=eve),
+        ]
+        assert {response.status for response in responses} == {status}
+    assert (await api.call("POST", "/tokens/readmissions", {}, headers=eve)).status == 403
