@@ -206,6 +206,7 @@ def _warnings(request: web.Request, context: Context, asked: _Request, keys: Key
     if asked.user and _could_read_keys(view, asked.user):
         warnings.append(
             f'"{asked.user}" could read signing keys and CAs; replace those that the audit log shows as read'
+            ", and those that the history shows as written by that user"
         )
     if asked.user and context.config.api_server.authn.type == "adminClientCerts":
         warnings.append(
