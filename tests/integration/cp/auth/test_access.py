@@ -318,5 +318,5 @@ async def test_the_owner_of_one_mesh_cannot_sign_with_the_keys_of_the_replicas(a
     ):
         document = identity(bundled={"ca": {"certificate": source, "privateKey": source}})
         answer = await apply(api, document, headers=jane)
-        assert answer.status == 403 and "spec.provider.bundled.ca.privateKey" in answer.text
+        assert answer.status == 403 and "spec.provider.bundled.ca.certificate" in answer.text
         assert (await apply(api, document)).status == 200
