@@ -3,7 +3,7 @@
 | entry | meaning |
 |---|---|
 | `ID` | the token with this `jti` is revoked |
-| `expires:ID:TIME` | that token expires at this time; some time later both entries are dropped, except in a mesh's list |
+| `expires:ID:TIME` | that token expires at this time; both entries are dropped later, except in a mesh's list |
 | `name:NAME:TIME` | all tokens for this user, Dataplane or zone that were issued until this time are revoked |
 | `instance:…` | a revoked instance, which this module keeps like an ID (mesh/kinds/security/revoked_instances.py) |
 
