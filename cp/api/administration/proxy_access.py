@@ -25,6 +25,7 @@ from cp.limits import INDEX_WAIT_S
 from cp.net.request_body import read_object
 from cp.problems import Problem, bad_request
 from cp.proxies.lifecycle.presence import insight_key
+from cp.restore.witnesses import DIFFERS, held_proxies
 from cp.runtime.provenance import request_id
 from cp.runtime.settings.external_services import external_backends
 from cp.runtime.settings.federation import is_federated
@@ -119,7 +120,7 @@ async def revoke_instance(request: web.Request, context: Context, mesh: str) -> 
         return known.with_id(token.id) if _is_own(token, instance) else known
 
     await change_mesh_list(request, context, mesh, added_to, f"revoke the instance {instance.name[:200]}")
-    warnings = [*_token_warnings(token, instance), *_enforcement_warnings(view, mesh, dataplane)]
+    warnings = [*_token_warnings(token, instance), *enforcement_warnings(view, mesh, dataplane)]
     if context.config.mode == "global":
         warnings.append("zones that run Kuma or an earlier release do not refuse revoked instances")
     return {"instance": _document(entry), "warnings": warnings}
@@ -262,11 +263,14 @@ def _token_warnings(token: Credential, instance: Instance) -> Iterator[str]:
         yield "no token of this instance is on record; if it has one, revoke that too"
 
 
-def _enforcement_warnings(view: View, mesh: str, dataplane: Resource | None) -> Iterator[str]:
+def enforcement_warnings(view: View, mesh: str, dataplane: Resource | None) -> Iterator[str]:
     """Yield the reasons why some server may still accept the instance."""
     stored = MESH.get(view, "", mesh)
     if stored is None:
         return
+    # A ZoneEgress has no mesh, and refuses the instances of all.
+    if any(key.mesh in (mesh, "") and held.reason == DIFFERS for key, held in held_proxies(view)):
+        yield "servers whose changes are held after a restore get no new revocation; see `raftmesh cluster held`"
     identity = identity_for(view, dataplane) if dataplane else None
     backend = stored.spec.enabled_ca
     if dataplane and identity is None and backend is None:

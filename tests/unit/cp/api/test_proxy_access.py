@@ -1,0 +1,17 @@
+"""The warnings of a revocation that some servers will not get."""
+
+from __future__ import annotations
+
+import pytest
+
+from cp.api.administration.proxy_access import enforcement_warnings
+from tests.support.xds.envoy.worlds import MTLS, mesh, view_of
+
+
+@pytest.mark.parametrize(("reason", "warns"), [("differs", True), ("endpoints", False)])
+def test_a_revocation_warns_of_servers_that_are_held_after_a_restore(reason: str, warns: bool) -> None:
+    status = {"lastUpdateTime": "2026-01-01T00:00:00Z", "held": {"reason": reason}}
+    stream = {"id": "cp-1/0/1", "connectTime": "2026-01-01T00:00:00Z", "status": status}
+    insight = {"type": "DataplaneInsight", "mesh": "default", "name": "backend-1", "subscriptions": [stream]}
+    warnings = enforcement_warnings(view_of([mesh(mtls=MTLS), insight]), "default", None)
+    assert any("raftmesh cluster held" in warning for warning in warnings) == warns
