@@ -12,13 +12,14 @@ import hashlib
 import logging
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import msgspec
 
 from cp.restore.epoch import epoch_number
 from cp.runtime.reconciliation.controller import Context, Controller
 from cp.runtime.reconciliation.reconciler import Result, RetryLater, Writes
+from kds.rules.held_changes import is_revocation_list, with_revocations
 from kds.submission import guard_unchanged, put_of
 from kube.api.client import ApiFailure
 from kube.api.objects import SECRET, Json
@@ -159,7 +160,7 @@ async def _list(keys: Keys, pod: Pod) -> None:
 def _restoration(keys: Keys, view: View) -> Writes:
     """The next secrets that the log lacks, and with the last ones the record that there are no more."""
     kept = keys.others | {each.key: each for each in map(resource_of, keys.mirrors.values()) if each}
-    absent = [each for key, each in sorted(kept.items()) if view.get(*key) is None]
+    absent = list(lost_secrets(view, kept))
     resources = list(_first_bytes(absent))
     if len(resources) == len(absent):
         resources.append(KEYS_RESTORED.resource(True, epoch_number(view)))
@@ -170,6 +171,19 @@ def _restoration(keys: Keys, view: View) -> Writes:
         is_progress=True,
         on_applied=keys.context.enqueue,
     )
+
+
+def lost_secrets(view: View, kept: Mapping[ResourceKey, Resource]) -> Iterator[Resource]:
+    """Yield the kept secrets that the log lacks, and its revocation lists with the entries that they lack."""
+    for key, secret in sorted(kept.items()):
+        stored = view.get(*key)
+        if stored is None:
+            yield secret
+        elif is_revocation_list(stored):
+            # The mirrors bring back the signing keys, so a backup's older list would let revoked users in again.
+            merged = with_revocations(stored, secret)
+            if merged is not stored:
+                yield replace(stored, spec=merged.spec)
 
 
 def _first_bytes(resources: Iterable[Resource]) -> Iterator[Resource]:

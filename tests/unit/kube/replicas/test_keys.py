@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import base64
+
 import pytest
 
 from cp.controllers.initial_resources import provided_by
 from cp.runtime.settings.loader import load_tree
-from kube.replicas.keys import TYPES, mirror_of, names_for, resource_of
+from kube.replicas.keys import TYPES, lost_secrets, mirror_of, names_for, resource_of
 from mesh.kinds.security.secrets import SecretSpec
 from mesh.records import ADMINISTRATORS_BOUND, CLUSTER_ID, KEYS_RESTORED
 from mesh.resource import Resource, ResourceKey
@@ -55,3 +57,15 @@ def test_a_secret_that_an_operator_labelled_is_the_mirror_of_its_resource() -> N
     labels = {"kuma.io/mesh": "shop", "raftmesh.io/mirror": "true"}
     labelled = mirror_of(CA, "system", CA.name) | {"metadata": {"name": CA.name, "labels": labels}}
     assert resource_of(labelled).key == CA.key
+
+
+def test_a_restored_log_gets_the_revocations_that_only_the_mirror_has() -> None:
+    def revocations(entries: bytes) -> Resource:
+        spec = SecretSpec(base64.b64encode(entries).decode())
+        return Resource("GlobalSecret", "", "user-token-revocations", spec=spec)
+
+    mirror = revocations(b"later")
+    kept = {mirror.key: mirror, CA.key: CA}
+    (merged,) = lost_secrets(View.of([revocations(b"earlier"), CA]), kept)
+    assert merged.spec.value() == b"earlier,later"
+    assert not list(lost_secrets(View.of([merged, CA]), kept))
