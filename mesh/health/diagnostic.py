@@ -189,6 +189,10 @@ CODES: dict[str, tuple[Severity, str]] = {
         "apply a MeshGateway that selects them, or stop them if the gateway is retired",
     ),
     "no-route": ("error", "add a rule for these requests to a MeshHTTPRoute"),
+    "revoked-caller": (
+        "warning",
+        "stop that instance; if it was revoked by mistake, run raftmesh readmit dataplane",
+    ),
     "permission-denied": (
         "error",
         "allow the caller in a MeshTrafficPermission (raftmesh docs howto/allow-only)",

@@ -28,12 +28,14 @@ from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED
 from cp.observability.traffic.failures import CALLER, TIMEOUTS, Reason, describe, grpc_name
 from cp.write.denied_traffic import denies_everything
 from mesh.health.diagnostic import diagnostic
+from mesh.kinds.security.revoked_instances import revoked_instances
 from mesh.policy.fallbacks import is_fallback_policy
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.proxyless import unfollowed
 from mesh.proxies.selection import is_redirected
 from mesh.registry import ROUTE_KINDS, policies_with
 from mesh.resource import SERVICE_TAG, Resource, ResourceKey, is_proxyless
+from xds.envoy.policies import revocation
 
 PERMISSION = "MeshTrafficPermission"
 _GLOBAL_LIMIT = "MeshGlobalRateLimit"
@@ -310,6 +312,8 @@ def _denied(symptom: Symptom) -> ProbableCause:
     evidence, mesh = symptom.evidence, symptom.target.mesh
     if evidence.once(("denied", mesh), lambda: denies_everything(mesh, evidence.view)):
         return ProbableCause(diagnostic("traffic-denied", ("Mesh", mesh, mesh, ""), "denies all requests"))
+    if symptom.failure.policy == revocation.POLICY:
+        return ProbableCause(symptom.problem("revoked-caller", "is refusing a revoked instance"))
     policies = evidence.policies(PERMISSION, symptom.servers)
     caller = (
         symptom.source.name if symptom.target.kind != INBOUND else symptom.failure.peer.rpartition("/")[2]
@@ -328,6 +332,9 @@ def _denied(symptom: Symptom) -> ProbableCause:
         if typo := next(typos, ""):
             detail += f"; {named(policy)} names {typo}{did_you_mean(typo, [caller])}"
             covers.add(policy.key)
+    # With permissions by tags, Envoy does not say that a revocation was the reason.
+    if not symptom.failure.policy and revoked_instances(evidence.view, mesh):
+        detail += "; the caller may also be a revoked instance, which no permission admits"
     suspects = evidence.of_policies([PERMISSION], symptom.servers or symptom.callers)
     if denying := [each.key for each in policies if symptom.failure.policy in (each.name, each.display_name)]:
         suspects = of_resources(*denying)

@@ -6,6 +6,7 @@ import re
 from typing import NamedTuple
 
 from cp.observability.traffic.failures import Failure, Reason, grpc_name
+from xds.envoy.policies import revocation
 
 FAILURES, SUSPECTS, ATTEMPTS = "failures", "suspects", "attempts"
 # The statuses that OpenTelemetry counts as errors of a server.
@@ -201,6 +202,8 @@ def _of_proxy(logged: Logged) -> Reason | None:
 def _failure(reason: Reason, logged: Logged, is_inbound: bool) -> Failure:
     named = _POLICY.search(logged.details) if reason == Reason.DENIED else None
     policy = "" if named is None else ".".join(filter(None, (named[2], named[1])))
+    if f"matched_policy[{revocation.POLICY}]" in logged.details:
+        policy = revocation.POLICY
     if is_inbound:
         reason = _OF_APPLICATION.get(reason, reason)
     return Failure(reason.value, logged.status, logged.grpc or 0, policy=policy)

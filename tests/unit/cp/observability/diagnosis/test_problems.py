@@ -753,3 +753,8 @@ def test_a_drain_is_no_error_and_names_the_change_of_one_drain_time_earlier(
     )
     assert (brief([problem]), problem.detail) == ([f"{severity} connections-drained b"], "2 to b:80")
     assert problem.change and problem.change.name == "cause"
+
+
+def test_no_permission_is_advised_for_a_revoked_caller() -> None:
+    refused = Failure(Reason.DENIED, 403, seen_by=DESTINATION, policy="revoked-instance")
+    assert [problem.code for problem in problems(call("ab", refused))] == ["revoked-caller"]
