@@ -120,15 +120,20 @@ def file_name(options: Options) -> str:
     return quote(f"{options.mesh or options.proxy_type}.{options.name}", safe="")[:200] + ".credential"
 
 
+def _is_mounted_read_only(directory: Path) -> bool:
+    return directory.is_dir() and bool(os.statvfs(directory).f_flag & os.ST_RDONLY)
+
+
 def state_file(options: Options, cache_key: bytes | None = None) -> StateFile:
     """Return the one of a runner. cache_key: if it has a cache. Raises BadInput if `--state-dir` cannot be written."""
     name, places = file_name(options), []
     if options.state_dir is not None:
         with contextlib.suppress(OSError):
             options.state_dir.mkdir(mode=0o700, parents=True)
-        is_writable = options.state_dir.is_dir() and os.access(options.state_dir, os.W_OK | os.X_OK)
-        # A directory that has become read-only still has the token of the last run.
-        if not is_writable and not os.path.exists(options.state_dir / name):
+        if _is_mounted_read_only(options.state_dir):
+            # That follows an error of the disk. The proxy can still start, with the token that it has.
+            log.warning("token: --state-dir %s is on a read-only file system", options.state_dir)
+        elif not (options.state_dir.is_dir() and os.access(options.state_dir, os.W_OK | os.X_OK)):
             raise BadInput(
                 f"--state-dir {options.state_dir}: must be a directory that this user can write to"
             )

@@ -8,7 +8,7 @@ UNSUPPORTED = 2
 
 
 def test_runners_start_with_a_read_only_disk() -> None:
-    status = main(["--case=disk-is-read-only,on-demand,join-token,MeshIdentity,MeshJWT,cache"])
+    status = main(["--case=disk-is-read-only,on-demand,bound-token,MeshIdentity,MeshJWT,cache"])
     if status == UNSUPPORTED:
         pytest.skip("this machine cannot run the fault matrix")
     assert status == 0
