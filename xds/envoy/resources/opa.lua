@@ -151,9 +151,10 @@ function envoy_on_request(handle)
     [":path"] = "/v1/data/raftmesh_decision/result",
     [":authority"] = "opa",
     ["content-type"] = "application/json",
-    -- An agent that is replaced closes its connections.
+    -- An agent that is replaced closes its connections, and a new one listens only after Envoy does.
+    -- The attempts take about three seconds, unless the timeout ends them earlier.
     ["x-envoy-retry-on"] = "reset,connect-failure",
-    ["x-envoy-max-retries"] = "2",
+    ["x-envoy-max-retries"] = "30",
   }, input, SETTINGS.timeout_ms)
   local result = headers[":status"] == "200" and (body or ""):match('"result":(%a+)[,}]')
   handle:respond({ [":status"] = result == "true" and "200" or result == "false" and "403" or "503" }, "")
