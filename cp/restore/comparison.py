@@ -15,6 +15,7 @@ from cp.proxies.lifecycle.node_identity import is_proxyless_node
 from cp.restore.witnesses import Address
 from mesh.kinds.observability.insights import HeldChanges
 from mesh.naming import admin_name
+from mesh.proxies.types import SERVER_LISTENER
 from xds import questions
 from xds.ecds.split import listener_of
 from xds.envoy.observability.admin import ADMIN_SECRET
@@ -87,7 +88,7 @@ def _is_learned(difference: Difference, session: Session, snapshot: Snapshot, un
     if type_url == CLUSTER and name.startswith(questions.PREFIX):
         return True
     if change == "added":
-        return name in unloaded or listener_of(name) in unloaded
+        return name in unloaded or listener_of(name) in unloaded or _is_newly_dialed(difference, session)
     if (type_url, change) == (LISTENER, "replaced") and name in (
         dynamic_config.NAME,
         dynamic_config.UNIFIED_NAME,
@@ -97,6 +98,15 @@ def _is_learned(difference: Difference, session: Session, snapshot: Snapshot, un
             before, snapshot[LISTENER][name].version, loads_more=bool(unloaded)
         )
     return False
+
+
+def _is_newly_dialed(added: Difference, session: Session) -> bool:
+    """Return whether a proxyless application asks for the listener of a destination that it does not have yet."""
+    node = session.status.node
+    if node is None or not is_proxyless_node(node) or added.type_url != LISTENER:
+        return False
+    has_subscribed = session.has(LISTENER, added.name) is not None
+    return has_subscribed and not added.name.startswith(SERVER_LISTENER % "")
 
 
 def _expected(session: Session, type_url: str, snapshot: Snapshot) -> list[str]:

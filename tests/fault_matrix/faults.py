@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from chaos.commands import run
 from chaos.guarantees import Violation
 from chaos.outages.promises import CredentialsAreKept, NeverBackwards, SilenceIsNotDeath
-from chaos.outages.scenarios.restores import held, watch_until
+from chaos.outages.scenarios.restores import held, is_released, watch_until
 from chaos.outages.scenarios.silence import fall_silent
 from chaos.workloads.dimensions import Credential
 from tests.fault_matrix.scene import DAY_S, Scene, state_disk
@@ -134,6 +134,15 @@ async def restore_without_a_change(scene: Scene) -> None:
     await scene.cluster.restore(backup)
     await scene.cluster.start()
     await scene.until_served("mail")
+
+    async def are_back() -> bool:
+        streams = str(await scene.cluster.call("GET", "/xds/streams"))
+        return all(proxy.name in streams for proxy in scene.proxies)
+
+    # A change that is written before a proxy has been compared would count as a difference.
+    await watch_until(scene.rig, "both proxies have reconnected", are_back)
+    await scene.rig.watch(5)
+    await watch_until(scene.rig, "nothing is held", lambda: is_released(scene.cluster))
 
 
 # --- time ----------------------------------------------------------------------------------------

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 
@@ -122,6 +122,11 @@ def _relevant(patch: str, type_url: str, origin: str) -> str:
 def patched_group(ctx: Context, group: Query, patch: str) -> tuple[Item, ...]:
     """Return the items of a group with their resources patched."""
     return tuple(patched_item(item, patch) for item in ctx.derive(group))
+
+
+def unpatched(group: Query) -> Query:
+    """Return the group to which a `patched_group` applies its patch; any other group as it is."""
+    return cast("Query", group.args[0]) if group.derivation is patched_group else group
 
 
 @derivation

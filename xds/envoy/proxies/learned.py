@@ -8,6 +8,7 @@ from typing import Any, cast
 from mesh import naming
 from mesh.records.loading import Place
 from xds.engine import Context, Engine, derivation
+from xds.envoy.plans.patched import unpatched
 from xds.envoy.proxies.connected_proxy import ConnectedProxy
 from xds.envoy.proxies.demands import Demands
 from xds.envoy.resources.on_demand import loaded_destinations, place_items
@@ -21,7 +22,9 @@ def relearn(engine: Engine, demands: Demands, proxy: ConnectedProxy, listeners: 
     Args:
         listeners: The names of the listeners that the proxy presents.
     """
-    group = next((query for query in proxy.groups if query.derivation is loaded_destinations), None)
+    group = next(
+        (query for query in map(unpatched, proxy.groups) if query.derivation is loaded_destinations), None
+    )
     if group is None or proxy.plan is None or proxy.plan.wish is None or proxy.snapshot is None:
         return frozenset()
     profile, reach, ipv6, planned = cast(tuple[Any, ...], group.args)
