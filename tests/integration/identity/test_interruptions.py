@@ -120,9 +120,9 @@ def contents(view: View) -> dict[Any, Any]:
         (False, "migrate-identity", 3),
         (True, "migrate-identity --back", 3),
         (True, "rotate-ca", 3),
-        (True, "rotate-ca --type=provided", 3),
+        pytest.param(True, "rotate-ca --type=provided", 3, marks=pytest.mark.long),
         (False, "rotate-ca", 2),
-        (False, "rotate-ca --type=provided", 2),
+        pytest.param(False, "rotate-ca --type=provided", 2, marks=pytest.mark.long),
     ],
 )
 async def test_every_prefix(

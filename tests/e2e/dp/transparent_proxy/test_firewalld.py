@@ -40,7 +40,7 @@ def running(command: list[str]) -> Iterator[subprocess.Popen[str]]:
             process.kill()
 
 
-@pytest.fixture(params=["nftables", "iptables"])
+@pytest.fixture(params=["nftables", pytest.param("iptables", marks=pytest.mark.long)])
 def host(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Host]:
     """A host on which firewalld runs, with each of its backends."""
     bus = ["dbus-daemon", "--session", "--print-address", f"--address=unix:path={tmp_path}/bus"]
