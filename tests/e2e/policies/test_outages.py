@@ -14,6 +14,7 @@ import os
 import re
 import shutil
 import time
+from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -46,6 +47,9 @@ HEALTHY_S = 30.0 if IN_REAL_TIME else 10.0
 COMMANDS_FOR_ONE_IN = 8  # of the problems; for the others, the request that the commands make is enough
 # Envoy's names of clusters, listeners and statistics.
 ENVOYS_NAMES = re.compile(r"kri_|localhost[_:]\d|_msvc_|-[0-9a-f]{16}\b|upstream_|self_inbound")
+
+# Staging an outage may drain a listener, and that stays listed for minutes.
+DRAINED = "connections-drained"
 
 Named = tuple[str, str, str]
 """The zone, code and service of a problem."""
@@ -127,8 +131,7 @@ class Catalogue:
         found = [
             (name, each) for name, zone in zones for each in (await zone.call("GET", "/problems"))["items"]
         ]
-        # Staging an outage may drain a listener, and that stays listed for minutes.
-        found = [(zone, problem) for zone, problem in found if problem["code"] != "connections-drained"]
+        found = [(zone, problem) for zone, problem in found if problem["code"] != DRAINED]
         self.blamed |= {
             (zone, each["code"], each.get("service", "")): each
             for zone, each in found
@@ -237,7 +240,9 @@ async def check_doctor(catalogue: Catalogue, cli: Cli) -> list[Any]:
         address = f"--cp-address={catalogue.stage.zones[zone].api}"
         ran = await cli("doctor", *arguments, "-o", "json", "--no-config", address)
         return ran.status, [
-            each for each in json.loads(ran.out) if each["status"] != "ok" and each["name"] in CODES
+            each
+            for each in json.loads(ran.out)
+            if each["status"] != "ok" and each["name"] in CODES.keys() - {DRAINED}
         ]
 
     faults = []
@@ -250,7 +255,8 @@ async def check_doctor(catalogue: Catalogue, cli: Cli) -> list[Any]:
             or (has_errors and status != 1)
             or (not wanted and status)
         ):
-            faults.append(f"doctor in {zone} exits with {status} and says {found}")
+            missing = Counter(expected.code for expected in wanted) - Counter(row["name"] for row in found)
+            faults.append(f"doctor in {zone} exits with {status}, lacks {list(missing)}, and says {found}")
     for number, (zone, problem) in enumerate(await catalogue.problems()):
         if not (service := problem.get("service")):
             continue
@@ -264,6 +270,7 @@ async def check_doctor(catalogue: Catalogue, cli: Cli) -> list[Any]:
             selected = (await catalogue.stage.zones[zone].call("GET", f"/problems?{urlencode(selection)}"))[
                 "items"
             ]
+            selected = [candidate for candidate in selected if candidate["code"] != DRAINED]
             if [each["code"] for each in selected if each["severity"] != "unknown"] != [problem["code"]]:
                 faults.append(f"{selection} selects {selected}")
             if number % COMMANDS_FOR_ONE_IN:
