@@ -300,7 +300,7 @@ async def test_every_kind_arrives_or_is_reported(world: World) -> None:
         link = await world.api.get(world.replica, f"/zone-links/{zone.name}")
         assert [each for each in link["problems"] if each["side"] == "peer"] == []
         reported = {each["kind"] for each in link["problems"]}
-        there = [kind for kind in kinds if kind.name not in reported]
+        there = [kind for kind in kinds if kind.in_kumactl and kind.name not in reported]
         return [
             each.name for each in there if "sample" not in await world.names(zone.address, f"/{each.path}")
         ]

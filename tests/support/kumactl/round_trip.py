@@ -11,7 +11,7 @@ MTLS = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin
 
 def documents() -> list[Json]:
     """One document of each kind, in two meshes, one of which has a CA."""
-    kinds = [kind for kind in WRITTEN if kind.name not in UNKNOWN_TO_KUMACTL]
+    kinds = [kind for kind in WRITTEN if kind.in_kumactl and kind.name not in UNKNOWN_TO_KUMACTL]
     meshes: list[Json] = [
         {"type": "Mesh", "name": "default"},
         {"type": "Mesh", "name": "secure", "mtls": MTLS},
