@@ -147,11 +147,10 @@ def _config(config: PolicyConfig, path: str) -> Errors:
             yield from policy_checks.greater_than_zero(
                 http.on_rate_limit.status, f"{at}.http.onRateLimit.status"
             )
-            yield from response_header_errors(http.on_rate_limit.headers, f"{at}.http.onRateLimit.headers")
 
 
 def response_header_errors(headers: HeadersToAdd | None, path: str) -> Errors:
-    """Refuse the header for which Envoy rejects a rate limit filter."""
+    """Report the header for which Envoy rejects a rate limit filter."""
     if headers is None:
         return
     for field, entries in (("set", headers.set), ("add", headers.add)):
@@ -181,6 +180,10 @@ def _warn(resource: Resource[MeshRateLimit]) -> Iterator[str]:
             if response is not None and response.status is not None and response.status < 400:
                 path = f"spec.{name}[{number}].default.local.http.requestRate.status"
                 yield f"'{path}' must be 400 or higher. Please update your configuration."
+            # Kuma admits this header, so it is no error here.
+            path = f"spec.{name}[{number}].default.local.http.onRateLimit.headers"
+            for error in response_header_errors(response.headers if response else None, path):
+                yield f"'{error.field}' is left out: {error.reason}"
 
 
 KIND = PolicyKind(

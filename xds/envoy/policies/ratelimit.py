@@ -124,7 +124,7 @@ def response_headers(response: OnRateLimit | None) -> list[Draft]:
     """Return the headers of the response to requests over a limit."""
     if response is None or response.headers is None:
         return []
-    return [
+    options = [
         *(header_option(h.name, h.value, append=True) for h in response.headers.add or ()),
         *(
             header_option(h.name, value, append=False)
@@ -132,6 +132,8 @@ def response_headers(response: OnRateLimit | None) -> list[Draft]:
             for value in h.value.split(",")
         ),
     ]
+    # Envoy would reject the filter. A write warns of this header.
+    return [option for option in options if option["header"]["key"] != "host"]
 
 
 def _bucket(rate: Rate) -> Draft:

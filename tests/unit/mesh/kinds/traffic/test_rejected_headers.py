@@ -19,7 +19,6 @@ FILTER = "to.0.rules.0.default.filters.0"
         ("MeshHealthCheck", "to.0.default.http.path", "two\nlines"),
         ("MeshHealthCheck", "to.0.default.grpc.authority", "two\nlines"),
         ("MeshLoadBalancingStrategy", "to.0.default.hashPolicies.0.header.name", "two\nlines"),
-        ("MeshRateLimit", "from.0.default.local.http.onRateLimit.headers.set.0.name", "host"),
         ("MeshGlobalRateLimit", "from.0.default.http.onRateLimit.headers.add.0.name", "host"),
     ],
 )

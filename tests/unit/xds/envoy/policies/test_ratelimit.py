@@ -62,3 +62,11 @@ def test_a_status_that_envoy_does_not_know_is_429(status: int, expected: dict[st
     (route,) = Sidecar(rules("MeshRateLimit", {"local": {"http": limits}})).routes(HTTP_IN)
     (found,) = route["typedPerFilterConfig"].values()
     assert found.get("status") == expected
+
+
+def test_the_header_host_is_left_out() -> None:
+    headers = {"set": [{"name": "host", "value": "a"}, {"name": "x-limited", "value": "b"}]}
+    http = {"requestRate": {"num": 1, "interval": "1s"}, "onRateLimit": {"headers": headers}}
+    route = Sidecar(rules("MeshRateLimit", {"local": {"http": http}})).routes(HTTP_IN)[0]
+    added = route["typedPerFilterConfig"][FILTER]["responseHeadersToAdd"]
+    assert [option["header"]["key"] for option in added] == ["x-limited"]
