@@ -300,6 +300,7 @@ async def check_page(catalogue: Catalogue) -> None:
             shown = await rows.evaluate_all(
                 "rows => rows.map(({dataset}) => [dataset.code, dataset.service ?? ''])"
             )
+            shown = [row for row in shown if row[0] != DRAINED]
             # Of many problems with one code, it shows the first ones.
             missing = {code for code, _ in wanted} - {code for code, _ in shown}
             return [*missing, *(set(map(tuple, shown)) - wanted)]
