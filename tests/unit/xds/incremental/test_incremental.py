@@ -54,7 +54,7 @@ PHASES = (Phase.explicit, Phase.generate)
 CONTENTS_DECODED = 3
 UNTRIED_MAX = 9
 # No proxy of the walk loads destinations on demand, so it cannot run these derivations.
-ON_DEMAND = ("loading.", "on_demand.", "names._table", "names.loaded_names")
+ON_DEMAND = ("learned.", "loading.", "on_demand.", "names._table", "names.loaded_names")
 
 
 class Certificates:

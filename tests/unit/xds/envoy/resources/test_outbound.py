@@ -18,6 +18,7 @@ from tests.support.xds.envoy.worlds import (
     rendered,
     view_of,
 )
+from xds.envoy.messages.cluster import UNLIMITED
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import CLUSTER, ENDPOINT, LISTENER, SECRET
 
@@ -108,7 +109,7 @@ def test_listeners(kind: str, protocol: str) -> None:
     assert config["statPrefix"] == cluster
     if protocol not in HTTP:
         assert names == (["kafka_broker", "tcp_proxy"] if protocol == "kafka" else ["tcp_proxy"])
-        assert (config["cluster"], config.get("idleTimeout")) == (cluster, None if tags else "3600s")
+        assert (config["cluster"], config.get("idleTimeout")) == (cluster, "0s" if tags else "3600s")
         return
     assert names == ["http_connection_manager"]
     inner = [each["name"].rpartition(".")[2] for each in config["httpFilters"]]
@@ -132,7 +133,8 @@ def test_clusters_speak_http2_inside_the_mesh(kind: str, protocol: str) -> None:
     _, name, *_ = KINDS[kind]
     cluster = world(protocol)[CLUSTER][name]
     assert (cluster["type"], cluster["connectTimeout"]) == ("EDS", "5s")
-    assert cluster["circuitBreakers"] == {"thresholds": [{"trackRemaining": True}]}
+    limits = dict.fromkeys(("maxConnections", "maxPendingRequests", "maxRequests", "maxRetries"), UNLIMITED)
+    assert cluster["circuitBreakers"] == {"thresholds": [{"trackRemaining": True, **limits}]}
     version = list(cluster["typedExtensionProtocolOptions"][HTTP_OPTIONS]["explicitHttpConfig"])
     outside = kind == "MeshExternalService" and protocol in ("http", "tcp")
     assert version == ["httpProtocolOptions" if outside else "http2ProtocolOptions"]
