@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from mesh.kinds.removed import REMOVED
+from mesh.policy.fallbacks import FALLBACKS
 from tests.support.kumactl.control_planes import kuma_command, raftmesh_command, running
 from tests.support.kumactl.program import Real
 from tests.support.kumactl.round_trip import documents
@@ -34,6 +35,10 @@ async def test_every_command_prints_the_same(tmp_path: Path) -> None:
     async with running(*kuma, tmp_path) as theirs, running(*ours, tmp_path) as own:
         for address in (theirs, own):
             await kumactl.apply(address, yaml.safe_dump_all(documents()))
+        # Kuma does not have these default policies (ADR 152).
+        for kind, (prefix, _) in FALLBACKS.items():
+            for mesh in ("default", "secure"):
+                await kumactl.run(own, "delete", kind.lower(), f"{prefix}-{mesh}", "--mesh", mesh)
         await asyncio.sleep(GENERATORS_S)
         found = {command: differs async for command, differs in differences(kumactl.path, theirs, own)}
     assert {command: differs for command, differs in found.items() if command not in WANTED} == {}
