@@ -65,7 +65,7 @@ demo-script: $(VENV)/.run ## the same, unattended, then with two zones; exits wi
 # The three tiers of tests (CONTRIBUTING.md). The last line of `test` and `test-rest` prints the duration of each stage.
 TIERS := tests/e2e tests/integration tests/unit
 STAGES := check unit integration test-demo test-sim
-REST := docs conformance test-slow test-catalogue test-some-applications test-side-by-side test-some-crossings test-kubernetes
+REST := docs conformance test-compute test-slow test-catalogue test-some-applications test-side-by-side test-some-crossings test-kubernetes
 
 # $(call run_stages,stages)
 define run_stages
@@ -88,17 +88,18 @@ test: ## run checks, unit and integration tests, the demo and a short simulation
 test-all: test ## also run what takes long, or needs root, Docker or a browser
 	@$(MAKE) --no-print-directory test-rest test-long
 
-# What only needs CPU time runs beside the other stages with low priority, so it gets what they leave (ADR 134).
-.PHONY: test-rest test-stages test-compute
+# The simulation has no deadline in real time, so it can run on the CPU time that the other stages leave (ADR 134).
+.PHONY: test-rest test-stages test-more-sim test-compute
 test-rest: setup
-	@log=$$(mktemp); set -m; nice -n 19 $(MAKE) --no-print-directory test-compute >$$log 2>&1 </dev/null & \
+	@log=$$(mktemp); set -m; nice -n 19 $(MAKE) --no-print-directory test-more-sim >$$log 2>&1 </dev/null & \
 	behind=$$!; set +m; trap 'kill -- -$$behind 2>/dev/null; rm -f $$log' EXIT; \
 	$(MAKE) --no-print-directory test-stages || exit; began=$$SECONDS; wait $$behind; status=$$?; cat $$log; \
-	echo "make $@: test-compute ended $$((SECONDS - began)) s after the other stages, with status $$status"; exit $$status
+	echo "make $@: test-more-sim ended $$((SECONDS - began)) s after the other stages, with status $$status"; exit $$status
 test-stages:
 	$(call run_stages,$(REST))
 test-compute: setup
 	$(call pytest,2,compute and not long,tests/unit)
+test-more-sim:
 	@$(MAKE) --no-print-directory sim SEEDS=100 LINK_SEEDS=10 PROXY_SEEDS=4
 
 # Each of the two keeps about one core busy.
