@@ -23,7 +23,7 @@ from chaos.proxies.routing import Route
 from chaos.proxies.validator import LiveInstanceUnused, Validator
 from chaos.trials import RigFailed
 from chaos.workloads.dimensions import Case, Workload
-from cp.problems import Problem
+from cp.http_errors import Problem
 from cp.restore.epoch import epoch_number, epoch_of
 from cp.restore.witnesses import held_proxies
 from cp.write.operations import PutOp

@@ -30,8 +30,8 @@ from cp.auth.users import (
     mesh_of,
     sees_mesh,
 )
+from cp.http_errors import Problem
 from cp.limits import ACCESS_USERS_MAX
-from cp.problems import Problem
 from cp.runtime.settings.api_server import StaticAccess, Subjects
 from cp.runtime.settings.schema import Config
 from cp.runtime.settings.security_profile import writes_need_role

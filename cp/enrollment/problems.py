@@ -7,7 +7,7 @@ from datetime import datetime
 
 from cp.auth.tokens import of_dataplanes, of_proxies, read_revocations
 from cp.enrollment.join_tokens import NO_NAME
-from mesh.health.diagnostic import Diagnostic, diagnostic
+from mesh.analysis.diagnostic import Diagnostic, diagnostic
 from mesh.kinds.security.revoked_instances import revoked_instances
 from mesh.proxies.credential import credential_in
 from mesh.proxies.types import INSIGHT_OF_KIND

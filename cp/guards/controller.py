@@ -26,10 +26,10 @@ from cp.guards.changes import GUARD_ACTOR, guard_of, later_change, operations_fo
 from cp.guards.measurement import Period, drained_since, exact_window_s, query_of
 from cp.guards.scope import overlaps
 from cp.guards.verdict import ANY_CALLER, Verdict
+from cp.http_errors import Problem
 from cp.limits import REASON_BYTES_MAX
 from cp.observability.drains.counts import last_drained
 from cp.observability.traffic.service import Traffic
-from cp.problems import Problem
 from cp.restore.epoch import first_index
 from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.controller import Context, Controller, suffix_of

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from cp.guards import limits
 from cp.guards.changes import all_guards, content_of, digest_resources, operations_for
-from cp.problems import Problem
+from cp.http_errors import Problem
 from cp.write.checks import Allowed
 from cp.write.plan import Plan
 from cp.write.planner import plan

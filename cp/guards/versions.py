@@ -11,8 +11,8 @@ from typing import Any, Literal
 
 import msgspec
 
+from cp.http_errors import Problem, not_valid
 from cp.observability.traffic.names import Names
-from cp.problems import Problem, not_valid
 from mesh.admission.labels import ControlPlane
 from mesh.documents.json_form import plain
 from mesh.errors import FieldError

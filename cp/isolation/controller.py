@@ -21,19 +21,19 @@ from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from cp.isolation import limits
-from cp.isolation.culprits import Culprit, choose_substitute, find_culprit
-from cp.isolation.trials import Inconclusive, Question, run_trial
+from cp.isolation.offenders import Culprit, choose_substitute, find_culprit
+from cp.isolation.sandbox import Inconclusive, Question, run_trial
 from cp.proxies.lifecycle.connections import Connections
 from cp.runtime.metrics import Metrics
 from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
 from cp.runtime.reconciliation.reconciler import Writes
 from kds.submission import guard_unchanged, put_of
 from mesh.documents.codec import encode_value
-from mesh.health.failures import failures, record_key, record_of, recorded_failures
-from mesh.health.set_aside import effective
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS, ZONE_INGRESS
 from mesh.proxies.types import INSIGHT_OF_KIND, TYPE_OF_KIND
+from mesh.quarantine.failures import failures, record_key, record_of, recorded_failures
+from mesh.quarantine.substitutes import effective
 from mesh.records.values import GENERATORS, Failure
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Changes, View

@@ -15,6 +15,7 @@ from typing import Any
 import orjson
 from aiohttp import web
 
+from cp.http_errors import Problem, bad_request
 from cp.limits import (
     BODY_BYTES_MAX,
     BODY_TIMEOUT_S,
@@ -22,7 +23,6 @@ from cp.limits import (
     DOCUMENT_NODES_MAX,
     YAML_INLINE_BYTES_MAX,
 )
-from cp.problems import Problem, bad_request
 from mesh.formats.yaml_loader import YamlError, load_all
 
 # The timeout for the body of a request in seconds, for applications with a setting for it.

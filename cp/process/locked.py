@@ -19,13 +19,13 @@ from aiohttp import web
 from prometheus_client import CollectorRegistry, generate_latest
 
 from cp.api.administration.cluster import Operable
+from cp.http_errors import Problem
 from cp.net.responses import error_response, json_response
 from cp.net.slow_clients import timed
 from cp.pki.certificates.server_tls import api_context
 from cp.pki.encryption.inventory import Report, report_key
 from cp.pki.encryption.status import observe
 from cp.pki.encryption.store import EncryptedStore
-from cp.problems import Problem
 from cp.process.client_ports import serve_port
 from cp.process.worker import Worker, run_until
 from cp.runtime.background_tasks import BackgroundTasks

@@ -76,7 +76,7 @@ from cp.zones.queries.sending import ENDED_CALLS, TAP, TRAFFIC, ZoneQueries
 from cp.zones.queries.traffic import GlobalTraffic, respond_to_global
 from cp.zones.zone_side import Queries, ZoneSide
 from mesh.admission.effects import stored_without_effect
-from mesh.health.set_aside import EffectiveView
+from mesh.quarantine.substitutes import EffectiveView
 from mesh.tasks.concurrency import race
 from mesh.view import View
 from raftstore.port import Store, Workers

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 
+from cp.http_errors import Problem
 from cp.limits import INLINE_WORK_MAX
-from cp.problems import Problem
 from mesh.work import Meter, Overrun, run_metered
 
 R = TypeVar("R")

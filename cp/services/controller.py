@@ -16,7 +16,7 @@ from cp.runtime.reconciliation.controller import Context, Controller, single_key
 from cp.runtime.reconciliation.reconciler import Result, Writes
 from cp.services.core import Generators
 from cp.services.limits import ROUND_S, ROUND_SLICES
-from mesh.health.set_aside import EffectiveView
+from mesh.quarantine.substitutes import EffectiveView
 from mesh.resource import ResourceKey
 from mesh.view import Changes, View
 from xds.engine.turns import Breakers

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Protocol
 
 from cp.auth.roles import Edit
-from cp.problems import Problem, bad_request, not_valid
+from cp.http_errors import Problem, bad_request, not_valid
 from cp.runtime.settings.federation import is_federated
 from cp.runtime.settings.schema import Config
 from cp.write.operations import PutOp

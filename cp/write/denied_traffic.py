@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from mesh.health import permissions, protocols
-from mesh.health.diagnostic import CODES
+from mesh.analysis.analyzers import permissions, protocols
+from mesh.analysis.diagnostic import CODES
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View

@@ -17,8 +17,8 @@ from dataclasses import replace
 from itertools import islice
 
 from cp.auth.roles import ROLE_KINDS
+from cp.http_errors import not_valid
 from cp.limits import INLINE_WORK_MAX
-from cp.problems import not_valid
 from cp.runtime.settings.data_source_files import file_errors
 from cp.runtime.settings.external_services import unusable_ca_errors
 from cp.write import denied_traffic, lost_identities
@@ -33,15 +33,15 @@ from mesh import write_hooks
 from mesh.admission.admit import complete
 from mesh.admission.defaults import default_policies
 from mesh.admission.validation import validate_delete
+from mesh.analysis.analyzers import permissions, protocols, service_modes, service_ports
+from mesh.analysis.analyzers.log_files import log_file_warnings
+from mesh.analysis.analyzers.opa import opa_warnings
+from mesh.analysis.analyzers.outbounds import unreachable_outbounds
+from mesh.analysis.diagnostic import CODES
 from mesh.confinement.format_syntax import format_errors
 from mesh.documents.json_form import plain
 from mesh.errors import FieldError
 from mesh.features import Feature
-from mesh.health import permissions, protocols, service_modes, service_ports
-from mesh.health.diagnostic import CODES
-from mesh.health.log_files import log_file_warnings
-from mesh.health.outbounds import unreachable_outbounds
-from mesh.health.status.opa import opa_warnings
 from mesh.kinds.security.meshopa import KIND as MESH_OPA
 from mesh.kinds.security.meshopa import is_sandboxed
 from mesh.kinds.security.revoked_instances import REVOKED_INSTANCES_MAX, parse_instances, revocation_list_name

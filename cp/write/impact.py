@@ -24,10 +24,10 @@ from cp.limits import IMPACT_IDLE_S, IMPACT_PROXIES_MAX
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.write.plan import Plan
-from mesh.health.service_modes import doomed_services
-from mesh.health.set_aside import effective
+from mesh.analysis.analyzers.service_modes import doomed_services
 from mesh.proxies.identity import zone_of_proxy
 from mesh.proxies.types import INSIGHT_OF_KIND, TYPE_OF_KIND
+from mesh.quarantine.substitutes import effective
 from mesh.registry import KINDS, policies_with
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Change, View

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from cp.problems import Problem
+from cp.http_errors import Problem
 from mesh.documents.codec import DEFAULT_MESH
 from mesh.resource import Resource, ResourceKey
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from cp.problems import Problem
+from cp.http_errors import Problem
 from cp.runtime.settings.schema import Config
 from cp.write.checks import control_plane_of
 from cp.write.lost_identities import Unidentified

@@ -17,7 +17,7 @@ from dataclasses import replace
 
 from cp.auth import tokens
 from cp.auth.roles import Edit
-from cp.problems import Problem, bad_request, not_found, not_valid
+from cp.http_errors import Problem, bad_request, not_found, not_valid
 from cp.runtime.settings.schema import Config
 from cp.write import hooks
 from cp.write.checks import (

@@ -25,8 +25,8 @@ from typing import TypeVar
 
 from cp.auth import tokens
 from cp.auth.roles import Edit
+from cp.http_errors import Problem
 from cp.limits import INDEX_WAIT_S, KEYS_PER_WRITE_MAX, WRITE_RACES_MAX, WRITE_TIMEOUT_S
-from cp.problems import Problem
 from cp.runtime.costly_requests import within_budget
 from cp.runtime.metrics import Metrics
 from cp.runtime.settings.federation import signs_dataplane_tokens

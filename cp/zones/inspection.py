@@ -17,9 +17,9 @@ from collections.abc import Mapping
 import msgspec
 from aiohttp import web
 
+from cp.http_errors import Problem
 from cp.net.fetch import FetchError, fetch, open_session
 from cp.pki.certificates.server_tls import server_files, trust_anchors
-from cp.problems import Problem
 from cp.proxies.server.envoy_admin import RESPONSE_BYTES_MAX
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView

@@ -25,8 +25,8 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from cp.http_errors import Problem
 from cp.limits import INDEX_WAIT_S
-from cp.problems import Problem
 from cp.proxies.server.envoy_admin import CredentialFilter, EnvoyAdmin, target_of
 from cp.restore.epoch import awaits_keys
 from cp.runtime.provenance import ACTOR, wall_time

@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 
 from cp.api.inspection.pods import Pods, PodSidecar, PodSource
-from cp.problems import Problem
+from cp.http_errors import Problem
 from cp.process.worker import Worker
 from cp.runtime.reconciliation.controller import Context, Controller
 from cp.runtime.settings.schema import Config

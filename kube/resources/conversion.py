@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from typing import Literal, NamedTuple
 
 from cp.auth.roles import Edit
-from cp.problems import Problem
+from cp.http_errors import Problem
 from cp.runtime.settings.federation import is_federated
 from cp.runtime.settings.schema import Config
 from cp.write.checks import MESH_NOT_FOUND, PROCESS, Allowed

@@ -22,10 +22,10 @@ from kube.source.translation import Condition, Inputs, Patch, Translation, Trans
 from mesh.admission.admit import complete
 from mesh.admission.custom_resources import key_of, kind_of, labels_of
 from mesh.admission.defaults import default_policies
+from mesh.analysis.status.statuses import KINDS as KINDS_WITH_EFFECT
 from mesh.documents.json_form import plain
 from mesh.documents.kubernetes import SECRET_TYPES
 from mesh.documents.ownership import MIRROR
-from mesh.health.status.statuses import KINDS as KINDS_WITH_EFFECT
 from mesh.kinds.base import required
 from mesh.kinds.mesh import MESH
 from mesh.registry import ROUTE_KINDS

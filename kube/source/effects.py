@@ -14,8 +14,8 @@ from cp.runtime.settings.schema import Config
 from kube.api.cache import ALL_NAMESPACES, Objects
 from kube.api.objects import ApiKind, Ref, Watch
 from kube.source.translation import Condition
+from mesh.analysis.status.statuses import KINDS, Status, Statuses
 from mesh.documents.ownership import is_from_kubernetes
-from mesh.health.status.statuses import KINDS, Status, Statuses
 from mesh.records.record import RECORD_KIND
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Changes, View

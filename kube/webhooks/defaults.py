@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from cp.problems import Problem
+from cp.http_errors import Problem
 from cp.write.checks import document_of_object
 from kube.api.objects import Json
 from kube.resources.conversion import CHANGED_BY

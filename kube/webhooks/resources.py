@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from cp.api.context import Context
 from cp.api.resources.consequences import Review, complete_review
-from cp.problems import Problem
+from cp.http_errors import Problem
 from cp.write.checks import MESH_NOT_FOUND, control_plane_of
 from cp.write.hooks import with_warnings
 from cp.write.operations import DeleteOp, Operation, PutOp

@@ -16,10 +16,10 @@ import msgspec
 from aiohttp import web
 from prometheus_client import Histogram
 
+from cp.http_errors import Problem
 from cp.net.request_body import checked_json, read_bytes
 from cp.net.slow_clients import timed
 from cp.pki.certificates.server_tls import server_context
-from cp.problems import Problem
 from cp.process.client_ports import serve_port
 from cp.process.worker import Worker
 from cp.runtime.settings.ports import Unusable

@@ -44,7 +44,7 @@ ADMINISTRATORS_BOUND = Record("administrators-bound", bool)
 KEYS_RESTORED = Record("keys-restored.", bool)
 # By a hash of the certificate: the self-signed certificate of a single replica and its key, as PEM, for backups.
 SERVER_CERTIFICATE = Record("server-certificate-", str)
-# By a hash of the key of the resource that cannot be derived (mesh/health/failures.py).
+# By a hash of the key of the resource that cannot be derived (mesh/quarantine/failures.py).
 FAILURE = Record("failure.", Failure, unreadable=None, cached=256)
 # By the id of a token: its claims, issuers and last renewal (cp/auth/issued/).
 ISSUED_TOKEN = Record("issued-token.", IssuedToken, unreadable=None)

@@ -24,11 +24,11 @@ from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, DURATION, NUMBER, TEXT, describe_json, describe_media, obj, one_of, ref
 from cp.auth.rights import Right, Scope
 from cp.auth.tokens import USER, read_revocations
+from cp.http_errors import Problem, not_valid
 from cp.net.api_types import ClusterMember, ClusterStatus
 from cp.net.request_body import read_json, read_object
 from cp.net.responses import json_response
 from cp.pki.certificates.kept_certificate import kept_certificate
-from cp.problems import Problem, not_valid
 from cp.runtime.provenance import ACTOR
 from cp.runtime.view.progress import view_indexes
 from cp.write.operations import PutOp

@@ -13,11 +13,11 @@ from cp.api.requests.consistency import view_for
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING
 from cp.auth.rights import Right
+from cp.http_errors import Problem, bad_request
 from cp.net.request_body import read_object
 from cp.pki.encryption.envelope import KeyProblem
 from cp.pki.encryption.rotation import member_ids, rotate
 from cp.pki.encryption.status import describe
-from cp.problems import Problem, bad_request
 
 log = logging.getLogger(__name__)
 

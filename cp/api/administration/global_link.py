@@ -14,11 +14,11 @@ from cp.api.resources.crud import origin_of
 from cp.api.routing import Json, route
 from cp.api.schemas import ref
 from cp.auth.rights import Right, Scope
+from cp.http_errors import Problem, not_valid
 from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX
 from cp.net.headers import INDEX_HEADER
 from cp.net.request_body import read_object
 from cp.net.responses import json_response
-from cp.problems import Problem, not_valid
 from cp.runtime.settings.federation import TOKEN, addresses_of
 from cp.write.checks import control_plane_of
 from cp.write.operations import DeleteOp, Operation, PutOp

@@ -17,9 +17,9 @@ from cp.api.resources.crud import origin_of
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING
 from cp.auth.rights import Right, Scope
+from cp.http_errors import Problem, not_valid
 from cp.net.request_body import read_object
 from cp.pki.controllers.mtls_rollout import awaited_proxies, skip_document
-from cp.problems import Problem, not_valid
 from cp.restore.epoch import CONFIRMED_MAX, epoch_number, epoch_of
 from cp.restore.witnesses import held_proxies
 from cp.write.operations import PutOp

@@ -17,9 +17,9 @@ from cp.auth.login.local_token import NONCE_BYTES, proof
 from cp.auth.rights import Right, Scope
 from cp.auth.tokens import unverified_claims
 from cp.auth.users import ADMIN
+from cp.http_errors import Problem, bad_request
 from cp.net.request_body import read_json
 from cp.net.responses import json_response
-from cp.problems import Problem, bad_request
 from cp.runtime import audit
 
 TITLE = "Could not sign in"

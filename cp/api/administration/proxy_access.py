@@ -21,9 +21,9 @@ from cp.auth.revocations import ID, Revocations
 from cp.auth.rights import Right, Scope
 from cp.auth.tokens import of_proxies
 from cp.enrollment.readmission import TOKENS_MAX, WINDOW_S_MAX, expired_tokens, readmission_record
+from cp.http_errors import Problem, bad_request
 from cp.limits import INDEX_WAIT_S
 from cp.net.request_body import read_object
-from cp.problems import Problem, bad_request
 from cp.proxies.lifecycle.presence import insight_key
 from cp.restore.witnesses import DIFFERS, held_proxies
 from cp.runtime.provenance import request_id

@@ -34,10 +34,10 @@ from cp.auth.tokens import (
     unverified_claims,
 )
 from cp.auth.users import ADMIN, ADMIN_GROUP
+from cp.http_errors import Problem, bad_request
 from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX
 from cp.net.request_body import read_object
 from cp.net.responses import json_response
-from cp.problems import Problem, bad_request
 from cp.runtime.settings.federation import is_federated
 from cp.write.operations import Expect, PutOp
 from mesh.kinds.mesh import MESH

@@ -18,11 +18,11 @@ from cp.api.resources.crud import origin_of
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, NUMBER, TEXT, array, obj
 from cp.auth.rights import Right
+from cp.http_errors import Problem, not_valid
 from cp.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
 from cp.net.headers import INDEX_HEADER
 from cp.net.request_body import read_documents, read_object
 from cp.net.responses import json_response
-from cp.problems import Problem, not_valid
 from cp.write.operations import PutOp
 from kds.apply.lists import Message
 from kds.apply.writer import CopyWriter, Destination

@@ -46,9 +46,9 @@ from cp.enrollment.join_tokens import (
     default_prefix,
     join_claims,
 )
+from cp.http_errors import Problem
 from cp.limits import INDEX_WAIT_S
 from cp.net.request_body import read_object
-from cp.problems import Problem
 from cp.runtime.settings.federation import is_federated
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid

@@ -12,8 +12,8 @@ from cp.api.requests.consistency import synced_view
 from cp.api.routing import Json, route
 from cp.api.schemas import NUMBER, TEXT, array, obj
 from cp.auth.rights import Right
+from cp.http_errors import Problem
 from cp.limits import INDEX_WAIT_S
-from cp.problems import Problem
 from cp.runtime.view.cluster_version import target_of, upgrade_blockers, upgrade_txn
 from mesh.features import cluster_version
 from raftstore.limits import TXN_GUARDS_MAX, TXN_WRITES_MAX

@@ -15,10 +15,10 @@ from cp.api.resources.crud import origin_of
 from cp.api.routing import Json, route
 from cp.api.schemas import READ, TEXT, array, obj, page, ref
 from cp.auth.rights import Right
+from cp.http_errors import Problem, not_found, not_valid
 from cp.net.headers import INDEX_HEADER
 from cp.net.request_body import read_object
 from cp.net.responses import json_response
-from cp.problems import Problem, not_found, not_valid
 from cp.runtime.settings.federation import is_federated
 from cp.runtime.settings.schema import Config
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp

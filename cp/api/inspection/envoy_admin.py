@@ -2,7 +2,7 @@
 
 The response is Envoy's own: `/config_dump`, `/stats` and `/clusters`. Any replica reaches any proxy of its zone
 (cp/proxies/server/envoy_admin.py), and any replica of Global those of all zones (cp/zones/inspection.py).
-`…/_diagnostics` reads the same statistics, and returns what they say about failures (mesh/health/counters.py).
+`…/_diagnostics` reads the same statistics, and returns what they say about failures (mesh/analysis/counters.py).
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from cp.api.routing import route
 from cp.api.schemas import FLAG, READ, one_of, query
 from cp.auth.access import Look
 from cp.auth.rights import Right, Scope
+from cp.http_errors import Problem, bad_parameter, not_found
 from cp.net.fetch import read_at_most
-from cp.problems import Problem, bad_parameter, not_found
 from cp.proxies.server.envoy_admin import RESPONSE_BYTES_MAX, CredentialFilter, EnvoyAdmin, target_of
 from cp.zones.inspection import inspect
-from mesh.health import counters
-from mesh.health.diagnostic import Diagnostics
+from mesh.analysis import counters
+from mesh.analysis.diagnostic import Diagnostics
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 

@@ -28,14 +28,14 @@ from cp.api.requests.scope import in_scope
 from cp.api.routing import Json, route
 from cp.api.schemas import NUMBER, READ, SHADOW, TEXT, obj, one_of, query
 from cp.auth.rights import Right, Scope
-from cp.problems import Problem, bad_parameter, not_found
+from cp.http_errors import Problem, bad_parameter, not_found
 from cp.runtime.view.history import History
 from mesh.documents.codec import rfc3339
-from mesh.health.set_aside import effective
 from mesh.kinds.mesh import MESH
 from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.policy.matching.proxy import item_of, proxy_of
+from mesh.quarantine.substitutes import effective
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.types import Commit

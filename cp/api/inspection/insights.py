@@ -30,7 +30,7 @@ from cp.api.schemas import (
     ref,
 )
 from cp.auth.rights import Right, Scope
-from cp.problems import not_found
+from cp.http_errors import not_found
 from mesh.documents.codec import rfc3339, to_document
 from mesh.insights import global_insight, mesh_insight
 from mesh.registry import KINDS

@@ -21,8 +21,8 @@ from cp.api.resources.lists import filters_of, next_page, page_of
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, FILTERS, LABELS, NUMBER, PAGES, READ, SHADOW, TEXT, array, obj, page, ref
 from cp.auth.rights import Right, Scope
+from cp.http_errors import Problem, bad_request, not_found, not_valid, too_many_rules
 from cp.net.responses import json_response
-from cp.problems import Problem, bad_request, not_found, not_valid, too_many_rules
 from cp.runtime.costly_requests import within_budget
 from mesh.formats.go_templates import TemplateError
 from mesh.hostnames import SELECTORS, hostnames

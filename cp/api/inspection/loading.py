@@ -13,7 +13,7 @@ from cp.api.requests.scope import within_scope
 from cp.api.routing import route
 from cp.api.schemas import READ
 from cp.auth.rights import Right, Scope
-from cp.problems import Problem, not_found
+from cp.http_errors import Problem, not_found
 from mesh.documents.codec import rfc3339
 from mesh.kinds.base import required
 from mesh.kinds.common import Loading

@@ -15,7 +15,7 @@ from cp.api.context import Context
 from cp.api.requests.kinds import may_see_proxies
 from cp.api.routing import route
 from cp.auth.rights import Right, Scope
-from cp.problems import Problem
+from cp.http_errors import Problem
 
 LISTED_MAX = 1_000
 

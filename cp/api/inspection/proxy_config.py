@@ -16,14 +16,14 @@ from cp.api.requests.consistency import view_for
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, READ, SHADOW, TEXT, array, obj, one_of, query
 from cp.auth.rights import Right, Scope
+from cp.http_errors import Problem, bad_parameter, not_found
 from cp.net.responses import json_response
 from cp.pki.certificates.placeholders import Placeholders
-from cp.problems import Problem, bad_parameter, not_found
 from cp.runtime.settings.schema import Config
-from mesh.health.set_aside import effective
 from mesh.kinds.mesh import MESH
 from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
 from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.quarantine.substitutes import effective
 from mesh.resource import ResourceKey
 from mesh.view import View
 from xds.config_source import NodeInfo

@@ -18,6 +18,7 @@ from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, DURATION, FLAG, NUMBER, TEXT, TIME, array, obj, one_of, query
 from cp.api.summaries.topology import own_zone
 from cp.auth.rights import Right, Scope
+from cp.http_errors import Problem, bad_parameter, not_found
 from cp.observability.traffic.coverage import coverage_document, gaps
 from cp.observability.traffic.documents import by_importance, call_documents, gaps_document
 from cp.observability.traffic.edges import ProxyKey, Query, timestamp
@@ -25,7 +26,6 @@ from cp.observability.traffic.limits import CALLS_DEFAULT_S, CALLS_KEPT_S, SERIE
 from cp.observability.traffic.reachability import Reachability
 from cp.observability.traffic.suggestions import SUGGESTIONS, Suggestion
 from cp.observability.traffic.summary import Summary
-from cp.problems import Problem, bad_parameter, not_found
 from cp.write.impact import Derivation
 from cp.zones.queries.traffic import document_of_zones
 from mesh.proxies.types import INSIGHT_OF_KIND

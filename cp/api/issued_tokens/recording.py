@@ -15,8 +15,8 @@ from cp.auth.issued.limits import check_delegation, check_limits, has_limits
 from cp.auth.issued.records import audit_token, issuers_of
 from cp.auth.tokens import TEN_YEARS_S, USER, unverified_claims
 from cp.auth.users import User
+from cp.http_errors import Problem
 from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX, WRITE_TIMEOUT_S
-from cp.problems import Problem
 from cp.runtime.provenance import request_id
 from kds.submission import guard_unchanged, put_of
 from mesh.records import ISSUED_TOKEN

@@ -7,7 +7,7 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.auth import USER, token_id_of
 from cp.auth.users import ANONYMOUS
-from cp.problems import Problem
+from cp.http_errors import Problem
 from cp.runtime import audit
 
 

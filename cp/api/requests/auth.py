@@ -23,7 +23,7 @@ from cp.auth.rights import Right
 from cp.auth.tokens import USER as USER_KEYS
 from cp.auth.tokens import InvalidToken, time_for, unverified_claims
 from cp.auth.users import ADMIN, ANONYMOUS, AUTHENTICATED, User
-from cp.problems import Problem
+from cp.http_errors import Problem
 
 USER = web.RequestKey("user", User)
 _OPEN = (Right.NOTHING, Right.JOIN_TOKEN, Right.SIGN_IN_CODE, Right.LOGIN)

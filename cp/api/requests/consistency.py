@@ -14,9 +14,9 @@ from datetime import UTC, datetime
 from aiohttp import web
 
 from cp.api.context import Context
+from cp.http_errors import Problem, bad_parameter, bad_request
 from cp.limits import AT_AHEAD_S_MAX, INDEX_WAIT_S
 from cp.net.headers import INDEX_HEADER, MIN_INDEX_HEADER
-from cp.problems import Problem, bad_parameter, bad_request
 from cp.runtime.view.live import LiveView
 from mesh.documents.codec import rfc3339
 from mesh.view import View

@@ -11,7 +11,7 @@ from cp.api.encoding.documents import SeesKeys
 from cp.api.requests.auditing import audit_request
 from cp.api.requests.auth import user_of
 from cp.auth.roles import Edit
-from cp.problems import Problem
+from cp.http_errors import Problem
 from cp.write.checks import Allowed
 from mesh.kinds.removed import removed_kind
 from mesh.redaction import may_hold_keys, redact_resource

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from cp.problems import bad_parameter
+from cp.http_errors import bad_parameter
 from mesh.formats.durations import format_s, parse_long_ms, parse_s
 
 

@@ -6,7 +6,7 @@ import contextlib
 from collections import Counter
 from collections.abc import Iterator
 
-from cp.problems import Problem
+from cp.http_errors import Problem
 from raftstore.net.slots import network_of
 
 

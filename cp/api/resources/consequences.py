@@ -47,8 +47,8 @@ from cp.write.plan import Plan
 from cp.zones.queries.ended_calls import ended_in_zones
 from cp.zones.queries.sending import TIMEOUT_S as ZONE_TIMEOUT_S
 from mesh.admission.effects import selecting_by_tags
-from mesh.health.status import statuses
-from mesh.health.status.hazards import HAZARD_CODES
+from mesh.analysis.status import statuses
+from mesh.analysis.status.hazards import HAZARD_CODES
 from mesh.limits import STATUSES_WORK_MAX
 from mesh.resource import ResourceKey
 from mesh.view import Change, View

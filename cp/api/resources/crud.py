@@ -36,19 +36,19 @@ from cp.api.schemas import (
     ref,
 )
 from cp.auth.rights import Right, Scope
+from cp.http_errors import Problem, bad_parameter, not_found
 from cp.limits import REASON_BYTES_MAX, REQUEST_ID_BYTES_MAX
 from cp.net.headers import INDEX_HEADER, REASON_HEADER, REQUEST_ID_HEADER
 from cp.net.request_body import read_object
 from cp.net.responses import json_response
-from cp.problems import Problem, bad_parameter, not_found
 from cp.write.checks import check_target
 from cp.write.operations import DeleteOp, Expect, PutOp
 from cp.write.writer import Origin
 from mesh.documents.codec import to_kubernetes
-from mesh.health.failures import failures
 from mesh.kinds.mesh import MESH
 from mesh.naming import parse_kri
 from mesh.policy.inspection.telemetry_backends import with_status
+from mesh.quarantine.failures import failures
 from mesh.redaction import redact_resource
 from mesh.registry import KINDS, Kind
 from mesh.resource import Resource, ResourceKey

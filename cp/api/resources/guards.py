@@ -58,11 +58,11 @@ from cp.guards.scope import longest_drain_s, scope_of
 from cp.guards.start import TITLE, add_guard, changed_keys, new_id
 from cp.guards.versions import TITLE as CANARY_TITLE
 from cp.guards.versions import Versions
+from cp.http_errors import Problem, bad_parameter, bad_request, not_valid
 from cp.limits import BODY_BYTES_MAX
 from cp.net.headers import INDEX_HEADER
 from cp.net.request_body import read_documents
 from cp.net.responses import json_response
-from cp.problems import Problem, bad_parameter, bad_request, not_valid
 from cp.write.checks import control_plane_of
 from cp.write.enforcement.reverting import opening_access
 from cp.write.impact import Impacts

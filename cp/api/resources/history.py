@@ -27,10 +27,10 @@ from cp.api.resources.watch import wants_watch, watch
 from cp.api.routing import route
 from cp.api.schemas import MOMENT, PAGES, READ, TEXT, WATCH, one_of, page, query, ref
 from cp.auth.rights import Right, Scope
+from cp.http_errors import bad_parameter
 from cp.limits import HISTORY_CHUNK, HISTORY_SLICE
 from cp.net.headers import INDEX_HEADER, OLDEST_HEADER
 from cp.net.responses import json_response
-from cp.problems import bad_parameter
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 from mesh.view import View

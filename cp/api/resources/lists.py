@@ -16,14 +16,14 @@ from cp.api.resources.watch import wants_watch, watch
 from cp.api.routing import Operation, route
 from cp.api.schemas import FILTERS, PAGES, PROXY_FILTERS, READ, TEXT, WATCH, Spec, describe_json, page, ref
 from cp.auth.rights import Right, Scope
+from cp.http_errors import Problem, bad_parameter, not_found, not_valid
 from cp.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
 from cp.net.responses import json_response
-from cp.problems import Problem, bad_parameter, not_found, not_valid
 from mesh.errors import FieldError
-from mesh.health.failures import failures
 from mesh.kinds.mesh import MESH
 from mesh.kinds.removed import removed_kind
 from mesh.policy.inspection.telemetry_backends import with_status
+from mesh.quarantine.failures import failures
 from mesh.registry import Kind
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View

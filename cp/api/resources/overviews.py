@@ -19,7 +19,7 @@ from cp.api.resources.lists import filter_parameters, filters_of, next_page, pag
 from cp.api.routing import Json, Operation, route
 from cp.api.schemas import PAGES, READ, TEXT, TIME, Spec, obj, page, query
 from cp.auth.rights import Right, Scope
-from cp.problems import bad_request, not_found
+from cp.http_errors import bad_request, not_found
 from mesh.documents.codec import rfc3339
 from mesh.insights import service_insight
 from mesh.kinds.mesh import MESH

@@ -30,9 +30,9 @@ from cp.api.resources.restoration import (
 from cp.api.routing import route
 from cp.api.schemas import ANYTHING, MOMENT, NUMBER, READ, SELECTION, TEXT, array, obj, query
 from cp.auth.rights import Right, Scope
+from cp.http_errors import Problem, bad_parameter
 from cp.limits import TRANSACTION_DOCUMENTS_MAX
 from cp.net.responses import json_response
-from cp.problems import Problem, bad_parameter
 from cp.write.enforcement import unenforced
 from cp.write.enforcement.reverting import opening_access
 from mesh.documents.codec import to_document

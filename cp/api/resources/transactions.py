@@ -28,11 +28,11 @@ from cp.api.resources.dry_run import dry_run
 from cp.api.routing import route
 from cp.api.schemas import ANYTHING, FLAG, MOMENT, NUMBER, TEXT, WRITE, array, obj, one_of, query
 from cp.auth.rights import Right, Scope
+from cp.http_errors import Problem, not_valid
 from cp.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
 from cp.net.headers import INDEX_HEADER
 from cp.net.request_body import read_documents
 from cp.net.responses import json_response
-from cp.problems import Problem, not_valid
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result
 from cp.write.writer import Amend, Origin
 from mesh.documents.codec import decode

@@ -25,9 +25,9 @@ from cp.api.encoding.sse_messages import encode_message, message
 from cp.api.requests.auth import while_authenticated
 from cp.api.requests.consistency import moment
 from cp.api.requests.scope import in_scope
+from cp.http_errors import Problem, bad_parameter
 from cp.limits import WATCH_BOOKMARK_S, WATCH_CHUNK
 from cp.net.headers import INDEX_HEADER
-from cp.problems import Problem, bad_parameter
 from cp.runtime.view.live import LiveView
 from mesh.resource import ResourceKey
 from mesh.view import View

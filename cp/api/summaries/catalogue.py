@@ -16,8 +16,8 @@ from cp.api.requests.scope import in_scope, is_scoped
 from cp.api.routing import Json, route
 from cp.api.schemas import NUMBER, READ, TEXT, array, obj, query
 from cp.auth.rights import Right, Scope
+from cp.http_errors import Problem
 from cp.limits import INVENTORY_MAX
-from cp.problems import Problem
 from cp.runtime.settings.loader import redact_settings
 from cp.runtime.settings.schema import Config
 from mesh.documents.codec import rfc3339

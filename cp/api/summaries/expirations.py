@@ -1,7 +1,7 @@
 """`GET /expirations`: the one list of certificates and tokens that expire, and of when an operator must act (ADR 61).
 
 `doctor`, the web page and the metrics all show parts of it. The certificates of proxies are not listed: they are
-renewed until their CA expires, and mesh/health/diagnosis.py reports one that is not.
+renewed until their CA expires, and mesh/analysis/analyzers/proxy_state.py reports one that is not.
 """
 
 from __future__ import annotations
@@ -33,8 +33,8 @@ from cp.pki.certificates.server_tls import existing_files
 from cp.pki.certificates.x509 import InvalidCa
 from cp.runtime.settings.data_source_files import Unreadable
 from cp.runtime.settings.schema import Config
+from mesh.analysis.diagnostic import Diagnostic, diagnostic
 from mesh.documents.codec import rfc3339
-from mesh.health.diagnostic import Diagnostic, diagnostic
 from mesh.kinds.mesh import MESH
 from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.kinds.security.secrets import GLOBAL_SECRET

@@ -25,22 +25,22 @@ from cp.api.schemas import READ, TEXT, query
 from cp.api.summaries.expirations import Expiration, of_resources
 from cp.api.summaries.topology import diagnose_state, evaluation_time_ms, own_zone, topology_for
 from cp.auth.rights import Right, Scope
+from cp.diagnosis.calls.changes import Noted, changes_in
+from cp.diagnosis.calls.destinations import routed_to
+from cp.diagnosis.calls.evidence import Evidence
+from cp.diagnosis.calls.problems import baselines_to_keep, diagnose, needs_usual_latency
+from cp.diagnosis.calls.selection import Selection
+from cp.http_errors import bad_parameter
 from cp.limits import DIAGNOSTICS_MAX
-from cp.observability.diagnosis.changes import Noted, changes_in
-from cp.observability.diagnosis.destinations import routed_to
-from cp.observability.diagnosis.evidence import Evidence
-from cp.observability.diagnosis.problems import baselines_to_keep, diagnose, needs_usual_latency
-from cp.observability.diagnosis.selection import Selection
 from cp.observability.drains.counts import Drained, count_drained, last_drained
 from cp.observability.traffic.edges import Edge, Query, Values
 from cp.observability.traffic.limits import DRAINS_LISTED_S
 from cp.observability.traffic.summary import Summary
-from cp.problems import bad_parameter
 from cp.runtime.reconciliation.stalls import Stalls
 from cp.runtime.view.history import Entry
+from mesh.analysis.diagnostic import Diagnosis, Diagnostic, Status, by_urgency
+from mesh.analysis.topology import Topology
 from mesh.documents.codec import rfc3339
-from mesh.health.diagnostic import Diagnosis, Diagnostic, Status, by_urgency
-from mesh.health.topology import Topology
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 from mesh.view import View

@@ -13,9 +13,9 @@ from cp.api.requests.kinds import may_see, may_see_proxies
 from cp.api.routing import route
 from cp.api.schemas import READ, SELECTION
 from cp.auth.rights import Right, Scope
-from cp.problems import bad_parameter
-from mesh.health.status.statuses import KINDS as KINDS_WITH_STATUS
-from mesh.health.status.statuses import Status, Statuses
+from cp.http_errors import bad_parameter
+from mesh.analysis.status.statuses import KINDS as KINDS_WITH_STATUS
+from mesh.analysis.status.statuses import Status, Statuses
 from mesh.registry import KINDS
 
 

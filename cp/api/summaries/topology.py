@@ -21,14 +21,15 @@ from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, NUMBER, READ, TEXT, TIME, array, obj, query
 from cp.api.summaries.expirations import Expiration, diagnose_expirations
 from cp.auth.rights import Right, Scope
+from cp.diagnosis.analyzers.kubernetes import kubernetes_problems
 from cp.enrollment.problems import admission_problems
-from cp.observability.diagnosis.kubernetes import kubernetes_problems
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.history import History
 from cp.write.denied_traffic import denies_everything
 from kds.link_status import count_of
-from mesh.documents.codec import rfc3339
-from mesh.health.diagnosis import (
+from mesh.analysis.analyzers.log_files import unwritten_logs
+from mesh.analysis.analyzers.opa import undecided_requests
+from mesh.analysis.analyzers.proxy_state import (
     diagnose_topology,
     failed_resources,
     held_removals,
@@ -39,12 +40,11 @@ from mesh.health.diagnosis import (
     unserved_inbounds,
     untrusted_zones,
 )
-from mesh.health.diagnostic import Diagnostic, by_urgency, diagnostic
-from mesh.health.log_files import unwritten_logs
-from mesh.health.status.opa import undecided_requests
-from mesh.health.status.proxyless import unsupported_workloads
-from mesh.health.status.statuses import ineffective_policies
-from mesh.health.topology import Topology, topology_of
+from mesh.analysis.analyzers.proxyless import unsupported_workloads
+from mesh.analysis.diagnostic import Diagnostic, by_urgency, diagnostic
+from mesh.analysis.status.statuses import ineffective_policies
+from mesh.analysis.topology import Topology, topology_of
+from mesh.documents.codec import rfc3339
 from mesh.kinds.mesh import Mesh
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS

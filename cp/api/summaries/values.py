@@ -14,11 +14,11 @@ from cp.api.requests.consistency import view_for
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, NUMBER, READ, TEXT, array, obj, one_of, query
 from cp.auth.rights import Right, Scope
-from cp.problems import bad_parameter, not_found, too_many_rules
-from mesh.health.set_aside import effective
+from cp.http_errors import bad_parameter, not_found, too_many_rules
 from mesh.hostnames import SELECTORS
 from mesh.policy.inspection.provenance import Callee, sections_of
 from mesh.policy.merging.subset import TooManySubsets
+from mesh.quarantine.substitutes import effective
 from mesh.view import View
 
 _VALUE = obj({"path": TEXT, "from": array(ANYTHING), "overruled": array(ANYTHING)})

@@ -14,16 +14,16 @@ from typing import Any
 
 from aiohttp import web
 
+from cp.http_errors import Problem, bad_request
 from cp.net.request_body import read_json
 from cp.net.responses import error_response
 from cp.net.slow_clients import timed
 from cp.observability.monitoring.discovery import Discovery
-from cp.problems import Problem, bad_request
 from cp.runtime.reconciliation.controller import Controller, Placement, single_key
 from cp.runtime.settings.proxies import MonitoringAssignmentServer
 from cp.runtime.view.live import LiveView
 from mesh.formats.durations import parse_ns
-from mesh.health.set_aside import EffectiveView
+from mesh.quarantine.substitutes import EffectiveView
 from mesh.view import Changes, View
 from xds.proto import from_json
 

@@ -14,7 +14,7 @@ from cp.observability.traffic.coverage import period
 from cp.observability.traffic.edges import Edge, Source, Target, Values, edge_document, timestamp
 from cp.observability.traffic.reachability import Reachability
 from cp.observability.traffic.summary import Summary
-from mesh.health.status.population import shape_of
+from mesh.analysis.status.population import shape_of
 from mesh.indexes import target_term
 from mesh.kinds.proxies.pods import workload_of_service
 from mesh.proxies.identity import caller_name

@@ -14,10 +14,10 @@ from prometheus_client.registry import Collector
 from cp.api.context import Context
 from cp.api.summaries.problems import WINDOW_S, Diagnostician
 from cp.api.summaries.topology import diagnose_links
-from cp.observability.diagnosis.kubernetes import kubernetes_problems
+from cp.diagnosis.analyzers.kubernetes import kubernetes_problems
 from cp.observability.traffic.edges import Query
 from cp.runtime.reconciliation.leadership import Leadership
-from mesh.health.diagnostic import Diagnostic, by_urgency
+from mesh.analysis.diagnostic import Diagnostic, by_urgency
 
 LABELS = ("severity", "code", "zone", "mesh", "type", "name", "service")
 SERIES_MAX = 200  # the most urgent ones

@@ -28,8 +28,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from cp.http_errors import Problem
 from cp.pki.certificates.ca_backends import enabled_backend
-from cp.problems import Problem
 from cp.proxies.lifecycle.duplicates import (
     ANSWER_S,
     Step,

@@ -25,10 +25,10 @@ import orjson
 from aiohttp import web
 from cryptography import x509
 
+from cp.http_errors import Problem
 from cp.limits import BODY_BYTES_MAX, BODY_TIMEOUT_S, YAML_INLINE_BYTES_MAX
 from cp.net.request_body import check_document, parse_yaml_inline
 from cp.pki.certificates.x509 import host_names
-from cp.problems import Problem
 from cp.proxies.server.bootstrap_config import (
     ADMIN_SOCKET,
     SOCKET_PATH_MAX,

@@ -34,9 +34,9 @@ import aiohttp
 import orjson
 from aiohttp.abc import AbstractResolver, ResolveResult
 
+from cp.http_errors import Problem
 from cp.net.fetch import open_session, read_at_most, send
 from cp.pki.certificates.provisioned_cas import admin_client
-from cp.problems import Problem
 from cp.proxies.lifecycle import reported_admin
 from cp.proxies.lifecycle.node_identity import key_of
 from cp.proxies.lifecycle.reported_admin import is_loopback

@@ -9,8 +9,8 @@ import asyncio
 from collections.abc import Callable
 
 from cp.runtime.reconciliation.controller import Environment
+from mesh.analysis.diagnostic import Diagnostic, diagnostic
 from mesh.features import Feature
-from mesh.health.diagnostic import Diagnostic, diagnostic
 from mesh.reader import Reader
 from raftstore.errors import StoreError
 from raftstore.port import Workers

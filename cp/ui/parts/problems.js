@@ -1,4 +1,4 @@
-/** A list of problems (mesh/health/diagnostic.py). Many of one kind are folded, so that they hide no others. */
+/** A list of problems (mesh/analysis/diagnostic.py). Many of one kind are folded, so that they hide no others. */
 import { local, may } from "../core/data.js";
 import { h } from "../core/dom.js";
 import { percent, perSecond, sentence } from "../core/format.js";

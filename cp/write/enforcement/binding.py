@@ -8,15 +8,15 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from cp.auth.roles import Edit
-from cp.problems import Problem, not_valid
+from cp.http_errors import Problem, not_valid
 from cp.write.checks import PROCESS
 from cp.write.needed_secrets import Needed
 from cp.write.plan import Plan, RequestedUpdate, WriteContext
+from mesh.analysis.diagnostic import CODES
+from mesh.analysis.status.binding import assumed_bindings, compare, conflicts_at
+from mesh.analysis.status.population import Population
 from mesh.errors import FieldError
 from mesh.features import Feature
-from mesh.health.diagnostic import CODES
-from mesh.health.status.binding import assumed_bindings, compare, conflicts_at
-from mesh.health.status.population import Population
 from mesh.indexes import target_term
 from mesh.limits import STATUS_FINDINGS_MAX
 from mesh.policy.binding import BINDABLE_KINDS, PASSTHROUGH, binding_policies, describe, requiring_mtls

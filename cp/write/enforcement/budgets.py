@@ -13,7 +13,7 @@ from functools import lru_cache, partial
 import msgspec
 
 from cp.auth.roles import Edit
-from cp.problems import Problem
+from cp.http_errors import Problem
 from cp.runtime.settings.schema import Config
 from cp.write.checks import Allowed
 from cp.write.enforcement.namespaces import is_of_tenant, namespace_owner

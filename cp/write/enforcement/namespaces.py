@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from cp.problems import Problem
+from cp.http_errors import Problem
 from cp.runtime.settings.schema import Config
 from mesh.confinement.effects import KEYS, Owner
 from mesh.confinement.uses import NotConfined, forbidden_use

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from cp.problems import not_valid
+from cp.http_errors import not_valid
 from cp.runtime.settings.security_profile import is_strict
 from cp.write.checks import PROCESS
 from cp.write.operations import PutOp
 from cp.write.plan import Plan
+from mesh.analysis.analyzers.opa import open_ports
+from mesh.analysis.analyzers.permissions import restricts
 from mesh.errors import FieldError
-from mesh.health.permissions import restricts
-from mesh.health.status.opa import open_ports
 from mesh.policy.binding import OPA, PERMISSION, TLS
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.reader import Reader

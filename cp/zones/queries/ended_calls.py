@@ -36,9 +36,9 @@ from kds.rules.incoming import FromGlobal
 from kds.rules.outgoing import ToZone
 from kds.rules.receiver import Receiver
 from kds.rules.sent import changed_copies
+from mesh.analysis.analyzers.service_modes import doomed_services
 from mesh.documents.codec import decode_value, encode_value
 from mesh.errors import BadRequest
-from mesh.health.service_modes import doomed_services
 from mesh.kinds.base import required
 from mesh.proxies.identity import identities_selecting, valid_id
 from mesh.redaction import redact_resource

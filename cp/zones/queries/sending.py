@@ -12,7 +12,7 @@ from typing import Generic, NamedTuple, TypeVar
 
 import msgspec
 
-from cp.problems import Problem
+from cp.http_errors import Problem
 from cp.runtime.settings.schema import Config
 from cp.zones.inspection import ProxyRequest, send_to_zone
 from cp.zones.subscriptions import holder

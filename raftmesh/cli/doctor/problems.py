@@ -7,9 +7,9 @@ from datetime import datetime
 from typing import Any
 from urllib.parse import quote
 
+from mesh.analysis.diagnostic import Change, Diagnosis, Diagnostic, Diagnostics, FailingCall
+from mesh.analysis.status import hazards
 from mesh.errors import closest
-from mesh.health.diagnostic import Change, Diagnosis, Diagnostic, Diagnostics, FailingCall
-from mesh.health.status import hazards
 from mesh.policy.fallbacks import CIRCUIT_BREAKER
 from raftmesh.cli.doctor.results import CheckResult, decode_response
 from raftmesh.cli.tables import age

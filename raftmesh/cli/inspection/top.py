@@ -11,8 +11,8 @@ from typing import Any
 
 import click
 
+from mesh.analysis.diagnostic import Diagnostic
 from mesh.formats.durations import format_s
-from mesh.health.diagnostic import Diagnostic
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.doctor.problems import fetch_problems, headline

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from cp.write.field_diff import of_document
-from mesh.health.service_ports import is_about_service
+from mesh.analysis.analyzers.service_ports import is_about_service
 from mesh.kinds.removed import REMOVED
 from mesh.resource import ResourceKey
 from raftmesh.cli.errors import CommandError

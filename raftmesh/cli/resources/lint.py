@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 import click
 import orjson
 
-from cp.problems import Problem
+from cp.http_errors import Problem
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.schema import Config
 from cp.write.operations import PutOp

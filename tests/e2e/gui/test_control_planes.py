@@ -17,7 +17,7 @@ from tests.support.cp.worker import Api, ApiFactory
 from tests.support.cp.worker import make_api as make_api
 from tests.support.gui.chromium import chromium
 from tests.support.gui.visitor import MARKS, visit
-from tests.support.mesh.health.documents import MESH, Json, insight, mesh_service, proxy, timeout
+from tests.support.mesh.analysis.documents import MESH, Json, insight, mesh_service, proxy, timeout
 
 pytestmark = MARKS
 REMOTE = {"X-Forwarded-For": "10.0.0.9"}

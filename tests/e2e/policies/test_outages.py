@@ -26,7 +26,7 @@ import pytest
 import yaml
 
 from dp.ports import free_port
-from mesh.health.diagnostic import CODES
+from mesh.analysis.diagnostic import CODES
 from raftmesh.demo.processes import Process
 from tests.support.cli.running import Cli
 from tests.support.diagnosis.outages import HIDDEN, OUTAGES, Steps

@@ -15,9 +15,9 @@ import pytest
 
 from chaos.stored_resources import unvalidated
 from cp.api.administration.checks import size_checks
+from cp.http_errors import Problem
 from cp.limits import DOCUMENT_NODES_MAX, INLINE_WORK_MAX
 from cp.net.request_body import check_document
-from cp.problems import Problem
 from cp.runtime.costly_requests import within_budget
 from cp.write.operations import PutOp
 from cp.write.planner import plan

@@ -14,8 +14,8 @@ import aiohttp
 import msgspec
 import pytest
 
+from cp.http_errors import Problem
 from cp.pki.certificates.x509 import self_signed
-from cp.problems import Problem
 from cp.proxies.server.envoy_admin import EnvoyAdmin, target_of
 from dp.ports import free_ports
 from mesh.resource import Resource

@@ -18,7 +18,7 @@ import yaml
 from chaos.tagged_demo import LocalMesh
 from dp.envoy.admin import Admin
 from dp.http.client import Address, Failed
-from mesh.health.counters import diagnose_counters, parse_statistics
+from mesh.analysis.counters import diagnose_counters, parse_statistics
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import Replica
 from raftmesh.demo.processes import Process, python

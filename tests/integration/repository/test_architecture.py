@@ -309,7 +309,7 @@ def test_envoys_counters_of_failures_are_interpreted_in_one_place() -> None:
     """The page and `doctor` once had a table each, and disagreed (ADR 91)."""
     counter = r"upstream_cx_connect_fail|rbac\\?\.denied|fail_verify_no_cert"
     scripts = {path.name for path in (ROOT / "cp/ui").rglob("*.js") if re.search(counter, path.read_text())}
-    assert _modules_with(counter, "mesh", "cp", "raftmesh") | scripts == {"mesh/health/counters.py"}
+    assert _modules_with(counter, "mesh", "cp", "raftmesh") | scripts == {"mesh/analysis/counters.py"}
 
 
 def test_settings_are_loaded_in_one_place() -> None:

@@ -19,8 +19,8 @@ from cp.services.core import Generators
 from cp.write.operations import PutOp
 from cp.write.planner import plan
 from cp.write.writer import allow_everything
+from mesh.analysis.analyzers.proxy_state import unenforced_policies
 from mesh.documents.codec import decode_value, to_json
-from mesh.health.diagnosis import unenforced_policies
 from mesh.policy.inspection import attachments, documents
 from mesh.view import View
 from mesh.work import Meter, Overrun, run_metered

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from chaos.stored_resources import resource, view_of
-from cp.isolation.culprits import find_culprit
-from cp.isolation.trials import Failed, Question
+from cp.isolation.offenders import find_culprit
+from cp.isolation.sandbox import Failed, Question
 from cp.runtime.settings.schema import Config
 from cp.services.core import Generators
 from mesh.documents.codec import decode_value

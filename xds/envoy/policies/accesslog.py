@@ -231,7 +231,7 @@ def _append(
     if backend.type == "Tcp" and not source.log_socket:
         return
     if backend.type == "File" and not may_write_log(required(backend.file).path, source.log_dirs):
-        return  # mesh/health/log_files.py reports it
+        return  # mesh/analysis/analyzers/log_files.py reports it
     log = logger(backend, default_format, values, source)
     config.setdefault("access_log", []).append(log | {"filter": only} if only is not None else log)
 

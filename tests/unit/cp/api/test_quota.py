@@ -7,7 +7,7 @@ from contextlib import ExitStack
 import pytest
 
 from cp.api.requests.quota import Quota
-from cp.problems import Problem
+from cp.http_errors import Problem
 
 
 def taken(quota: Quota, stack: ExitStack, address: str) -> int:

@@ -10,7 +10,7 @@ import pytest
 from cp.guards.canary import CanaryPlan, plan_canary
 from cp.guards.changes import operations_for
 from cp.guards.versions import Versions
-from cp.problems import Problem
+from cp.http_errors import Problem
 from cp.runtime.settings.schema import Config
 from cp.write.checks import control_plane_of
 from cp.write.operations import PutOp

@@ -6,9 +6,9 @@ import asyncio
 
 import pytest
 
+from cp.http_errors import Problem
 from cp.limits import YAML_INLINE_BYTES_MAX
 from cp.net.request_body import parse_yaml
-from cp.problems import Problem
 from mesh.limits import YAML_VALUES_MAX
 
 pytestmark = pytest.mark.slow

@@ -8,7 +8,7 @@ import pytest
 
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource, transaction_of, view_of
-from cp.problems import Problem
+from cp.http_errors import Problem
 from cp.runtime.settings.loader import load
 from cp.write.lost_identities import plain_text_errors, without_identity
 from cp.write.operations import DeleteOp, Operation, PutOp

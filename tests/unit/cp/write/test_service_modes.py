@@ -8,7 +8,7 @@ import pytest
 
 from chaos.stored_resources import view_of
 from cp.write.operations import PutOp
-from mesh.health.diagnosis import mismatched_references
+from mesh.analysis.analyzers.proxy_state import mismatched_references
 from tests.support.cp.write.lost_identities import planned, warned
 
 Json = dict[str, Any]

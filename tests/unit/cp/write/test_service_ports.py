@@ -8,7 +8,7 @@ import pytest
 
 from cp.write.hooks import with_warnings
 from cp.write.operations import PutOp
-from mesh.health.diagnosis import unserved_inbounds
+from mesh.analysis.analyzers.proxy_state import unserved_inbounds
 from tests.support.cp.write.lost_identities import planned
 
 Json = dict[str, Any]

@@ -5,15 +5,15 @@ from __future__ import annotations
 import pytest
 
 from chaos.stored_resources import view_of
-from cp.problems import Problem
+from cp.http_errors import Problem
 from cp.runtime.settings.loader import load
 from cp.write.operations import PutOp
 from cp.write.planner import plan
 from cp.write.writer import allow_everything
+from mesh.analysis.analyzers.opa import undecided_requests
+from mesh.analysis.analyzers.proxy_state import unenforced_policies
+from mesh.analysis.topology import Topology
 from mesh.features import version_record
-from mesh.health.diagnosis import unenforced_policies
-from mesh.health.status.opa import undecided_requests
-from mesh.health.topology import Topology
 from mesh.records import STRICT_PROFILE
 from mesh.view import View
 from tests.support.cp.write.lost_identities import planned, warned

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cp.write.operations import PutOp
-from mesh.health.diagnosis import unenforced_policies
+from mesh.analysis.analyzers.proxy_state import unenforced_policies
 from tests.support.cp.write.lost_identities import planned
 from tests.support.cp.write.unenforced_denials import ALL, BANK, BY_LABEL, PROXY, gateway
 from tests.support.identity.documents import Document, mesh, of_mesh, sidecar

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import yaml
 
-from cp.problems import Problem
+from cp.http_errors import Problem
 from cp.write.operations import PutOp
 from cp.write.planner import plan
 from cp.write.writer import allow_everything

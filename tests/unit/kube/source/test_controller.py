@@ -13,7 +13,7 @@ import pytest
 
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource
-from cp.observability.diagnosis.kubernetes import kubernetes_problems
+from cp.diagnosis.analyzers.kubernetes import kubernetes_problems
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.zones.joining import kept_on_leaving

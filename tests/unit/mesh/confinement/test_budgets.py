@@ -11,7 +11,7 @@ from chaos.memory.store import MemoryStore
 from cp.auth import ready_roles
 from cp.auth.access import Access
 from cp.auth.users import ADMIN, User
-from cp.problems import Problem
+from cp.http_errors import Problem
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.write.operations import DeleteOp, PutOp

@@ -10,17 +10,17 @@ from hypothesis import strategies as st
 
 from chaos.stored_resources import view_of
 from cp.auth.roles import Edit
-from cp.problems import Problem
+from cp.http_errors import Problem
 from cp.runtime.settings.loader import load
 from cp.write.operations import DeleteOp, Operation, PutOp
 from cp.write.plan import Plan
 from cp.write.planner import plan
 from kds.rules.incoming import FromGlobal
+from mesh.analysis.status.statuses import Statuses
 from mesh.documents.codec import decode
 from mesh.features import version_record
-from mesh.health.set_aside import substitutes
-from mesh.health.status.statuses import Statuses
 from mesh.policy.matching.targetref import matched
+from mesh.quarantine.substitutes import substitutes
 from mesh.registry import Kind
 from mesh.resource import BINDING, ResourceKey
 from tests.support.cp.write.unenforced_denials import BANK

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import yaml
 
-from mesh.health.status.statuses import Statuses
+from mesh.analysis.status.statuses import Statuses
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.proxyless import unfollowed
 from mesh.registry import POLICY_KINDS

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from cp.api.inspection.explain import EXPLANATIONS_WAITING_MAX, Queue
-from cp.problems import Problem
+from cp.http_errors import Problem
 from tests.support.cp.api.inspection.explain import CLUSTER, put_timeout, with_web
 from tests.support.cp.worker import Api
 

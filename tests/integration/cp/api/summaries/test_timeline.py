@@ -12,7 +12,7 @@ from mesh.kinds.security.transition import RECORD, Side, Transition
 from raftstore.codec import encode_txn, join_batch
 from tests.support.cp.worker import Api
 from tests.support.identity.documents import MTLS, identity, mesh, secret
-from tests.support.mesh.health.documents import Json, insight, timeout
+from tests.support.mesh.analysis.documents import Json, insight, timeout
 
 PATH = "spec.to[0].default.connectionTimeout"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from chaos.stored_resources import transaction_of
 from raftmesh.demo.scenario import until
 from tests.support.cp.worker import Api, ApiFactory
-from tests.support.mesh.health.documents import MESH, insight, proxy
+from tests.support.mesh.analysis.documents import MESH, insight, proxy
 
 
 async def test_a_client_gets_only_the_proxies_that_changed(api: Api) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.support.cp.worker import Api
-from tests.support.mesh.health.documents import MESH, mesh_service, proxy, timeout
+from tests.support.mesh.analysis.documents import MESH, mesh_service, proxy, timeout
 
 WEB = "/meshes/default/dataplanes/web"
 CLUSTER = "type.googleapis.com/envoy.config.cluster.v3.Cluster"

@@ -12,7 +12,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from chaos.stored_resources import transaction_of, view_of
-from cp.problems import Problem
+from cp.http_errors import Problem
 from cp.proxies.server import envoy_admin
 from cp.proxies.server.envoy_admin import CREDENTIAL_BYTES_MAX, AdminTarget, CredentialFilter, target_of
 from mesh.documents.codec import decode

@@ -8,8 +8,8 @@ import msgspec
 import pytest
 
 from dp.control_plane import OPA_FEATURE
-from mesh.health.set_aside import substitutes
 from mesh.kinds.security.meshopa import AGENT_FEATURE, MeshOPA, validate
+from mesh.quarantine.substitutes import substitutes
 from mesh.resource import Resource
 from mesh.view import View
 

@@ -9,9 +9,9 @@ import pytest
 
 from mesh.admission.admit import admit_document
 from mesh.admission.labels import ControlPlane
-from mesh.health.protocols import misfits
-from mesh.health.set_aside import substitutes
+from mesh.analysis.analyzers.protocols import misfits
 from mesh.kinds.security.jwks import signing_keys
+from mesh.quarantine.substitutes import substitutes
 from tests.support.policies.tokens import FIXED_JWKS, Issuer
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, TCP_IN, Sidecar, client, rules, to
 from tests.support.xds.envoy.worlds import MTLS, dataplane, mesh, policy, resource, view_of

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from mesh.health.diagnosis import unreachable_external_services
+from mesh.analysis.analyzers.proxy_state import unreachable_external_services
 from mesh.naming import hashed_sni, identify
 from tests.support.xds.envoy.worlds import (
     MTLS,

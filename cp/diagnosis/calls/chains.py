@@ -1,0 +1,109 @@
+"""A service that fails because its own calls fail is not blamed: its failures count for the end of the chain. Pure.
+
+Proxies report at different times. While an outage begins or ends, their rates therefore differ widely, and one may show
+failures that another does not. Only what a single proxy counts of its inbounds and outbounds is always in step.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from cp.diagnosis.calls.evidence import Evidence, ProbableCause, Rates
+from cp.observability.traffic.edges import Edge, Source, Values
+from cp.observability.traffic.failures import Reason
+
+# A service's failures are put down to those of its own calls, if these are at least this share of them.
+EXPLAINED_SHARE = 0.5
+# What an application does when a call of its own fails or takes long. Its own proxy counts the first three as failures.
+_OF_INBOUNDS = ("application-errors", "grpc-errors", "application-resets")
+PASSED_ON = (*_OF_INBOUNDS, "slow-application", "no-response", "calls-failing")
+
+_Caller = tuple[str, str]
+"""The mesh, and the name under which a service makes calls."""
+
+
+def fold_chains(evidence: Evidence, probable_causes: list[ProbableCause]) -> list[ProbableCause]:
+    """Return the causes that are not an effect of a service's own calls. Each gets the calls of its effects."""
+    by_caller: dict[_Caller, list[tuple[ProbableCause, Rates]]] = defaultdict(list)
+    for probable_cause in probable_causes:
+        for call, rates in probable_cause.calls.items():
+            by_caller[call.caller_mesh, call.caller].append((probable_cause, rates))
+    passes_on = _passing_on(evidence)
+
+    causes: dict[int, ProbableCause] = {}
+    for effect in (each for each in probable_causes if each.problem.code in PASSED_ON):
+        problem = effect.problem
+        services = evidence.services(problem.mesh, problem.name)
+        callers = sorted({(problem.mesh, name) for each in services for name in each.callers})
+        verdicts = {passes_on[each] for each in callers if each in passes_on}
+        is_excused = problem.code in _OF_INBOUNDS and verdicts == {True}
+        candidates = [
+            (rates.failed, cause)
+            for caller in callers
+            for cause, rates in by_caller.get(caller, ())
+            if cause is not effect
+            and _explains(cause, rates, problem.code, 0.0 if is_excused else effect.failed)
+        ]
+        if candidates:
+            causes[id(effect)] = max(candidates, key=lambda each: each[0])[1]
+        elif is_excused and not any(
+            cause is effect for each in callers for cause, _ in by_caller.get(each, ())
+        ):
+            effect.problem = replace(problem, severity="unknown", detail="its own calls failed at that time")
+
+    roots = []
+    for probable_cause in probable_causes:
+        root, passed = probable_cause, set()
+        while id(root) in causes and id(root) not in passed:
+            passed.add(id(root))
+            root = causes[id(root)]
+        if root is probable_cause or id(root) in causes:  # in a circle, nobody is known to be innocent
+            roots.append(probable_cause)
+        else:
+            root.add_calls(probable_cause)
+    return roots
+
+
+def fails_for_it(evidence: Evidence, caller: Source, cancelled: float) -> bool:
+    """Return whether a service fails about as many requests as it cancels calls. cancelled: per second."""
+    failed, _ = _received(evidence).get((caller.mesh, caller.name), (0.0, 0.0))
+    return 0 < failed * EXPLAINED_SHARE <= cancelled <= failed / EXPLAINED_SHARE
+
+
+def _received(evidence: Evidence) -> dict[_Caller, tuple[float, float]]:
+    return evidence.once("received", lambda: _failures_by_caller(evidence.traffic.inbounds()))
+
+
+def _explains(cause: ProbableCause, rates: Rates, code: str, failed: float) -> bool:
+    """Whether what happens to a service's own calls accounts for its `failed` calls per second."""
+    if not rates.total:
+        return not cause.is_counted  # its calls have no listener
+    if code == "slow-application" and cause.problem.code in ("slow-application", "fault-injected"):
+        return True
+    return bool(rates.failed) and rates.failed >= failed * EXPLAINED_SHARE
+
+
+def _passing_on(evidence: Evidence) -> dict[_Caller, bool]:
+    """For each service whose inbounds count failures, whether those of its outbounds account for them."""
+    sent, verdicts = _failures_by_caller(evidence.traffic.outbounds()), {}
+    for caller, (failed, failed_at) in _received(evidence).items():
+        explaining, explaining_at = sent.get(caller, (0.0, 0.0))
+        # A request ends after the call that it made, so the last one may be in a later report.
+        in_flight = 1 / evidence.window_s if explaining_at < failed_at else 0.0
+        if failed:
+            is_recent = explaining_at > failed_at - evidence.lag_s
+            verdicts[caller] = is_recent and explaining + in_flight >= failed * EXPLAINED_SHARE
+    return verdicts
+
+
+def _failures_by_caller(edges: Iterable[tuple[Edge, Values]]) -> dict[_Caller, tuple[float, float]]:
+    """The failures per second, and the time of the last one."""
+    totals: dict[_Caller, tuple[float, float]] = {}
+    for (source, _), values in (each for each in edges if each[1].last_error):
+        failed, failed_at = totals.get((source.mesh, source.name), (0.0, 0.0))
+        failed += sum(rate for failure, rate in values.failures if failure.reason != Reason.CANCELLED)
+        totals[source.mesh, source.name] = failed, max(failed_at, values.last_error)
+    return totals

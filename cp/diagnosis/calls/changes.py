@@ -1,0 +1,121 @@
+"""The changes with which a problem may have begun: writes of resources, and proxies that joined or left. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Literal, NamedTuple
+
+from cp.runtime.provenance import ACTOR, OTHER_CLUSTERS
+from cp.runtime.view.history import Entry
+from mesh.analysis.diagnostic import Change
+from mesh.analysis.proxies import rejections_of
+from mesh.documents.codec import rfc3339
+from mesh.documents.ownership import SOURCE_KIND
+from mesh.proxies.types import INSIGHT_OF_KIND
+from mesh.registry import KINDS
+from mesh.resource import Resource, ResourceKey
+from mesh.view import View
+
+Action = Literal["created", "updated", "deleted", "joined", "left"]
+Mark = Literal["", "rejects", "reconnects"]
+_PROXY_OF_INSIGHT = {insight: kind for kind, insight in INSIGHT_OF_KIND.items()}
+_KINDS = frozenset(
+    {kind.name for kind in KINDS.values() if kind.is_policy}
+    | {"Mesh", "MeshService", "MeshExternalService", "MeshMultiZoneService", "MeshGateway", "MeshIdentity"}
+    | {"MeshTrust", *INSIGHT_OF_KIND}
+)
+
+
+class Noted(NamedTuple):
+    """A change at `time_s` (Unix seconds). versions: of the resource before and after it, as far as they exist.
+
+    mark: if set, it is no cause, but the moment at which a proxy began to reject its configuration, or at which the
+    same Envoy connected again.
+    """
+
+    change: Change
+    time_s: float
+    versions: tuple[Resource, ...]
+    mark: Mark = ""
+
+    @property
+    def key(self) -> ResourceKey:
+        return ResourceKey(self.change.type, self.change.mesh, self.change.name)
+
+
+def changes_in(before: View, entry: Entry, *, is_undoable: bool = True) -> Iterator[Noted]:
+    """Yield the changes of one commit that can affect calls. before: the view before it."""
+    for event in entry.commit.events:
+        key = ResourceKey(*event.key)
+        if key.kind not in _KINDS and key.kind not in _PROXY_OF_INSIGHT:
+            continue
+        old, new = before.get(*key), entry.view.get(*key)
+        mark: Mark = ""
+        is_by_user = event.actor != ACTOR and not event.actor.startswith("proxy ")
+        if key.kind in _PROXY_OF_INSIGHT:
+            key, is_by_user = key._replace(kind=_PROXY_OF_INSIGHT[key.kind]), False
+            action = _transition(old, new)
+            if _rejected(new, 1) - _rejected(old, 2):  # after a reconnection, it rejects the same again
+                began = Change(
+                    entry.commit.index, rfc3339(entry.time_ms), "updated", *key, event.actor, False
+                )
+                yield Noted(began, entry.time_ms / 1000, (), "rejects")
+            mark = "reconnects" if action == "joined" and _is_same_envoy(new) else ""
+            old, new = None, entry.view.get(*key)
+        elif event.actor == ACTOR and (
+            key.kind == "MeshService" or (key.kind == "ZoneIngress" and old and new)
+        ):
+            continue  # it follows from a change of proxies
+        else:
+            action = _action(key.kind, old, new)
+        if action is not None and (versions := tuple(each for each in (old, new) if each is not None)):
+            # A copy from another cluster, or from Kubernetes, would be written again.
+            is_copy = event.actor.startswith(OTHER_CLUSTERS) or SOURCE_KIND in versions[-1].labels
+            can_undo = is_by_user and is_undoable and not is_copy
+            facts = entry.commit.index, rfc3339(entry.time_ms), action, *key, event.actor
+            change = Change(*facts, can_undo, versions[-1].display_name)
+            yield Noted(change, entry.time_ms / 1000, versions, mark)
+
+
+def _action(kind: str, old: Resource | None, new: Resource | None) -> Action | None:
+    if old is not None and new is not None:
+        return "updated" if (old.spec, old.labels) != (new.spec, new.labels) else None
+    if kind in INSIGHT_OF_KIND:
+        return "left" if new is None else "joined"
+    return "deleted" if new is None else "created"
+
+
+def _transition(old: Resource | None, new: Resource | None) -> Action | None:
+    """A proxy has joined once it takes traffic, which may be long after its Dataplane was written."""
+    was_serving, is_serving = _is_serving(old), _is_serving(new)
+    return None if was_serving == is_serving else "joined" if is_serving else "left"
+
+
+def _rejected(insight: Resource | None, streams: int) -> set[tuple[str, str]]:
+    """The types and names of what a proxy rejects on its newest streams."""
+    statuses = (each.status for each in (insight.spec.subscriptions[-streams:] if insight else ()))
+    return {(each.type, each.name) for status in statuses if status for each in rejections_of(status)}
+
+
+def _is_same_envoy(insight: Resource | None) -> bool:
+    """Whether the newest stream continues one of an Envoy that took traffic."""
+    streams = list(insight.spec.subscriptions[-2:] if insight is not None else ())
+    return len(streams) == 2 and streams[0].run_id == streams[1].run_id != "" and not streams[0].state
+
+
+def causes_among(changes: Sequence[Noted]) -> list[Noted]:
+    """Return the changes that can be causes, the newest first. A proxy that only reconnected has never left."""
+    causes, back = [], set()
+    for noted in reversed(changes):
+        if noted.mark == "reconnects":
+            back.add(noted.key)
+        elif noted.change.action == "left" and noted.key in back:
+            back.remove(noted.key)
+        elif not noted.mark:
+            causes.append(noted)
+    return causes
+
+
+def _is_serving(insight: Resource | None) -> bool:
+    streams = insight.spec.subscriptions if insight is not None else ()
+    return any(each.connect_time and not each.disconnect_time and not each.state for each in streams)

@@ -1,0 +1,358 @@
+"""What a diagnosis is made from, and the causes that become its problems. Times are Unix seconds. Pure."""
+
+from __future__ import annotations
+
+import difflib
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Any, NamedTuple, TypeVar
+
+from cp.diagnosis.calls.changes import Noted, causes_among
+from cp.observability.drains.counts import Drained
+from cp.observability.traffic.edges import TAGGED, Edge, Source, Target, Values
+from cp.observability.traffic.summary import Summary
+from mesh.analysis.diagnostic import Diagnostic
+from mesh.analysis.proxies import ProxySummary
+from mesh.analysis.services import ServiceSummary
+from mesh.analysis.topology import Topology
+from mesh.kinds.services.service_key import ServiceKey
+from mesh.policy.inspection.provenance import Callee, applies_to_port, mesh_wide_values, sections_of
+from mesh.policy.matching.proxy import item_of, proxy_of
+from mesh.policy.matching.targetref import consider, matched
+from mesh.policy.merging.subset import TooManySubsets
+from mesh.proxies.identity import caller_name
+from mesh.resource import Resource, ResourceKey
+from mesh.view import View
+
+# The work of one diagnosis is limited. Beyond these limits, problems are listed without their policy or their change.
+CALLS_EXPLAINED_MAX, CHANGES_READ_MAX = 200, 200_000
+
+Suspects = Callable[[Noted], bool]
+_T = TypeVar("_T")
+
+
+def nothing(noted: Noted) -> bool:
+    """Suspect no change."""
+    return False
+
+
+class Call(NamedTuple):
+    """The calls from one service to another, over all ports. caller: "" for clients without a proxy in this zone."""
+
+    caller: str
+    caller_mesh: str
+    service: str
+    mesh: str
+
+
+@dataclass
+class Rates:
+    """Per second: all calls, those that fail for one cause, and the attempts that failed for it and were retried."""
+
+    total: float = 0.0
+    failed: float = 0.0
+    retried: float = 0.0
+
+
+@dataclass
+class ProbableCause:
+    """One cause, and what is known of its effects.
+
+    Attributes:
+        problem: Without `since`, `calls` and `change`. Unless `is_counted`, its severity is final.
+        suspects: Whether a change can have brought this cause about.
+        is_configured: Whether such a change explains the cause however long ago it was made, as that of a policy does.
+        is_inferred: Whether the cause was found by elimination, which is unreliable shortly after a change.
+        is_counted: Whether only the counts of proxies show it.
+        is_unconfirmed: Whether the destination's proxy, which knows the cause, has not reported it.
+        since: The failures began between this time and `by`; both are 0 if none were counted.
+        delay_s: How long such a change can take to have this effect, beyond the time that reports take.
+        covers: The resources whose own warnings this cause explains.
+        crosses_zones: Whether only callers in other zones wait in vain, so that an ingress may be the cause.
+    """
+
+    problem: Diagnostic
+    suspects: Suspects = nothing
+    is_configured: bool = False
+    is_inferred: bool = False
+    is_counted: bool = True
+    is_unconfirmed: bool = False
+    since: float = 0.0
+    by: float = 0.0
+    delay_s: float = 0.0
+    calls: dict[Call, Rates] = field(default_factory=dict)
+    covers: set[ResourceKey] = field(default_factory=set)
+    crosses_zones: bool = False
+
+    @property
+    def failed(self) -> float:
+        """The calls that fail for this cause, per second."""
+        return sum(each.failed for each in self.calls.values())
+
+    def add_calls(self, effect: ProbableCause) -> None:
+        """Add the calls of an effect to those of this cause."""
+        for call, rates in effect.calls.items():
+            known = self.calls.get(call) or self.calls.setdefault(call, Rates())
+            known.total = max(known.total, rates.total)
+            known.failed += rates.failed
+            known.retried += rates.retried
+
+    def absorb(self, effect: ProbableCause) -> None:
+        """Add the calls of a direct effect, whose beginning is also that of this cause."""
+        self.add_calls(effect)
+        if effect.since and (not self.since or effect.since < self.since):
+            self.since, self.by = effect.since, effect.by
+
+
+class Setting(NamedTuple):
+    """A value of a policy that is in force."""
+
+    value: Any
+    policy: Resource
+
+
+@dataclass
+class Evidence:
+    """The state and the traffic of a control plane at one time.
+
+    Attributes:
+        zone: Its own; "" on Global.
+        traffic: The rates during the last `window_s`, of the edges that were seen in the last hour; at least of
+            the degraded ones.
+        usual: The same during the last hour; it is only needed if `needs_usual_latency` says so.
+        changes: The oldest first.
+        drained: The connections that drains have closed in the last minutes.
+    """
+
+    view: View
+    topology: Topology
+    zone: str
+    traffic: Summary
+    window_s: float
+    usual: Mapping[Edge, Values] = field(default_factory=dict)
+    changes: Sequence[Noted] = ()
+    drained: Sequence[Drained] = ()
+    _changes_read: int = 0
+    _sections: dict[object, list[dict[str, Any]]] = field(default_factory=dict)
+    _known: dict[object, Any] = field(default_factory=dict)
+
+    def once(self, key: object, compute: Callable[[], _T]) -> _T:
+        """Return a result that many failing calls need, and compute it only for the first."""
+        if key not in self._known:
+            self._known[key] = compute()
+        known: _T = self._known[key]
+        return known
+
+    def newest_changes(self, after: float = 0.0) -> Iterator[Noted]:
+        """Yield the changes since a time, the newest first."""
+        for noted in self.once("changes", lambda: causes_among(self.changes)):
+            self._changes_read += 1
+            if noted.time_s < after or self._changes_read > CHANGES_READ_MAX:
+                return
+            yield noted
+
+    @cached_property
+    def rejecting_since(self) -> Mapping[ResourceKey, float]:
+        """When each proxy last began to reject a resource, if the changes reach back that far."""
+        return {each.key: each.time_s for each in self.changes if each.mark == "rejects"}
+
+    @cached_property
+    def lag_s(self) -> float:
+        """How long it can take until the counts of all proxies show a change."""
+        intervals = [each.interval_s for each in self.traffic.reporting.values() if each.detailed]
+        return min(2 * max(intervals, default=self.window_s) + 1, self.window_s)
+
+    @cached_property
+    def _services(self) -> Mapping[tuple[str, str], list[ServiceSummary]]:
+        by_name = defaultdict(list)
+        for service in self.topology.services:
+            by_name[service.mesh, service.name].append(service)
+        return by_name
+
+    @cached_property
+    def _callers(self) -> Mapping[tuple[str, str], list[Resource]]:
+        by_name = defaultdict(list)
+        for key, proxy in self.topology.proxies.items():
+            if key.kind == "Dataplane" and proxy.status != "offline":
+                by_name[key.mesh, proxy.caller].append(self.topology.sources[key][0])
+        return by_name
+
+    @cached_property
+    def _by_address(self) -> Mapping[tuple[str, str], list[Resource]]:
+        by_address = defaultdict(list)
+        for dataplanes in self._callers.values():
+            for dataplane in dataplanes:
+                by_address[dataplane.mesh, dataplane.spec.networking.address].append(dataplane)
+        return by_address
+
+    def dataplanes_at(self, mesh: str, address: str) -> Sequence[Resource]:
+        """Return the Dataplanes with an IP address whose proxies are not offline."""
+        return self._by_address.get((mesh, address), ())
+
+    def services(self, mesh: str, name: str) -> Sequence[ServiceSummary]:
+        """Return the services with a name, in all zones."""
+        return self._services.get((mesh, name), ())
+
+    def service(self, target: Target) -> ServiceSummary | None:
+        """Return the service that a call was meant for; by a tag, that of the caller's zone if there is one."""
+        named = self.services(target.mesh, service_name(target))
+        if target.kind in ("MeshExternalService", "MeshMultiZoneService"):
+            return next((each for each in named if each.type == target.kind), None)
+        in_zone = next((each for each in named if each.zone == (target.zone or self.zone)), None)
+        return in_zone or (named[0] if named and target.kind == TAGGED else None)
+
+    def instances(self, service: ServiceSummary | None) -> list[ProxySummary]:
+        """Return the proxies of a service that this control plane knows."""
+        keys = (ResourceKey("Dataplane", service.mesh, name) for name in service.proxies) if service else ()
+        return [self.topology.proxies[key] for key in keys]
+
+    def dataplanes(self, service: ServiceSummary | None) -> Sequence[Resource]:
+        """Return the Dataplanes of a service that this control plane knows."""
+        key = service and (service.mesh, *service.proxies)
+        return self.once(
+            ("dataplanes", key), lambda: [self.resource(each) for each in self.instances(service)]
+        )
+
+    def resource(self, proxy: ProxySummary) -> Resource:
+        return self.topology.sources[ResourceKey(proxy.type, proxy.mesh, proxy.name)][0]
+
+    def callers(self, source: Source) -> Sequence[Resource]:
+        """Return the connected Dataplanes that call under a name."""
+        return self._callers.get((source.mesh, source.name), ())
+
+    def zone_proxies(self, role: str, mesh: str, zone: str) -> list[ProxySummary]:
+        """Return the ingresses or egresses of a zone that serve a mesh. Those of the mesh take precedence."""
+        everywhere = self.topology.proxies.values()
+        proxies = self.once(
+            ("role", role, zone),
+            lambda: [each for each in everywhere if (each.role, each.zone) == (role, zone)],
+        )
+        return [each for each in proxies if each.mesh == mesh] or [each for each in proxies if not each.mesh]
+
+    def did_you_mean(self, mesh: str, name: str) -> str:
+        """Return "; did you mean SERVICE?" if a service has a similar name, else ""."""
+        return did_you_mean(name, (other for of, other in self._services if of == mesh))
+
+    def policies(self, kind: str, dataplanes: Sequence[Resource]) -> list[Resource]:
+        """Return the policies of a kind that select the first of some Dataplanes, the most important first."""
+        if not dataplanes:
+            return []
+        items = self.once((kind, dataplanes[0].key), lambda: matched(self.view, dataplanes[0], kind).policies)
+        return [policy for item in reversed(items) if (policy := self.view.get(*item.meta.key))]
+
+    def setting(self, kind: str, path: str, source: Source, target: Target) -> Setting | None:
+        """Return the first value in force for a call, at the caller, whose path begins with `path`."""
+        return next(self._settings(kind, path, self.callers(source), self._callee(target)), None)
+
+    def egress_dataplanes(self, mesh: str) -> list[Resource]:
+        """Return the egresses of this zone that are Dataplanes of a mesh."""
+        return [self.resource(proxy) for proxy in self.zone_proxies("egress", mesh, self.zone) if proxy.mesh]
+
+    def egress_setting(self, kind: str, path: str, target: Target) -> Setting | None:
+        """Return the value in force at the egress for its connections to an external service."""
+        callee = self._callee(target)
+        if dataplanes := self.egress_dataplanes(target.mesh):
+            return next(self._settings(kind, path, dataplanes, callee), None)
+        values = self.once(
+            ("egress", kind, target),
+            lambda: mesh_wide_values(self.view, kind, target.mesh, self.zone, callee),
+        )
+        return next(self._matching(kind, target.mesh, path, values), None)
+
+    def _callee(self, target: Target) -> Callee:
+        service = self.service(target)
+        is_resource = service is not None and service.resource and target.kind != TAGGED
+        resource = (
+            self.view.get(service.type, service.mesh, service.resource) if service and is_resource else None
+        )
+        return Callee(target.name, resource, target.port)
+
+    def inbound_setting(
+        self, kind: str, path: str, dataplanes: Sequence[Resource], port: int = 0
+    ) -> Setting | None:
+        """Return the first value in force at an inbound port (0: any) of the first of some Dataplanes."""
+        return next(self._settings(kind, path, dataplanes, None, port), None)
+
+    def _settings(
+        self, kind: str, path: str, dataplanes: Sequence[Resource], callee: Callee | None, port: int = 0
+    ) -> Iterator[Setting]:
+        if not dataplanes or not self.view.count(kind, dataplanes[0].mesh):
+            return
+        key = dataplanes[0].key, callee
+        if key not in self._sections and len(self._sections) < CALLS_EXPLAINED_MAX:
+            try:
+                self._sections[key] = sections_of(self.view, dataplanes[0], callee)
+            except TooManySubsets:
+                self._sections[key] = []
+        for section in self._sections.get(key, ()):
+            is_wanted = section["kind"] == kind and (callee is not None or section["direction"] != "outbound")
+            if is_wanted and (not port or applies_to_port(section, port)):
+                yield from self._matching(kind, dataplanes[0].mesh, path, section["values"])
+
+    def _matching(
+        self, kind: str, mesh: str, path: str, values: Iterable[Mapping[str, Any]]
+    ) -> Iterator[Setting]:
+        for entry in values:
+            if entry["path"].startswith(path) and entry["from"]:
+                policy = self.view.get(kind, mesh, entry["from"][0]["policy"])
+                if policy is not None:
+                    yield Setting(entry["value"], policy)
+
+    def of_policies(self, kinds: Iterable[str], dataplanes: Sequence[Resource]) -> Suspects:
+        """Suspect the policies of some kinds that select, or did select, one of some Dataplanes."""
+        kinds, sample = set(kinds), (*dataplanes[:1], *dataplanes[-1:])
+
+        def selects(policy: Resource, dataplane: Resource) -> bool:
+            proxy = proxy_of(self.view, item_of(dataplane))
+            return policy.mesh == dataplane.mesh and consider(self.view, item_of(policy), proxy).selected
+
+        return lambda noted: (
+            noted.change.type in kinds
+            and any(selects(policy, dataplane) for policy in noted.versions for dataplane in sample)
+        )
+
+
+def of_resources(*keys: ResourceKey) -> Suspects:
+    """Suspect any change of these resources."""
+    wanted = set(keys)
+    return lambda noted: noted.key in wanted
+
+
+def of_service(mesh: str, name: str, *actions: str) -> Suspects:
+    """Suspect the Dataplanes that are or were instances of a service, and its own resource."""
+
+    def belongs(resource: Resource) -> bool:
+        if resource.kind == "Dataplane":
+            return name in (*resource.spec.services, caller_name(resource))
+        # External services have no tenants, so their host names leave the system namespace out.
+        if resource.kind in ("MeshExternalService", "MeshMultiZoneService") and name == resource.display_name:
+            return True
+        return resource.kind.endswith("Service") and name == ServiceKey.from_resource(resource).qualified_name
+
+    return lambda noted: (
+        noted.change.mesh == mesh
+        and (not actions or noted.change.action in actions)
+        and any(map(belongs, noted.versions))
+    )
+
+
+def any_of(*suspects: Suspects) -> Suspects:
+    return lambda noted: any(each(noted) for each in suspects)
+
+
+def service_name(target: Target) -> str:
+    """Return the name of a destination as the topology has it."""
+    return target.service.qualified_name
+
+
+def named(policy: Resource) -> str:
+    """Return the kind of a policy, and the name that its author gave it."""
+    return f"{policy.kind} {policy.display_name}"
+
+
+def did_you_mean(name: str, known: Iterable[str]) -> str:
+    """Return "; did you mean NAME?" with the most similar other name, or ""."""
+    close = difflib.get_close_matches(name[:200], [each for each in known if each != name], n=1, cutoff=0.65)
+    return f"; did you mean {close[0]}?" if close else ""

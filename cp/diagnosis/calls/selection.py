@@ -1,0 +1,74 @@
+"""The problems that concern one service, one call or one proxy. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from typing import NamedTuple
+
+from mesh.analysis.diagnostic import Diagnostic
+from mesh.analysis.topology import Topology
+from mesh.kinds.proxies.pods import name_in_zone
+
+# Of a caller's own problems, these keep it from making calls.
+_OF_CALLER = (
+    "configuration-rejected",
+    "certificate-expired",
+    "no-identity",
+    "proxy-not-starting",
+    "redirection-broken",
+)
+
+
+class Selection(NamedTuple):
+    """Some services.
+
+    Attributes:
+        callers: The names under which they make calls; for one call, those of its caller.
+        is_call: Whether only the calls from `callers` to `services` are of interest.
+        instance: The one proxy that is of interest, if any.
+    """
+
+    services: Collection[str]
+    callers: Collection[str]
+    is_call: bool = False
+    instance: str = ""
+
+    @classmethod
+    def of_services(
+        cls, topology: Topology, mesh: str, services: Collection[str], caller: str = ""
+    ) -> Selection:
+        """Select some services; with `caller`, only its calls to them. mesh: "" for all."""
+        calling = {caller} if caller else set(services)
+        known = (each for each in topology.services if mesh in ("", each.mesh) and each.name in calling)
+        return cls(services, calling | {name for each in known for name in each.callers}, bool(caller))
+
+    @classmethod
+    def of_proxy(cls, topology: Topology, mesh: str, name: str) -> Selection:
+        """Select a proxy by its stored name. mesh: "" for a zone proxy."""
+        keys = [key for key in topology.proxies if (key.mesh, key.name) == (mesh, name)]
+        services = {each.name for each in topology.services if each.mesh == mesh and name in each.proxies}
+        shown = name_in_zone(topology.sources[keys[0]][0]) if keys else name
+        return cls(services, {topology.proxies[key].caller for key in keys} - {""}, instance=shown)
+
+    def of(self, problems: Iterable[Diagnostic]) -> list[Diagnostic]:
+        """Return the selected problems, in their order."""
+        return [each for each in problems if self._has(each)]
+
+    def _has(self, problem: Diagnostic) -> bool:
+        is_made = [each.caller in self.callers for each in problem.calls]
+        is_received = [each.service in self.services for each in problem.calls]
+        is_of_all = problem.type == "Mesh" or (problem.type, problem.code) == ("Zone", "traffic-unknown")
+        if is_of_all and not (self.instance and problem.instances):
+            return bool(self.services)
+        if self.is_call:
+            is_of_destination = problem.service in self.services and not problem.calls
+            is_of_caller = problem.service in self.callers and problem.code in _OF_CALLER
+            return is_of_destination or is_of_caller or any(map(all, zip(is_made, is_received, strict=True)))
+        if self.instance and problem.instances and (problem.service in self.services or not problem.calls):
+            return self.instance in problem.instances or any(is_made)
+        return (
+            problem.service in self.services
+            or any(is_made)
+            or any(is_received)
+            or self.instance in problem.instances
+        )

@@ -1,0 +1,484 @@
+"""The problems that the log shows, as causes; which causes are effects of others; and silent proxies. Pure."""
+
+from __future__ import annotations
+
+import contextlib
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
+from functools import partial
+from itertools import chain
+
+from msgspec.structs import replace
+
+from cp.diagnosis.calls.evidence import (
+    Call,
+    Evidence,
+    ProbableCause,
+    Rates,
+    Suspects,
+    any_of,
+    nothing,
+    of_resources,
+    of_service,
+)
+from cp.observability.traffic.counting.collector import default_interval_s
+from cp.observability.traffic.coverage import format_names
+from cp.observability.traffic.limits import REPORT_LATE_S
+from mesh.analysis.diagnostic import Diagnostic, diagnostic
+from mesh.analysis.proxies import ProxySummary
+from mesh.analysis.services import service_name
+from mesh.kinds.proxies.pods import name_in_zone
+from mesh.proxies.serving import said_goodbye
+from mesh.registry import POLICY_KINDS
+from mesh.resource import CANARY, DISPLAY_NAME, LEAVING, ResourceKey, is_proxyless
+
+# A new proxy has no users yet, and gets this long for its first report; in a large zone, until that is overdue.
+FIRST_REPORT_S = 30.0
+START_S = 60.0  # for an Envoy to accept its listeners
+# For so long after its stream has ended, with a goodbye and without, a proxy is a problem only if calls fail.
+STOPPED_S, MOVE_S = 30.0, 3.0
+REJECTION_S = 120.0  # from a change until the log shows that Envoy rejects it
+_DOWN = ("proxy-offline", "inbound-not-ready")
+_UNREACHED = ("instance-unreachable", "calls-failing", "application-unreachable", "no-response")
+_TLS = ("certificate-rejected", "tls-mismatch", "clients-turned-away", "called-by-address", "calls-failing")
+_ERRORS = (
+    "application-errors",
+    "grpc-errors",
+    "application-resets",
+    "application-unreachable",
+    "slow-application",
+)
+_GENERAL = ("ingress-down", "egress-down", "zone-not-trusted", "zone-unreachable")
+_HELD = "its proxies are silent, and their removal is held"
+# Retries and vague reports come with any cause of failures.
+_SIDE_EFFECTS = ("calls-failing", "circuit-breaker-open", "no-response")
+_ABOUT_REFERENCES = ("unresolved-reference", "selects-no-proxy", "mesh-services-disabled")
+# By code: the codes of the same service that are its effects.
+_EFFECTS: Mapping[str, Sequence[str]] = {
+    "no-instances": (
+        "no-proxies",
+        "no-healthy-endpoint",
+        "route-without-backend",
+        "name-not-resolved",
+        *_UNREACHED,
+    ),
+    "configuration-rejected": ("no-healthy-endpoint", "instance-unreachable", "calls-failing"),
+    "proxy-not-starting": ("no-healthy-endpoint", "calls-failing"),
+    "certificate-expired": _TLS,
+    "no-identity": _TLS,
+    "no-healthy-endpoint": (
+        *_DOWN,
+        "removal-held",
+        *_UNREACHED,
+        "no-proxies",
+        "empty-subset",
+        "slow-application",
+    ),
+    "no-egress": ("external-unreachable", "name-not-resolved", "calls-failing"),
+    "instances-ejected": _ERRORS,
+    "health-checks-failing": _ERRORS,
+    "opa-absent": ("opa-failed",),
+    "opa-broken": ("opa-failed", "opa-denied"),
+    "fault-injected": ("slow-application",),
+    "response-cut": ("timeout-too-short",),
+    "timeout-too-short": ("slow-application",),
+    "wrong-protocol": ("application-resets",),
+    "no-response": ("calls-failing",),
+    "slow-application": ("circuit-breaker-open",),
+}
+
+
+def probable_causes(evidence: Evidence, problems: Iterable[Diagnostic]) -> Iterator[ProbableCause]:
+    """Yield the problems of the state, each with its service, its instances and the changes that can have begun it."""
+    services = {
+        (service.mesh, name): service.name
+        for service in reversed(evidence.topology.services)
+        for name in service.proxies
+    }
+    for problem in problems:
+        key = ResourceKey(problem.type, "" if problem.type == "Mesh" else problem.mesh, problem.name)
+        suspects: Suspects = of_resources(key) if problem.type in POLICY_KINDS else nothing
+        if (proxy := evidence.topology.proxies.get(key)) is not None:
+            service = services.get((key.mesh, key.name), "") if key.kind == "Dataplane" else ""
+            since = proxy.since if problem.code == "proxy-offline" else ""
+            problem = replace(
+                problem, service=service, instances=(name_in_zone(evidence.resource(proxy)),), since=since
+            )
+            suspects = _of_proxy(evidence, problem.code, proxy)
+            if problem.code in ("opa-absent", "opa-broken"):
+                suspects = evidence.of_policies(["MeshOPA"], [evidence.resource(proxy)])
+        elif problem.type in ("Service", "MeshExternalService"):
+            resource = evidence.view.get(*key) if problem.type != "Service" else None
+            problem = replace(problem, service=resource.display_name if resource else problem.name)
+        if problem.code == "no-proxies" and evidence.zone not in ("", problem.zone):
+            continue  # its own zone reports it; here it matters only if it is called
+        if problem.code == "no-proxies" and _is_retired(evidence, problem):
+            continue
+        if problem.code == "no-healthy-endpoint":
+            yield _without_endpoints(evidence, problem)
+        elif problem.code in ("traffic-denied", "zone-not-trusted"):
+            yield _of_mesh(evidence, problem)
+        elif problem.code in _DOWN and proxy is not None and _has_just_left(evidence, proxy):
+            yield ProbableCause(
+                replace(problem, severity="error"), suspects, is_configured=True
+            )  # if calls fail
+        else:
+            is_counted = problem.code == "no-egress" and _may_be_for_other_zones(evidence, problem)
+            yield ProbableCause(problem, suspects, is_configured=True, is_counted=is_counted)
+    yield from _ingresses_down(evidence)
+    yield from _not_starting(evidence, services)
+    yield from _unknown_names(evidence)
+
+
+def _is_named_by_outbound(evidence: Evidence, mesh: str, service: str) -> bool:
+    proxies = evidence.topology.proxies.values()
+    wanted = evidence.once("wanted", lambda: {(each.mesh, name) for each in proxies for name in each.calls})
+    return (mesh, service) in wanted
+
+
+def _may_be_for_other_zones(evidence: Evidence, problem: Diagnostic) -> bool:
+    """Whether an external service is from Global, which sends it to all zones, and no outbound here names it."""
+    resource = evidence.view.get(problem.type, problem.mesh, problem.name)
+    is_copy = bool(evidence.zone) and resource is not None and resource.origin == "global"
+    return is_copy and not _is_named_by_outbound(evidence, problem.mesh, problem.service)
+
+
+def _is_retired(evidence: Evidence, problem: Diagnostic) -> bool:
+    """Whether a MeshService only waits for its deletion or is left from a canary, and no outbound names it."""
+    services = (each for each in evidence.services(problem.mesh, problem.name) if each.zone == problem.zone)
+    resources = (evidence.view.get(each.type, each.mesh, each.resource) for each in services if each.type)
+    return not _is_named_by_outbound(evidence, problem.mesh, problem.name) and any(
+        each is not None and (LEAVING in each.labels or CANARY in each.labels) for each in resources
+    )
+
+
+def _not_starting(evidence: Evidence, services: Mapping[tuple[str, str], str]) -> Iterator[ProbableCause]:
+    """The connected proxies whose Envoy is still waiting for a part of its configuration."""
+    for key, (resource, insight) in evidence.topology.sources.items():
+        proxy = evidence.topology.proxies[key]
+        is_starting = insight is not None and any(
+            each.state == "starting" for each in insight.spec.subscriptions[-1:]
+        )
+        if insight is None or not is_starting or proxy.status in ("offline", "rejecting"):
+            continue
+        with contextlib.suppress(ValueError):  # the insights of other zones are not validated
+            if evidence.traffic.now - datetime.fromisoformat(proxy.since).timestamp() > START_S:
+                message, service = (
+                    "has not accepted its listeners since it connected",
+                    services.get(key[1:], ""),
+                )
+                problem = diagnostic(
+                    "proxy-not-starting", (*key, proxy.zone), message, "", service, (name_in_zone(resource),)
+                )
+                yield ProbableCause(replace(problem, since=proxy.since), is_counted=False)
+
+
+def _unknown_names(evidence: Evidence) -> Iterator[ProbableCause]:
+    """The services that keep looking up a name of the mesh that their proxies do not know."""
+    for proxy in (each for each in evidence.topology.proxies.values() if each.unknown_name and each.caller):
+        wanted = proxy.unknown_name.partition(".")[0]
+        hint = (
+            "; check its spelling, and the caller's reachableBackends"
+            if evidence.services(proxy.mesh, wanted)
+            else evidence.once(
+                ("like", proxy.mesh, wanted), partial(evidence.did_you_mean, proxy.mesh, wanted)
+            )
+        )
+        problem = diagnostic(
+            "name-not-resolved",
+            ("Service", proxy.mesh, proxy.caller, proxy.zone),
+            "looks up a name of the mesh that does not exist",
+            proxy.unknown_name + hint,
+            proxy.caller,
+            (name_in_zone(evidence.resource(proxy)),),
+        )
+        # The host name of a Kubernetes Service begins with NAME.NAMESPACE.
+        names = (wanted, ".".join(proxy.unknown_name.split(".")[:2]))
+        suspects = any_of(*(of_service(proxy.mesh, name, "left", "deleted") for name in names))
+        cause = ProbableCause(problem, suspects, True, is_counted=False)
+        cause.calls[Call(proxy.caller, proxy.mesh, wanted, proxy.mesh)] = Rates()
+        yield cause
+
+
+def _of_proxy(evidence: Evidence, code: str, proxy: ProxySummary) -> Suspects:
+    resource = evidence.resource(proxy)
+    if code != "configuration-rejected":
+        return _of_down(evidence, [proxy]) if code in _DOWN else nothing
+    # Envoy rejects what it was sent last. Its own reaction, that it takes no traffic, is no cause.
+    policies = evidence.of_policies(POLICY_KINDS, [resource] if resource.kind == "Dataplane" else [])
+    fits = any_of(policies, lambda noted: noted.key == resource.key and noted.change.action != "left")
+    began_s = evidence.rejecting_since.get(resource.key, 0.0)
+    return lambda noted: began_s - REJECTION_S <= noted.time_s <= began_s and fits(noted)
+
+
+def _of_down(evidence: Evidence, proxies: Sequence[ProxySummary]) -> Suspects:
+    """Suspect the changes of proxies that take no traffic. One that has disconnected did not do so by joining."""
+    has_left = {evidence.resource(each).key: each.status == "offline" and each.since for each in proxies}
+    return lambda noted: (
+        noted.key in has_left and not (has_left[noted.key] and noted.change.action == "joined")
+    )
+
+
+def _without_endpoints(evidence: Evidence, problem: Diagnostic) -> ProbableCause:
+    service = next(
+        (each for each in evidence.services(problem.mesh, problem.name) if each.zone == problem.zone), None
+    )
+    instances = evidence.instances(service)
+    names = {each.name: name_in_zone(evidence.resource(each)) for each in instances}
+    states = {
+        "disconnected": [names[each.name] for each in instances if each.status == "offline"],
+        "not ready": [names[each.name] for each in instances if each.status != "offline"],
+    }
+    detail = "; ".join(f"{state}: {format_names(each)}" for state, each in states.items() if each)
+    problem = replace(problem, detail=detail, instances=tuple(sorted(names.values())))
+    suspects = any_of(
+        _of_down(evidence, instances),
+        of_service(problem.mesh, problem.name, "left"),
+    )
+    is_stopped = bool(instances) and all(_has_just_left(evidence, each) for each in instances)
+    return ProbableCause(problem, suspects, is_configured=True, is_counted=is_stopped)
+
+
+def _has_just_left(evidence: Evidence, proxy: ProxySummary) -> bool:
+    """Whether a sidecar is about to be removed or restarted after an orderly stop, or to reach another replica."""
+    insight = evidence.topology.sources[ResourceKey(proxy.type, proxy.mesh, proxy.name)][1]
+    if proxy.role != "sidecar" or insight is None:
+        return False
+    if proxy.status != "offline":
+        return said_goodbye(insight)  # it drains
+    if any(each.silent for each in insight.spec.subscriptions[-1:]):
+        return False
+    age_s = evidence.traffic.now - _since_s(proxy)
+    return abs(age_s) < (STOPPED_S if said_goodbye(insight) else MOVE_S)
+
+
+def _since_s(proxy: ProxySummary) -> float:
+    """When a proxy connected or disconnected; 0 if that is not known."""
+    with contextlib.suppress(ValueError):  # the insights of other zones are not validated
+        return datetime.fromisoformat(proxy.since).timestamp()
+    return 0.0
+
+
+def _of_mesh(evidence: Evidence, problem: Diagnostic) -> ProbableCause:
+    mesh = problem.mesh
+    kinds = ("MeshTrafficPermission",) if problem.code == "traffic-denied" else ("MeshTrust", "MeshIdentity")
+    is_used = any(
+        key.mesh == mesh and each.status != "offline" for key, each in evidence.topology.proxies.items()
+    )
+    suspects = any_of(
+        of_resources(ResourceKey("Mesh", "", mesh)),
+        lambda noted: noted.change.mesh == mesh and noted.change.type in kinds,
+    )
+    return ProbableCause(
+        problem if is_used else replace(problem, severity="warning"), suspects, True, is_counted=False
+    )
+
+
+def _ingresses_down(evidence: Evidence) -> Iterator[ProbableCause]:
+    """The zones of which no ingress is connected, for all meshes or for one.
+
+    One that has frozen stays connected for most of a minute. It counts once it has ceased to report, if calls fail.
+    """
+    ingresses: dict[tuple[str, str], list[ProxySummary]] = defaultdict(list)
+    for proxy in evidence.topology.proxies.values():
+        if proxy.role == "ingress":
+            ingresses[proxy.zone, proxy.mesh].append(proxy)
+    for (zone, mesh), proxies in ingresses.items():
+        connected = [each for each in proxies if each.status != "offline"]
+        if all(_has_ceased(evidence, each) for each in connected) and any(each.since for each in proxies):
+            resources = [evidence.resource(each) for each in proxies]
+            lack = "ingress that responds" if connected else "connected ingress"
+            message = f"has no {lack}, so other zones cannot call its services"
+            names = tuple(name_in_zone(each) for each in resources)
+            problem = diagnostic("ingress-down", ("Zone", mesh, zone, zone), message, "", "", names)
+            yield ProbableCause(
+                problem,
+                nothing if connected else _of_down(evidence, proxies),
+                True,
+                is_counted=bool(connected),
+            )
+
+
+def _has_ceased(evidence: Evidence, proxy: ProxySummary) -> bool:
+    """Whether a proxy has reported its traffic since it connected, and no longer does."""
+    heard = evidence.traffic.reporting.get((proxy.type, proxy.mesh, proxy.name))
+    return heard is not None and _since_s(proxy) < heard.heard_at and heard.due < evidence.traffic.now
+
+
+# --- effects ---------------------------------------------------------------------------------------
+
+
+def fold(evidence: Evidence, candidates: Sequence[ProbableCause]) -> list[ProbableCause]:
+    """Return the causes that are not a direct effect of another. Each gets the calls of its effects."""
+    by_service: dict[tuple[str, str], list[ProbableCause]] = defaultdict(list)
+    for candidate in candidates:
+        by_service[candidate.problem.mesh, candidate.problem.service].append(candidate)
+    general = [each for each in candidates if each.problem.code in _GENERAL]
+    covered = {key for each in candidates for key in each.covers}
+    gone = {
+        (each.problem.mesh, each.problem.name) for each in candidates if each.problem.code == "no-instances"
+    }
+    causes = {}
+    for effect in candidates:
+        causes[id(effect)] = _direct_cause(evidence, effect, general, by_service)
+    for effect in candidates:
+        if causes[id(effect)] is None and effect.problem.service:
+            siblings = by_service[effect.problem.mesh, effect.problem.service]
+            causes[id(effect)] = next((each for each in siblings if _is_side_effect(effect, each)), None)
+    roots = []
+    for candidate in candidates:
+        problem, root = candidate.problem, candidate
+        for _ in _EFFECTS:  # no chain is longer
+            root = causes[id(root)] or root
+        is_explained = (problem.type, problem.mesh, problem.name) in covered or (
+            problem.mesh,
+            problem.detail,
+        ) in gone
+        if root is not candidate:
+            root.absorb(candidate)
+            if problem.code == "removal-held" and _HELD not in root.problem.detail:
+                root.problem = replace(
+                    root.problem, detail="; ".join(filter(None, (root.problem.detail, _HELD)))
+                )
+        elif not (is_explained and problem.code in _ABOUT_REFERENCES):
+            roots.append(candidate)
+    return roots
+
+
+def _direct_cause(
+    evidence: Evidence,
+    effect: ProbableCause,
+    general: Sequence[ProbableCause],
+    by_service: Mapping[tuple[str, str], Sequence[ProbableCause]],
+) -> ProbableCause | None:
+    """general: the causes of whole zones and meshes. by_service: all, by mesh and service, with a default."""
+    problem = effect.problem
+    related = list(by_service[problem.mesh, problem.service]) if problem.service else []
+    if problem.code == "name-not-resolved":  # the name of a service goes with its last instance
+        related += [each for call in effect.calls for each in by_service[call.mesh, call.service]]
+    if problem.code in _TLS:  # the caller's certificate may be at fault
+        callers = (
+            each for call in effect.calls if call.caller for each in by_service[call.caller_mesh, call.caller]
+        )
+        related += [each for each in callers if _EFFECTS.get(each.problem.code) is _TLS]
+    members = [each for name in _members(evidence, problem) for each in by_service[problem.mesh, name]]
+    direct = (each for each in (*general, *related, *members) if _is_effect(problem, each.problem))
+    on_the_way = (
+        each
+        for each in (general if effect.crosses_zones else ())
+        if each.problem.code in ("ingress-down", "zone-unreachable") and each.problem.zone == problem.zone
+    )
+    alike = (
+        each
+        for each in members
+        if each.problem.code == problem.code and problem.zone in (each.problem.zone, evidence.zone)
+    )
+    return next(chain(direct, on_the_way, alike), None)
+
+
+def _members(evidence: Evidence, problem: Diagnostic) -> Iterator[str]:
+    """The names of the other services that a MeshMultiZoneService stands for, if a problem is that of one."""
+    for service in evidence.services(problem.mesh, problem.service):
+        if service.role == "multizone" and (
+            whole := evidence.view.get(service.type, service.mesh, service.resource)
+        ):
+            wanted = (whole.spec.selector.mesh_service.match_labels or {}).items()
+            for candidate in evidence.view.list("MeshService", problem.mesh):
+                is_selected = wanted <= {**candidate.labels, DISPLAY_NAME: candidate.display_name}.items()
+                if is_selected and service_name(candidate) != service.name:
+                    yield service_name(candidate)
+
+
+def _is_side_effect(effect: ProbableCause, cause: ProbableCause) -> bool:
+    def is_secondary(candidate: ProbableCause) -> bool:
+        problem = candidate.problem
+        return problem.code in _SIDE_EFFECTS or (problem.code, problem.severity) == (
+            "slow-application",
+            "warning",
+        )
+
+    failing = sum(each.failed + each.retried for each in cause.calls.values())
+    return is_secondary(effect) and not is_secondary(cause) and failing > 0 and failing >= effect.failed / 2
+
+
+def _is_effect(effect: Diagnostic, cause: Diagnostic) -> bool:
+    if cause.code in ("ingress-down", "egress-down"):
+        is_its_proxy = effect.code in (*_DOWN, "removal-held", "no-healthy-endpoint") and set(
+            effect.instances or [""]
+        ) <= set(cause.instances)
+        is_behind = cause.code == "ingress-down" and effect.code in (
+            "zone-unreachable",
+            "instance-unreachable",
+        )
+        return effect.zone == cause.zone and (is_its_proxy or is_behind)
+    if cause.code == "zone-not-trusted":
+        return effect.mesh == cause.mesh and effect.code in (
+            "certificate-rejected",
+            "tls-mismatch",
+            "calls-failing",
+            "no-response",
+        )
+    if cause.code == "proxy-refused":
+        # Advice to start a proxy that runs, or to replace a token that can be readmitted, would mislead.
+        is_same_proxy = bool(effect.instances) and effect.instances == cause.instances
+        return is_same_proxy and effect.code in ("proxy-offline", "token-expired")
+    if cause.code == "proxy-offline":
+        is_frozen = effect.code == "no-response" or (effect.code == "slow-application" and effect.instances)
+        return bool(is_frozen or effect.code in _UNREACHED[:2]) and set(effect.instances) <= set(
+            cause.instances
+        )
+    if cause.code == "slow-application" and cause.severity == "warning":
+        return False  # the limit is what makes calls fail
+    is_same_zone = cause.zone in (effect.zone, "") or _EFFECTS.get(cause.code) is _TLS
+    return is_same_zone and effect.code in _EFFECTS.get(cause.code, ())
+
+
+# --- silence ---------------------------------------------------------------------------------------
+
+
+def silence(evidence: Evidence) -> Iterator[Diagnostic]:
+    """Yield, for each mesh and zone, the connected proxies whose failures would not be seen; on Global, also
+    the zones.
+    """
+    traffic = evidence.traffic
+    used = {each.zone for each in evidence.topology.proxies.values() if each.status != "offline"}
+    for zone in sorted(used & traffic.unknown_zones.keys()):
+        message, remedy = "does not report its traffic to Global", "check the calls in that zone itself"
+        problem = diagnostic(
+            "traffic-unknown", ("Zone", "", zone, zone), message, traffic.unknown_zones[zone]
+        )
+        yield replace(problem, remedy=remedy)
+    unseen: dict[tuple[str, str, str], list[str]] = defaultdict(list)
+    for key, proxy in evidence.topology.proxies.items():
+        resource = evidence.resource(proxy)
+        is_watched = proxy.role in ("sidecar", "gateway") or _has_ceased(evidence, proxy)
+        if proxy.status == "offline" or not is_watched:
+            continue
+        # gRPC only reports the calls that it makes, and no remedy changes that.
+        if proxy.zone in traffic.unknown_zones or is_proxyless(resource.labels):
+            continue
+        if traffic.is_silent(key):
+            why = "" if _is_new(evidence, key) else "that do not report their traffic"
+        elif not traffic.reporting[key].detailed:
+            why = "that only send load reports, which lack most failures"
+        else:
+            is_capped = traffic.reporting[key].capped_at > traffic.now - evidence.window_s
+            why = "that count more kinds of calls than are kept" if is_capped else ""
+        if why:
+            unseen[key.mesh, proxy.zone, why].append(name_in_zone(resource))
+    for (mesh, zone, why), names in sorted(unseen.items()):
+        message, detail = f"has proxies {why}: {format_names(names)}", "; ".join(traffic.warnings[:3])
+        subject = ("Mesh", mesh, mesh, zone) if mesh else ("Zone", "", zone, zone)
+        yield diagnostic("traffic-unknown", subject, message, detail, "", tuple(sorted(names)))
+
+
+def _is_new(evidence: Evidence, key: ResourceKey) -> bool:
+    """Whether a proxy was created, or started again after a goodbye, a moment ago, and has not reported since."""
+    resource, insight = evidence.topology.sources[key]
+    started_s, known = resource.created_ms / 1000, evidence.traffic.reporting.get(key)
+    before = insight.spec.subscriptions[-2:-1] if insight is not None else ()
+    if any(each.state in ("draining", "goodbye") for each in before):
+        started_s = _since_s(evidence.topology.proxies[key])
+    first_s = max(FIRST_REPORT_S, default_interval_s(len(evidence.topology.proxies)) + REPORT_LATE_S)
+    return evidence.traffic.now - started_s < first_s and (known is None or known.heard_at < started_s)

@@ -1,0 +1,216 @@
+"""Policies that select traffic to which their settings cannot apply (docs/adr/0074).
+
+Only a policy that names its target is examined, and only if the target exists: one for the whole mesh is meant for
+whatever it fits. A setting is reported if it fits none of the selected ports.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import islice
+from typing import Any
+
+from mesh.analysis.analyzers.permissions import Mismatch
+from mesh.indexes import target_term
+from mesh.kinds.policy_structs import BYTES, REQUESTS
+from mesh.kinds.proxies.dataplane_networking import Inbound
+from mesh.kinds.proxies.meshgateway import MESH_GATEWAY, MeshGateway
+from mesh.kinds.services.meshexternalservice import MESH_EXTERNAL_SERVICE
+from mesh.policy.matching.destination import resolve
+from mesh.policy.matching.proxy import gateway_proxy, item_of, proxy_in
+from mesh.policy.matching.targetref import consider
+from mesh.policy.metadata import Meta
+from mesh.policy.values import Item, TargetRef, elements, target_of
+from mesh.reader import Reader
+from mesh.registry import POLICY_KINDS, policies_with
+from mesh.resource import SERVICE_TAG, Resource
+
+# Bounds of the work for one policy: further entries are not examined, and nothing is said of more proxies.
+ENTRIES_MAX = 32
+PROXIES_MAX = 100
+
+
+KINDS = frozenset(policies_with(lambda kind: kind.protocols or kind.needs_http))
+# The kinds whose settings belong to the listeners and routes of a builtin gateway, not to its destinations.
+_OF_LISTENERS = KINDS - {"MeshHealthCheck"}
+
+
+def misfits(reader: Reader, policies: Iterable[Resource]) -> Iterator[Mismatch]:
+    """Yield the entries of these policies, which are of KINDS, that have no effect on what they select."""
+    for stored in policies:
+        policy = item_of(stored)
+        for code, message in () if policy.meta.shadow else _misfits(reader, stored, policy):
+            yield Mismatch(stored, code, message)
+
+
+def _misfits(reader: Reader, stored: Resource, policy: Item) -> Iterator[tuple[str, str]]:
+    kind, mesh = stored.kind, stored.mesh
+    if POLICY_KINDS[kind].to_of_gateways and elements(policy, "to") and not reader.list("MeshGateway", mesh):
+        yield "no-builtin-gateway", "has no effect in `to`, which only applies to builtin gateways"
+    by_tags = any(each["targetRef"]["kind"] != "Mesh" for each in elements(policy, "from"))
+    if kind == "MeshFaultInjection" and by_tags and stored.origin == "zone" and _has_ingress(reader, mesh):
+        yield (
+            "tags-of-other-zones",
+            "has no effect on clients in zones without a MeshFaultInjection: they send no tags",
+        )
+    inbounds, listeners = _selected(reader, stored, policy)
+    for field in ("from", "rules", "to"):
+        for index, entry in enumerate(islice(elements(policy, field), ENTRIES_MAX)):
+            closed = (listeners if field == "to" else inbounds) & BYTES
+            if POLICY_KINDS[kind].needs_http and closed and not (entry.get("default") or {}).get("disabled"):
+                yield "needs-http", f"closes the selected ports with the protocol {', '.join(sorted(closed))}"
+            if field == "to" and listeners == {"tcp"} and _has(entry, "default.idleTimeout"):
+                yield "idle-at-gateway", f"has no effect in to[{index}].default.idleTimeout at a TCP listener"
+            settings = {path: fit for path, fit in POLICY_KINDS[kind].protocols.items() if _has(entry, path)}
+            if not settings:
+                continue
+            where = f"has no effect in {field}[{index}].{next(iter(settings))}"
+            if field != "to":
+                what, protocols = "the selected inbounds have", inbounds
+            elif not listeners or kind not in _OF_LISTENERS:
+                what, protocols = "its destination has", of_destination(reader, policy, entry["targetRef"])
+                is_setting = kind in _OF_LISTENERS and "rules" not in settings
+                if is_setting and (name := _gateway_calling(reader, policy, entry["targetRef"])):
+                    yield "gateway-not-covered", f"{where} for the requests of MeshGateway {name!r}"
+            elif entry["targetRef"]["kind"] in ("Mesh", "MeshHTTPRoute"):
+                what, protocols = "the selected listeners have", listeners
+                settings = {"rules": BYTES} if kind == "MeshTCPRoute" else settings
+            else:
+                yield "destination-at-gateway", f"{where}: a builtin gateway does not apply it by destination"
+                continue
+            if protocols and not any(protocols & fit for fit in settings.values()):
+                yield "other-protocol", f"{where}: {what} the protocol {', '.join(sorted(protocols))}"
+
+
+def _gateway_calling(reader: Reader, policy: Item, target: TargetRef) -> str:
+    """The name of a MeshGateway that a policy for the whole mesh selects, and that has a route to the destination of
+    an entry; "" if there is none."""
+    mesh, top = policy.meta.mesh, target_of(policy)
+    if top["kind"] != "Mesh" or "Gateway" not in (top.get("proxyTypes") or ("Gateway",)):
+        return ""
+    if target["kind"] in ("Mesh", "MeshHTTPRoute") or not reader.list("MeshGateway", mesh):
+        return ""
+    wanted = {each.meta.key for each in resolve(reader, policy.meta, target)}
+    routes = (each for each in reader.list("MeshHTTPRoute", mesh) if _is_of_gateway(each))
+    for route in map(item_of, islice(routes, ENTRIES_MAX)):
+        rules = (rule for entry in elements(route, "to") for rule in entry.get("rules") or ())
+        refs = (ref for rule in rules for ref in (rule.get("default") or {}).get("backendRefs") or ())
+        for ref in islice(refs, ENTRIES_MAX):
+            is_named = ref.get("name") and (ref["kind"], ref["name"]) == (target["kind"], target.get("name"))
+            if is_named or any(each.meta.key in wanted for each in resolve(reader, route.meta, ref)):
+                return str(target_of(route).get("name"))
+    return ""
+
+
+def _is_of_gateway(route: Resource) -> bool:
+    return route.spec.target_ref is not None and route.spec.target_ref.kind == "MeshGateway"
+
+
+def _has_ingress(reader: Reader, mesh: str) -> bool:
+    return bool(reader.list("ZoneIngress", "") or reader.list("MeshZoneAddress", mesh))
+
+
+def _has(entry: Mapping[str, Any], path: str) -> bool:
+    value: Any = entry
+    for name in path.split("."):
+        value = (value or {}).get(name)
+    return value is not None
+
+
+def _known(protocol: str | None) -> str:
+    return protocol if protocol is not None and protocol in REQUESTS | BYTES else "tcp"
+
+
+def _of_inbound(inbound: Inbound) -> str:
+    return _known(inbound.app_protocol)
+
+
+def of_destination(reader: Reader, policy: Item, target: TargetRef) -> set[str]:
+    """Return the protocols of the ports that an entry of `to` selects, as resources or by their service tag."""
+    if target["kind"] in ("Mesh", "MeshHTTPRoute"):
+        return set()
+    protocols: set[str] = set()
+    for destination in resolve(reader, policy.meta, target):
+        service = reader.get(*destination.meta.key)
+        assert service is not None, "it was resolved in the same view"
+        if MESH_EXTERNAL_SERVICE.owns(service):
+            protocols.add(service.spec.match.protocol)
+            continue
+        ports = (each for each in service.spec.ports or () if destination.section in ("", each.section))
+        protocols |= {_known(port.app_protocol) for port in ports}
+    if target["kind"] == "MeshService" and not protocols and (name := target.get("name")):
+        for dataplane in _dataplanes(reader, reader.lookup("dataplane_by_service", policy.meta.mesh, name)):
+            inbounds = dataplane.spec.networking.inbound or ()
+            protocols |= {
+                _of_inbound(each) for each in inbounds if (each.tags or {}).get(SERVICE_TAG) == name
+            }
+        if any(
+            _serves_other_meshes(each, name)
+            for each in MESH_GATEWAY.list(reader)
+            if each.mesh != policy.meta.mesh
+        ):
+            protocols.add("http")
+    return protocols
+
+
+def _serves_other_meshes(gateway: Resource[MeshGateway], service: str) -> bool:
+    is_named = any((each.match or {}).get(SERVICE_TAG) == service for each in gateway.spec.selectors)
+    return (
+        is_named
+        and gateway.spec.conf is not None
+        and any(each.cross_mesh for each in gateway.spec.conf.listeners)
+    )
+
+
+def _dataplanes(reader: Reader, keys: Sequence[Any]) -> list[Resource]:
+    return [each for key in keys if (each := reader.get(*key))] if len(keys) <= PROXIES_MAX else []
+
+
+def _selected(reader: Reader, stored: Resource, policy: Item) -> tuple[set[str], set[str]]:
+    """The protocols of the inbounds that a policy selects; and of the listeners, if it selects only gateways."""
+    mesh, target = stored.mesh, target_of(policy)
+    if target["kind"] == "MeshGateway":
+        return set(), {
+            each
+            for gateway in MESH_GATEWAY.list(reader, mesh)
+            for each in _listeners(reader, policy, gateway)
+        }
+    if (term := target_term(stored)) is None:
+        return set(), set()
+    if target["kind"] != "Dataplane":
+        keys = reader.lookup("dataplane_by_tag", mesh, *term)
+    elif target.get("name"):
+        keys = reader.lookup("by_display_name", "Dataplane", mesh, target["name"])
+    else:
+        keys = reader.lookup("by_label", "Dataplane", mesh, *term)
+    inbounds: set[str] = set()
+    listeners: set[str] = set()
+    has_others = False
+    for dataplane in _dataplanes(reader, keys):
+        proxy, networking = proxy_in(reader, dataplane), dataplane.spec.networking
+        if not (selection := consider(reader, policy, proxy)).selected:
+            continue
+        if proxy.gateway_meta is not None and (gateway := reader.get(*proxy.gateway_meta.key)):
+            listeners |= _protocols_at(gateway, {each.port for each in selection.endpoints})
+            continue
+        has_others = True
+        by_port = {each.port: _of_inbound(each) for each in networking.inbound or ()}
+        for endpoint in selection.endpoints:  # the listener of a zone proxy carries all protocols
+            inbounds |= {by_port[endpoint.port]} if endpoint.port in by_port else REQUESTS | BYTES
+    return inbounds, set() if has_others else listeners
+
+
+def _listeners(reader: Reader, policy: Item, gateway: Resource[MeshGateway]) -> set[str]:
+    """The protocols of the listeners of a MeshGateway that a policy selects, whether or not it has a proxy."""
+    ports = set()
+    for selector in gateway.spec.selectors:
+        proxy = gateway_proxy(
+            Meta("Dataplane", gateway.mesh, "", {}), item_of(gateway), "", selector.match or {}
+        )
+        ports |= {each.port for each in consider(reader, policy, proxy).endpoints}
+    return _protocols_at(gateway, ports)
+
+
+def _protocols_at(gateway: Resource[MeshGateway], ports: set[int]) -> set[str]:
+    listeners = gateway.spec.conf.listeners if gateway.spec.conf else ()
+    return {"http" if each.protocol.startswith("HTTP") else "tcp" for each in listeners if each.port in ports}

@@ -1,0 +1,234 @@
+"""The diagnostics that follow from the state in the log: of proxies, services, policies and zones."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+
+from mesh.analysis.analyzers import protocols, service_modes
+from mesh.analysis.analyzers.permissions import mismatches
+from mesh.analysis.analyzers.service_ports import problems_of
+from mesh.analysis.diagnostic import Diagnostic, diagnostic
+from mesh.analysis.proxies import ProxySummary
+from mesh.analysis.services import ServiceSummary
+from mesh.analysis.topology import Topology
+from mesh.formats.pem import certificates_in
+from mesh.kinds.observability.insights import DUPLICATE_VALID_S
+from mesh.kinds.security.meshidentity import MeshTrust
+from mesh.kinds.security.transition import transition_of
+from mesh.kinds.services.meshservice import MESH_SERVICE
+from mesh.proxies.coverage import gap_of, has_issuing_identity
+from mesh.proxies.credential import Credential, credential_in
+from mesh.proxies.external_access import is_unreachable
+from mesh.proxies.silence import silent_proxies
+from mesh.quarantine.failures import failures
+from mesh.reader import Reader
+from mesh.resource import Resource
+
+# A certificate is near its end if less than this share of its lifetime is left. Then its renewal is overdue: raftmesh
+# renews with 0.5 left, a zone of Kuma with 0.2. A fixed time would not fit lifetimes from minutes to months.
+LIFETIME_LEFT_MIN = 0.15
+
+_HOLDS = {"last": "no connected proxy can take its place", "many": "many proxies went silent at once"}
+
+
+def diagnose_topology(topology: Topology, now_s: float) -> Iterator[Diagnostic]:
+    """Yield the diagnostics of all services and proxies. now_s: Unix seconds."""
+    for service in topology.services:
+        yield from _of_service(service)
+    for key, proxy in topology.proxies.items():
+        yield from _of_proxy(proxy, now_s)
+        yield from _of_credential(proxy, credential_in(topology.sources[key][1]))
+
+
+def missing_identities(reader: Reader, topology: Topology, *, on_global: bool) -> Iterator[Diagnostic]:
+    """Yield the connected proxies without a certificate that will get none, in meshes with MeshIdentities."""
+    meshes = {mesh.name for mesh in reader.list("Mesh") if has_issuing_identity(reader, mesh.name)}
+    for key, proxy in topology.proxies.items() if meshes else ():
+        is_suspect = key.mesh in meshes and proxy.status != "offline" and not proxy.certificate_expires
+        if is_suspect and (gap := gap_of(reader, topology.sources[key][0], on_global=on_global)):
+            yield diagnostic("no-identity", (*key, proxy.zone), f"has no identity: {gap.reason}")
+
+
+def held_removals(reader: Reader, topology: Topology, zone: str) -> Iterator[Diagnostic]:
+    """Yield the silent proxies of a zone that are kept beyond the retention time."""
+    for mesh in sorted({key.mesh for key, proxy in topology.proxies.items() if proxy.status == "offline"}):
+        for key, _, hold in silent_proxies(reader, mesh, zone):
+            if hold is not None:
+                yield diagnostic(
+                    "removal-held", (*key, zone), f"is silent, and its removal is held: {_HOLDS[hold]}"
+                )
+
+
+def unenforced_policies(reader: Reader) -> Iterator[Diagnostic]:
+    """The permissions and TLS modes that certificates cannot enforce as they are written, and the settings that do not
+    fit the traffic that they select."""
+    for mesh in reader.list("Mesh"):
+        others = (each for kind in sorted(protocols.KINDS) for each in reader.list(kind, mesh.name))
+        for policy, code, message in (*mismatches(reader, mesh.name), *protocols.misfits(reader, others)):
+            yield diagnostic(code, (*policy.key, policy.zone), message)
+
+
+def untrusted_zones(reader: Reader, zone: str) -> Iterator[Diagnostic]:
+    """Yield the zones whose certificates other zones refuse. zone: the own one; "" on Global."""
+    for mesh in reader.list("Mesh"):
+        for other, domain in _untrusted_domains(reader, mesh.name, zone):
+            message = (
+                f"has proxies in zone {other} whose CA is not trusted by {'this' if zone else 'every'} zone"
+            )
+            yield diagnostic("zone-not-trusted", ("Mesh", mesh.name, mesh.name, other), message, domain)
+
+
+def failed_resources(reader: Reader) -> Iterator[Diagnostic]:
+    """Yield the resources that are set aside, or from which something cannot be derived."""
+    for key, failure in failures(reader).items():
+        code = "set-aside" if failure.set_aside else "derivation-failed"
+        yield diagnostic(code, (*key, ""), failure.message, failure.error)
+
+
+def _of_credential(proxy: ProxySummary, credential: Credential) -> Iterator[Diagnostic]:
+    subject = proxy.type, proxy.mesh, proxy.name, proxy.zone
+    if credential.ignored:
+        message = "was registered without labels or tags that its token does not contain"
+        yield diagnostic("tags-ignored", subject, message, ", ".join(credential.ignored))
+    if credential.overruled:
+        message = "was written by an operator, so the definition that its proxy sent is ignored"
+        yield diagnostic("resource-ignored", subject, message)
+    if credential.admits_zone:
+        message = "has a token with the scope cp, with which it can get the keys of all meshes from Global"
+        yield diagnostic("zone-token-on-proxy", subject, message, f"token id {credential.id}")
+    if credential.binding == "none":
+        message = "has an unbound token, with which it can claim the identity and traffic of other services"
+        yield diagnostic("unbound-token", subject, message, f"token id {credential.id}")
+
+
+def unreachable_external_services(reader: Reader) -> Iterator[Diagnostic]:
+    """Yield the MeshExternalServices that have no egress, and allow no direct connections."""
+    for mesh in reader.list("Mesh"):
+        for service in reader.list("MeshExternalService", mesh.name):
+            if is_unreachable(reader, service):
+                yield diagnostic(
+                    "no-egress", (*service.key, service.zone), "is unreachable: it has no egress"
+                )
+
+
+def mismatched_references(reader: Reader) -> Iterator[Diagnostic]:
+    """Yield the resources whose references to services do not fit `meshServices.mode` of their mesh."""
+    for kind in service_modes.KINDS:
+        for resource in reader.list(kind):
+            mesh = resource.mesh or resource.name
+            for code, message in service_modes.problems_of(reader, resource):
+                yield diagnostic(code, (kind, mesh, resource.name, resource.zone), message)
+
+
+def unserved_inbounds(reader: Reader) -> Iterator[Diagnostic]:
+    """Yield the services without a MeshService, each once, and the instances to which theirs does not lead."""
+    diagnostics: dict[Diagnostic, None] = {}
+    for dataplane in reader.list("Dataplane"):
+        for code, service, message in problems_of(reader, dataplane):
+            diagnostics[diagnostic(code, ("Service", dataplane.mesh, service, dataplane.zone), message)] = (
+                None
+            )
+    yield from diagnostics
+
+
+def _of_service(service: ServiceSummary) -> Iterator[Diagnostic]:
+    subject = "Service", service.mesh, service.name, service.zone
+    if service.status == "offline":
+        message = f"has no healthy endpoint: 0 of {len(service.proxies)} proxies are connected and ready"
+        yield diagnostic("no-healthy-endpoint", subject, message)
+    elif service.status == "empty":
+        yield diagnostic("no-proxies", subject, "has no available proxy")
+
+
+def _of_proxy(proxy: ProxySummary, now_s: float) -> Iterator[Diagnostic]:
+    subject = proxy.type, proxy.mesh, proxy.name, proxy.zone
+    if proxy.rejections:
+        first, others = proxy.rejections[0], len(proxy.rejections) - 1
+        what = f"{first.type.rpartition('.')[2]} {first.name}" + (f" and {others} more" if others else "")
+        yield diagnostic(
+            "configuration-rejected", subject, f"rejects its configuration: {what}", first.message
+        )
+    if proxy.status == "offline":
+        yield diagnostic(
+            "proxy-offline", subject, "is disconnected" if proxy.since else "has never connected"
+        )
+    elif proxy.unready_ports and not proxy.rejections:
+        ports = ", ".join(map(str, proxy.unready_ports))
+        yield diagnostic("inbound-not-ready", subject, f"is not ready on port {ports}")
+    duplicate = proxy.duplicate
+    if duplicate is not None and duplicate.refused and duplicate.age_s(now_s) <= DUPLICATE_VALID_S:
+        message = (
+            f"runs at {proxy.address}, and a second machine at {duplicate.address} was refused under its name"
+        )
+        yield diagnostic("proxy-duplicated", subject, message)
+    if proxy.cache_error:
+        yield diagnostic(
+            "cache-not-written",
+            subject,
+            "has a runner that cannot write its cache or token",
+            proxy.cache_error,
+        )
+    if proxy.redirection_error:
+        yield diagnostic(
+            "redirection-broken", subject, "has broken traffic redirection", proxy.redirection_error
+        )
+    if proxy.opa_error:
+        yield diagnostic("opa-broken", subject, "has an OPA that cannot apply its policies", proxy.opa_error)
+    if expires := proxy.certificate_expires:
+        try:
+            end_s, start_s = _seconds(expires), _seconds(proxy.certificate_issued or expires)
+        except ValueError:  # the insights of other zones are not validated
+            return
+        if end_s <= now_s:
+            yield diagnostic("certificate-expired", subject, f"has a certificate that expired at {expires}")
+        elif end_s - now_s < (end_s - start_s) * LIFETIME_LEFT_MIN:
+            message = f"has a certificate that expires at {expires} and was not renewed"
+            yield diagnostic("certificate-expiring", subject, message)
+
+
+def _seconds(time: str) -> float:
+    return datetime.fromisoformat(time).timestamp()
+
+
+def _untrusted_domains(reader: Reader, mesh: str, own_zone: str) -> Iterator[tuple[str, str]]:
+    """(zone, trust domain) of the proxies whose certificates another zone refuses. own_zone: "" on Global.
+
+    None during a transition, which writes the MeshTrusts itself. See "Zones" in docs/identity.md.
+    """
+    trusts = reader.list("MeshTrust", mesh)
+    if trusts and transition_of(reader, mesh) is None:
+        found = (
+            _untrusted_in_zone(reader, mesh, own_zone, trusts)
+            if own_zone
+            else _untrusted_on_global(reader, mesh, trusts)
+        )
+        yield from sorted(set(found))
+
+
+def _untrusted_on_global(
+    reader: Reader, mesh: str, trusts: Sequence[Resource[MeshTrust]]
+) -> Iterator[tuple[str, str]]:
+    """A zone trusts the CAs of its own MeshTrusts, and those of Global's. It has a CA also without any proxy."""
+    trusted: dict[str, set[tuple[str, bytes]]] = {}
+    for trust in trusts:
+        pems = (bundle.pem.value.encode() for bundle in trust.spec.ca_bundles if bundle.pem is not None)
+        cas = {(trust.spec.trust_domain, each) for each in certificates_in(*pems)}
+        trusted.setdefault(trust.zone if trust.origin == "zone" else "", set()).update(cas)
+    shared = trusted.pop("", set())
+    by_all = shared | set.intersection(*trusted.values()) if trusted else shared
+    for zone, own in trusted.items():
+        if own - by_all and any(each.zone == zone for each in reader.list("Dataplane", mesh)):
+            yield from ((zone, domain) for domain, _ in own - by_all)
+
+
+def _untrusted_in_zone(
+    reader: Reader, mesh: str, zone: str, trusts: Sequence[Resource[MeshTrust]]
+) -> Iterator[tuple[str, str]]:
+    """A zone knows the other zones' trust domains from their services, but not their CAs."""
+    known = {trust.spec.trust_domain for trust in trusts}
+    for service in MESH_SERVICE.list(reader, mesh):
+        ids = (each.value for each in service.spec.identities or () if each.type == "SpiffeID")
+        domains = {each.removeprefix("spiffe://").partition("/")[0] for each in ids}
+        if service.zone not in ("", zone) and known.isdisjoint(domains):
+            yield from ((service.zone, domain) for domain in domains)

@@ -1,0 +1,80 @@
+"""What proxyless gRPC workloads cannot follow: of policies, and of the settings of their mesh (ADR 133)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from mesh.analysis.diagnostic import Diagnostic, diagnostic
+from mesh.kinds.mesh import MESH, Mesh
+from mesh.kinds.proxies.pods import RESERVED_PORT
+from mesh.kinds.security.meshidentity import MESH_TRUST
+from mesh.kinds.security.meshtls import KIND as MESH_TLS
+from mesh.policy.matching.proxy import item_of, proxy_in
+from mesh.policy.matching.targetref import consider
+from mesh.policy.proxyless import mesh_refusal, unfollowed
+from mesh.proxies.coverage import has_mesh_ca, intended_identity
+from mesh.reader import Reader
+from mesh.registry import POLICY_KINDS
+from mesh.resource import PROXYLESS, Resource
+
+NAMES_SHOWN = 3
+
+
+def unfollowed_at(reader: Reader, policy: Resource) -> Iterator[tuple[str, str]]:
+    """Yield (code, message) if a policy selects proxyless workloads that cannot follow it."""
+    if not (workloads := _workloads(reader, policy.mesh)):
+        return
+    item = item_of(policy)
+    settings = unfollowed(item)
+    is_permissive = MESH_TLS.owns(policy) and any(each.mode == "Permissive" for each in policy.spec.configs)
+    if item.meta.shadow or not (settings or is_permissive):
+        return
+    names = [each.name for each in workloads if consider(reader, item, proxy_in(reader, each)).selected]
+    if not names:
+        return
+    who = f"the proxyless workload{'s' * (len(names) > 1)} {_listed(names)}"
+    where = "" if settings == ("spec",) else f" in {_listed(settings)}"
+    if not settings:
+        yield "proxyless-ignored", f"cannot be permissive at {who}: gRPC servers accept only mTLS"
+    elif POLICY_KINDS[policy.kind].protects:
+        yield (
+            "proxyless-closed",
+            f"cannot be enforced{where} by {who}, so the calls that it applies to are refused",
+        )
+    else:
+        yield "proxyless-ignored", f"has no effect{where} at {who}"
+
+
+def unsupported_workloads(reader: Reader) -> Iterator[Diagnostic]:
+    """Yield the proxyless workloads whose calls fail, or are not protected, for another reason than a policy."""
+    for mesh in MESH.list(reader):
+        for workload in _workloads(reader, mesh.name):
+            for message in _diagnose_workload(reader, mesh, workload):
+                yield diagnostic("proxyless-unsupported", (*workload.key, workload.zone), message)
+
+
+def _diagnose_workload(reader: Reader, mesh: Resource[Mesh], workload: Resource) -> Iterator[str]:
+    if refusal := mesh_refusal(mesh):
+        yield f"cannot use mTLS with sidecars: {refusal}"
+    identity = intended_identity(reader, workload)
+    if identity is not None and identity.spec.provider.type == "Spire":
+        yield f"gets no configuration: gRPC cannot take its certificate from SPIRE (MeshIdentity {identity.name})"
+    domains = {each.spec.trust_domain for each in MESH_TRUST.list(reader, mesh.name)}
+    if len(domains | ({mesh.name} if has_mesh_ca(reader, mesh.name) else set())) > 1:
+        yield "refuses peers of other trust domains: gRPC cannot tell which CA may issue which identity"
+    for inbound in workload.spec.networking.inbound:
+        if inbound.app_protocol != "grpc" and inbound.port != RESERVED_PORT:
+            yield (
+                f"is proxyless, and its port {inbound.port} has the protocol {inbound.app_protocol} instead of grpc: "
+                "the mesh neither reaches nor protects it"
+            )
+
+
+def _workloads(reader: Reader, mesh: str) -> list[Resource]:
+    keys = reader.lookup("by_label", "Dataplane", mesh, PROXYLESS, "true")
+    return [each for key in keys if (each := reader.get(*key)) is not None]
+
+
+def _listed(names: Sequence[str]) -> str:
+    more = len(names) - NAMES_SHOWN
+    return ", ".join(names[:NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")

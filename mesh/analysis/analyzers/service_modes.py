@@ -1,0 +1,147 @@
+"""References that do not work in their mesh, because it identifies services in the other way (ADR 92).
+
+A service is either a value of the tag `kuma.io/service` or a MeshService, depending on `meshServices.mode` of the Mesh.
+Most references by tags also work in the mode Exclusive; this module finds the exceptions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from mesh.errors import FieldError
+from mesh.kinds.mesh import MESH, Mesh
+from mesh.kinds.policy_structs import BackendRef
+from mesh.kinds.proxies.dataplane import Dataplane
+from mesh.proxies.external_access import stand_in
+from mesh.proxies.selection import is_redirected
+from mesh.reader import Reader
+from mesh.registry import POLICY_KINDS, ROUTE_KINDS
+from mesh.resource import MANAGED_BY, Resource
+from mesh.resource import MESH as MESH_TAG
+
+KINDS = ("Mesh", "Dataplane", *POLICY_KINDS)
+"""The kinds that can have such a problem."""
+
+Problems = Iterator[tuple[str, str]]
+
+
+def problems_of(reader: Reader, resource: Resource) -> Problems:
+    """(code of mesh/analysis/diagnostic.py, predicate) for each such reference of a resource of KINDS."""
+    mesh = MESH.get(reader, "", resource.mesh or resource.name)
+    mode = mesh.spec.mesh_services_mode if mesh is not None else ""
+    if mode == "Disabled":
+        yield from _without_mesh_services(reader, resource)
+    elif mode == "Exclusive" and resource.kind == "Dataplane":
+        yield from _tags_of_dataplane(reader, resource)
+    elif mode == "Exclusive" and resource.kind != "Mesh":
+        yield from _tags_of_policy(reader, resource)
+
+
+def doomed_services(reader: Reader, mesh: Resource[Mesh]) -> list[Resource]:
+    """Return the generated MeshServices that will be deleted because a Mesh has the mode Disabled."""
+    services = reader.list("MeshService", mesh.name) if mesh.spec.mesh_services_mode == "Disabled" else ()
+    return [each for each in services if MANAGED_BY in each.labels]
+
+
+def omitted_mode_errors(
+    reader: Reader, previous: Resource[Mesh], mesh: Resource[Mesh]
+) -> Iterator[FieldError]:
+    """Refuse a Mesh that disables MeshServices only by omission, while proxies or routes depend on them (ADR 98)."""
+    mode = previous.spec.mesh_services_mode
+    if mesh.spec.mesh_services is not None or mode == "Disabled" or not doomed_services(reader, mesh):
+        return
+    for resource in (
+        each for kind in ("Dataplane", *sorted(ROUTE_KINDS)) for each in reader.list(kind, mesh.name)
+    ):
+        is_transparent = resource.kind == "Dataplane" and is_redirected(reader, resource)
+        if (is_transparent and mode == "Exclusive") or any(_mesh_service_refs(resource)):
+            yield FieldError(
+                "meshServices.mode",
+                f"is {mode} now, and omitting it means Disabled: the generated MeshServices would be deleted, and the "
+                f'requests of {resource.kind} "{resource.display_name}" to them would fail; add `meshServices: '
+                f"{{mode: {mode}}}` to keep them, or `meshServices: {{mode: Disabled}}` to delete them",
+            )
+            return
+
+
+def _without_mesh_services(reader: Reader, resource: Resource) -> Problems:
+    if resource.kind == "Mesh":
+        # With an explicit `Disabled`, the author wants them to be deleted.
+        if resource.spec.mesh_services is None and doomed_services(reader, resource):
+            yield (
+                "mesh-services-disabled",
+                "has no meshServices.mode, which means Disabled: its generated MeshServices will be deleted, and "
+                "requests to them will fail",
+            )
+    elif (path := next(_mesh_service_refs(resource), "")) and not reader.list("MeshService", resource.mesh):
+        yield "mesh-services-disabled", f"refers to a MeshService in {path}, but its mesh generates none"
+
+
+def _mesh_service_refs(resource: Resource) -> Iterator[str]:
+    """The paths of the references that only a MeshService can satisfy."""
+    if resource.kind == "Dataplane" and resource.spec.networking is not None:
+        for number, outbound in enumerate(resource.spec.networking.outbound):
+            if outbound.backend_ref is not None and outbound.backend_ref.kind == "MeshService":
+                yield f"networking.outbound[{number}].backendRef"
+    for path, ref in _backend_refs(resource):
+        if ref.kind == "MeshService" and (ref.port or ref.labels or ref.section_name):
+            yield path
+
+
+def _tags_of_dataplane(reader: Reader, dataplane: Resource[Dataplane]) -> Problems:
+    networking = dataplane.spec.networking
+    if networking is None:
+        return
+    proxying = networking.transparent_proxying
+    reachable = proxying.reachable_services if proxying and proxying.reachable_backends is None else ()
+    if any(not stand_in(reader, dataplane.mesh, dataplane.zone, each) for each in reachable):
+        yield (
+            "reachable-services-ignored",
+            "cannot reach its reachableServices: its mesh only has MeshServices",
+        )
+    for number, outbound in enumerate(networking.outbound):
+        is_of_mesh = (outbound.tags or {}).get(MESH_TAG, dataplane.mesh) == dataplane.mesh
+        if is_of_mesh and _is_only_remote(reader, dataplane.mesh, outbound.service, dataplane.zone):
+            yield (
+                "tags-between-zones",
+                f"has no endpoints for networking.outbound[{number}]: {outbound.service} runs in another zone, which "
+                "tags do not reach in a mesh that only has MeshServices",
+            )
+
+
+def _tags_of_policy(reader: Reader, policy: Resource) -> Problems:
+    for number, entry in enumerate(getattr(policy.spec, "to", None) or ()):
+        target = entry.target_ref
+        is_named = target.kind == "MeshService" and not target.labels and policy.origin == "global"
+        if is_named and _is_only_remote(reader, policy.mesh, target.name, policy.zone):
+            yield (
+                "name-of-zone-service",
+                f"does not select the MeshService {target.name} with spec.to[{number}].targetRef.name: on Global, a "
+                "name does not refer to the services of zones",
+            )
+    for path, ref in _backend_refs(policy):
+        is_subset = ref.kind == "MeshServiceSubset"
+        if is_subset and len(zones := _zones_of(reader, policy.mesh, ref.name)) > 1:
+            yield (
+                "tags-between-zones",
+                f"only reaches the caller's own zone with the MeshServiceSubset in {path}, although {ref.name} runs "
+                f"in {len(zones)} zones: its mesh only has MeshServices",
+            )
+
+
+def _backend_refs(resource: Resource) -> Iterator[tuple[str, BackendRef]]:
+    """(path, reference) of the destinations of a route; none for other kinds."""
+    for number, entry in enumerate(resource.spec.to or () if resource.kind in ROUTE_KINDS else ()):
+        for rule in entry.rules or ():
+            yield from ((f"spec.to[{number}]", ref) for ref in rule.default.backend_refs or ())
+
+
+def _is_only_remote(reader: Reader, mesh: str, service: str | None, zone: str) -> bool:
+    """Whether there are MeshServices of this name, but none in `zone` ("" for Global)."""
+    zones = _zones_of(reader, mesh, service)
+    return bool(zones) and zones.isdisjoint({"", zone})
+
+
+def _zones_of(reader: Reader, mesh: str, service: str | None) -> set[str]:
+    keys = reader.lookup("by_display_name", "MeshService", mesh, service) if service else ()
+    return {found.zone for key in keys if (found := reader.get(*key)) is not None}

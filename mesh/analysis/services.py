@@ -1,0 +1,128 @@
+"""All services in one list, however they are declared: by tags, by resources, or by the ingress of another zone.
+
+A service is a name in a mesh and a zone. A MeshService and a tag with the same name are one service.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from msgspec import Struct, field
+
+from mesh.analysis.proxies import ProxySummary, zone_of
+from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.zoneproxy import ZONE_INGRESS, ZONE_SERVICES, ZoneIngress, ZoneServices
+from mesh.kinds.services.meshservice import MESH_SERVICE
+from mesh.kinds.services.service_key import ServiceKey
+from mesh.proxies.selection import dataplanes_of
+from mesh.reader import Reader
+from mesh.resource import Resource, ResourceKey
+
+Proxies = Mapping[ResourceKey, ProxySummary]
+_ROLES = {"MeshService": "service", "MeshExternalService": "external", "MeshMultiZoneService": "multizone"}
+
+
+class ServiceSummary(Struct, rename="camel"):
+    """A service. name: as users wrote it, followed by `.NAMESPACE` if it has one. zone: empty if it is in none.
+
+    role: service, gateway, ingress, egress, external or multizone.
+    type, resource: kind and stored name of the resource that declares it; empty if only tags do.
+    status: `online`, `degraded`, `offline`; `empty` without proxies; `unknown` if nobody reports it.
+    proxies: the names of its Dataplanes in this cluster; serving: how many of them are connected and ready.
+    callers: the names of these proxies as sources of traffic; calls: the destinations that they name.
+    """
+
+    mesh: str
+    name: str
+    zone: str
+    role: str
+    namespace: str = ""
+    type: str = ""
+    resource: str = ""
+    status: str = "unknown"
+    serving: int = 0
+    proxies: list[str] = field(default_factory=list)
+    callers: list[str] = field(default_factory=list)
+    calls: list[str] = field(default_factory=list)
+
+
+class _Services:
+    """Services while their proxies are collected."""
+
+    def __init__(self) -> None:
+        self._found: dict[tuple[str, str, str], tuple[ServiceSummary, dict[str, ProxySummary]]] = {}
+
+    def add(
+        self, mesh: str, name: str, zone: str, role: str, proxies: Iterable[ProxySummary] = ()
+    ) -> ServiceSummary:
+        key = mesh, name, zone
+        if key not in self._found:
+            self._found[key] = ServiceSummary(mesh, name, zone, role), {}
+        service, members = self._found[key]
+        for proxy in proxies:
+            members[proxy.name] = proxy
+        return service
+
+    def finished(self) -> list[ServiceSummary]:
+        for service, members in self._found.values():
+            if members:
+                _count(service, list(members.values()))
+        return [self._found[key][0] for key in sorted(self._found)]
+
+
+def services_of(reader: Reader, proxies: Proxies, own_zone: str) -> list[ServiceSummary]:
+    """Return the services of all meshes, sorted by mesh, name and zone. own_zone: "" on Global."""
+    services = _Services()
+    selected: set[ResourceKey] = set()
+    for kind in _ROLES:
+        for resource in reader.list(kind):
+            selected.update(_add_declared(services, reader, resource, proxies, own_zone))
+    without_tags = {mesh.name for mesh in MESH.list(reader) if mesh.spec.mesh_services_mode == "Exclusive"}
+    for key, proxy in proxies.items():
+        if key.kind != "Dataplane" or (key in selected and (key.mesh in without_tags or not proxy.services)):
+            continue
+        role = "service" if proxy.role == "sidecar" else proxy.role
+        for name in proxy.services or (proxy.caller,):
+            services.add(proxy.mesh, name, proxy.zone, role, (proxy,))
+    offers: list[Resource[ZoneIngress | ZoneServices]] = [
+        *ZONE_INGRESS.list(reader),
+        *ZONE_SERVICES.list(reader),
+    ]
+    for ingress in offers:
+        if own_zone and (zone := zone_of(ingress, own_zone)) != own_zone:
+            for offered in ingress.spec.available_services:
+                services.add(offered.mesh, offered.service, zone, "service").status = "online"
+    return services.finished()
+
+
+def service_name(resource: Resource) -> str:
+    """Return the name of the service that a resource declares."""
+    return ServiceKey.from_resource(resource).qualified_name
+
+
+def _add_declared(
+    services: _Services, reader: Reader, resource: Resource, proxies: Proxies, own_zone: str
+) -> list[ResourceKey]:
+    """Add the service of a resource. Returns the keys of the Dataplanes that it selects."""
+    has_proxies = MESH_SERVICE.owns(resource)
+    zone = zone_of(resource, own_zone) if has_proxies else ""
+    candidates = (each.key for each in dataplanes_of(reader, resource)) if has_proxies else ()
+    keys = [key for key in candidates if key in proxies and proxies[key].zone == zone]
+    members = (proxies[key] for key in keys)
+    service = services.add(resource.mesh, service_name(resource), zone, _ROLES[resource.kind], members)
+    service.type, service.resource = resource.kind, resource.name
+    service.namespace = resource.namespace
+    if has_proxies:
+        # Unless proxies are found. Of another zone's service, only the state that its zone wrote is known.
+        is_available_elsewhere = zone != own_zone and resource.spec.state == "Available"
+        service.status = "online" if is_available_elsewhere else "empty"
+    return keys
+
+
+def _count(service: ServiceSummary, members: list[ProxySummary]) -> None:
+    service.proxies = [proxy.name for proxy in members]
+    service.serving = sum(proxy.serves(service.name) for proxy in members)
+    service.callers = sorted({proxy.caller for proxy in members})
+    service.calls = sorted({name for calls in {proxy.calls for proxy in members} for name in calls})
+    is_whole = service.serving == len(members) and not any(proxy.rejections for proxy in members)
+    service.status = "online" if is_whole else "degraded" if service.serving else "offline"

@@ -1,0 +1,366 @@
+"""Where the settings of a policy take effect, and which policies override them elsewhere.
+
+Each element of a policy competes for some traffic with the elements of higher precedence that cover the same traffic.
+Those do not depend on the proxy, so they are found once; at each group of proxies, it remains to see which of them
+select it. An element that covers only a part of the traffic does not compete: when in doubt, a setting has an effect.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from typing import Any, NamedTuple
+
+from mesh.analysis.analyzers.protocols import of_destination
+from mesh.analysis.status.binding import conflicts_at, covers
+from mesh.analysis.status.population import Callee, Group, Population
+from mesh.indexes import target_term
+from mesh.kinds.base import required
+from mesh.kinds.policy_structs import REQUESTS
+from mesh.policy.matching.destination import resolve
+from mesh.policy.matching.proxy import Endpoint, item_of
+from mesh.policy.merging.inbound import FROM_AS_RULES, from_entries, inbound_rules, match_rank
+from mesh.policy.merging.merge import collects, hash_matches
+from mesh.policy.merging.outbound import outbound_entries
+from mesh.policy.merging.subset import subset_of
+from mesh.policy.metadata import Origin, Role
+from mesh.policy.precedence import inbound_key, outbound_key, policy_key
+from mesh.policy.values import MESH, Entry, Item, Source, target_of
+from mesh.registry import POLICY_KINDS
+from mesh.resource import Resource
+from mesh.work import spend
+
+PERMISSION = "MeshTrafficPermission"
+_ANY = ("to", "", "")
+
+
+@dataclass(frozen=True, eq=False)
+class Element:
+    """One element of a policy. field: "to", "from", "rules" or "default". term: the `target_term` of the policy.
+
+    settings: the values by their paths. scope: the traffic that it is for, beyond `field`; () for all.
+    """
+
+    policy: Item
+    term: tuple[str, str] | None
+    field: str
+    entry: Entry
+    settings: Mapping[str, Any]
+    scope: tuple[Any, ...] = ()
+
+    @property
+    def path(self) -> str:
+        if self.field == "default":
+            return "spec"
+        is_from = self.field == "rules" and not self.policy.spec.get("rules")
+        return f"spec.{'from' if is_from else self.field}[{self.entry.source.rule_index}]"
+
+    @property
+    def is_broad(self) -> bool:
+        """Whether it is for all traffic in its direction."""
+        return self.entry.target["kind"] == "Mesh" if self.field == "to" else not self.scope
+
+    @property
+    def proxy_type(self) -> str:
+        """The type "Gateway" if its policy only selects gateways, else "Sidecar"."""
+        top = self.entry.top
+        is_gateway = top["kind"] == "MeshGateway" or set(top.get("proxyTypes") or ()) == {"Gateway"}
+        return "Gateway" if is_gateway else "Sidecar"
+
+
+class Contest(NamedTuple):
+    """An element, and those that take precedence over it, the highest first. callee: None for any destination."""
+
+    element: Element
+    rivals: Sequence[Element]
+    callee: Callee | None = None
+
+
+@dataclass
+class Effect:
+    """What has become of the settings of a policy, each named by the path of its element and its own.
+
+    lost: for each setting that was overridden somewhere, its element and those that override it.
+    """
+
+    won: set[tuple[str, str]] = field(default_factory=set)
+    lost: dict[tuple[str, str], tuple[Element, set[Element]]] = field(default_factory=dict)
+
+    def has_won(self, element: Element) -> bool:
+        """Return whether each setting of an element has taken effect somewhere."""
+        return all((element.path, setting) in self.won for setting in element.settings)
+
+
+class Rivalry:
+    """The policies of one kind in one mesh."""
+
+    def __init__(self, population: Population, kind: str) -> None:
+        self._population, self._reader, self._kind = population, population.reader, POLICY_KINDS[kind]
+        self._index: dict[tuple[Any, ...], list[Element]] = {}
+        for stored in self._reader.list(kind, population.mesh):
+            for element in () if item_of(stored).meta.shadow else elements_of(stored):
+                for key in self._keys(element):
+                    self._index.setdefault(key, []).append(element)
+
+    def contests(self, policy: Resource) -> list[Contest]:
+        """Return a contest for each element of a policy, and each destination of that element."""
+        return [contest for element in elements_of(policy) for contest in self._contests(element)]
+
+    def merged(self, element: Element) -> dict[str, Element]:
+        """Return the element that decides each setting, among those that cover all traffic of `element`.
+
+        Args:
+            element: One of `to` or `rules`. It may belong to a policy of another kind.
+        """
+        keys = list(self._keys(element))
+        order = _inbound_order
+        if element.field == "to":
+            resources = [what for _, what, _ in keys if isinstance(what, tuple)]
+            is_by_tag = not resources and any(
+                what == "tag" and self._population.is_usual(name) for _, what, name in keys
+            )
+            order = _policy_order if is_by_tag else _outbound_order
+            keys += [_ANY, *(("to", resource, "") for resource in resources)]
+        else:
+            keys.append((element.field,))
+        covering = [
+            other
+            for other in self._under(*keys)
+            if other.term in (None, element.term) and _includes(other.policy, element)
+        ]
+        if element.policy.meta.kind == self._kind.name:
+            covering.append(element)  # after its copy in the index, which it thereby replaces
+        spend(4 * len(covering))
+        return {setting: other for other in sorted(covering, key=order) for setting in other.settings}
+
+    def add_effect(
+        self, contests: Iterable[Contest], group: Group, effect: Effect, *, as_caller: bool = False
+    ) -> bool:
+        """Add what happens at a selected group to `effect`, and return whether a setting takes effect there.
+
+        as_caller: assume that the group calls all destinations of the mesh.
+        """
+        has_effect, population = False, self._population
+        for element, rivals, callee in contests:
+            spend(1)
+            endpoints: Sequence[Endpoint | None] = group.selection(element.policy).endpoints
+            if element.field == "to":
+                calls = population.is_usual(callee) if as_caller else population.calls(group, callee)
+                if not calls or not self._kind.has_to_for(group.proxy.gateway):
+                    continue
+            if element.field == "default" or (element.field == "to" and group.proxy.gateway != "BUILTIN"):
+                endpoints = (None,)
+            for endpoint in endpoints:
+                spend(1 + len(rivals) // 8)
+                if _is_overruled(element, group, endpoint):
+                    continue
+                applying = [
+                    rival
+                    for rival in rivals
+                    if rival.term in group.terms and _applies(rival, group, endpoint)
+                    # A binding policy stays in effect as the limit of those that are stricter.
+                    if rival.policy.meta.authority >= element.policy.meta.authority
+                ]
+                has_effect |= _settle(element, applying, effect)
+        return has_effect
+
+    def add_egress_effect(self, policy: Resource, effect: Effect) -> None:
+        """Add the circuit breakers of external services that take effect at a ZoneEgress, which is in no group."""
+        if policy.kind != "MeshCircuitBreaker" or not self._reader.list("ZoneEgress", ""):
+            return
+        for element in elements_of(policy):
+            if element.entry.target["kind"] == "MeshExternalService" and selects_all(
+                element.policy, "Sidecar"
+            ):
+                merged = self.merged(element)
+                effect.won.update(
+                    (element.path, name) for name in element.settings if merged[name] is element
+                )
+
+    def _keys(self, element: Element) -> Iterator[tuple[Any, ...]]:
+        """The keys under which other elements look for this one."""
+        target = element.entry.target
+        if element.field != "to":
+            yield element.field, *element.scope[:1]
+        elif "MeshHTTPRoute" in (element.entry.top["kind"], target["kind"]):
+            yield "to", "route", repr((element.entry.top if target["kind"] == "Mesh" else None, target))
+        elif target["kind"] == "Mesh":
+            yield _ANY
+        else:
+            if target["kind"] == "MeshService" and not target.get("labels"):
+                yield "to", "tag", target.get("name")
+            for destination in resolve(self._reader, element.policy.meta, target):
+                yield "to", destination.meta.key, destination.section
+
+    def _contests(self, element: Element) -> Iterator[Contest]:
+        if element.field == "to":
+            yield from self._outbound(element)
+        elif element.field == "from":
+            keys = (("from",), *(("from", tag) for tag in element.scope))
+            covering = (each for each in self._under(*keys) if set(each.scope) <= set(element.scope))
+            rivals = _above(element, covering, _policy_order)
+            # Beside `rules`, `from` only denies.
+            is_allowing = self._kind.name == PERMISSION and element.settings.get("action") != "Deny"
+            yield Contest(element, [*self._under(("rules",)), *rivals] if is_allowing else rivals)
+        elif self._kind.name == PERMISSION:
+            yield from self._of_permission(element)
+        else:
+            order = _policy_order if element.field == "default" else _inbound_order
+            yield Contest(element, _above(element, self._under(*self._keys(element)), order))
+
+    def _outbound(self, element: Element) -> Iterator[Contest]:
+        """Among resources, a narrower element takes precedence; among tags, only the order of the policies counts."""
+        for key in self._keys(element):
+            _, what, detail = key
+            if what == "tag":
+                rivals = _above(element, self._under(key, _ANY), _policy_order)
+                yield Contest(element, [*self._http_routes(element, key), *rivals], detail)
+            elif isinstance(what, tuple):
+                ports = getattr(required(self._reader.get(*what)).spec, "ports", ())
+                for section in [detail] if detail or not ports else [each.section for each in ports]:
+                    keys = ("to", what, section), ("to", what, "")
+                    rivals = _above(element, self._under(*keys, _ANY), _outbound_order)
+                    yield Contest(element, [*self._http_routes(element, *keys), *rivals], what)
+            else:
+                yield Contest(element, _above(element, self._under(key), _outbound_order))
+
+    def _http_routes(self, element: Element, *keys: tuple[Any, ...]) -> list[Element]:
+        """Of a MeshTCPRoute: the MeshHTTPRoutes for its destination. At a port for HTTP, any of them replaces it."""
+        if self._kind.name != "MeshTCPRoute" or not (routes := self._of_http._under(*keys)):
+            return []
+        protocols = of_destination(self._reader, element.policy, element.entry.target)
+        is_http = bool(protocols) and protocols <= REQUESTS
+        return [replace(each, settings=dict.fromkeys(element.settings)) for each in routes if is_http]
+
+    @cached_property
+    def _of_http(self) -> Rivalry:
+        return Rivalry(self._population, "MeshHTTPRoute")
+
+    def _of_permission(self, element: Element) -> Iterator[Contest]:
+        """`rules` add up, and a denial takes precedence whatever the order."""
+        config = element.entry.config
+        if config.get("deny"):
+            yield Contest(element, ())
+            return
+        denying = [each for each in self._under(("rules",)) if each.entry.config.get("deny")]
+        allowing = Element(element.policy, element.term, "rules", element.entry, {"action": "Allow"})
+        for match in (*(config.get("allow") or ()), *(config.get("allowWithShadowDeny") or ())):
+            spend(sum(len(each.entry.config["deny"]) for each in denying))
+            rivals = [
+                each for each in denying if any(covers(one, match) for one in each.entry.config["deny"])
+            ]
+            yield Contest(allowing, rivals)
+
+    def _under(self, *keys: tuple[Any, ...]) -> list[Element]:
+        listed = [each for key in dict.fromkeys(keys) for each in self._index.get(key, ())]
+        spend(1 + len(listed) // 4)
+        return listed
+
+
+def elements_of(stored: Resource) -> Iterator[Element]:
+    """Yield the elements of all lists of a policy."""
+    policy, kind, term = item_of(stored), stored.kind, target_term(stored)
+    if POLICY_KINDS[kind].single:
+        entry = Entry(Source(policy.meta), target_of(policy), MESH, policy.spec.get("default") or {})
+        yield Element(policy, term, "default", entry, _settings(kind, entry))
+        return
+    for entry in outbound_entries([policy]):
+        yield Element(policy, term, "to", entry, _settings(kind, entry))
+    for rule in inbound_rules(kind, [policy]).rules:
+        settings = {"action": None} if kind == PERMISSION else _settings(kind, rule.entry)
+        scope = () if rule.match is None else (match_rank(rule.match),)
+        yield Element(policy, term, "rules", rule.entry, settings, scope)
+    for entry in () if kind in FROM_AS_RULES else from_entries([policy]):
+        labels = tuple((entry.target.get("labels") or {}).items())
+        yield Element(policy, term, "from", entry, _settings(kind, entry), subset_of(entry.target) + labels)
+
+
+def _settings(kind: str, entry: Entry) -> dict[str, Any]:
+    """The values that merging replaces as a whole, by their paths. An element without any has one for its presence."""
+    config = entry.config
+    if kind == "MeshHTTPRoute":
+        config = {
+            f"{hostname} {hash_matches(rule.get('matches') or [])}": rule.get("default") or {}
+            for hostname in config.get("hostnames") or ("",)
+            for rule in config["rules"]
+        }
+    return dict(_leaves(config, ""))
+
+
+def _leaves(value: Any, path: str) -> Iterator[tuple[str, Any]]:
+    if not isinstance(value, Mapping) or not value:
+        yield path, value
+        return
+    for name, inner in value.items():
+        yield from _leaves(inner, f"{path}.{name}" if path else name)
+
+
+def _policy_order(element: Element) -> tuple[Any, ...]:
+    return policy_key(element.policy), element.policy.meta.name, element.entry.source.rule_index
+
+
+def _outbound_order(element: Element) -> tuple[Any, ...]:
+    return outbound_key(element.entry), _policy_order(element)
+
+
+def _inbound_order(element: Element) -> tuple[Any, ...]:
+    return inbound_key(element.entry), _policy_order(element)
+
+
+def _above(element: Element, others: Iterable[Element], order: Callable[[Element], Any]) -> list[Element]:
+    """The elements of higher precedence that share a setting with one, the highest first."""
+    own = order(element)
+    sharing = [each for each in others if not each.settings.keys().isdisjoint(element.settings)]
+    spend(4 * len(sharing))
+    ranked = [(rank, each) for each in sharing if (rank := order(each)) > own]
+    return [each for _, each in sorted(ranked, key=lambda pair: pair[0], reverse=True)]
+
+
+def selects_all(policy: Item, proxy_type: str) -> bool:
+    """Return whether a policy's targetRef is for all proxies of a type."""
+    ref = target_of(policy)
+    if ref["kind"] == "Dataplane":
+        return not any(ref.get(field) for field in ("name", "labels", "sectionName"))
+    return ref["kind"] == "Mesh" and proxy_type in (ref.get("proxyTypes") or (proxy_type,))
+
+
+def _includes(policy: Item, element: Element) -> bool:
+    """Return whether a policy selects all proxies that the policy of an element can select."""
+    meta = policy.meta
+    own = element.policy.meta
+    if meta.origin is Origin.ZONE and meta.role is not Role.PRODUCER and meta.zone != own.zone:
+        return False
+    if meta.role in (Role.CONSUMER, Role.WORKLOAD_OWNER) and meta.namespace != own.namespace:
+        return False
+    return target_of(policy) == element.entry.top or selects_all(policy, element.proxy_type)
+
+
+def _applies(rival: Element, group: Group, endpoint: Endpoint | None) -> bool:
+    selection = group.selection(rival.policy)
+    is_selected = selection.selected and (endpoint is None or endpoint in selection.endpoints)
+    return is_selected and not _is_overruled(rival, group, endpoint)
+
+
+def _is_overruled(element: Element, group: Group, endpoint: Endpoint | None) -> bool:
+    """Return whether a binding policy leaves an element without any effect."""
+    conflicts = conflicts_at(element.policy, group.bindings, endpoint)
+    if not conflicts or element.policy.meta.kind != PERMISSION:
+        return bool(conflicts)
+    # A permission only loses single clients, of which an element of `from` has one.
+    clients = sum(map(len, element.entry.config.values())) if element.field == "rules" else 1
+    return sum(conflict.field.startswith(element.path) for conflict in conflicts) == clients
+
+
+def _settle(element: Element, rivals: Sequence[Element], effect: Effect) -> bool:
+    """Record which settings of an element remain beside its rivals; return whether any does."""
+    remains, path = False, element.path
+    for setting in element.settings:
+        spend(1 + len(rivals) // 8)
+        winner = next((each for each in rivals if setting in each.settings), None)
+        if winner is None or collects(setting.rpartition(".")[2]):
+            effect.won.add((path, setting))
+            remains = True
+        else:
+            effect.lost.setdefault((path, setting), (element, set()))[1].add(winner)
+    return remains

@@ -1,0 +1,336 @@
+"""The names in a policy, route or gateway that stand for nothing, each with the name that was probably meant."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from functools import cached_property
+from typing import Any, Literal, NamedTuple
+
+from mesh.analysis.status.population import backend_refs, backends_of
+from mesh.errors import closest
+from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.pods import parse_service_tag
+from mesh.kinds.security.transition import transition_of
+from mesh.kinds.services.service_key import ServiceKey
+from mesh.naming import EGRESS_SERVICE, domain_prefix, service_id
+from mesh.policy.matching.destination import REAL_KINDS, Destination, describe_ref, may_be_tag, resolve
+from mesh.policy.matching.proxy import has_tags, item_of
+from mesh.policy.matching.targetref import find_route, is_referenced
+from mesh.policy.merging.subset import subset_of
+from mesh.policy.values import Item, TargetRef, elements, target_of
+from mesh.proxies.coverage import has_mesh_ca
+from mesh.proxies.external_access import stand_in
+from mesh.proxies.identity import identities_selecting, services_of, valid_id, zone_of_proxy
+from mesh.proxies.selection import dataplanes_of
+from mesh.reader import Reader
+from mesh.registry import ROUTE_KINDS
+from mesh.resource import DISPLAY_NAME, ORIGIN, SERVICE_TAG, Resource
+from mesh.work import spend
+
+Role = Literal["target", "backend", "caller", "denied"]
+_IDS_SHOWN = 3
+
+
+class Missing(NamedTuple):
+    """A reference to nothing. what: a noun phrase with its fault. similar: the name that was probably meant, or "".
+
+    hint: what exists instead, if no name is similar.
+    """
+
+    path: str
+    what: str
+    name: str
+    similar: str = ""
+    hint: str = ""
+    role: Role = "target"
+
+
+class References:
+    """What the resources of one mesh can name. zone: the own one; "" on Global."""
+
+    def __init__(self, reader: Reader, mesh: str, zone: str) -> None:
+        self._reader, self._mesh, self._zone = reader, mesh, zone
+
+    def missing(self, stored: Resource) -> Iterator[Missing]:
+        """Yield what the elements of a policy, or the listeners of a MeshGateway, name in vain."""
+        item = item_of(stored)
+        if stored.kind == "MeshGateway":
+            yield from self._certificates(item)
+            return
+        for at, entry in enumerate(elements(item, "to")):
+            yield from self._destination(item, entry["targetRef"], f"spec.to[{at}].targetRef")
+        for path, ref in backend_refs(item) if stored.kind in ROUTE_KINDS else ():
+            yield from (each._replace(role="backend") for each in self._backend(item, ref, path))
+        for at, entry in enumerate(elements(item, "from")):
+            role: Role = "denied" if (entry.get("default") or {}).get("action") == "Deny" else "caller"
+            missing = self._client(item, entry.get("targetRef") or {}, f"spec.from[{at}].targetRef")
+            yield from (each._replace(role=role) for each in missing)
+        yield from self._identities(item)
+
+    def target(self, stored: Resource) -> Missing | None:
+        """Return what the top-level targetRef of a policy, or a selector of a MeshGateway, names in vain."""
+        item = item_of(stored)
+        if stored.kind == "MeshGateway":
+            selectors = (each.get("match") or {} for each in item.spec.get("selectors") or ())
+            return next(
+                (each for tags in selectors for each in self._tagged(tags, "selectors[].match")), None
+            )
+        ref, path = target_of(item), "spec.targetRef"
+        kind, name = ref["kind"], ref.get("name") or ""
+        if kind == "MeshGateway":
+            gateways = (item_of(each).meta for each in self._reader.list(kind, self._mesh))
+            exists = any(is_referenced(item.meta, name, each) for each in gateways)
+        elif kind == "MeshHTTPRoute":
+            exists = find_route(self._reader, item.meta, name) is not None
+        elif kind == "Dataplane" and name:
+            exists = bool(self._reader.lookup("by_display_name", kind, self._mesh, name))
+        elif kind == "Dataplane":
+            pairs = (ref.get("labels") or {}).items()
+            exists = all(self._reader.lookup("by_label", kind, self._mesh, *pair) for pair in pairs)
+        else:
+            return next(self._tagged(_tags_of(ref), path), None)
+        return None if exists else self._absent(ref, path)
+
+    # --- destinations ---
+
+    def _destination(self, policy: Item, ref: TargetRef, path: str) -> Iterator[Missing]:
+        if ref["kind"] not in REAL_KINDS:
+            return
+        if not self._zone and ORIGIN in (labels := ref.get("labels") or {}):  # it differs in the zones
+            ref = {**ref, "labels": {key: value for key, value in labels.items() if key != ORIGIN}}
+            if not ref["labels"]:
+                return
+        if resolved := resolve(self._reader, policy.meta, {**ref, "sectionName": ""}):
+            yield from self._port(ref, resolved, ref.get("sectionName"), path)
+        elif not (ref["kind"] == "MeshService" and ref.get("name") and self._has_tags(_tags_of(ref))):
+            yield from () if self._is_pending(ref) else [self._absent(ref, path)]
+
+    def _backend(self, route: Item, ref: TargetRef, path: str) -> Iterator[Missing]:
+        if ref["kind"] == "MeshServiceSubset" or (
+            may_be_tag(ref) and self._has_tags({SERVICE_TAG: ref.get("name") or ""})
+        ):
+            yield from self._tagged(_tags_of(ref), path)
+        elif ref["kind"] not in REAL_KINDS:
+            return
+        elif not (resolved := backends_of(self._reader, route, ref)):
+            yield from () if self._is_pending(ref) else [self._absent(ref, path)]
+        elif missing := list(self._port(ref, resolved, ref.get("sectionName") or ref.get("port"), path)):
+            yield from missing
+        elif all(map(self._is_empty, resolved)):
+            yield Missing(path, f"{describe_ref(ref)}, which has no instances", resolved[0].meta.display_name)
+
+    def _is_pending(self, ref: TargetRef) -> bool:
+        """Whether it names a MeshService that is about to be generated, as when its Dataplanes are written with it."""
+        name = ref.get("name") or (ref.get("labels") or {}).get(DISPLAY_NAME, "")
+        reader, mesh = self._reader, MESH.get(self._reader, "", self._mesh)
+        if ref["kind"] != "MeshService" or mesh is None or mesh.spec.mesh_services_mode == "Disabled":
+            return False
+        is_served = bool(reader.lookup("dataplane_by_service", self._mesh, name))
+        return is_served and not ServiceKey(self._mesh, "", "", name).mesh_services(reader)
+
+    def _is_empty(self, destination: Destination) -> bool:
+        """Whether it is a MeshService of this zone that selects no Dataplane."""
+        service = self._reader.get(*destination.meta.key)
+        if (
+            service is None
+            or service.kind != "MeshService"
+            or not self._zone
+            or destination.meta.is_of_other_zone
+        ):
+            return False
+        return not dataplanes_of(self._reader, service)
+
+    def _port(self, ref: TargetRef, resolved: list[Destination], port: Any, path: str) -> Iterator[Missing]:
+        specs = (item_of(each).spec for one in resolved if (each := self._reader.get(*one.meta.key)))
+        ports = [each for spec in specs for each in spec.get("ports") or filter(None, [spec.get("match")])]
+        known = sorted(
+            {str(value) for each in ports for value in (each.get("port"), each.get("name")) if value}
+        )
+        if port and known and str(port) not in known:
+            what = f"port {port} of {describe_ref(ref)}, which does not exist"
+            yield Missing(path, what, str(port), hint=f"its ports are {', '.join(known[:10])}")
+
+    def _absent(self, ref: TargetRef, path: str) -> Missing:
+        kind, name, labels = ref["kind"], ref.get("name") or "", ref.get("labels")
+        resources, what = self._reader.list(kind, self._mesh), f"{describe_ref(ref)}, which does not exist"
+        spend(len(resources))
+        if labels:
+            return _unmatched(path, what, labels, [{**each.labels} for each in resources])
+        if zones := sorted({each.zone for each in resources if each.display_name == name} - {""}):
+            hint = f"one of that name is in zone {', '.join(zones)}; select it with labels"
+            return Missing(path, f"{what} here", name, hint=hint)
+        names = {each.display_name for each in resources}
+        if kind == "MeshService":
+            names |= {tags.get(SERVICE_TAG, "") for tags in self._tag_sets}
+        return Missing(path, what, name, _similar(name, names))
+
+    def _certificates(self, gateway: Item) -> Iterator[Missing]:
+        for at, listener in enumerate((gateway.spec.get("conf") or {}).get("listeners") or ()):
+            for source in (listener.get("tls") or {}).get("certificates") or ():
+                if (name := source.get("secret")) and self._reader.get("Secret", self._mesh, name) is None:
+                    what = f"Secret {name!r}, which does not exist"
+                    yield Missing(f"conf.listeners[{at}].tls.certificates", what, name, role="backend")
+
+    # --- tags ---
+
+    def _client(self, policy: Item, ref: TargetRef, path: str) -> Iterator[Missing]:
+        if ref.get("labels"):
+            yield from self._destination(policy, ref, path)
+        elif ref and not self._may_be_remote(tags := _tags_of(ref)):
+            yield from self._tagged(tags, path)
+
+    def _may_be_remote(self, tags: Mapping[str, str]) -> bool:
+        """Whether a client may be in another zone, of whose MeshServices only the names are known here."""
+        remote = {each.display_name for each in self._remote_services}
+        remote |= {each.value for service in self._remote_services for each in service.spec.identities or ()}
+        if (service := tags.get(SERVICE_TAG)) is None:
+            return bool(remote)
+        return service in remote or (parse_service_tag(service) or ("",))[0] in remote
+
+    def _tagged(self, tags: Mapping[str, str], path: str) -> Iterator[Missing]:
+        if self._has_tags(tags):
+            return
+        service, others = tags.get(SERVICE_TAG), {key: tags[key] for key in tags if key != SERVICE_TAG}
+        own = [each for each in self._tag_sets if service in (None, each.get(SERVICE_TAG))]
+        if service is not None and not own:
+            names = {each.get(SERVICE_TAG, "") for each in self._tag_sets}
+            yield Missing(
+                path, f"service {service!r}, which does not exist", service, _similar(service, names)
+            )
+        elif service is None:
+            yield _unmatched(path, f"the tags {_pairs(tags)}, which no proxy has", tags, own)
+        else:
+            what = f"the subset {_pairs(others)} of service {service!r}, which has no instances"
+            yield _unmatched(path, what, others, own)
+
+    def _has_tags(self, tags: Mapping[str, str]) -> bool:
+        """Whether an inbound or gateway of any zone has these tags, or an external service stands for them."""
+        if service := tags.get(SERVICE_TAG):
+            keys = self._reader.lookup("dataplane_by_service", self._mesh, service)
+            dataplanes = (each for key in keys if (each := self._reader.get(*key)) is not None)
+            if any(has_tags(tags, own) for each in dataplanes for own in each.spec.tag_sets):
+                return True
+            if stand_in(self._reader, self._mesh, self._zone, service):
+                return True
+        if tags:
+            spend(len(self._tag_sets))
+        return not tags or any(has_tags(tags, own) for own in self._tag_sets)
+
+    @cached_property
+    def _tag_sets(self) -> list[Mapping[str, str]]:
+        """The distinct tags of inbounds and gateways: here, behind ingresses, and at the gateways of other meshes."""
+        reader, mesh = self._reader, self._mesh
+        sets = [tags for each in reader.list("Dataplane", mesh) for tags in each.spec.tag_sets]
+        for ingress in reader.list("ZoneIngress"):
+            if zone_of_proxy(ingress) not in ("", self._zone):
+                sets += [each.tags or {} for each in ingress.spec.available_services if each.mesh == mesh]
+        for gateway in reader.list("MeshGateway"):
+            listeners = gateway.spec.conf.listeners if gateway.spec.conf else ()
+            if gateway.mesh != mesh and any(each.cross_mesh for each in listeners):
+                sets += [each.match or {} for each in gateway.spec.selectors]
+        return list({tuple(tags.items()): tags for tags in sets}.values())
+
+    @cached_property
+    def _remote_services(self) -> list[Resource]:
+        services = self._reader.list("MeshService", self._mesh) if self._zone else ()
+        return [each for each in services if each.zone not in ("", self._zone)]
+
+    # --- SPIFFE IDs ---
+
+    def _identities(self, policy: Item) -> Iterator[Missing]:
+        matches = list(_spiffe_matches(policy))
+        if not matches or transition_of(self._reader, self._mesh) is not None:
+            return
+        unknown = [(path, role, match) for path, role, match in matches if not self._has_id(match)]
+        # A client may be listed with its present ID, and with an earlier or later one.
+        unknown_paths = {path for path, _, _ in unknown}
+        listed = {_workload(match) for path, _, match in matches if path not in unknown_paths}
+        for path, role, match in unknown:
+            value = match["value"]
+            if _workload(match) in listed or not self._is_ours(value):
+                continue
+            noun = "the SPIFFE ID" if match["type"] == "Exact" else "the SPIFFE ID prefix"
+            ids = sorted(self._ids - {service_id(self._mesh, EGRESS_SERVICE)})
+            by_workload = {each.rpartition("/")[2]: each for each in ids}
+            name = value.rpartition("/")[2]
+            similar = by_workload.get(name) or by_workload.get(_similar(name, by_workload), "")
+            hint = f"proxies have IDs such as {', '.join(ids[:_IDS_SHOWN])}" if ids else ""
+            yield Missing(path, f"{noun} {value}, which no proxy has", name, similar, hint, role)
+
+    def _has_id(self, match: Mapping[str, str]) -> bool:
+        if match["type"] == "Exact":
+            return match["value"] in self._ids
+        spend(len(self._ids) // 8)
+        return any(each.startswith(match["value"]) for each in self._ids)
+
+    def _is_ours(self, value: str) -> bool:
+        """Whether all holders of such an ID would be known here: its trust domain is not that of others."""
+        identities = self._reader.list("MeshIdentity", self._mesh)
+        if any(each.spec.provider is not None and each.spec.provider.type == "Spire" for each in identities):
+            return False
+        prefix = domain_prefix(value.removeprefix("spiffe://").partition("/")[0])
+        trusted = (
+            domain_prefix(each.spec.trust_domain) for each in self._reader.list("MeshTrust", self._mesh)
+        )
+        return prefix not in trusted or any(each.startswith(prefix) for each in self._ids)
+
+    @cached_property
+    def _ids(self) -> set[str]:
+        """The IDs that the known proxies of all zones have, or will have once their MeshIdentity is ready."""
+        reader, mesh = self._reader, self._mesh
+        ids, services = set(), {EGRESS_SERVICE, *(tags.get(SERVICE_TAG, "") for tags in self._tag_sets)}
+        for dataplane in reader.list("Dataplane", mesh):
+            services.update(services_of(dataplane))
+            zone = dataplane.zone or self._zone
+            ids |= {valid_id(each, dataplane, zone) for each in identities_selecting(reader, dataplane)}
+        for identity in (each for service in self._remote_services for each in service.spec.identities or ()):
+            (ids if identity.type == "SpiffeID" else services).add(identity.value)
+        if has_mesh_ca(reader, mesh) or not reader.list("MeshIdentity", mesh):
+            ids |= {service_id(mesh, each) for each in services if each}
+        return ids - {""}
+
+
+def _spiffe_matches(policy: Item) -> Iterator[tuple[str, Role, Mapping[str, str]]]:
+    for at, rule in enumerate(elements(policy, "rules")):
+        lists: dict[str, Any] = {"matches": rule.get("matches")}
+        if policy.meta.kind == "MeshTrafficPermission":
+            lists = {f"default.{name}": matches for name, matches in rule["default"].items()}
+        for name, matches in lists.items():
+            for position, match in enumerate(matches or ()):
+                if match.get("spiffeID"):
+                    role: Role = "denied" if name == "default.deny" else "caller"
+                    yield f"spec.rules[{at}].{name}[{position}]", role, match["spiffeID"]
+
+
+def _workload(match: Mapping[str, str]) -> str:
+    """The last segment of an ID; "" for a whole trust domain."""
+    return match["value"].removeprefix("spiffe://").partition("/")[2].rpartition("/")[2]
+
+
+def _tags_of(ref: TargetRef) -> dict[str, str]:
+    return {tag.key: tag.value for tag in subset_of(ref)}
+
+
+def _unmatched(path: str, what: str, wanted: Mapping[str, str], known: list[Mapping[str, str]]) -> Missing:
+    """Explain the first of some tags or labels that nothing has."""
+    for key, value in wanted.items():
+        values = {each[key] for each in known if key in each}
+        if value in values:
+            continue
+        if similar := _similar(value, values):
+            return Missing(path, what, value, f"{key}={similar}")
+        if not values and (similar := _similar(key, {name for each in known for name in each})):
+            return Missing(path, what, value, f"{similar}={value}")
+        hint = f"the values of {key} are {', '.join(sorted(values)[:10])}" if values else ""
+        return Missing(path, what, value, hint=hint)
+    return Missing(path, what, "")
+
+
+def _similar(name: str, known: Iterable[str]) -> str:
+    names = sorted(known)
+    spend(10 * len(names))
+    return closest(name, names)
+
+
+def _pairs(pairs: Mapping[str, str]) -> str:
+    return ", ".join(f"{key}={value}" for key, value in pairs.items())

@@ -1,0 +1,230 @@
+"""What derivations read in place of a resource that is set aside (ADR 68).
+
+The resource stays in the view, where the API reads, changes and deletes it. The *effective view* has a substitute:
+an earlier version if one is known, so that proxies keep what they have, else nothing. The substitute of a
+MeshTrafficPermission never allows a client that the permission itself would deny, and that of a MeshOPA denies all.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import lru_cache
+from typing import NamedTuple
+
+import msgspec
+
+from mesh.documents.codec import decode_value, encode_value
+from mesh.kinds.policy_structs import Match, SpiffeIDMatch
+from mesh.kinds.security import meshjwt, meshopa, meshtls
+from mesh.kinds.security import meshtrafficpermission as permission
+from mesh.kinds.traffic import meshpassthrough
+from mesh.limits import ORDINARY_PORTS, SUBSTITUTE_BYTES_MAX
+from mesh.quarantine.failures import failures, record_key
+from mesh.records.values import Failure, digest_of
+from mesh.redaction import redact_resource
+from mesh.registry import KINDS
+from mesh.resource import BINDING, DISPLAY_NAME, Resource, ResourceKey, is_binding
+from mesh.view import Changes, View
+
+_EVERY_CLIENT = Match(spiffe_id=SpiffeIDMatch("Prefix", "spiffe://"))
+
+
+class Substitute(NamedTuple):
+    """resource: None for nothing. effect: for users, as the end of a sentence."""
+
+    resource: Resource | None
+    effect: str
+
+
+def substitutes(resource: Resource, earlier: Sequence[Resource]) -> Iterator[Substitute]:
+    """Yield what may take the place of a resource, best first. earlier: its earlier versions, newest first."""
+    if is_binding(resource.labels):
+        earlier = [version for version in earlier if is_binding(version.labels)]
+    if resource.kind == permission.KIND.name:
+        yield from _of_permission(resource, earlier[0] if earlier else None)
+        return
+    if meshopa.KIND.owns(resource):
+        denial = meshopa.RegoPolicy(meshopa.TextSource("package raftmesh_set_aside\nallow := false"))
+        config = meshopa.PolicyConfig((denial,), auth_config=meshopa.AuthConfig("Deny"))
+        closed = replace(resource, spec=meshopa.MeshOPA(resource.spec.target_ref, config))
+        yield Substitute(closed, "the proxies that it selects deny every request")
+        return
+    if resource.kind == meshtls.KIND.name:  # without it, or as it was, proxies might accept plain text
+        yield Substitute(_only_mode(resource), "only its mode is used, if that is Strict")
+    for version in earlier:
+        if _can_be_recorded(version):
+            yield Substitute(version, f"its earlier version {version.version} is used instead")
+    if resource.kind == "Dataplane":  # without one, a running proxy would keep its permissions as they are
+        shorter = with_first_ports(resource)
+        if shorter != resource and _can_be_recorded(shorter):
+            yield Substitute(
+                shorter, f"only its first {ORDINARY_PORTS} inbounds, outbounds and listeners are used"
+            )
+    if meshjwt.KIND.owns(resource):
+        yield Substitute(_allowing_nothing(resource), "the ports that it selects deny every request")
+    if meshpassthrough.KIND.owns(resource) and is_binding(resource.labels):
+        nowhere = meshpassthrough.MeshPassthrough(
+            resource.spec.target_ref, meshpassthrough.PolicyConfig("None")
+        )
+        yield Substitute(replace(resource, spec=nowhere), "no traffic of its proxies leaves the mesh")
+    is_mesh = resource.kind == "Mesh"
+    yield Substitute(None, "no change in this mesh reaches its proxies" if is_mesh else "it has no effect")
+
+
+def with_first_ports(proxy: Resource) -> Resource:
+    """Return a Dataplane with only its first inbounds, outbounds and listeners."""
+    networking = proxy.spec.networking
+    if networking is None:
+        return proxy
+    first = {
+        name: getattr(networking, name)[:ORDINARY_PORTS] for name in ("inbound", "outbound", "listeners")
+    }
+    shorter = msgspec.structs.replace(networking, **first)
+    return replace(proxy, spec=msgspec.structs.replace(proxy.spec, networking=shorter))
+
+
+def _can_be_recorded(resource: Resource) -> bool:
+    """Records are small, and are not encrypted."""
+    is_secret = KINDS[resource.kind].admin_only or redact_resource(resource) != resource
+    return not is_secret and len(encode_value(resource)) <= SUBSTITUTE_BYTES_MAX
+
+
+def _only_mode(policy: Resource) -> Resource:
+    modes = {each.default.mode for each in (*policy.spec.from_, *policy.spec.rules)}
+    rule = meshtls.Rule(meshtls.PolicyConfig(mode="Strict" if "Strict" in modes else None))
+    return replace(policy, spec=meshtls.MeshTLS(policy.spec.target_ref, rules=(rule,)))
+
+
+def _allowing_nothing(policy: Resource[meshjwt.MeshJWT]) -> Resource:
+    spec, closed = policy.spec, meshjwt.PolicyConfig(providers=(), allow=(), disabled=False)
+    to = tuple(meshjwt.To(each.target_ref, closed) for each in spec.to)
+    rules = tuple(meshjwt.Rule(closed) for _ in spec.rules)
+    return replace(policy, spec=meshjwt.MeshJWT(spec.target_ref, to, rules))
+
+
+def _of_permission(
+    policy: Resource[permission.MeshTrafficPermission], earlier: Resource | None
+) -> Iterator[Substitute]:
+    spec = policy.spec
+    before = earlier.spec if earlier is not None else permission.MeshTrafficPermission()
+    reduced = replace(policy, spec=_without_new_allows(spec, before))
+    # Without any allow list, a binding permission would leave all clients to the other policies.
+    loses_limit = is_binding(policy.labels) and not _allows_any(reduced.spec)
+    if reduced.spec != spec and not loses_limit and _can_be_recorded(reduced):
+        yield Substitute(
+            reduced, "its denials apply, but it allows only what its previous version also allowed"
+        )
+    denies = any(map(_denies, spec.from_)) or any(rule.default.deny for rule in spec.rules)
+    denies = denies or is_binding(policy.labels)
+    if not denies and not spec.rules:
+        yield Substitute(None, "it allows nobody")
+        return
+    # A denial in `rules` overrides every other permission. Even empty `rules` keep `from` of others from allowing.
+    rule = permission.Rule(permission.RuleConfig(deny=(_EVERY_CLIENT,) if denies else None))
+    labels = {key: value for key, value in policy.labels.items() if "kuma.io/" in key and key != DISPLAY_NAME}
+    if is_binding(policy.labels):
+        labels[BINDING] = "true"
+    closed = permission.MeshTrafficPermission(spec.target_ref, rules=(rule,))
+    effect = "the proxies that it selects deny every client, as its denials cannot be derived"
+    yield Substitute(
+        replace(policy, name=record_key(policy.key).name, labels=labels, spec=closed),
+        effect if denies else "it allows nobody",
+    )
+
+
+def _allows_any(spec: permission.MeshTrafficPermission) -> bool:
+    in_rules = any(rule.default.allow or rule.default.allow_with_shadow_deny for rule in spec.rules)
+    return in_rules or not all(map(_denies, spec.from_))
+
+
+def _denies(entry: permission.From) -> bool:
+    return entry.default.action in (None, "Deny")
+
+
+def _without_new_allows(
+    spec: permission.MeshTrafficPermission, before: permission.MeshTrafficPermission
+) -> permission.MeshTrafficPermission:
+    known = {msgspec.json.encode(entry) for entry in before.from_}
+    entries = tuple(each for each in spec.from_ if _denies(each) or msgspec.json.encode(each) in known)
+    lists = (
+        clients
+        for rule in before.rules
+        for clients in (rule.default.allow, rule.default.allow_with_shadow_deny)
+    )
+    allowed = {client for clients in lists for client in clients or ()}
+
+    def kept(clients: Sequence[Match] | None) -> tuple[Match, ...] | None:
+        return tuple(client for client in clients or () if client in allowed) or None
+
+    configs = (rule.default for rule in spec.rules)
+    rules = tuple(
+        permission.Rule(permission.RuleConfig(each.deny, kept(each.allow_with_shadow_deny), kept(each.allow)))
+        for each in configs
+    )
+    return permission.MeshTrafficPermission(spec.target_ref, entries, rules)
+
+
+def failure_of(resource: Resource, error: str, substitute: Substitute) -> Failure:
+    """Return the failure that sets a resource aside."""
+    other = substitute.resource
+    return Failure(
+        resource.key,
+        error,
+        substitute.effect,
+        resource.version,
+        digest_of(resource) if KINDS[resource.kind].is_destination else "",
+        set_aside=True,
+        substitute="" if other is None else encode_value(other).decode(),
+        substitute_name="" if other is None else other.name,
+    )
+
+
+def replacements(view: View, set_aside: Sequence[Failure]) -> dict[ResourceKey, Resource | None]:
+    """Return the changes that turn a view into the effective one."""
+    changes: dict[ResourceKey, Resource | None] = {}
+    for failure in set_aside:
+        resource = view.get(*failure.key)
+        if resource is not None and (
+            failure.substitute or resource.kind != "Mesh"
+        ):  # else its mesh is halted
+            changes[failure.key] = None
+            if failure.substitute:
+                substitute = _substitute(failure, resource.created_ms, resource.modified_ms)
+                changes[substitute.key] = replace(substitute, status=resource.status)
+    return changes
+
+
+@lru_cache(maxsize=256)
+def _substitute(failure: Failure, created_ms: int, modified_ms: int) -> Resource:
+    key = failure.key._replace(name=failure.substitute_name)
+    return decode_value(key, failure.substitute.encode(), failure.version, created_ms, modified_ms)
+
+
+def _present_replacements(view: View) -> dict[ResourceKey, Resource | None]:
+    return replacements(view, [failure for failure in failures(view).values() if failure.set_aside])
+
+
+def effective(view: View) -> View:
+    """Return the view that derivations read."""
+    changes = _present_replacements(view)
+    return view.with_changes(view.index, changes.items())[0] if changes else view
+
+
+class EffectiveView:
+    """Follows a view, at the cost of its changes. set_aside: the keys at which `view` differs from the real one."""
+
+    def __init__(self, view: View) -> None:
+        self.set_aside = _present_replacements(view)
+        self.view = effective(view)
+
+    def follow(self, view: View, changes: Changes) -> tuple[View, Changes]:
+        """Return the effective view after some changes of the real one, and how it has changed."""
+        before, self.set_aside = self.set_aside, _present_replacements(view)
+        if before or self.set_aside:
+            keys = {*changes.keys, *before, *self.set_aside}
+            wanted = [(key, self.set_aside[key] if key in self.set_aside else view.get(*key)) for key in keys]
+            changed, changes = self.view.with_changes(view.index, wanted)
+            view = changed if self.set_aside else view
+        self.view = view
+        return view, changes

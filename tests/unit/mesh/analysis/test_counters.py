@@ -1,0 +1,66 @@
+"""What the counters of an Envoy mean, also those of its internal listeners and clusters."""
+
+from __future__ import annotations
+
+import pytest
+
+from mesh import naming
+from mesh.analysis import counters
+from xds.envoy.draft import stat_name
+from xds.envoy.observability import probes
+from xds.envoy.resources import dynamic_config
+
+PROXY = ("Dataplane", "default", "web", "")
+
+
+def findings(statistics: dict[str, int], clusters: str = "") -> list[str]:
+    failures = counters.diagnose_counters(PROXY, statistics, counters.application_addresses(clusters))
+    return [
+        f"{each.count} {each.message}; {each.remedy}"
+        for each in (*counters.diagnose_gauges(PROXY, statistics), *failures)
+    ]
+
+
+@pytest.mark.parametrize(
+    "listener", [dynamic_config.NAME, dynamic_config.UNIFIED_NAME, naming.admin_name(), probes.NAME]
+)
+def test_a_request_at_an_internal_listener_needs_no_route(listener: str) -> None:
+    assert findings({f"http.{stat_name(listener)}.no_route": 41}) == []
+    assert "matched no route" in findings({"http.backend.no_route": 41})[0]
+
+
+def test_the_cluster_that_closes_connections_needs_no_endpoint() -> None:
+    prefix = f"cluster.{naming.NO_DESTINATION_INBOUND}"
+    assert findings({f"{prefix}.membership_healthy": 0}) == []
+    assert (
+        "3 connections to ports without an inbound" in findings({f"{prefix}.upstream_cx_none_healthy": 3})[0]
+    )
+
+
+@pytest.mark.parametrize("unified", [False, True])
+def test_an_application_is_named_by_the_address_that_envoy_calls(unified: bool) -> None:
+    name = naming.local_cluster_name(8080, unified=unified)
+    clusters = f"{name}::added_via_api::true\n{name}::10.0.0.7:8080::cx_total::2\n"
+    (found,) = findings({f"cluster.{stat_name(name)}.upstream_cx_connect_fail": 2}, clusters)
+    assert found.startswith("2 connections to the application at 10.0.0.7:8080 failed")
+
+
+def test_a_refused_certificate_and_a_rejected_update_are_named() -> None:
+    assert "trust-zones" in findings({"cluster.backend.ssl.fail_verify_error": 1})[0]
+    assert "41 updates of cds were rejected" in findings({"cluster_manager.cds.update_rejected": 41})[0]
+
+
+def test_a_counter_says_whose_calls_fail() -> None:
+    names = ("http.web.rbac.denied", "cluster.localhost_80.upstream_rq_timeout", "cluster.db.upstream_rq_5xx")
+    ignored = ("cluster.db.external.upstream_rq_5xx", "cluster.ads_cluster.upstream_cx_connect_fail")
+    diagnostics = counters.diagnose_counters(PROXY, dict.fromkeys((*names, *ignored), 1), {})
+    assert [(each.direction, each.cluster) for each in diagnostics] == [
+        ("inbound", ""),
+        ("inbound", "localhost_80"),
+        ("outbound", "db"),
+    ]
+
+
+def test_an_idle_timeout_of_tcp_is_named_with_its_field() -> None:
+    (finding,) = findings({"tcp.localhost_5432.idle_timeout": 2})
+    assert "idleTimeout" in finding

@@ -1,0 +1,296 @@
+"""The computed status of policies, routes and gateways, and its agreement with the configuration of proxies."""
+
+from __future__ import annotations
+
+import random
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from cp.runtime.settings.schema import Config
+from cp.write.impact import Derivation
+from mesh.admission.defaults import default_policies
+from mesh.analysis.status.statuses import KINDS, Status, Statuses, ineffective_policies
+from mesh.documents.codec import to_document
+from mesh.view import View
+from tests.support.xds.envoy.worlds import (
+    MTLS,
+    TRANSPARENT,
+    Json,
+    dataplane,
+    mesh,
+    mesh_service,
+    policy,
+    resource,
+)
+
+HTTP = {"kuma.io/protocol": "http"}
+ALL: Json = {"kind": "Mesh"}
+WEB: Json = {"kind": "Dataplane", "labels": {"app": "web"}}
+BY_TAG = {"port": 1001, "tags": {"kuma.io/service": "backend"}}
+BY_REF = {"port": 1002, "backendRef": {"kind": "MeshService", "name": "backend", "port": 80}}
+OF_GLOBAL = {"labels": {"kuma.io/origin": "global"}}
+
+
+def service(name: str, **more: Any) -> Json:
+    return {"kind": "MeshService", "name": name, **more}
+
+
+def world(*more: Json, mode: str = "Exclusive", outbound: Json = BY_REF) -> View:
+    documents = [
+        mesh(mtls=MTLS, meshServices={"mode": mode}),
+        *(
+            dataplane(f"web-{n}", service="web", networking={"outbound": [outbound]})
+            | {"labels": {"app": "web"}}
+            for n in (1, 2)
+        ),
+        dataplane("backend", address="10.0.0.3", tags=HTTP | {"version": "v2"}),
+        *([] if mode == "Disabled" else [mesh_service("backend", vip="241.0.0.1")]),
+        *more,
+    ]
+    defaults = map(to_document, default_policies(resource(documents[0])))
+    return View.of(map(resource, (*documents, *defaults)), 1)
+
+
+def timeout(name: str, to: Json = ALL, top: Json = ALL, **config: Any) -> Json:
+    entry = {"targetRef": to, "default": config or {"http": {"requestTimeout": "2s"}}}
+    return policy("MeshTimeout", name, targetRef=top, to=[entry])
+
+
+def route(*backends: Json, name: str = "split") -> Json:
+    rule = {
+        "matches": [{"path": {"type": "PathPrefix", "value": "/"}}],
+        "default": {"backendRefs": list(backends)},
+    }
+    return policy("MeshHTTPRoute", name, to=[{"targetRef": service("backend"), "rules": [rule]}])
+
+
+def subset(version: str) -> Json:
+    return {"kind": "MeshServiceSubset", "name": "backend", "tags": {"version": version}}
+
+
+def by_tag(client: str, action: str = "Allow", name: str = "clients") -> Json:
+    target = {"kind": "MeshSubset", "tags": {"kuma.io/service": client}} if client else ALL
+    return policy("MeshTrafficPermission", name, from_=[{"targetRef": target, "default": {"action": action}}])
+
+
+def by_id(*ids: str, field: str = "allow", name: str = "ids") -> Json:
+    matches = [{"spiffeID": {"type": "Exact", "value": each}} for each in ids]
+    return policy("MeshTrafficPermission", name, rules=[{"default": {field: matches}}])
+
+
+def gateway(name: str, selected: str = "edge") -> Json:
+    listeners = [{"port": 8080, "protocol": "HTTP"}]
+    selectors = [{"match": {"kuma.io/service": selected}}]
+    return {
+        "type": "MeshGateway",
+        "mesh": "default",
+        "name": name,
+        "selectors": selectors,
+        "conf": {"listeners": listeners},
+    }
+
+
+EDGE = {
+    "type": "Dataplane",
+    "mesh": "default",
+    "name": "edge-1",
+    "networking": {
+        "address": "10.0.0.9",
+        "gateway": {"type": "BUILTIN", "tags": {"kuma.io/service": "edge"}},
+    },
+}
+
+
+def status_of(view: View, document: Json, zone: str = "default") -> Status:
+    stored = view.get(document["type"], "default", document["name"])
+    assert stored is not None
+    return Statuses(view, zone).status(stored)
+
+
+def warnings_in(view: View, zone: str = "default") -> str:
+    return "\n".join(
+        f"{each.name} {each.message}; {each.remedy}" for each in ineffective_policies(view, zone)
+    )
+
+
+@pytest.mark.parametrize(
+    ("documents", "state", "words"),
+    [
+        ([timeout("t", service("backnd"))], "Unresolved", "did you mean backend?"),
+        ([timeout("t", service("backend", sectionName="admin"))], "Unresolved", "its ports are 80"),
+        (
+            [timeout("t", top={"kind": "Dataplane", "labels": {"app": "wbe"}})],
+            "NoProxies",
+            "did you mean app=web?",
+        ),
+        (
+            [timeout("t", top={"kind": "MeshGateway", "name": "egde"}), gateway("edge"), EDGE],
+            "NoProxies",
+            "mean edge?",
+        ),
+        ([timeout("t")], "Overridden", 'overridden by MeshTimeout "mesh-timeout-all-default"'),
+        (
+            [timeout("t", http={"requestTimeout": "2s", "maxStreamDuration": "9s"})],
+            "Active",
+            "default.http.requestTimeout",
+        ),
+        (
+            [route(subset("v1"), subset("v2"))],
+            "Unresolved",
+            "version=v1 of service 'backend', which has no instances",
+        ),
+        ([route(service("backend", port=8080))], "Unresolved", "port 8080 of MeshService 'backend'"),
+        (
+            [route(service("next", port=80)), mesh_service("next")],
+            "Unresolved",
+            "'next', which has no instances",
+        ),
+        ([route(subset("v2")), route(service("backend", port=80), name="first")], "Overridden", '"first"'),
+        ([by_tag("wbe")], "Unresolved", "did you mean web?"),
+        ([by_tag("wbe", "Deny")], "Unresolved", "did you mean web?"),
+        ([by_id("spiffe://default/wbe")], "Unresolved", "did you mean spiffe://default/web?"),
+        ([by_id("spiffe://defualt/web")], "Unresolved", "did you mean spiffe://default/web?"),
+        ([by_tag("web", "Deny"), by_tag("", name="all")], "Overridden", '"all"'),
+        ([by_tag("web"), by_id("spiffe://default/backend")], "Overridden", "`from` allows nobody"),
+        (
+            [by_id("spiffe://default/web"), by_id("spiffe://default/web", field="deny", name="no")],
+            "Overridden",
+            "a denial",
+        ),
+        ([gateway("edge", "egde"), EDGE], "NoProxies", "did you mean edge?"),
+        ([gateway("second"), gateway("first"), EDGE], "Overridden", 'MeshGateway "first"'),
+    ],
+)
+def test_a_mistake_is_a_warning(documents: list[Json], state: str, words: str) -> None:
+    view = world(*documents)
+    assert status_of(view, documents[0]).state == state
+    (warning,) = warnings_in(view).splitlines()
+    assert warning.startswith(documents[0]["name"]) and words in warning
+
+
+@pytest.mark.parametrize("mode", ["Disabled", "Exclusive"])
+def test_a_policy_for_one_destination_loses_to_the_default_only_if_it_is_called_by_tags(mode: str) -> None:
+    own = timeout("web-to-backend", service("backend"), connectionTimeout="2s")
+    status = status_of(world(own, mode=mode, outbound=BY_TAG), own)
+    assert (status.state, status.selected, status.affected) == ("Overridden", 3, 0)
+    assert status.findings[0].overridden_by == ("mesh-timeout-all-default",)
+    assert status_of(world(own), own) == Status("MeshTimeout", "default", own["name"], "Active", 3, 2, [])
+
+
+@pytest.mark.parametrize(
+    "documents",
+    [
+        [],
+        [
+            timeout(
+                "a",
+                connectionTimeout="1s",
+                idleTimeout="1s",
+                http={"requestTimeout": "1s", "streamIdleTimeout": "1s"},
+            )
+        ],
+        [timeout("a"), timeout("narrower", top=WEB, http={"requestTimeout": "9s"})],
+        [timeout("same", connectionTimeout="5s")],
+        [
+            timeout("t", service("elsewhere")) | OF_GLOBAL,
+            timeout("u", top=WEB | {"labels": {"app": "far"}}) | OF_GLOBAL,
+        ],
+        [route(subset("v2"), subset("v3") | {"weight": 0})],
+        [route(service("new", port=80)), dataplane("new")],
+        [by_tag("web"), by_tag("intruder", "Deny", "other")],
+        [by_id("spiffe://default/web", "spiffe://default.east.mesh.local/workload/web")],
+        [by_id("spiffe://default/far"), mesh_service("far") | {"labels": {"kuma.io/zone": "west"}}],
+        [gateway("edge"), EDGE, by_tag("edge")],
+    ],
+)
+def test_what_is_expected_is_no_warning(documents: list[Json]) -> None:
+    assert warnings_in(world(*documents)) == ""
+
+
+def test_a_mesh_without_proxies_has_no_warning() -> None:
+    own = resource(mesh())
+    view = View.of(
+        [own, *default_policies(own), *map(resource, (timeout("t", service("x"), WEB), gateway("g")))]
+    )
+    assert warnings_in(view) == warnings_in(view, zone="") == ""
+
+
+def test_a_route_from_global_is_reported_where_it_breaks_calls() -> None:
+    assert "no instances" in warnings_in(world(route(subset("v1")) | OF_GLOBAL, outbound=BY_TAG))
+
+
+def test_a_status_that_is_too_costly_is_unknown() -> None:
+    view = world(timeout("t"))
+    assert {Statuses(view, "default", 5).status(each).state for each in view.list("MeshRetry")} == {"Unknown"}
+
+
+def random_policy(chance: random.Random, name: str) -> Json:
+    top = chance.choice([ALL, ALL, WEB, {"kind": "MeshSubset", "tags": {"kuma.io/service": "job"}}])
+    fields = chance.sample(["connectionTimeout", "idleTimeout"], chance.randint(1, 2))
+    # Below half a second, which is the longest that an HTTP/1.1 inbound keeps an unused connection.
+    config = {field: f"{chance.randint(1000, 499_999)}us" for field in fields}
+    if chance.random() < 0.3:
+        return policy("MeshTimeout", name, targetRef=top, rules=[{"default": config}])
+    to = chance.choice([ALL, service("backend"), service("backend", sectionName="80"), service("other")])
+    return timeout(name, to, top, **config)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(40))
+def test_a_policy_affects_the_proxies_that_would_change_without_it(seed: int) -> None:
+    chance = random.Random(seed)
+    policies = [random_policy(chance, name) for name in ("a", "b", "x", "y")]
+    mode, outbound = chance.choice([("Disabled", BY_TAG), ("Exclusive", BY_TAG), ("Exclusive", BY_REF)])
+    job = dataplane("job", networking=TRANSPARENT if mode == "Exclusive" else {"outbound": [BY_TAG]})
+    view = world(job, *policies, mode=mode, outbound=outbound)
+    derivation, statuses = Derivation(view, Config()), Statuses(view, "default")
+    for stored in (each for kind in KINDS for each in view.list(kind) if len(each.name) == 1):
+        changed, status = (
+            derivation.impact([(stored.key, None)], ["default"]).proxies,
+            statuses.status(stored),
+        )
+        # A policy for all destinations counts as effective even if each that is called has a policy of its own.
+        is_broad = any(each.target_ref.kind == "Mesh" for each in stored.spec.to or ())
+        assert status.affected >= len(changed) if is_broad else status.affected == len(changed), status
+
+
+@pytest.mark.parametrize(("mode", "outbound"), [("Exclusive", BY_REF), ("Disabled", BY_TAG)])
+def test_an_http_route_overrides_the_tcp_route_of_its_destination(mode: str, outbound: Json) -> None:
+    rules = [{"default": {"backendRefs": [subset("v2")]}}]
+    own = policy("MeshTCPRoute", "bytes", to=[{"targetRef": service("backend"), "rules": rules}])
+    assert status_of(world(own, mode=mode, outbound=outbound), own).state == "Active"
+    status = status_of(world(own, route(subset("v2")), mode=mode, outbound=outbound), own)
+    assert (status.state, status.findings[0].overridden_by) == ("Overridden", ("MeshHTTPRoute/split",))
+    assert status.findings[0].message.endswith('by MeshHTTPRoute "split"')
+
+
+def test_a_lifted_request_timeout_that_loses_to_the_equal_default_is_a_mistake() -> None:
+    lifted = {"requestTimeout": "0s"}
+    assert "timeouts has no effect" in warnings_in(world(timeout("timeouts", http=lifted)))
+    assert not warnings_in(world(timeout("a-timeouts", http=lifted)))
+
+
+@pytest.mark.parametrize(
+    ("own_labels", "other_labels", "reason"),
+    [
+        ({}, {}, "whose name sorts first"),
+        (
+            {},
+            {"kuma.io/policy-role": "workload-owner"},
+            "role workload-owner takes precedence over the role system",
+        ),
+        ({"kuma.io/origin": "global"}, {}, "a zone's policy takes precedence over Global's"),
+    ],
+)
+def test_the_remedy_names_the_criterion_that_decides(
+    own_labels: Json, other_labels: Json, reason: str
+) -> None:
+    changes = []
+    for name, mode, labels in (("b", "Strict", own_labels), ("a", "Permissive", other_labels)):
+        stored = resource(policy("MeshTLS", name, rules=[{"default": {"mode": mode}}]))
+        changes.append((stored.key, replace(stored, labels={**stored.labels, **labels})))
+    view, _ = world().with_changes(2, changes)
+    status = status_of(view, {"type": "MeshTLS", "name": "b"})
+    assert status.state == "Overridden" and reason in status.findings[0].remedy
