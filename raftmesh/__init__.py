@@ -14,6 +14,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from raftmesh.api.endpoint import Document
     from raftmesh.client.client import Client, connect
     from raftmesh.client.contexts import ControlPlane
     from raftmesh.client.errors import (
@@ -28,7 +29,6 @@ if TYPE_CHECKING:
     from raftmesh.client.models import (
         Commit,
         Delete,
-        Document,
         Event,
         Guard,
         Plan,

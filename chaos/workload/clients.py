@@ -35,7 +35,7 @@ from chaos.workload.linearizability import Operation
 from chaos.workload.watch_client import Watcher
 from cp.net.api_client import FAILURES, ApiClient
 from cp.net.api_response import ApiResponse
-from cp.net.headers import REQUEST_ID_HEADER
+from raftmesh.api.headers import REQUEST_ID_HEADER
 from raftstore.types import Key, Outcome
 
 SLOTS = 5

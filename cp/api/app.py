@@ -21,9 +21,9 @@ from cp.api.requests.failures import REQUEST_ID, method_not_allowed, to_response
 from cp.api.requests.scope import check_scope
 from cp.api.routing import Route, served_routes
 from cp.auth.rights import Right
-from cp.net.headers import INDEX_HEADER, REQUEST_ID_HEADER
 from cp.net.request_body import BODY_TIMEOUT
 from cp.net.slow_clients import connection_of
+from raftmesh.api.headers import INDEX_HEADER, REQUEST_ID_HEADER
 
 log = logging.getLogger(__name__)
 access_log = logging.getLogger("cp.access")

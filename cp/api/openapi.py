@@ -11,7 +11,6 @@ import re
 import typing
 from collections.abc import Iterator, Sequence
 from importlib.resources import files
-from typing import Any
 
 import msgspec
 import orjson
@@ -30,12 +29,14 @@ from cp.api.schemas import (
     describe_json,
     describe_media,
     obj,
+    schema_of,
 )
 from cp.auth.rights import Right, Scope
 from cp.version import version
 from mesh.documents.json_schema import components
 from mesh.kinds.base import Kind
 from mesh.registry import KINDS, kind_by_path
+from raftmesh.api.endpoint import NO_BODY
 
 _ABOUT = (
     "Kuma's API with raftmesh's additions; see docs/api.md. Every response has the header X-Raftmesh-Index."
@@ -129,17 +130,18 @@ def _path_parameters(template: str) -> list[Spec]:
 
 
 def _describe(declared: Route, template: str, tag: str, operation: Operation) -> Spec:
-    responses = operation.responses or {
-        "200": describe_json(operation.response or _returned_schema(declared))
-    }
+    responses = dict(operation.responses)
+    if not responses or declared.endpoint:
+        # A typed route lists only its additional responses.
+        responses.setdefault("200", describe_json(operation.response or _returned_schema(declared)))
     spec: Spec = {
         "tags": [tag],
         "summary": operation.summary or declared.operation.summary,
         "parameters": list(operation.parameters),
         "responses": {**responses, "default": ERROR},
     }
-    if operation.body is not None:
-        content = {media_type: {"schema": operation.body} for media_type in operation.body_types}
+    if body := operation.body or _request_schema(declared):
+        content = {media_type: {"schema": body} for media_type in operation.body_types}
         spec["requestBody"] = {"required": True, "content": content}
     spec["description"] = f"Needs {declared.right.value}."
     if declared.right in (Right.NOTHING, Right.LOGIN):
@@ -147,21 +149,19 @@ def _describe(declared: Route, template: str, tag: str, operation: Operation) ->
     return spec | {"operationId": _operation_id(declared.method, template)}
 
 
+def _request_schema(declared: Route) -> Spec | None:
+    if declared.endpoint is None or declared.endpoint.request is NO_BODY:
+        return None
+    return schema_of(declared.endpoint.request)
+
+
 def _returned_schema(declared: Route) -> Spec:
-    """The schema of the struct that a handler returns, without references; any object if it returns something else."""
+    """Return the schema of the declared response or of the returned struct; otherwise that of any object."""
+    if declared.endpoint:
+        return schema_of(declared.endpoint.response)
     returned = typing.get_type_hints(declared.function).get("return")
-    if not (isinstance(returned, type) and issubclass(returned, msgspec.Struct)):
-        return ANYTHING
-    (schema,), definitions = msgspec.json.schema_components([returned], ref_template="{name}")
-
-    def inline(node: Any) -> Any:
-        if isinstance(node, dict):
-            if "$ref" in node:
-                return inline(definitions[node["$ref"]])
-            return {name: inline(value) for name, value in node.items()}
-        return list(map(inline, node)) if isinstance(node, list) else node
-
-    return dict(inline(schema))
+    is_struct = isinstance(returned, type) and issubclass(returned, msgspec.Struct)
+    return schema_of(returned) if is_struct else ANYTHING
 
 
 def _operation_id(method: str, template: str) -> str:

@@ -1,8 +1,8 @@
 """The declaration of a route: its path, the right that it requires, its description and its handler (ADR 90).
 
-    @route("GET /zone-links/{zone}", right=Right.READ, tag="zones", parameters=READ)
-    async def get_zone_link(request: web.Request, context: Context, zone: str) -> LinkStatus:
-        '''The link of one zone.'''
+    @route(GET_ENCRYPTION, right=Right.OPERATE, tag="cluster")
+    async def get_encryption(request: web.Request, context: Context) -> EncryptionStatus:
+        '''Show the state of the encryption at rest.'''
 
 The router, the authorization of requests, `/openapi.json` and docs/rights.md are all derived from these declarations.
 Every module below `cp.api` is searched for them, so there is no list to extend.
@@ -14,11 +14,12 @@ import importlib
 import inspect
 import pkgutil
 import re
+import typing
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cache
 from types import ModuleType
-from typing import Any, TypeVar
+from typing import Any, Generic, TypeVar
 
 import msgspec
 from aiohttp import web
@@ -28,8 +29,11 @@ import cp.api
 from cp.api.context import Context
 from cp.api.schemas import Spec
 from cp.auth.rights import Right, Scope
+from cp.http_errors import bad_request
+from cp.net.request_body import read_object
 from cp.net.responses import json_response
 from mesh.kinds.base import Kind
+from raftmesh.api.endpoint import Endpoint, RequestT, ResponseT
 
 Function = Callable[..., Awaitable[Any]]
 F = TypeVar("F", bound=Function)
@@ -60,6 +64,16 @@ class Operation:
     body_types: Sequence[str] = ("application/json",)
 
 
+@dataclass(frozen=True)
+class Reply(Generic[ResponseT]):
+    """A typed response that needs headers, or another status than 200."""
+
+    body: ResponseT
+    status: int = 200
+    headers: Mapping[str, str] | None = None
+    with_keys: bool = False  # whether the user may see private keys and tokens in the body
+
+
 @dataclass(frozen=True, slots=True)
 class Route:
     """One method and path of the API. The path does not include `apiServer.basePath`."""
@@ -72,6 +86,7 @@ class Route:
     operation: Operation
     for_kind: Callable[[Kind], Operation | bool] | None
     scope: Scope = Scope.CLUSTER
+    endpoint: Endpoint[Any, Any] | None = None
 
     @property
     def template(self) -> str:
@@ -87,6 +102,9 @@ class Route:
             result = await function(**{name: available[name] for name in names if name in available})
             if isinstance(result, web.StreamResponse):
                 return result
+            if isinstance(result, Reply):
+                body = msgspec.to_builtins(result.body)
+                return json_response(body, result.status, result.headers, with_keys=result.with_keys)
             return json_response(
                 msgspec.to_builtins(result) if isinstance(result, msgspec.Struct) else result
             )
@@ -95,7 +113,7 @@ class Route:
 
 
 def route(
-    *endpoints: str,
+    *endpoints: Endpoint[Any, Any] | str,
     right: Right,
     scope: Scope = Scope.CLUSTER,
     tag: str = "control plane",
@@ -109,10 +127,11 @@ def route(
     """Declare the handler of one or more endpoints. The other arguments are those of `Operation`.
 
     The handler receives what it names of `request`, `context` and the variable parts of the path. It returns a struct
-    or other JSON value, or a complete response; it reports errors by raising Problem.
+    or other JSON value, a Reply, or a complete response; it reports errors by raising Problem.
 
     Args:
-        endpoints: Each is `METHOD /path`, in the syntax of aiohttp's router.
+        endpoints: For raftmesh's own routes, a declaration from `raftmesh.api` (ADR 176). For Kuma's routes and those
+            without JSON, `METHOD /path` in the syntax of aiohttp's router.
         right: Is checked before the handler runs. The handler checks what depends on the resource (cp/auth/access.py).
         scope: By default, users who are limited to some meshes are refused. With Scope.MESH, the `mesh` in the path and
             in the query is checked first, and the handler must leave out all other meshes (cp/api/requests/scope.py).
@@ -121,7 +140,8 @@ def route(
             the kind, or the operation if it depends on the kind.
 
     Raises:
-        TypeError: The handler has a parameter that cannot be supplied, or there is no summary.
+        TypeError: The handler has a parameter that cannot be supplied, does not return the endpoint's response
+            type, or has no summary.
     """
 
     def declare(function: F) -> F:
@@ -130,13 +150,34 @@ def route(
             raise TypeError(f"{function.__name__}: a handler needs a docstring, which describes its route")
         operation = Operation(described.removesuffix("."), response, responses or {}, parameters, body)
         for endpoint in endpoints:
-            method, path = endpoint.split()
+            method, path = str(endpoint).split()
             _check_parameters(function, path)
             declared = Route(method, path, right, function, tag, operation, for_kind, scope)
+            if isinstance(endpoint, Endpoint):
+                _check_return_type(function, endpoint)
+                declared = replace(declared, endpoint=endpoint)
             vars(function).setdefault("routes", []).append(declared)
         return function
 
     return declare
+
+
+async def read_body(request: web.Request, endpoint: Endpoint[RequestT, Any], title: str) -> RequestT:
+    """Return the request body as the endpoint's request type. Raises Problem: 400 with that title, 413 or 415."""
+    try:
+        return msgspec.convert(await read_object(request), endpoint.request)
+    except msgspec.ValidationError as error:
+        raise bad_request(str(error), title) from None
+
+
+def _check_return_type(function: Function, endpoint: Endpoint[Any, Any]) -> None:
+    """Tie the handler's annotation to the endpoint; mypy ties the handler's body to the annotation."""
+    returned = typing.get_type_hints(function).get("return")
+    # The arguments are those of `Reply[T]`, or of `T | web.StreamResponse` for a route that also streams.
+    if endpoint.response not in (returned, *typing.get_args(returned)):
+        raise TypeError(
+            f"{function.__name__}: must return {endpoint.response.__name__}, as {endpoint} declares"
+        )
 
 
 def _check_parameters(function: Function, path: str) -> None:

@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+import msgspec
+
 from cp.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
 
 Spec = dict[str, Any]
@@ -44,6 +46,23 @@ def page(items: Spec, *, next_always: bool = True) -> Spec:
     following = {"next": {"type": ["string", "null"]}}
     always = {"total": NUMBER, "items": array(items)}
     return obj(always | following) if next_always else obj(always, following)
+
+
+def schema_of(model: Any) -> Spec:
+    """Return the JSON schema of a type that is not recursive, with all references inlined."""
+    (schema,), definitions = msgspec.json.schema_components([model], ref_template="{name}")
+
+    def inline(node: Any) -> Any:
+        if isinstance(node, list):
+            return [inline(item) for item in node]
+        if not isinstance(node, dict):
+            return node
+        if "$ref" in node:
+            return inline(definitions[node["$ref"]])
+        # A discriminator maps tags to references, which no longer exist.
+        return {name: inline(value) for name, value in node.items() if name != "discriminator"}
+
+    return dict(inline(schema))
 
 
 def describe_json(schema: Spec, description: str = "done", headers: Spec | None = None) -> Spec:

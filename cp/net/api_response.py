@@ -9,7 +9,7 @@ from typing import Any
 
 import orjson
 
-from cp.net.headers import INDEX_HEADER
+from raftmesh.api.headers import INDEX_HEADER
 
 RESPONSE_BYTES_MAX = 256 << 20
 EVENT_BYTES_MAX = 64 << 20  # one commit is one line

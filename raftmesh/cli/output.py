@@ -99,6 +99,11 @@ def warn(message: str) -> None:
 
 def render(document: Any, output: str) -> str:
     """Return indented JSON, or YAML with sorted keys. Imports are late, because the runner needs neither."""
+    import msgspec
+
+    if isinstance(document, msgspec.Struct):
+        # Through JSON, because YAML has no tuples.
+        document = msgspec.json.decode(msgspec.json.encode(document))
     if output == "json":
         import orjson
 

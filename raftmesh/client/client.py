@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from cp.limits import REASON_BYTES_MAX
-from cp.net.headers import REASON_HEADER
 from mesh.errors import closest
+from raftmesh.api.endpoint import Document
+from raftmesh.api.headers import REASON_HEADER
 from raftmesh.client.contexts import default_path, select_control_plane
-from raftmesh.client.errors import Error
+from raftmesh.client.errors import Error, decode_response
 from raftmesh.client.models import (
     Commit,
     Delete,
-    Document,
     Event,
     Guard,
     Operation,
@@ -28,7 +28,6 @@ from raftmesh.client.models import (
     StartedCanary,
     Stored,
     Written,
-    decode_response,
 )
 from raftmesh.client.session import Session
 from raftmesh.client.watch import follow

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, TypeVar
+
+import msgspec
+
+T = TypeVar("T")
 
 
 class Error(Exception):
@@ -63,3 +67,12 @@ class Compacted(ApiError):
 def api_error(status: int, body: Any) -> ApiError:
     """Return the exception for an error response."""
     return {404: NotFound, 409: Conflict, 410: Compacted, 412: Conflict}.get(status, ApiError)(status, body)
+
+
+def decode_response(body: Any, model: type[T]) -> T:
+    """Convert the JSON of a response to `model`. Raises Error if it has another shape."""
+    try:
+        return msgspec.convert(body, model)
+    except msgspec.ValidationError as error:
+        remedy = "check the address, and upgrade the control plane to the release of this client"
+        raise Error(f"unexpected response ({error}); {remedy}") from None

@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import msgspec
 
-from raftmesh.client.errors import Error
-
-T = TypeVar("T")
-Document = dict[str, Any]
-"""A resource as in YAML files and in the API: `type`, `mesh`, `name`, `labels`, `spec`."""
+from raftmesh.api.endpoint import Document
 
 
 class _Model(msgspec.Struct, frozen=True, rename="camel"):
@@ -260,12 +256,3 @@ class Commit(_Model, frozen=True):
 
     index: int
     events: tuple[Event, ...]
-
-
-def decode_response(body: Any, model: type[T]) -> T:
-    """Convert the JSON of a response to `model`. Raises Error if it has another shape."""
-    try:
-        return msgspec.convert(body, model)
-    except msgspec.ValidationError as error:
-        remedy = "check the address, and upgrade the control plane to the release of this client"
-        raise Error(f"unexpected response ({error}); {remedy}") from None

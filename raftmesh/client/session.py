@@ -16,18 +16,18 @@ import ssl
 import uuid
 from collections.abc import Callable, Iterator, Mapping
 from functools import cache
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar, overload
 from urllib.parse import parse_qs, urlencode, urlsplit
 
 import msgspec
 
 from cp.limits import PAGE_SIZE_MAX
 from cp.net.api_response import ApiResponse, ResponseTooLarge
-from cp.net.headers import INDEX_HEADER, MIN_INDEX_HEADER, REQUEST_ID_HEADER
 from mesh.formats.urls import is_confidential
+from raftmesh.api.endpoint import Document, Endpoint, RequestT, ResponseT
+from raftmesh.api.headers import INDEX_HEADER, MIN_INDEX_HEADER, REQUEST_ID_HEADER
 from raftmesh.client.contexts import ControlPlane
-from raftmesh.client.errors import ApiError, Error, UnknownOutcome, Unreachable, api_error
-from raftmesh.client.models import Document
+from raftmesh.client.errors import ApiError, Error, UnknownOutcome, Unreachable, api_error, decode_response
 from raftmesh.client.transport import NotSent, Request, RequestFailed, Response, Timeout, local_access, send
 
 log = logging.getLogger("raftmesh.client")
@@ -86,6 +86,50 @@ class Session:
     def has_token(self) -> bool:
         """Whether the last request had a token."""
         return self._target.headers.get("Authorization", "").startswith("Bearer ")
+
+    @overload
+    def request(
+        self,
+        endpoint: Endpoint[None, ResponseT],
+        /,
+        *,
+        params: Mapping[str, str] | None = None,
+        headers: Mapping[str, str] | None = None,
+        **path: str,
+    ) -> ResponseT: ...
+
+    @overload
+    def request(
+        self,
+        endpoint: Endpoint[RequestT, ResponseT],
+        body: RequestT,
+        /,
+        *,
+        params: Mapping[str, str] | None = None,
+        headers: Mapping[str, str] | None = None,
+        **path: str,
+    ) -> ResponseT: ...
+
+    def request(
+        self,
+        endpoint: Endpoint[Any, ResponseT],
+        body: Any = None,
+        /,
+        *,
+        params: Mapping[str, str] | None = None,
+        headers: Mapping[str, str] | None = None,
+        **path: str,
+    ) -> ResponseT:
+        """Send a request to an endpoint of `raftmesh.api`, and return its typed response. Raises the errors of `call`.
+
+        Args:
+            params: The query parameters.
+            path: The value of each path variable.
+        """
+        response = self.call(
+            endpoint.method, endpoint.path(**path), body=body, params=params, headers=headers
+        )
+        return decode_response(response.body, endpoint.response)
 
     def call(
         self,

@@ -13,7 +13,7 @@ import aiohttp
 from cp.auth.login.local_token import find_token
 from cp.net.api_client import FAILURES, ApiClient
 from cp.net.api_response import ApiResponse
-from cp.net.headers import REQUEST_ID_HEADER
+from raftmesh.api.headers import REQUEST_ID_HEADER
 
 TIMEOUT_S = 10.0
 RETRY_S = 0.05

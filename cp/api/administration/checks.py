@@ -252,9 +252,9 @@ def _check_cas(context: Context) -> Iterator[Check]:
 
 def _encryption(context: Context, status: Status) -> Iterator[Check]:
     report = describe(context.store.inventory, member_ids(status))
-    yield from (Check("encryption", "warning", each) for each in report["warnings"])
-    if not report["warnings"] and report["state"] != "off":
-        yield Check("encryption", "ok", f"{report['state']}, with master key {report['masterKey']}")
+    yield from (Check("encryption", "warning", each) for each in report.warnings)
+    if not report.warnings and report.state != "off":
+        yield Check("encryption", "ok", f"{report.state}, with master key {report.master_key}")
 
 
 def size_checks(view: View) -> list[Check]:

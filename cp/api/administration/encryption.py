@@ -4,50 +4,37 @@ from __future__ import annotations
 
 import logging
 
-import msgspec
 from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
-from cp.api.routing import Json, route
-from cp.api.schemas import ANYTHING
+from cp.api.routing import read_body, route
 from cp.auth.rights import Right
 from cp.http_errors import Problem, bad_request
-from cp.net.request_body import read_object
 from cp.pki.encryption.envelope import KeyProblem
 from cp.pki.encryption.rotation import member_ids, rotate
 from cp.pki.encryption.status import describe
+from raftmesh.api.encryption import GET_ENCRYPTION, ROTATE_KEYS, EncryptionStatus
 
 log = logging.getLogger(__name__)
 
 TITLE = "Could not rotate the keys"
 
 
-class _Rotate(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
-    master_key: str = ""
-    force: bool = False
-
-
-@route("GET /cluster/encryption", right=Right.OPERATE, tag="cluster")
-async def get_encryption(request: web.Request, context: Context) -> Json:
+@route(GET_ENCRYPTION, right=Right.OPERATE, tag="cluster")
+async def get_encryption(request: web.Request, context: Context) -> EncryptionStatus:
     """Show the state of the encryption at rest."""
     await view_for(request, context)  # a client sees its own rotation on every replica
     members = member_ids(await context.store.status())
     return describe(context.store.inventory, members)
 
 
-@route("POST /cluster/encryption/rotate", right=Right.OPERATE, tag="cluster", body=ANYTHING)
-async def rotate_keys(request: web.Request, context: Context) -> Json:
-    """Rotate its keys.
-
-    The body is like `{"masterKey": "local:1a2b3c4d5e6f", "force": false}`; both fields are optional.
-    """
+@route(ROTATE_KEYS, right=Right.OPERATE, tag="cluster")
+async def rotate_keys(request: web.Request, context: Context) -> EncryptionStatus:
+    """Rotate the encryption keys."""
     user = user_of(request, context)
-    try:
-        asked = msgspec.convert(await read_object(request), _Rotate)
-    except msgspec.ValidationError as error:
-        raise bad_request(str(error), TITLE) from None
+    asked = await read_body(request, ROTATE_KEYS, TITLE)
     if asked.master_key and not asked.master_key.startswith(("local:", "vault:")):
         raise bad_request(
             "masterKey: must be the id of a key, as `raftmesh encryption status` shows it", TITLE

@@ -16,7 +16,6 @@ from cp.api.schemas import ref
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem, not_valid
 from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX
-from cp.net.headers import INDEX_HEADER
 from cp.net.request_body import read_object
 from cp.net.responses import json_response
 from cp.runtime.settings.federation import TOKEN, addresses_of
@@ -35,6 +34,7 @@ from mesh.records import GLOBAL_LINK
 from mesh.records.links import GlobalLink
 from mesh.resource import ResourceKey
 from mesh.view import View
+from raftmesh.api.headers import INDEX_HEADER
 from raftstore.types import Absent, Guard, Key
 
 TITLE = "Could not join Global"

@@ -20,7 +20,6 @@ from cp.api.schemas import ANYTHING, NUMBER, TEXT, array, obj
 from cp.auth.rights import Right
 from cp.http_errors import Problem, not_valid
 from cp.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
-from cp.net.headers import INDEX_HEADER
 from cp.net.request_body import read_documents, read_object
 from cp.net.responses import json_response
 from cp.write.operations import PutOp
@@ -35,6 +34,7 @@ from mesh.records import CLUSTER_ID, LINK_STATUS
 from mesh.records.links import Problem as Refused
 from mesh.registry import KINDS, Kind
 from mesh.resource import Resource, ResourceKey
+from raftmesh.api.headers import INDEX_HEADER
 
 TITLE = "Could not take over the resources of the zone"
 ID_CHARS_MAX = 100

@@ -16,7 +16,6 @@ from cp.api.routing import Json, route
 from cp.api.schemas import READ, TEXT, array, obj, page, ref
 from cp.auth.rights import Right
 from cp.http_errors import Problem, not_found, not_valid
-from cp.net.headers import INDEX_HEADER
 from cp.net.request_body import read_object
 from cp.net.responses import json_response
 from cp.runtime.settings.federation import is_federated
@@ -53,6 +52,7 @@ from mesh.records.links import Holder, LinkStatus
 from mesh.records.links import Problem as LinkProblem
 from mesh.records.permissions import Permissions
 from mesh.view import View
+from raftmesh.api.headers import INDEX_HEADER
 
 TITLE = "Could not change the link"
 LISTED_MAX = 256

@@ -60,7 +60,6 @@ from cp.guards.versions import TITLE as CANARY_TITLE
 from cp.guards.versions import Versions
 from cp.http_errors import Problem, bad_parameter, bad_request, not_valid
 from cp.limits import BODY_BYTES_MAX
-from cp.net.headers import INDEX_HEADER
 from cp.net.request_body import read_documents
 from cp.net.responses import json_response
 from cp.write.checks import control_plane_of
@@ -77,6 +76,7 @@ from mesh.records import GUARD_PLAN
 from mesh.records.guards import PREPARING, STATES, Author, Call, Canary, Guard, GuardPlan
 from mesh.registry import KINDS
 from mesh.view import View
+from raftmesh.api.headers import INDEX_HEADER
 
 _GUARD = obj(
     {

@@ -29,11 +29,11 @@ from cp.api.schemas import MOMENT, PAGES, READ, TEXT, WATCH, one_of, page, query
 from cp.auth.rights import Right, Scope
 from cp.http_errors import bad_parameter
 from cp.limits import HISTORY_CHUNK, HISTORY_SLICE
-from cp.net.headers import INDEX_HEADER, OLDEST_HEADER
 from cp.net.responses import json_response
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 from mesh.view import View
+from raftmesh.api.headers import INDEX_HEADER, OLDEST_HEADER
 from raftstore.types import Event
 
 FORMATS = ("json", "jsonl")

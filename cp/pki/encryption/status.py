@@ -3,36 +3,37 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any
 
 from prometheus_client import CollectorRegistry, Gauge
 
 from cp.pki.encryption.inventory import Inventory
 from cp.pki.encryption.store import EncryptedStore
+from raftmesh.api.encryption import EncryptionState, EncryptionStatus, ReplicaKeys
 
 
-def describe(inventory: Inventory, members: Sequence[str]) -> dict[str, Any]:
-    """Return the JSON of the state: off, waiting (for replicas without the key), encrypting, purging, or on."""
+def describe(inventory: Inventory, members: Sequence[str]) -> EncryptionStatus:
+    """Return the state of the encryption in a cluster with these members."""
     keyring, pending = inventory.keyring, len(inventory.pending)
     reports = {each: inventory.report(each) for each in members}
+    state: EncryptionState
     if keyring is None:
         state = "waiting" if any(each.master_keys or each.problem for each in reports.values()) else "off"
     elif pending or not keyring.settled:
         state = "encrypting"
     else:
         state = "on" if all(map(inventory.has_purged, members)) else "purging"
-    return {
-        "state": state,
-        "masterKey": keyring.master_key if keyring else "",
-        "dataKey": keyring.active if keyring else "",
-        "records": len(inventory.sensitive),
-        "pendingRecords": pending,
-        "replicas": [
-            {"id": each, "masterKeys": list(report.master_keys), "purged": inventory.has_purged(each)}
-            for each, report in reports.items()
-        ],
-        "warnings": list(_warnings(inventory, members, state)),
-    }
+    return EncryptionStatus(
+        state=state,
+        master_key=keyring.master_key if keyring else "",
+        data_key=keyring.active if keyring else "",
+        records=len(inventory.sensitive),
+        pending_records=pending,
+        replicas=tuple(
+            ReplicaKeys(member, tuple(report.master_keys), inventory.has_purged(member))
+            for member, report in reports.items()
+        ),
+        warnings=tuple(_warnings(inventory, members, state)),
+    )
 
 
 def _warnings(inventory: Inventory, members: Sequence[str], state: str) -> Iterator[str]:

@@ -6,13 +6,13 @@ from collections.abc import Sequence
 
 import click
 
+from raftmesh.api.endpoint import Document
 from raftmesh.cli.command import name_of
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import show
 from raftmesh.cli.parameters import TABLE
 from raftmesh.cli.tables import table
 from raftmesh.client.client import Client
-from raftmesh.client.models import Document
 
 _COLUMNS = ("ID", "TYPE", "MESH", "NAME", "ISSUED BY", "EXPIRES", "STATUS")
 _RESOURCE_FLAGS = {"--namespace", "--selector", "--watch", "--if-none-match", "--size", "--offset"}

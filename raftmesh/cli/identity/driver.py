@@ -13,11 +13,11 @@ from collections.abc import Collection, Iterable
 
 from msgspec.structs import replace
 
-from cp.net.headers import REASON_HEADER
 from mesh.documents.codec import decode
 from mesh.kinds.security.transition import RECORD, Transition, transition_of
 from mesh.registry import KINDS
 from mesh.view import View
+from raftmesh.api.headers import REASON_HEADER
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.identity import kubernetes
 from raftmesh.cli.identity.blockers import KINDS_BY_CLIENT, find_blockers

@@ -7,13 +7,13 @@ from collections.abc import Iterator
 import msgspec
 
 from mesh.registry import KINDS
+from raftmesh.api.endpoint import Document
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.doctor.problems import fetch_problems
 from raftmesh.cli.output import print_coloured, printable, show
 from raftmesh.cli.parameters import output_option
 from raftmesh.cli.tables import table
-from raftmesh.client.models import Document
 
 PROBLEMS_SHOWN_MAX = 5
 

@@ -31,7 +31,7 @@ from raftmesh.cli.parameters import DURATION, FILE, PATH, TABLE, flag, output_op
 from raftmesh.cli.tables import table
 from raftmesh.client.client import Client
 from raftmesh.client.contexts import ControlPlane, address_of
-from raftmesh.client.models import decode_response
+from raftmesh.client.errors import decode_response
 from raftstore.build import FIRST_RELEASE, FIRST_VERSION
 from raftstore.errors import StoreError
 from raftstore.membership import join_protocol

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
 
 import click
 
 from cp.pki.encryption.master_keys import new_master_key
 from mesh.formats.durations import format_s
+from raftmesh.api.encryption import GET_ENCRYPTION, ROTATE_KEYS, EncryptionStatus, RotateKeysRequest
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -20,7 +19,6 @@ from raftmesh.cli.parameters import DURATION, PATH, TABLE, output_option
 from raftmesh.cli.tables import table
 from raftstore.private_files import private_file
 
-ENDPOINT = "/cluster/encryption"
 POLL_S = 0.3
 
 
@@ -67,7 +65,7 @@ def _prepend(path: Path, line: bytes) -> None:
 @connection_options
 def status(output: str, connection: Connection) -> None:
     """Show what is encrypted, and which replicas have which keys."""
-    state = connection.client().call("GET", ENDPOINT).body
+    state = connection.client().request(GET_ENCRYPTION)
     show(output, state, _summary(state))
 
 
@@ -86,32 +84,32 @@ def status(output: str, connection: Connection) -> None:
 def rotate(master_key: str, force: bool, wait_s: float, output: str, connection: Connection) -> None:
     """Encrypt all secrets with a new key, and remove the older log."""
     client, deadline = connection.client(), time.monotonic() + wait_s
-    state = client.call("POST", f"{ENDPOINT}/rotate", body={"masterKey": master_key, "force": force}).body
+    state = client.request(ROTATE_KEYS, RotateKeysRequest(master_key, force))
     with Progress() as progress:
-        while state["state"] != "on" and time.monotonic() < deadline:
-            progress.show(f"encryption: {state['state']}, {state['pendingRecords']} records remain")
+        while state.state != "on" and time.monotonic() < deadline:
+            progress.show(f"encryption: {state.state}, {state.pending_records} records remain")
             time.sleep(POLL_S)
-            state = client.call("GET", ENDPOINT).body
+            state = client.request(GET_ENCRYPTION)
     show(output, state, _summary(state))
-    if state["state"] != "on" and wait_s:
+    if state.state != "on" and wait_s:
         raise CommandError(
             f"the rotation did not finish within {format_s(wait_s)} and is still running; see `raftmesh encryption "
             "status`"
         )
 
 
-def _summary(state: Mapping[str, Any]) -> str:
-    lines = [f"encryption: {state['state']}"]
-    if state["masterKey"]:
-        done = f"{state['records'] - state['pendingRecords']} of {state['records']} records"
+def _summary(state: EncryptionStatus) -> str:
+    lines = [f"encryption: {state.state}"]
+    if state.master_key:
+        done = f"{state.records - state.pending_records} of {state.records} records"
         lines.append(
-            f"{done} are encrypted with data key {state['dataKey']}, under master key {state['masterKey']}"
+            f"{done} are encrypted with data key {state.data_key}, under master key {state.master_key}"
         )
     else:
-        lines.append(f"{state['records']} records that may hold secrets are stored in plain text")
+        lines.append(f"{state.records} records that may hold secrets are stored in plain text")
     rows = [
-        (each["id"], ", ".join(each["masterKeys"]) or "-", "yes" if each["purged"] else "no")
-        for each in state["replicas"]
+        (replica.id, ", ".join(replica.master_keys) or "-", "yes" if replica.purged else "no")
+        for replica in state.replicas
     ]
     lines.append(table(("REPLICA", "MASTER KEYS", "OLDER LOG REMOVED"), rows).rstrip())
-    return "\n".join(lines + [f"warning: {each}" for each in state["warnings"]])
+    return "\n".join(lines + [f"warning: {warning}" for warning in state.warnings])

@@ -10,6 +10,7 @@ import click
 
 from mesh.redaction import redacted_document
 from mesh.registry import KINDS, Kind
+from raftmesh.api.endpoint import Document
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.names import complete_more, complete_references, get_stored, mesh_option, named_keys
@@ -19,7 +20,6 @@ from raftmesh.cli.resources.get import statuses_of
 from raftmesh.cli.resources.history import event_lines
 from raftmesh.client.client import Client, path_of
 from raftmesh.client.errors import ApiError
-from raftmesh.client.models import Document
 
 SHOWN_MAX = 10  # proxies
 EVENTS_MAX = 5

@@ -7,6 +7,7 @@ import tempfile
 import click
 
 from mesh.registry import Kind
+from raftmesh.api.endpoint import Document
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -20,7 +21,7 @@ from raftmesh.cli.resources.prune import key_of
 from raftmesh.cli.resources.writing.confirmation import check_write, yes_option
 from raftmesh.client.client import Client, reason_headers
 from raftmesh.client.errors import Conflict
-from raftmesh.client.models import Document, Put, Stored
+from raftmesh.client.models import Put, Stored
 
 _COMPUTED = ("creationTime", "modificationTime", "kri", "snis", "status")
 _MARK = "#> "  # of our own comments, which are replaced at each attempt

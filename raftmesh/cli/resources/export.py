@@ -16,13 +16,13 @@ from typing import Any, NamedTuple
 
 import click
 
-from cp.net.headers import INDEX_HEADER
 from mesh.documents.codec import decode, to_kubernetes
 from mesh.documents.ownership import SOURCE_KIND, without_source
 from mesh.errors import BadRequest, Invalid
 from mesh.kinds.proxies.pods import MANAGER
 from mesh.registry import KINDS, Kind
 from mesh.resource import MANAGED_BY, ORIGIN
+from raftmesh.api.headers import INDEX_HEADER
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options, served_kinds
 from raftmesh.cli.errors import CommandError

@@ -15,9 +15,10 @@ from typing import Any
 import click
 import orjson
 
-from cp.net.headers import OLDEST_HEADER
 from cp.write.field_diff import field_changes, of_document
 from mesh.registry import Kind
+from raftmesh.api.endpoint import Document
+from raftmesh.api.headers import OLDEST_HEADER
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -35,7 +36,8 @@ from raftmesh.cli.output import print_coloured, printable, show, warn
 from raftmesh.cli.parameters import MOMENT, TEXT, complete_kinds, output_option
 from raftmesh.cli.resources.plan import results_lines
 from raftmesh.client.client import Client, history_pages, kind_of, path_of
-from raftmesh.client.models import Document, Result, decode_response
+from raftmesh.client.errors import decode_response
+from raftmesh.client.models import Result
 from raftmesh.client.watch import follow
 
 COMMITS_SHOWN = 20  # without a kind and --count

@@ -13,6 +13,7 @@ import msgspec
 
 from cp.runtime.provenance import OTHER_CLUSTERS
 from mesh.registry import CREDENTIAL_KINDS
+from raftmesh.api.endpoint import Document
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -29,7 +30,8 @@ from raftmesh.cli.resources.history import commit_heading, commits_by_users, und
 from raftmesh.cli.resources.plan import print_plan
 from raftmesh.cli.resources.prune import requirements_of, selector_option
 from raftmesh.client.client import Client, reason_headers
-from raftmesh.client.models import Document, Operation, decode_response
+from raftmesh.client.errors import decode_response
+from raftmesh.client.models import Operation
 
 
 @command(cls=SelectingCommand)

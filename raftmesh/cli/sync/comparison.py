@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from cp.limits import PAGE_SIZE_MAX
 from mesh.resource import ResourceKey
+from raftmesh.api.endpoint import Document
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import describe_key
 from raftmesh.cli.parameters import flag
@@ -19,8 +20,8 @@ from raftmesh.cli.resources.writing.batches import batches
 from raftmesh.cli.sync import ownership
 from raftmesh.cli.sync.ownership import CONTAINERS, OWNER
 from raftmesh.client.client import Client
-from raftmesh.client.errors import ApiError, NotFound
-from raftmesh.client.models import Delete, Document, Event, Operation, Put, decode_response
+from raftmesh.client.errors import ApiError, NotFound, decode_response
+from raftmesh.client.models import Delete, Event, Operation, Put
 
 _LISTED_MAX = 10
 Declared = Mapping[ResourceKey, Loaded]

@@ -17,11 +17,12 @@ import orjson
 from cp.runtime.provenance import ACTOR
 from mesh.redaction import redact_resource
 from mesh.resource import Resource, ResourceKey
+from raftmesh.api.endpoint import Document
 from raftmesh.cli.names import label_of
 from raftmesh.cli.resources.history import undone_index
 from raftmesh.cli.resources.locations import Loaded
 from raftmesh.cli.resources.prune import key_of
-from raftmesh.client.models import Document, Event
+from raftmesh.client.models import Event
 
 OWNER = "raftmesh.io/sync"
 DIGEST = "raftmesh.io/sync-digest"

@@ -13,7 +13,7 @@ from aiohttp.test_utils import TestServer
 from cp.net import api_client, api_response
 from cp.net.api_client import ApiClient, events, why
 from cp.net.api_response import Event, ResponseTooLarge
-from cp.net.headers import INDEX_HEADER
+from raftmesh.api.headers import INDEX_HEADER
 
 STREAM = 'id: 7\nevent: commit\ndata: {"a": "ü"}\n\nid: 9\nevent: bookmark\ndata: {}\n\nid: 10\nevent: com'
 

@@ -1,0 +1,64 @@
+"""The declaration of an endpoint, which the server and its clients share.
+
+GET_GUARD = Endpoint("GET /guards/{id}", NO_BODY, Guard)
+
+@route(GET_GUARD, right=Right.READ)                      # the server
+async def get_guard(context: Context, id: str) -> Guard: ...
+
+guard = client.request(GET_GUARD, id="4f2a")             # a client
+"""
+
+from __future__ import annotations
+
+from typing import Any, Generic, TypeVar
+from urllib.parse import quote
+
+import msgspec
+
+RequestT = TypeVar("RequestT")
+ResponseT = TypeVar("ResponseT")
+
+NO_BODY: type[None] = type(None)
+Document = dict[str, Any]
+"""A resource as in YAML files and in the API: `type`, `mesh`, `name`, `labels`, `spec`."""
+
+
+class Model(msgspec.Struct, frozen=True, rename="camel"):
+    """The base of all request and response bodies.
+
+    Unknown fields are ignored, so that a client can read the responses of a newer release. A field that is added to a
+    released response needs a default, so that a client can read those of an older one.
+    """
+
+
+class Empty(Model, frozen=True):
+    """An object without fields."""
+
+
+class Endpoint(Generic[RequestT, ResponseT]):
+    """One method and path, with the types of its JSON bodies.
+
+    Args:
+        route: `METHOD /path`, with the path variables in braces.
+        request: The type of the request body, or NO_BODY.
+        response: The type of the body of a successful response.
+    """
+
+    def __init__(self, route: str, request: type[RequestT], response: type[ResponseT]) -> None:
+        self.method, self.template = route.split()
+        self.request = request
+        self.response = response
+
+    def __repr__(self) -> str:
+        return f"{self.method} {self.template}"
+
+    def path(self, **variables: str) -> str:
+        """Return the path with its variables filled in and percent-encoded.
+
+        Raises:
+            TypeError: A variable is missing, or is not part of the path.
+        """
+        expected = {segment[1:-1] for segment in self.template.split("/") if segment.startswith("{")}
+        if variables.keys() != expected:
+            raise TypeError(f"{self}: takes the path variables {sorted(expected)}, not {sorted(variables)}")
+        return self.template.format_map({name: quote(value, safe="") for name, value in variables.items()})
