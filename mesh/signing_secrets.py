@@ -9,7 +9,7 @@ from __future__ import annotations
 from mesh.errors import FieldError
 from mesh.kinds.mesh import MESH
 from mesh.kinds.security.meshidentity import MESH_IDENTITY, ca_secret_names, generated_names
-from mesh.kinds.security.transition import RECORD
+from mesh.kinds.security.rollout import RECORD
 from mesh.reader import Reader
 from mesh.redaction import secret_references
 from mesh.resource import Resource

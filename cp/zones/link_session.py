@@ -42,7 +42,7 @@ from kds.rules.incoming import FromGlobal
 from kds.rules.outgoing import ToGlobal
 from kds.rules.receiver import parse_version
 from mesh.kinds.mesh import MESH
-from mesh.kinds.security.transition import rotating_roots
+from mesh.kinds.security.rollout import rotating_roots
 from mesh.kinds.zone import KdsSubscription, KdsVersion, KumaCpVersion
 from mesh.records import CLUSTER_ID, LINK_STATUS
 from mesh.records.links import LinkStatus

@@ -29,8 +29,8 @@ import msgspec
 from mesh.indexes import SHARED_KINDS
 from mesh.kinds.base import Kds
 from mesh.kinds.mesh import MESH
+from mesh.kinds.security.rollout import RECORD, parse_rollout
 from mesh.kinds.security.secrets import SecretSpec, in_use
-from mesh.kinds.security.transition import RECORD, parse_transition
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.reader import Reader
 from mesh.records import CLUSTER_ID
@@ -40,7 +40,7 @@ from mesh.resource import Resource, ResourceKey
 
 IDENTITY = CLUSTER_ID.key()
 RETURN = "zone confirm"
-"""The command of the transition that leads the zones to the CA of a restored Global."""
+"""The command of the rollout that leads the zones to the CA of a restored Global."""
 _SECRETS = ("Secret", "GlobalSecret")
 _FIELDS_MAX = 4
 
@@ -167,8 +167,8 @@ class LinkHold:
         if new.kind not in _SECRETS:
             return False
         if new.name == RECORD:
-            transition = parse_transition(new.spec.value())
-            return transition is None or transition.command != RETURN
+            rollout = parse_rollout(new.spec.value())
+            return rollout is None or rollout.command != RETURN
         return stored is not None and ("-token-signing-" in new.name or any(in_use(stored, reader)))
 
     def _with_services(self, new: Resource, stored: Resource) -> Resource:

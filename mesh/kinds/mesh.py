@@ -13,7 +13,7 @@ from mesh.kinds.base import Duration, Kds, Kind, Model, Tags, UInt32
 from mesh.kinds.checks import Errors
 from mesh.kinds.common import DataSource, Loading
 from mesh.kinds.mesh_backends import Conf, Logging, Metrics, Tracing
-from mesh.kinds.security.transition import is_trusted
+from mesh.kinds.security.rollout import is_trusted
 from mesh.limits import CERTIFICATES_BYTES_MAX, KEY_BYTES_MAX, MESH_NAME_CHARS_MAX, NEW_RSA_BITS_MAX
 from mesh.reader import Reader
 from mesh.resource import Resource

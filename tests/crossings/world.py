@@ -101,7 +101,7 @@ class World:
         return self.identity in (Identity.MESH_IDENTITY, Identity.MIGRATION)
 
     async def create(self) -> None:
-        """Write the mesh, and stop its transition when the new CA issues the certificates and both are trusted."""
+        """Write the mesh, and stop its rollout when the new CA issues the certificates and both are trusted."""
         site, mesh = self.site, {"type": "Mesh", "name": self.mesh, "compatibility": str(self.line)}
         mesh_fields: Json = {"skipCreatingInitialPolicies": ["*"], "meshServices": {"mode": "Everywhere"}}
         # Otherwise Kuma ignores the MeshIdentity, and a pod cannot be the zone proxy of a mesh.

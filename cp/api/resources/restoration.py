@@ -21,7 +21,7 @@ from cp.proxies.lifecycle.presence import registered_version
 from cp.runtime.provenance import ACTOR
 from cp.zones.joining import JOINING, LEAVING
 from mesh.documents.label_selectors import EVERYTHING, Requirements
-from mesh.kinds.security.transition import RECORD
+from mesh.kinds.security.rollout import RECORD
 from mesh.overview import insight_of
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.records import GLOBAL_LINK, ISSUED_TOKEN
@@ -100,7 +100,7 @@ def to_undo(then: View, now: View, commit: Commit) -> list[ResourceKey]:
     return _writes(then, now, [key for key in keys if now.get(*key) or not _registered(then, key)])
 
 
-def in_transition(commit: Commit) -> set[str]:
+def in_rollout(commit: Commit) -> set[str]:
     """Return the meshes for which a commit is a step of a migration or rotation of identities.
 
     Each step waits until all proxies have the former one. Writing an earlier state at once would make requests fail.
@@ -112,7 +112,7 @@ def in_transition(commit: Commit) -> set[str]:
 
 def why_not_undoable(commit: Commit) -> str:
     """Return why a commit cannot simply be reverted, as a predicate with the remedy; "" if it can."""
-    if in_transition(commit):
+    if in_rollout(commit):
         return f"is a step of an identity migration or CA rotation; {WAY_BACK}"
     if any(
         each.cause in (JOINING, LEAVING) or GLOBAL_LINK.matches(ResourceKey(*each.key))

@@ -22,7 +22,7 @@ from cp.api.resources.restoration import (
     Selection,
     by_users,
     differs,
-    in_transition,
+    in_rollout,
     to_restore,
     to_undo,
     why_not_undoable,
@@ -47,7 +47,7 @@ from raftstore.types import Commit
 
 TITLE = "Could not roll back"
 _SELECTING = ("to", "type", "name", "mesh", "labels")
-_OF_TRANSITIONS = ("Mesh", "MeshIdentity", "MeshTrust", "Secret")
+_OF_ROLLOUTS = ("Mesh", "MeshIdentity", "MeshTrust", "Secret")
 
 
 @route(
@@ -157,9 +157,9 @@ async def _restore(request: web.Request, context: Context, now: View) -> Found:
                 f"{key.kind} {key.name} has changed its origin since, as when a zone joins or leaves Global"
             )
             raise Problem(409, TITLE, f"{reason}; choose a later time, or select other resources")
-    meshes = {key.mesh or key.name for key in keys if key.kind in _OF_TRANSITIONS}
+    meshes = {key.mesh or key.name for key in keys if key.kind in _OF_ROLLOUTS}
     if meshes:
-        meshes &= await asyncio.to_thread(lambda: {mesh for each in commits for mesh in in_transition(each)})
+        meshes &= await asyncio.to_thread(lambda: {mesh for each in commits for mesh in in_rollout(each)})
     warning = f"has changed its identities or CAs since, so requests may fail; to go back, {WAY_BACK}"
     return then, keys, [f"mesh {mesh} {warning}" for mesh in sorted(meshes)]
 

@@ -23,7 +23,7 @@ from cp.runtime.view.clock import Clock
 from cp.runtime.view.live import LiveView
 from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.kinds.security.meshtls import KIND as MESH_TLS
-from mesh.kinds.security.transition import rotating_roots
+from mesh.kinds.security.rollout import rotating_roots
 from mesh.reader import Reader
 from mesh.view import Changes, View
 from raftstore.types import Commit

@@ -1,9 +1,9 @@
-"""Finds the proxies of this worker that have applied the step of a transition (mesh/kinds/security/transition.py),
+"""Finds the proxies of this worker that have applied the step of a rollout (mesh/kinds/security/rollout.py),
 or of a switch of mTLS (mesh/proxies/mtls_rollout.py).
 
 A proxy has applied a step when its configuration is derived from a view with it, its certificate comes from the present
 CA, and Envoy has acknowledged all of that. The token of the step then goes into the status of its stream, so the
-log, and that of Global, show it for the proxies of all workers. Nothing runs while no transition is under way.
+log, and that of Global, show it for the proxies of all workers. Nothing runs while no rollout is under way.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from cp.proxies.lifecycle.connections import Connection, Connections
 from cp.proxies.lifecycle.node_identity import is_proxyless_node
 from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
 from mesh.kinds.mesh import MESH
-from mesh.kinds.security.transition import RECORD, Transition, transition_of
+from mesh.kinds.security.rollout import RECORD, Rollout, rollout_of
 from mesh.naming import admin_name
 from mesh.proxies.mtls_rollout import OFF, STRICT, target, token_of
 from mesh.records import MTLS_STEP
@@ -66,23 +66,23 @@ def _changed_steps(context: Context, view: View, changes: Changes) -> Iterable[N
 async def note_applied_steps(context: Context, key: None, view: View, now: float) -> float | None:
     """Check all streams of this worker, and again for as long as a step is under way."""
     meshes, connections, progress = MESH.list(view), context.get(Connections), context.get(Progress)
-    transitions = {mesh.name: transition for mesh in meshes if (transition := transition_of(view, mesh.name))}
+    rollouts = {mesh.name: rollout for mesh in meshes if (rollout := rollout_of(view, mesh.name))}
     switches = {
         mesh.name: _Switch(token, target(mesh.spec))
         for mesh in meshes
         if (token := token_of(view, mesh.name))
     }
-    if not transitions and not switches:
+    if not rollouts and not switches:
         return None
     # While mTLS is being switched on, clients may still send plain text.
-    transitions = {mesh: each for mesh, each in transitions.items() if mesh not in switches}
+    rollouts = {mesh: each for mesh, each in rollouts.items() if mesh not in switches}
     # Other meshes may be halted or busy. They only count if their proxies take part.
-    is_cross_mesh, derived = any(each.cross_mesh for each in transitions.values()), asyncio.Event()
-    progress.when_derived(derived.set, None if is_cross_mesh else ["", *transitions, *switches])
+    is_cross_mesh, derived = any(each.cross_mesh for each in rollouts.values()), asyncio.Event()
+    progress.when_derived(derived.set, None if is_cross_mesh else ["", *rollouts, *switches])
     await derived.wait()
     await asyncio.sleep(LOOK_S)
     for number, connection in enumerate(connections, 1):
-        _note(connections, connection, transitions, switches, progress.is_current)
+        _note(connections, connection, rollouts, switches, progress.is_current)
         if number % SLICE == 0:
             await asyncio.sleep(0)
     return now
@@ -91,7 +91,7 @@ async def note_applied_steps(context: Context, key: None, view: View, now: float
 def _note(
     connections: Connections,
     connection: Connection,
-    transitions: Mapping[str, Transition],
+    rollouts: Mapping[str, Rollout],
     switches: Mapping[str, _Switch],
     is_current: IsCurrent,
 ) -> None:
@@ -101,7 +101,7 @@ def _note(
     own, _, name = node.id.partition(".")
     tokens = tuple(
         each.token
-        for mesh, each in transitions.items()
+        for mesh, each in rollouts.items()
         if (_only_adds_trust(each) or is_current(mesh, name) if own in ("", mesh) else each.cross_mesh)
     )
     switch = switches.get(own)
@@ -111,7 +111,7 @@ def _note(
         return
     if switch:
         is_awaited: IsAwaited = _everything
-    elif all(transition.roots for transition in transitions.values() if transition.token in tokens):
+    elif all(rollout.roots for rollout in rollouts.values() if rollout.token in tokens):
         is_awaited = _nothing  # replacing the CA of `Mesh.mtls` changes only secrets
     else:
         is_awaited = _depends_on_identities
@@ -137,9 +137,9 @@ def is_past(session: Session, position: int) -> bool:
     )
 
 
-def _only_adds_trust(transition: Transition) -> bool:
+def _only_adds_trust(rollout: Rollout) -> bool:
     """Whether the step needs no new certificate: the old CA may be replaced because it signs no more."""
-    return transition.step == "trust" and bool(transition.roots)
+    return rollout.step == "trust" and bool(rollout.roots)
 
 
 def _everything(resource: Encoded) -> bool:

@@ -15,7 +15,7 @@ from mesh.analysis.topology import Topology
 from mesh.formats.pem import certificates_in
 from mesh.kinds.observability.insights import DUPLICATE_VALID_S
 from mesh.kinds.security.meshidentity import MeshTrust
-from mesh.kinds.security.transition import transition_of
+from mesh.kinds.security.rollout import rollout_of
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.proxies.coverage import gap_of, has_issuing_identity
 from mesh.proxies.credential import Credential, credential_in
@@ -194,10 +194,10 @@ def _seconds(time: str) -> float:
 def _untrusted_domains(reader: Reader, mesh: str, own_zone: str) -> Iterator[tuple[str, str]]:
     """(zone, trust domain) of the proxies whose certificates another zone refuses. own_zone: "" on Global.
 
-    None during a transition, which writes the MeshTrusts itself. See "Zones" in docs/identity.md.
+    None during a rollout, which writes the MeshTrusts itself. See "Zones" in docs/identity.md.
     """
     trusts = reader.list("MeshTrust", mesh)
-    if trusts and transition_of(reader, mesh) is None:
+    if trusts and rollout_of(reader, mesh) is None:
         found = (
             _untrusted_in_zone(reader, mesh, own_zone, trusts)
             if own_zone

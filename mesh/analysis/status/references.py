@@ -10,7 +10,7 @@ from mesh.analysis.status.population import backend_refs, backends_of
 from mesh.errors import closest
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.pods import parse_service_tag
-from mesh.kinds.security.transition import transition_of
+from mesh.kinds.security.rollout import rollout_of
 from mesh.kinds.services.service_key import ServiceKey
 from mesh.naming import EGRESS_SERVICE, domain_prefix, service_id
 from mesh.policy.matching.destination import REAL_KINDS, Destination, describe_ref, may_be_tag, resolve
@@ -239,7 +239,7 @@ class References:
 
     def _identities(self, policy: Item) -> Iterator[Missing]:
         matches = list(_spiffe_matches(policy))
-        if not matches or transition_of(self._reader, self._mesh) is not None:
+        if not matches or rollout_of(self._reader, self._mesh) is not None:
             return
         unknown = [(path, role, match) for path, role, match in matches if not self._has_id(match)]
         # A client may be listed with its present ID, and with an earlier or later one.

@@ -51,7 +51,7 @@ class HeldChanges(Model):
 class DiscoverySubscriptionStatus(Model):
     """Statistics of one stream by xDS type, and the currently rejected resources.
 
-    applied_steps: tokens of the steps of transitions that the proxy has applied (mesh/kinds/security/transition.py).
+    applied_steps: tokens of the steps of rollouts that the proxy has applied (mesh/kinds/security/rollout.py).
     held: the changes that it is not sent after a restore.
     """
 

@@ -10,7 +10,7 @@ from mesh.kinds import checks
 from mesh.kinds.base import Kds, KeyBytes, KeyMaterial, Kind, Model
 from mesh.kinds.checks import Errors
 from mesh.kinds.security.meshidentity import ca_secret_names
-from mesh.kinds.security.transition import RECORD, parse_transition
+from mesh.kinds.security.rollout import RECORD, parse_rollout
 from mesh.reader import Reader
 from mesh.resource import Resource
 
@@ -37,7 +37,7 @@ class ConfigSpec(Model):
 def validate(resource: Resource, reader: Reader) -> Errors:
     if not checks.is_base64(resource.spec.data):
         yield FieldError("data", "has to be base64-encoded bytes")
-    elif (resource.kind, resource.name) == ("Secret", RECORD) and parse_transition(
+    elif (resource.kind, resource.name) == ("Secret", RECORD) and parse_rollout(
         resource.spec.value()
     ) is None:
         yield FieldError(

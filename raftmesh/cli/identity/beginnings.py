@@ -1,4 +1,4 @@
-"""The transition that each command begins: its old side and its new one. All raise CommandError if there is none."""
+"""The rollout that each command begins: its old side and its new one. All raise CommandError if there is none."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from mesh.formats.pem import certificates_in
 from mesh.kinds.mesh import EXTERNAL_TYPES
 from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
 from mesh.kinds.security.meshidentity import bundled_of, ca_secret_names, generated_names
+from mesh.kinds.security.rollout import Issuer, Rollout
 from mesh.kinds.security.secrets import SECRET
-from mesh.kinds.security.transition import Side, Transition
 from mesh.proxies.coverage import intended_identity, needs_identity
 from mesh.resource import DISPLAY_NAME, WORKLOAD, Resource
 from raftmesh.cli.errors import CommandError
@@ -44,7 +44,7 @@ class Replacement(NamedTuple):
 
 def to_identity(
     state: MeshState, identity: Document | None = None, *, keep_mtls: bool = False
-) -> Transition | None:
+) -> Rollout | None:
     """From `Mesh.mtls` to an identity; by default to a generated one for all proxies that have none. None if done."""
     backend = _backend(state)
     left = [
@@ -69,10 +69,10 @@ def to_identity(
             "without a proxy: see `raftmesh docs howto/switch-mtls-on`"
         )
     identities = () if is_covered else (_new(state, identity or _default_identity(state, left)),)
-    return Transition(MIGRATE, Side(backend), Side(backend if keep_mtls else None, identities=identities))
+    return Rollout(MIGRATE, Issuer(backend), Issuer(backend if keep_mtls else None, identities=identities))
 
 
-def to_mesh_ca(state: MeshState) -> Transition | None:
+def to_mesh_ca(state: MeshState) -> Rollout | None:
     """From all identities back to `Mesh.mtls`: to the backend that it lists, or a builtin one. None if done."""
     identities = tuple(_stored(state, each) for each in _issuing(state))
     if not identities:
@@ -82,16 +82,16 @@ def to_mesh_ca(state: MeshState) -> Transition | None:
     ]
     # Proxies with an identity are strict unless a MeshTLS says otherwise, and stay so.
     backend = _backend(state) or listed[0] | {"mode": "STRICT"}
-    return Transition(BACK, Side(_backend(state), identities=identities), Side(backend))
+    return Rollout(BACK, Issuer(_backend(state), identities=identities), Issuer(backend))
 
 
-def between_identities(state: MeshState, name: str, identity: Document) -> Transition:
+def between_identities(state: MeshState, name: str, identity: Document) -> Rollout:
     """From one identity to another, e.g. with other templates."""
-    old = Side(identities=(_stored(state, _identity(state, name, "--from")),))
-    return Transition(MIGRATE, old, Side(identities=(_new(state, identity),)))
+    old = Issuer(identities=(_stored(state, _identity(state, name, "--from")),))
+    return Rollout(MIGRATE, old, Issuer(identities=(_new(state, identity),)))
 
 
-def rotation(state: MeshState, identity: str, replacement: Replacement, now_s: float) -> Transition:
+def rotation(state: MeshState, identity: str, replacement: Replacement, now_s: float) -> Rollout:
     """To a new authority: of an identity; without a name, of `Mesh.mtls`, or else of the only identity."""
     kind = replacement.type or (PROVIDED if replacement.certificate or replacement.key else "")
     replacement = replacement._replace(type=kind)
@@ -134,9 +134,7 @@ def _check(replacement: Replacement, now_s: float) -> None:
             raise CommandError(f"--cert-file: is only valid from {begin} to {end}")
 
 
-def _rotate_mesh_ca(
-    state: MeshState, backend: Document, replacement: Replacement, now_s: float
-) -> Transition:
+def _rotate_mesh_ca(state: MeshState, backend: Document, replacement: Replacement, now_s: float) -> Rollout:
     """A builtin CA is replaced inside its Secrets, so that the Mesh stays as its owner has it."""
     mesh, kind, old_name = state.mesh, replacement.type or BUILTIN, backend["name"]
     if not replacement.type and backend["type"] != BUILTIN:
@@ -162,10 +160,10 @@ def _rotate_mesh_ca(
     if kind != BUILTIN:
         signer = {"key": {"secret": names[1]}} if kind == PROVIDED else {"authority": replacement.external}
         new["conf"] = {"cert": {"secret": names[0]}, **signer}
-    return Transition(
+    return Rollout(
         ROTATE,
-        Side(backend, _stored_secrets(state, _secret_names(mesh, backend["type"], old_name))),
-        Side(new, _secrets(names, pair)),
+        Issuer(backend, _stored_secrets(state, _secret_names(mesh, backend["type"], old_name))),
+        Issuer(new, _secrets(names, pair)),
         step="trust",
         roots=b"".join(certificates_in(*current, pair.certificate)).decode(),
         cross_mesh=has_cross_mesh_gateway(state),
@@ -187,7 +185,7 @@ def _check_distinct(current: list[bytes], chain: bytes) -> None:
             )
 
 
-def _rotate_identity(state: MeshState, identity: Resource, replacement: Replacement) -> Transition:
+def _rotate_identity(state: MeshState, identity: Resource, replacement: Replacement) -> Rollout:
     """The proxies move to a second identity with the same IDs: each zone generates its own CA for it."""
     bundled, old = bundled_of(identity), _stored(state, identity)
     if bundled is None or replacement.type in EXTERNAL_TYPES or replacement.current:
@@ -216,7 +214,7 @@ def _rotate_identity(state: MeshState, identity: Resource, replacement: Replacem
         identity.name.removesuffix(suffix)
     )
     old_secrets = _stored_secrets(state, ca_secret_names(identity)) if is_ours else {}
-    return Transition(ROTATE, Side(None, old_secrets, (old,)), Side(None, secrets, (new,)))
+    return Rollout(ROTATE, Issuer(None, old_secrets, (old,)), Issuer(None, secrets, (new,)))
 
 
 def has_cross_mesh_gateway(state: MeshState) -> bool:

@@ -1,4 +1,4 @@
-"""What a transition would break, each with its remedy. Pure.
+"""What a rollout would break, each with its remedy. Pure.
 
 Looked for before the first step, and again before proxies change their certificates. Policies are never rewritten:
 their owner would apply the old ones again.
@@ -18,7 +18,7 @@ from mesh.admission.labels import ZONE_EGRESS_LISTENER
 from mesh.documents.codec import decode
 from mesh.formats.pem import certificates_in
 from mesh.kinds.security.meshidentity import creates_trust
-from mesh.kinds.security.transition import Transition
+from mesh.kinds.security.rollout import Rollout
 from mesh.naming import service_id
 from mesh.proxies.coverage import allows_plain_text, gap_of, has_mesh_ca, intended_identity, needs_identity
 from mesh.proxies.identity import services_of, valid_id
@@ -41,13 +41,13 @@ class Renaming(NamedTuple):
     of_mesh_ca: bool
 
 
-def find_blockers(state: MeshState, transition: Transition) -> Iterator[str]:
+def find_blockers(state: MeshState, rollout: Rollout) -> Iterator[str]:
     """Yield one sentence for each."""
-    before, after = state.at(transition, "trust"), state.at(transition, "drop")
-    renamed = renamings(state, transition)
+    before, after = state.at(rollout, "trust"), state.at(rollout, "drop")
+    renamed = renamings(state, rollout)
     yield from _of_kuma(state)
     yield from _gaps(before, after)
-    yield from _unverifiable(transition, before, after)
+    yield from _unverifiable(rollout, before, after)
     yield from _rules_by_client(state, renamed)
     if renamed and state.on_global and state.resource.spec.mesh_services_mode == "Disabled":
         yield "zones learn SPIFFE IDs from MeshServices; set meshServices.mode of the Mesh to Everywhere"
@@ -57,9 +57,9 @@ def find_blockers(state: MeshState, transition: Transition) -> Iterator[str]:
         yield from _tied_to_mesh_ca(state)
 
 
-def renamings(state: MeshState, transition: Transition) -> list[Renaming]:
+def renamings(state: MeshState, rollout: Rollout) -> list[Renaming]:
     """Return how the IDs of proxies change; sorted, each once."""
-    before, after = state.at(transition, "trust"), state.at(transition, "drop")
+    before, after = state.at(rollout, "trust"), state.at(rollout, "drop")
     renamed = set()
     for proxy in filter(needs_identity, state.all("Dataplane")):
         (old, was_of_ca), (new, is_of_ca) = _ids(before, proxy), _ids(after, proxy)
@@ -90,9 +90,9 @@ def _gaps(before: MeshState, after: MeshState) -> Iterator[str]:
     yield from (f"{some_of(names)} would have no identity: {reason}" for reason, names in gaps.items())
 
 
-def _unverifiable(transition: Transition, before: MeshState, after: MeshState) -> Iterator[str]:
+def _unverifiable(rollout: Rollout, before: MeshState, after: MeshState) -> Iterator[str]:
     """CAs that cannot be in the trust bundle."""
-    for identity in map(decode, transition.new.identities):
+    for identity in map(decode, rollout.new.identities):
         if not creates_trust(identity):
             yield (
                 f'MeshIdentity "{identity.name}" needs the provider Bundled with meshTrustCreation: otherwise it is '
@@ -100,9 +100,9 @@ def _unverifiable(transition: Transition, before: MeshState, after: MeshState) -
             )
     if not before.all("MeshIdentity") and not before.all("MeshTrust"):
         return
-    if not transition.roots and (reason := unbridgeable(before.view, before.mesh)):
+    if not rollout.roots and (reason := unbridgeable(before.view, before.mesh)):
         yield reason
-    state = after if transition.roots else before
+    state = after if rollout.roots else before
     chain = b"".join(certificates_in(enabled_roots(state.view, state.mesh)))
     if chain and not has_root(chain):
         yield "the Mesh's CA certificate lacks its root, which a trust bundle needs; append it"

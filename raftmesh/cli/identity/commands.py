@@ -17,8 +17,8 @@ from cp.write.lost_identities import some_of
 from mesh.documents.codec import decode
 from mesh.kinds.mesh import EXTERNAL_TYPES
 from mesh.kinds.security.meshidentity import MESH_IDENTITY
+from mesh.kinds.security.rollout import RECORD, Issuer, Rollout, rollout_of
 from mesh.kinds.security.secrets import SECRET
-from mesh.kinds.security.transition import RECORD, Side, Transition, transition_of
 from mesh.limits import CERTIFICATES_BYTES_MAX
 from mesh.proxies.coverage import allows_plain_text, gap_of
 from mesh.proxies.identity import is_ready
@@ -68,7 +68,7 @@ mesh_group.add_command(update_defaults)
 
 @dataclass(frozen=True)
 class StepFlags:
-    """How a transition proceeds."""
+    """How a rollout proceeds."""
 
     abort: bool = flag("--abort", is_flag=True, help="return to the old issuer, in safe steps")
     until: str | None = flag(
@@ -119,7 +119,7 @@ def migrate(
     """Move all proxies from Mesh.mtls to a MeshIdentity, or back."""
     exclusive({"--back": back, "--from": source, "--keep-mtls": keep_mtls})
 
-    def begin(state: MeshState) -> Transition | None:
+    def begin(state: MeshState) -> Rollout | None:
         if back and file:
             raise CommandError("--back and --file are mutually exclusive")
         if back:
@@ -176,7 +176,7 @@ def rotate(
 ) -> None:
     """Replace a CA without interrupting traffic."""
 
-    def begin(state: MeshState) -> Transition:
+    def begin(state: MeshState) -> Rollout:
         certificate, key, current = map(_pem, (cert_file, key_file, current_cert_file))
         replacement = beginnings.Replacement(ca_type or "", certificate, key, authority, current)
         return beginnings.rotation(state, identity, replacement, time.time())
@@ -191,28 +191,28 @@ def _run(
     mesh: str,
     flags: StepFlags,
     command: str,
-    begin: Callable[[MeshState], Transition | None],
+    begin: Callable[[MeshState], Rollout | None],
 ) -> str:
-    """Begin, continue or abort a transition; returns "unchanged", "paused" or "done".
+    """Begin, continue or abort a rollout; returns "unchanged", "paused" or "done".
 
     Raises CommandError if it is refused, or a step takes too long.
     """
     driver = Driver(connection.client(), mesh, wait_s=flags.wait_s)
-    transition = _first_step(flags, driver, command, begin)
-    if transition is None:
+    rollout = _first_step(flags, driver, command, begin)
+    if rollout is None:
         return "unchanged"
-    while transition is not None:
-        print(title_of(transition), flush=True)
+    while rollout is not None:
+        print(title_of(rollout), flush=True)
         state = driver.wait(
-            transition,
+            rollout,
             flags.wait_s,
             "all" if flags.force else "offline" if flags.ignore_offline else "none",
         )
-        if flags.until and transition.steps.index(transition.step) >= transition.steps.index(flags.until):
+        if flags.until and rollout.steps.index(rollout.step) >= rollout.steps.index(flags.until):
             print(f"paused; `raftmesh mesh {command} --mesh {mesh}` continues, and --abort rolls back")
             return "paused"
-        applied, transition = transition, driver.write_next(state, transition)
-        if transition is None:
+        applied, rollout = rollout, driver.write_next(state, rollout)
+        if rollout is None:
             print(
                 f"done: certificates come from {_issuers(applied.new)}", *_to_keep(state, applied), sep="\n"
             )
@@ -220,11 +220,11 @@ def _run(
 
 
 def _first_step(
-    flags: StepFlags, driver: Driver, command: str, begin: Callable[[MeshState], Transition | None]
-) -> Transition | None:
+    flags: StepFlags, driver: Driver, command: str, begin: Callable[[MeshState], Rollout | None]
+) -> Rollout | None:
     """The written step to wait for; None if there is nothing to do, or it is not confirmed."""
     state = driver.read()
-    running = transition_of(state.view, state.mesh)
+    running = rollout_of(state.view, state.mesh)
     if running is not None:
         if running.command != command:
             raise CommandError(
@@ -232,69 +232,69 @@ def _first_step(
             )
         _check_place(driver, state, running)
         step = abort_step(running) if flags.abort and not running.aborted else running
-        print(f"continuing the recorded transition: from {_issuers(step.old)} to {_issuers(step.new)}")
+        print(f"continuing the recorded rollout: from {_issuers(step.old)} to {_issuers(step.new)}")
         if not confirm_write(flags.yes):
             return None
         if step is running and kubernetes.is_ahead(state, running):
             return driver.write_next(state, running)
         return running if step is running and not undone(state, step) else driver.write(state, step)
-    transition = None if flags.abort else begin(state)
-    if transition is None:
+    rollout = None if flags.abort else begin(state)
+    if rollout is None:
         print(f"nothing to do in mesh {state.mesh!r}")
         return None
-    _check_place(driver, state, transition)
-    kubernetes.refuse_owned_secrets(state, transition.old.secrets)
-    print(*_plan_lines(state, transition), sep="\n")
-    if not flags.force and (names := held_proxies(state, transition)):
+    _check_place(driver, state, rollout)
+    kubernetes.refuse_owned_secrets(state, rollout.old.secrets)
+    print(*_plan_lines(state, rollout), sep="\n")
+    if not flags.force and (names := held_proxies(state, rollout)):
         raise CommandError(
             f"{some_of(names)}: held after a restore, and would be sent no step; "
             "run `raftmesh cluster confirm` in their zone first"
         )
-    refuse_if_blocked(state, transition)
-    driver.write(state, transition, dry_run=True)
-    return driver.write(state, transition) if confirm_write(flags.yes) else None
+    refuse_if_blocked(state, rollout)
+    driver.write(state, rollout, dry_run=True)
+    return driver.write(state, rollout) if confirm_write(flags.yes) else None
 
 
-def _check_place(driver: Driver, state: MeshState, transition: Transition) -> None:
+def _check_place(driver: Driver, state: MeshState, rollout: Rollout) -> None:
     """A zone only sees its own proxies, so it may only replace an identity that no other zone knows."""
-    old = [MESH_IDENTITY.get(state.view, state.mesh, each["name"]) for each in transition.old.identities]
+    old = [MESH_IDENTITY.get(state.view, state.mesh, each["name"]) for each in rollout.old.identities]
     domains = {each.status.trust_domain for each in old if each is not None and each.status is not None}
     trusts = [each for each in state.all("MeshTrust") if each.spec.trust_domain in domains]
     concerned = [SECRET.get(state.view, state.mesh, RECORD), *old, *trusts]
     is_shared = any(each is not None and each.origin == "global" for each in concerned)
-    if (is_shared or transition.old.backend or transition.new.backend) and driver.is_federated():
+    if (is_shared or rollout.old.backend or rollout.new.backend) and driver.is_federated():
         raise CommandError(
             "this is a zone, and proxies of other zones must follow each step; run the command on Global"
         )
 
 
-def _plan_lines(state: MeshState, transition: Transition) -> Iterator[str]:
-    target = f"a new CA in {_issuers(transition.new)}" if transition.roots else _issuers(transition.new)
-    yield f"mesh {state.mesh!r}: from {_issuers(transition.old)} to {target}"
+def _plan_lines(state: MeshState, rollout: Rollout) -> Iterator[str]:
+    target = f"a new CA in {_issuers(rollout.new)}" if rollout.roots else _issuers(rollout.new)
+    yield f"mesh {state.mesh!r}: from {_issuers(rollout.old)} to {target}"
     yield from _limited(
-        [f"    {', '.join(old)} -> {', '.join(new)}" for old, new, _ in renamings(state, transition)]
+        [f"    {', '.join(old)} -> {', '.join(new)}" for old, new, _ in renamings(state, rollout)]
     )
-    yield from (f"{number}. {TITLES[step]}" for number, step in enumerate(transition.steps, 1))
-    if transition.new.backend and not transition.old.backend and not transition.aborted:
+    yield from (f"{number}. {TITLES[step]}" for number, step in enumerate(rollout.steps, 1))
+    if rollout.new.backend and not rollout.old.backend and not rollout.aborted:
         yield "The backend gets the mode STRICT, whatever it had before: only a MeshTLS allows plaintext."
-    if not transition.roots:
+    if not rollout.roots:
         yield "Inbound listeners are replaced: TCP connections that last longer than the drain time are closed."
 
 
-def _issuers(side: Side) -> str:
+def _issuers(side: Issuer) -> str:
     names = [f'MeshIdentity "{each["name"]}"' for each in side.identities]
     if side.backend is not None:
         names.append(f'the {side.backend["type"]} backend "{side.backend["name"]}" of Mesh.mtls')
     return " and ".join(names) or "the existing MeshIdentities"
 
 
-def _to_keep(state: MeshState, transition: Transition) -> Iterator[str]:
+def _to_keep(state: MeshState, rollout: Rollout) -> Iterator[str]:
     """The changed documents, for whoever applies them from files."""
-    changed = [state.resource] if transition.old.backend != transition.new.backend else []
-    changed += map(decode, transition.new.identities)
+    changed = [state.resource] if rollout.old.backend != rollout.new.backend else []
+    changed += map(decode, rollout.new.identities)
     changed = [each for each in changed if not kubernetes.is_owned(state, each)]
-    if changed and not transition.aborted:
-        gone = "".join(f'remove MeshIdentity "{each["name"]}", and ' for each in transition.old.identities)
+    if changed and not rollout.aborted:
+        gone = "".join(f'remove MeshIdentity "{each["name"]}", and ' for each in rollout.old.identities)
         yield f"If you apply this mesh from files, {gone}use these:"
         yield from ("---\n" + render(document_of(redact_resource(each)), "yaml").rstrip() for each in changed)
 
@@ -304,7 +304,7 @@ def _to_keep(state: MeshState, transition: Transition) -> Iterator[str]:
 @output_option(wide="text")
 @connection_options
 def status(mesh: str, output: str, connection: Connection) -> None:
-    """Show the issuers of certificates, proxies without identity, and a running transition."""
+    """Show the issuers of certificates, proxies without identity, and a running rollout."""
     client = connection.client()
     document = _status_document(Driver(client, mesh).read(("MeshTLS",)))
     document["awaitedBySwitch"] = {}
@@ -349,7 +349,7 @@ def _status_document(state: MeshState) -> dict[str, Any]:
     unknown = "see its status in each zone" if state.on_global else "not checked yet"
     online = (each.spec.mtls for each in state.all("DataplaneInsight") if each.spec.is_online)
     gaps = ((each, gap_of(state.view, each, on_global=state.on_global)) for each in state.all("Dataplane"))
-    transition = transition_of(state.view, state.mesh)
+    rollout = rollout_of(state.view, state.mesh)
     sees_all = (
         state.on_global or state.resource.origin != "global"
     )  # a zone does not know what Global waits for
@@ -370,18 +370,18 @@ def _status_document(state: MeshState) -> dict[str, Any]:
         ],
         "proxiesByIssuer": dict(sorted(Counter(each.issued_backend for each in online if each).items())),
         "withoutIdentity": [{"name": each.display_name, "reason": gap.reason} for each, gap in gaps if gap],
-        "transition": transition
+        "rollout": rollout
         and {
-            "command": transition.command,
-            "step": transition.step,
-            "title": title_of(transition),
-            "waiting": list(wait_reasons(state, transition)) if sees_all else None,
+            "command": rollout.command,
+            "step": rollout.step,
+            "title": title_of(rollout),
+            "waiting": list(wait_reasons(state, rollout)) if sees_all else None,
         },
     }
 
 
 def _status_lines(document: Mapping[str, Any]) -> Iterator[str]:
-    backend, transition = document["mtls"], document["transition"]
+    backend, rollout = document["mtls"], document["rollout"]
     yield 'Mesh.mtls: {type} backend "{name}", {mode}'.format_map(backend) if backend else "Mesh.mtls: off"
     if document["permissive"]:
         yield "MeshTLS: Permissive; plaintext is also accepted"
@@ -392,10 +392,10 @@ def _status_lines(document: Mapping[str, Any]) -> Iterator[str]:
     yield from _limited(
         list(map("without identity: {name}: {reason}".format_map, document["withoutIdentity"]))
     )
-    if transition:
-        yield f"`raftmesh mesh {transition['command']}` is under way: {transition['title']}"
-        if transition["waiting"] is not None:
-            waits = [f"    waiting: {each}" for each in transition["waiting"]]
+    if rollout:
+        yield f"`raftmesh mesh {rollout['command']}` is under way: {rollout['title']}"
+        if rollout["waiting"] is not None:
+            waits = [f"    waiting: {each}" for each in rollout["waiting"]]
             yield from waits or ["    the step is applied; run the command to continue"]
 
 

@@ -1,4 +1,4 @@
-"""Carries a transition out through the API: reads the mesh, waits, writes the next step.
+"""Carries a rollout out through the API: reads the mesh, waits, writes the next step.
 
 All state is in the record, and each step is written on condition of its version. So the command may end at any time,
 anybody may continue it, and of two that run at once one fails.
@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterable
 from msgspec.structs import replace
 
 from mesh.documents.codec import decode
-from mesh.kinds.security.transition import RECORD, Transition, transition_of
+from mesh.kinds.security.rollout import RECORD, Rollout, rollout_of
 from mesh.registry import KINDS
 from mesh.view import View
 from raftmesh.api.headers import REASON_HEADER
@@ -37,7 +37,7 @@ TITLES = {
     "drop": "remove the old CA",
     "verify": "no proxy trusts the old CA",
 }
-_CONTINUED = "another command has continued the transition; see `raftmesh mesh status`"
+_CONTINUED = "another command has continued the rollout; see `raftmesh mesh status`"
 _OF_PROGRESS = (
     "Secret",
     "MeshIdentity",
@@ -80,9 +80,9 @@ class Driver:
                 resources[versioned.key] = versioned
         if not resources:
             raise CommandError(f"mesh {mesh!r} does not exist; see `raftmesh get meshes`")
-        transition = transition_of(View.of(resources.values()), mesh)
+        rollout = rollout_of(View.of(resources.values()), mesh)
         everywhere = (
-            ("MeshGateway", "DataplaneInsight") if transition and transition.cross_mesh else ("MeshGateway",)
+            ("MeshGateway", "DataplaneInsight") if rollout and rollout.cross_mesh else ("MeshGateway",)
         )
         for kind in (KINDS[name] for name in (*_OF_PROGRESS, *more)):
             path = f"/{kind.path}" if kind.name in everywhere else path_of(kind, mesh)
@@ -92,22 +92,18 @@ class Driver:
             resources |= {each.key: each for each in listed if (each.kind, each.name) != ("Secret", RECORD)}
         return MeshState(View.of(resources.values()), mesh, self._zone)
 
-    def write(
-        self, state: MeshState, transition: Transition | None, *, dry_run: bool = False
-    ) -> Transition | None:
+    def write(self, state: MeshState, rollout: Rollout | None, *, dry_run: bool = False) -> Rollout | None:
         """Write a step, or for None the end. Returns the step with its token."""
-        if not dry_run and kubernetes.awaited(state, wanted_resources(state, transition)):
-            if (
-                transition_of(state.view, state.mesh) is None
-            ):  # recorded first, so that another run continues it
-                self._submit(state, transition, dry_run=False)
+        if not dry_run and kubernetes.awaited(state, wanted_resources(state, rollout)):
+            if rollout_of(state.view, state.mesh) is None:  # recorded first, so that another run continues it
+                self._submit(state, rollout, dry_run=False)
                 state = self.read(())
-            state = self._wait_for_kubernetes(state, transition)
-        return self._submit(state, transition, dry_run=dry_run)
+            state = self._wait_for_kubernetes(state, rollout)
+        return self._submit(state, rollout, dry_run=dry_run)
 
-    def _submit(self, state: MeshState, transition: Transition | None, *, dry_run: bool) -> Transition | None:
+    def _submit(self, state: MeshState, rollout: Rollout | None, *, dry_run: bool) -> Rollout | None:
         """Write the part of a step that belongs to the log."""
-        written = transition and replace(transition, token=secrets.token_hex(8))
+        written = rollout and replace(rollout, token=secrets.token_hex(8))
         reason = f"raftmesh mesh {written.command}: {written.step}" if written else "raftmesh mesh: done"
         wanted = wanted_resources(state, written)
         for key in kubernetes.awaited(state, wanted):
@@ -121,9 +117,9 @@ class Driver:
         )
         return written
 
-    def _wait_for_kubernetes(self, state: MeshState, step: Transition | None) -> MeshState:
+    def _wait_for_kubernetes(self, state: MeshState, step: Rollout | None) -> MeshState:
         """Ask for the objects of a step one by one, so that a new issuer is there before the old one goes."""
-        running, asked, deadline = transition_of(state.view, state.mesh), "", 0.0
+        running, asked, deadline = rollout_of(state.view, state.mesh), "", 0.0
         while pending := kubernetes.awaited(state, wanted_resources(state, step)):
             if (text := kubernetes.instruction(state, pending)) != asked:
                 asked, deadline = text, time.monotonic() + self._wait_s
@@ -134,34 +130,32 @@ class Driver:
                 )
             time.sleep(POLL_S)
             state = self.read(())
-            if transition_of(state.view, state.mesh) != running:
+            if rollout_of(state.view, state.mesh) != running:
                 raise CommandError(_CONTINUED)
         return state
 
-    def wait(self, transition: Transition, timeout_s: float, ignored: Ignored) -> MeshState:
+    def wait(self, rollout: Rollout, timeout_s: float, ignored: Ignored) -> MeshState:
         """Wait until all proxies have applied a written step. Returns the state in which they have."""
         with Progress() as progress:
-            return self._wait(transition, timeout_s, ignored, progress)
+            return self._wait(rollout, timeout_s, ignored, progress)
 
-    def _wait(
-        self, transition: Transition, timeout_s: float, ignored: Ignored, progress: Progress
-    ) -> MeshState:
+    def _wait(self, rollout: Rollout, timeout_s: float, ignored: Ignored, progress: Progress) -> MeshState:
         began = reported = time.monotonic()
         while True:
             asked = time.monotonic()
             state, now = self.read(()), time.monotonic()
-            if transition_of(state.view, state.mesh) != transition:
+            if rollout_of(state.view, state.mesh) != rollout:
                 raise CommandError(_CONTINUED)
-            if changed := undone(state, transition):
+            if changed := undone(state, rollout):
                 if now < began + timeout_s and all(each.startswith("MeshTrust ") for each in changed):
                     # A zone has reported its CA only now. The new token makes all proxies acknowledge it.
-                    transition = self.write(state, transition) or transition
+                    rollout = self.write(state, rollout) or rollout
                     time.sleep(POLL_S)
                     continue
                 raise CommandError(
                     f"{', '.join(changed)}: changed in the meantime; run the command again to repeat the step"
                 )
-            if not (reasons := wait_reasons(state, transition, ignored)):
+            if not (reasons := wait_reasons(state, rollout, ignored)):
                 return state
             if now >= began + timeout_s:
                 title = (
@@ -175,26 +169,26 @@ class Driver:
             progress.show(f"    waiting for {now - began:.0f} s: {reasons[0]}")
             time.sleep(max(POLL_S, now - asked))  # a large mesh is read less often
 
-    def write_next(self, state: MeshState, transition: Transition) -> Transition | None:
-        """Write the step after an applied one. The mesh may have changed since the transition began."""
-        later = next_step(transition)
+    def write_next(self, state: MeshState, rollout: Rollout) -> Rollout | None:
+        """Write the step after an applied one. The mesh may have changed since the rollout began."""
+        later = next_step(rollout)
         if later is not None and later.step == "issue":
-            refuse_if_blocked(self.read(), transition)
+            refuse_if_blocked(self.read(), rollout)
         return self.write(state, later)
 
 
-def refuse_if_blocked(state: MeshState, transition: Transition) -> None:
-    """Raise CommandError with all that the transition would break."""
-    if blockers := list(find_blockers(state, transition)):
+def refuse_if_blocked(state: MeshState, rollout: Rollout) -> None:
+    """Raise CommandError with all that the rollout would break."""
+    if blockers := list(find_blockers(state, rollout)):
         raise CommandError(
             "\n* ".join(["requests would fail or be authorized differently; fix this first:", *blockers])
         )
 
 
-def title_of(transition: Transition) -> str:
+def title_of(rollout: Rollout) -> str:
     """Return the line that names a step."""
-    place = f"step {transition.steps.index(transition.step) + 1} of {len(transition.steps)}"
-    title = TITLES[transition.step]
-    if transition.aborted:
+    place = f"step {rollout.steps.index(rollout.step) + 1} of {len(rollout.steps)}"
+    title = TITLES[rollout.step]
+    if rollout.aborted:
         return f"aborting: {title.replace('old', 'abandoned').replace('new', 'former')}"
-    return f"{place} ({transition.step}): {title}"
+    return f"{place} ({rollout.step}): {title}"

@@ -8,7 +8,7 @@ from dataclasses import replace
 from mesh.documents.codec import decode
 from mesh.documents.kubernetes import to_kubernetes
 from mesh.documents.ownership import MIRROR, SOURCE_KIND, is_from_kubernetes, source_namespace, without_source
-from mesh.kinds.security.transition import Transition
+from mesh.kinds.security.rollout import Rollout
 from mesh.redaction import redact_resource
 from mesh.resource import ORIGIN, Resource, ResourceKey
 from raftmesh.cli.errors import CommandError
@@ -31,10 +31,10 @@ def awaited(state: MeshState, wanted: Wanted) -> Wanted:
     return {key: each for key, each in wanted.items() if is_there(key) and operations(state, {key: each})}
 
 
-def is_ahead(state: MeshState, transition: Transition) -> bool:
+def is_ahead(state: MeshState, rollout: Rollout) -> bool:
     """Return whether an operator has begun to apply the next step, for a command that has ended since."""
-    later = next_step(transition)
-    differing = awaited(state, wanted_resources(state, transition)).keys()
+    later = next_step(rollout)
+    differing = awaited(state, wanted_resources(state, rollout)).keys()
     return bool(later and differing) and differing.isdisjoint(awaited(state, wanted_resources(state, later)))
 
 

@@ -1,6 +1,6 @@
-"""The transition by which zones return to the CA of a restored Global, for `raftmesh zone confirm` (ADR 69).
+"""The rollout by which zones return to the CA of a restored Global, for `raftmesh zone confirm` (ADR 69).
 
-Global lacks the CA that the zones use, so they report its certificate. The record of the transition is the only
+Global lacks the CA that the zones use, so they report its certificate. The record of the rollout is the only
 resource that changes on Global: the zones get the CA itself when their held differences are released, between the
 first two steps.
 """
@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from kds.rules.held_changes import RETURN
 from mesh.formats.pem import certificates_in
-from mesh.kinds.security.transition import RECORD, Side, Step, Transition, transition_of
+from mesh.kinds.security.rollout import RECORD, Issuer, Rollout, Step, rollout_of
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.identity.beginnings import has_cross_mesh_gateway
 from raftmesh.cli.identity.driver import Driver
@@ -36,7 +36,7 @@ class Return:
 
     mesh: str
     zones: frozenset[str]
-    transition: Transition
+    rollout: Rollout
     driver: Driver
 
     def trust(self, timeout_s: float, *, force: bool) -> None:
@@ -46,14 +46,14 @@ class Return:
 
     def finish(self, timeout_s: float, *, force: bool) -> None:
         """Do the steps after that."""
-        if self.zones or not self.transition.has_dropped:
+        if self.zones or not self.rollout.has_dropped:
             self._apply("issue", timeout_s, force)
         self._apply("drop", timeout_s, force)
         self.driver.write(self.driver.read(()), None)
 
     def _apply(self, step: Step, timeout_s: float, force: bool) -> None:
         print(f"mesh {self.mesh!r}, {_TITLES[step]}", file=sys.stderr, flush=True)
-        written = self.driver.write(self.driver.read(()), replace(self.transition, step=step))
+        written = self.driver.write(self.driver.read(()), replace(self.rollout, step=step))
         assert written is not None
         self.driver.wait(written, timeout_s, "all" if force else "offline")
 
@@ -71,7 +71,7 @@ def returns_of(client: Client, links: Sequence[Mapping[str, Any]]) -> list[Retur
             continue
         driver = Driver(client, mesh, of_kuma)
         state = driver.read(("MeshGateway",))
-        own, running = certificates_in(enabled_roots(state.view, mesh)), transition_of(state.view, mesh)
+        own, running = certificates_in(enabled_roots(state.view, mesh)), rollout_of(state.view, mesh)
         zones = frozenset(zone for zone, pem in held.items() if certificates_in(pem) != own)
         if running is not None and running.command != RETURN:
             if zones:
@@ -80,7 +80,7 @@ def returns_of(client: Client, links: Sequence[Mapping[str, Any]]) -> list[Retur
                     "first. The zones hold its steps, so their proxies are not affected"
                 )
         elif own and (zones or running is not None):
-            known = running or Transition(RETURN, Side(), Side(), cross_mesh=has_cross_mesh_gateway(state))
+            known = running or Rollout(RETURN, Issuer(), Issuer(), cross_mesh=has_cross_mesh_gateway(state))
             roots = certificates_in(known.roots.encode(), *held.values(), *own)
             returns.append(Return(mesh, zones, replace(known, roots=b"".join(roots).decode()), driver))
     return returns

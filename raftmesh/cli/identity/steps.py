@@ -1,4 +1,4 @@
-"""The transaction of each step of a transition (mesh/kinds/security/transition.py). Pure.
+"""The transaction of each step of a rollout (mesh/kinds/security/rollout.py). Pure.
 
 A step is described by the resources that it needs, not by changes. So it can be written from any state, and to abort is
 to exchange the old side and the new one.
@@ -17,7 +17,7 @@ from mesh.documents.codec import decode, to_document
 from mesh.documents.ownership import SOURCE_KIND
 from mesh.formats.go_templates import TemplateError
 from mesh.kinds.security.meshidentity import MANAGER, origin_of
-from mesh.kinds.security.transition import RECORD, Side, Step, Transition
+from mesh.kinds.security.rollout import RECORD, Issuer, Rollout, Step
 from mesh.naming import kri_of
 from mesh.proxies.identity import trust_domain
 from mesh.resource import MANAGED_BY, Resource, ResourceKey
@@ -57,44 +57,44 @@ class MeshState(NamedTuple):
         """Return the zone of a proxy."""
         return self.zone or resource.zone
 
-    def at(self, transition: Transition, step: Step) -> MeshState:
+    def at(self, rollout: Rollout, step: Step) -> MeshState:
         """Return the state as a step would leave it, without what controllers add."""
-        wanted = wanted_resources(self, replace(transition, step=step))
+        wanted = wanted_resources(self, replace(rollout, step=step))
         changes = [(key, decode(document) if document else None) for key, document in wanted.items()]
         return self._replace(view=self.view.with_changes(self.view.index, changes)[0])
 
 
-def next_step(transition: Transition) -> Transition | None:
-    """Return the transition at its next step; None after the last."""
-    later = transition.steps[transition.steps.index(transition.step) + 1 :]
-    return replace(transition, step=later[0]) if later else None
+def next_step(rollout: Rollout) -> Rollout | None:
+    """Return the rollout at its next step; None after the last."""
+    later = rollout.steps[rollout.steps.index(rollout.step) + 1 :]
+    return replace(rollout, step=later[0]) if later else None
 
 
-def abort_step(transition: Transition) -> Transition:
+def abort_step(rollout: Rollout) -> Rollout:
     """Return the step that leads back to the old issuer. Raises CommandError once that is gone."""
-    if transition.has_dropped:
+    if rollout.has_dropped:
         raise CommandError("--abort: the old issuer is already dropped; run the command without it to finish")
-    step: Step = "issue" if transition.step == "issue" else "drop"
-    return replace(transition, old=transition.new, new=transition.old, step=step, aborted=True)
+    step: Step = "issue" if rollout.step == "issue" else "drop"
+    return replace(rollout, old=rollout.new, new=rollout.old, step=step, aborted=True)
 
 
-def wanted_resources(state: MeshState, transition: Transition | None) -> Wanted:
-    """Return the resources of a step, with its record; for None, the end of the transition."""
-    if transition is None:
+def wanted_resources(state: MeshState, rollout: Rollout | None) -> Wanted:
+    """Return the resources of a step, with its record; for None, the end of the rollout."""
+    if rollout is None:
         return dict([_secret(state, RECORD, None)])
-    old, new = transition.old, transition.new
-    issuing, idle = (old, new) if transition.step in ("prepare", "trust") else (new, old)
-    kept = Side() if transition.has_dropped else idle
+    old, new = rollout.old, rollout.new
+    issuing, idle = (old, new) if rollout.step in ("prepare", "trust") else (new, old)
+    kept = Issuer() if rollout.has_dropped else idle
     wanted: Wanted = {}
     if old.backend != new.backend:
         wanted[state.resource.key] = _with_backend(state.resource, issuing.backend or kept.backend)
     for identity in issuing.identities:
-        wanted |= _of_identity(state, identity, identity, is_announced=not transition.has_dropped)
+        wanted |= _of_identity(state, identity, identity, is_announced=not rollout.has_dropped)
     for identity in idle.identities:
-        unselecting = None if transition.has_dropped else _without(identity, "selector")
-        wanted |= _of_identity(state, identity, unselecting, is_announced=not transition.has_dropped)
+        unselecting = None if rollout.has_dropped else _without(identity, "selector")
+        wanted |= _of_identity(state, identity, unselecting, is_announced=not rollout.has_dropped)
     secrets = {**dict.fromkeys(idle.secrets), **kept.secrets, **issuing.secrets}
-    secrets[RECORD] = base64.b64encode(msgspec.json.encode(transition)).decode()
+    secrets[RECORD] = base64.b64encode(msgspec.json.encode(rollout)).decode()
     return wanted | dict(_secret(state, name, data) for name, data in secrets.items())
 
 
@@ -113,10 +113,10 @@ def operations(state: MeshState, resources: Wanted) -> list[Document]:
     return result
 
 
-def undone(state: MeshState, transition: Transition) -> list[str]:
+def undone(state: MeshState, rollout: Rollout) -> list[str]:
     """The resources that are not as a written step needs them: somebody applied older ones, or a zone has joined."""
-    needed = wanted_resources(state, transition).items()
-    checked = {key: each for key, each in needed if key.kind != "MeshTrust" or transition.step != "prepare"}
+    needed = wanted_resources(state, rollout).items()
+    checked = {key: each for key, each in needed if key.kind != "MeshTrust" or rollout.step != "prepare"}
     documents = (each.get("resource", each) for each in operations(state, checked))
     return [f'{each["type"]} "{each["name"]}"' for each in documents]
 

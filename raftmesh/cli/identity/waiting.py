@@ -1,4 +1,4 @@
-"""What a step of a transition waits for. Pure; no step ends because time has passed."""
+"""What a step of a rollout waits for. Pure; no step ends because time has passed."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from cp.write.lost_identities import some_of
 from mesh.kinds.base import required
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.security.meshidentity import MESH_IDENTITY, origin_name, origin_of
-from mesh.kinds.security.transition import Transition
+from mesh.kinds.security.rollout import Rollout
 from mesh.naming import domain_prefix, kri_of
 from mesh.proxies.coverage import intended_identity, needs_identity
 from mesh.proxies.identity import valid_id
@@ -29,26 +29,26 @@ OFFLINE = "not connected, but perhaps still serving (--ignore-offline continues 
 HELD = "held after a restore, and sent no step; see `raftmesh cluster held` in their zone"
 
 
-def wait_reasons(state: MeshState, transition: Transition, ignored: Ignored = "none") -> list[str]:
+def wait_reasons(state: MeshState, rollout: Rollout, ignored: Ignored = "none") -> list[str]:
     """Return why the next step must not be written yet, as phrases; none if it may."""
     reasons: list[str] = []
-    if transition.step == "prepare":
-        reasons += [*_await_cas(state, transition), *_services(state, transition)]
-    elif transition.step == "drop":
-        reasons += _left_trusts(state, transition)
+    if rollout.step == "prepare":
+        reasons += [*_await_cas(state, rollout), *_services(state, rollout)]
+    elif rollout.step == "drop":
+        reasons += _left_trusts(state, rollout)
     late: dict[str, list[str]] = {}
-    for insight in _insights(state, transition) if ignored != "all" else ():
-        reason = _lateness(state, transition, insight)
+    for insight in _insights(state, rollout) if ignored != "all" else ():
+        reason = _lateness(state, rollout, insight)
         if reason and not (ignored == "offline" and reason == OFFLINE):
             where = f" of zone {insight.zone}" if state.on_global else ""
             late.setdefault(reason, []).append(insight.display_name + where)
     return reasons + [f"{some_of(names)}: {reason}" for reason, names in late.items()]
 
 
-def held_proxies(state: MeshState, transition: Transition) -> list[str]:
-    """The connected proxies that keep a newer configuration after a restore. Repeating a transition does not release
+def held_proxies(state: MeshState, rollout: Rollout) -> list[str]:
+    """The connected proxies that keep a newer configuration after a restore. Repeating a rollout does not release
     them, because it creates another CA than they have."""
-    streams = ((each.display_name, newest(each)) for each in _insights(state, transition))
+    streams = ((each.display_name, newest(each)) for each in _insights(state, rollout))
     holds = ((name, each.status.held) for name, each in streams if each and is_open(each) and each.status)
     return [name for name, hold in holds if hold is not None and hold.reason == DIFFERS]
 
@@ -59,17 +59,17 @@ def failure_message(identity: Resource) -> str:
     return next((each.message for each in conditions if each.status == "False"), "")
 
 
-def _insights(state: MeshState, transition: Transition) -> Iterator[Resource]:
-    yield from state.view.list("DataplaneInsight", None if transition.cross_mesh else state.mesh)
+def _insights(state: MeshState, rollout: Rollout) -> Iterator[Resource]:
+    yield from state.view.list("DataplaneInsight", None if rollout.cross_mesh else state.mesh)
     yield from state.view.list("ZoneEgressInsight")
 
 
-def _lateness(state: MeshState, transition: Transition, insight: Resource) -> str:
+def _lateness(state: MeshState, rollout: Rollout, insight: Resource) -> str:
     stream = newest(insight)
     if stream is None or (said_goodbye(insight) and not is_open(stream)):
         return ""
     status = stream.status
-    if status is None or transition.token not in status.applied_steps:
+    if status is None or rollout.token not in status.applied_steps:
         if not is_open(stream):
             return OFFLINE
         if status is not None and status.held is not None:
@@ -78,7 +78,7 @@ def _lateness(state: MeshState, transition: Transition, insight: Resource) -> st
             return "rejects its configuration; see `raftmesh inspect dataplane NAME --type status`"
         return "not applied yet"
     proxy = DATAPLANE.get(state.view, state.mesh, insight.name) if insight.mesh == state.mesh else None
-    if transition.step == "issue" and proxy is not None and needs_identity(proxy):
+    if rollout.step == "issue" and proxy is not None and needs_identity(proxy):
         identity = intended_identity(state.view, proxy, on_global=state.on_global)
         issuer = insight.spec.mtls.issued_backend if insight.spec.mtls else ""
         if identity is not None and issuer != kri_of(identity):
@@ -86,11 +86,11 @@ def _lateness(state: MeshState, transition: Transition, insight: Resource) -> st
     return ""
 
 
-def _await_cas(state: MeshState, transition: Transition) -> Iterator[str]:
-    if transition.new.backend and not enabled_roots(state.view, state.mesh):
+def _await_cas(state: MeshState, rollout: Rollout) -> Iterator[str]:
+    if rollout.new.backend and not enabled_roots(state.view, state.mesh):
         yield "the Mesh's CA has not been created yet"
     zones = {state.zone} if state.zone else {each.zone for each in state.all("Dataplane")}
-    for name in (each["name"] for each in transition.new.identities):
+    for name in (each["name"] for each in rollout.new.identities):
         identity = MESH_IDENTITY.get(state.view, state.mesh, name)
         if identity is None:
             yield f'MeshIdentity "{name}" was deleted; use --abort'
@@ -101,7 +101,7 @@ def _await_cas(state: MeshState, transition: Transition) -> Iterator[str]:
                 f"{failure_message(identity) or 'see its status there'}"
             )
     domains = tuple(domain_prefix(each.spec.trust_domain) for each in state.all("MeshTrust"))
-    leaving = {each["name"] for each in transition.old.identities}
+    leaving = {each["name"] for each in rollout.old.identities}
     for proxy in filter(needs_identity, state.all("Dataplane")) if leaving else ():
         own = _spiffe_id(state, proxy)
         if own and not own.startswith(domains):  # e.g. of SPIRE
@@ -109,9 +109,9 @@ def _await_cas(state: MeshState, transition: Transition) -> Iterator[str]:
             return
 
 
-def _services(state: MeshState, transition: Transition) -> Iterator[str]:
+def _services(state: MeshState, rollout: Rollout) -> Iterator[str]:
     """The MeshServices that do not list the coming identities of their proxies."""
-    engine, after, late = Engine(state.view), state.at(transition, "drop"), {}
+    engine, after, late = Engine(state.view), state.at(rollout, "drop"), {}
     for service in state.all("MeshService"):
         selector = engine.get(service_selector, state.mesh, service.name)
         listed = service.spec.identities or ()
@@ -134,8 +134,8 @@ def _spiffe_id(state: MeshState, proxy: Resource) -> str:
     return valid_id(identity, proxy, state.zone_of(proxy)) if identity is not None else ""
 
 
-def _left_trusts(state: MeshState, transition: Transition) -> Iterator[str]:
-    gone = {each["name"] for each in transition.old.identities}
+def _left_trusts(state: MeshState, rollout: Rollout) -> Iterator[str]:
+    gone = {each["name"] for each in rollout.old.identities}
     alive = {kri_of(each) for each in state.all("MeshIdentity")}
     for trust in state.all("MeshTrust"):
         if (origin := origin_of(trust)) and origin not in alive and origin_name(trust) in gone:

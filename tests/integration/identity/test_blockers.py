@@ -1,4 +1,4 @@
-"""Transitions that would break something do not begin, and no step ends before every proxy has applied it."""
+"""Rollouts that would break something do not begin, and no step ends before every proxy has applied it."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import time
 import pytest
 
 from chaos.stored_resources import view_of
-from mesh.kinds.security.transition import Side, Transition
+from mesh.kinds.security.rollout import Issuer, Rollout
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.identity.beginnings import Replacement, rotation, to_identity
 from raftmesh.cli.identity.blockers import find_blockers
@@ -53,9 +53,9 @@ IN_FILES = with_backend(type="provided", conf={"cert": {"file": "/ca.pem"}, "key
 
 
 def found(*documents: Document, to: Document | None = None, keep_mtls: bool = False) -> list[str]:
-    transition = to_identity(state := state_of(*documents), to, keep_mtls=keep_mtls)
-    assert transition is not None
-    return list(find_blockers(state, transition))
+    rollout = to_identity(state := state_of(*documents), to, keep_mtls=keep_mtls)
+    assert rollout is not None
+    return list(find_blockers(state, rollout))
 
 
 @pytest.mark.parametrize(
@@ -134,7 +134,7 @@ def insight(*steps: str, mesh: str = "default", **stream: str) -> Document:
 
 
 def test_a_proxy_that_is_held_after_a_restore_is_named() -> None:
-    step, document = Transition("rotate-ca", Side(), Side(), "trust", "now"), insight()
+    step, document = Rollout("rotate-ca", Issuer(), Issuer(), "trust", "now"), insight()
     assert not held_proxies(state_of(document), step)
     document["subscriptions"][0]["status"]["held"] = {"reason": "differs"}
     assert held_proxies(state_of(document), step) == ["web"]
@@ -142,7 +142,7 @@ def test_a_proxy_that_is_held_after_a_restore_is_named() -> None:
 
 
 def test_who_is_waited_for() -> None:
-    step = Transition("rotate-ca", Side(), Side(), "issue", "now")
+    step = Rollout("rotate-ca", Issuer(), Issuer(), "issue", "now")
     assert not wait_reasons(state_of(insight("now")), step)
     assert wait_reasons(state_of(insight("earlier")), step, "offline") == ["web: not applied yet"]
     assert not wait_reasons(state_of(insight("earlier")), step, "all")
@@ -155,4 +155,4 @@ def test_who_is_waited_for() -> None:
     assert "no certificate of MeshIdentity" in wait_reasons(state_of(insight("now"), identity()), step)[0]
     elsewhere = state_of(insight(mesh="other"))
     assert not wait_reasons(elsewhere, step)
-    assert wait_reasons(elsewhere, Transition("rotate-ca", Side(), Side(), "issue", "now", cross_mesh=True))
+    assert wait_reasons(elsewhere, Rollout("rotate-ca", Issuer(), Issuer(), "issue", "now", cross_mesh=True))

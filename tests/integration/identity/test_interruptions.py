@@ -1,6 +1,6 @@
-"""Every prefix of every transition: it can be continued or aborted, and all proxies reach each other meanwhile.
+"""Every prefix of every rollout: it can be continued or aborted, and all proxies reach each other meanwhile.
 
-A real worker and the real command run each transition, and every view is kept. A step is only written once all proxies
+A real worker and the real command run each rollout, and every view is kept. A step is only written once all proxies
 have applied the one before. So a client and a server may each be at any view from the end of one step to the end of
 the next; each such pair must complete a handshake, by the configuration and the certificates of those views.
 """
@@ -19,7 +19,7 @@ from cryptography import x509
 from cp.pki.certificates.issuer import Handle, signer_of
 from cp.pki.certificates.renewal_schedule import Entry
 from cp.pki.certificates.x509 import Ca, is_issued_by
-from mesh.kinds.security.transition import rotating_roots, transition_of
+from mesh.kinds.security.rollout import rollout_of, rotating_roots
 from mesh.resource import MANAGED_BY
 from mesh.view import View
 from raftmesh.cli.identity.driver import Driver
@@ -155,8 +155,8 @@ async def test_every_prefix(
         assert contents(views[-1]) == contents(views[0]), f"aborted after {prefix} steps"
     await finish()
 
-    steps = [list(each) for _, each in groupby(views, lambda view: transition_of(view, MESH))]
+    steps = [list(each) for _, each in groupby(views, lambda view: rollout_of(view, MESH))]
     for before, step in pairwise(steps):
         assert not list(failures([before[-1], *step]))
-    assert transition_of(views[-1], MESH) is None
+    assert rollout_of(views[-1], MESH) is None
     assert len(list(failures([views[0], views[-1]]))) == 2, "without the steps, neither end accepts the other"

@@ -1,4 +1,4 @@
-"""Identities across zones: transitions that Global leads, and calls between raftmesh and a real zone of Kuma."""
+"""Identities across zones: rollouts that Global leads, and calls between raftmesh and a real zone of Kuma."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def directory() -> Iterator[Path]:
         yield Path(name)
 
 
-async def test_global_leads_both_zones_through_each_transition(
+async def test_global_leads_both_zones_through_each_rollout(
     directory: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("cp.proxies.lifecycle.reporting.URGENT_INTERVAL_S", 0.1)

@@ -24,7 +24,7 @@ async def command(api: str, *arguments: str) -> int:
 
 
 async def carry_out(api: str, *arguments: str) -> None:
-    """Run a transition, which must succeed."""
+    """Run a rollout, which must succeed."""
     assert await command(api, *arguments, "--yes", f"--timeout={DEADLINE_S}s") == 0
 
 

@@ -14,7 +14,7 @@ from mesh.formats.pem import certificates_in
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.security.meshidentity import MESH_IDENTITY, MESH_TRUST
 from mesh.kinds.security.revoked_instances import RevokedInstance, revoked_instances
-from mesh.kinds.security.transition import transition_of
+from mesh.kinds.security.rollout import rollout_of
 from mesh.proxies.coverage import allows_plain_text
 from mesh.proxies.identity import announced_ids, identities_selecting, identity_for, is_in_use, valid_id
 from xds.engine import Context, derivation
@@ -43,7 +43,7 @@ def spiffe_of(ctx: Context, mesh: str, name: str, zone: str) -> Spiffe | None:
     if dataplane is None:
         return None
     identity = identity_for(ctx, dataplane)
-    if identity is None and (announcing := identities_selecting(ctx, dataplane)) and transition_of(ctx, mesh):
+    if identity is None and (announcing := identities_selecting(ctx, dataplane)) and rollout_of(ctx, mesh):
         identity = announcing[0]  # a zone that catches up may have only a part of a step
     if identity is None:
         return None
@@ -119,4 +119,4 @@ def _security(ctx: Context, mesh: str, spiffe: Spiffe | None, unified: bool) -> 
 
 def _is_mixed_by_hand(ctx: Context, mesh: str) -> bool:
     """Whether servers may change to a SPIFFE ID that their clients were not told of before (docs/adr/0038)."""
-    return transition_of(ctx, mesh) is None and any(map(is_in_use, MESH_IDENTITY.list(ctx, mesh)))
+    return rollout_of(ctx, mesh) is None and any(map(is_in_use, MESH_IDENTITY.list(ctx, mesh)))

@@ -16,8 +16,8 @@ from mesh.kinds.base import required
 from mesh.kinds.mesh import EXTERNAL_TYPES, MESH, external_roots
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.meshgateway import MESH_GATEWAY, MeshGateway
+from mesh.kinds.security.rollout import rotating_roots
 from mesh.kinds.security.secrets import SECRET
-from mesh.kinds.security.transition import rotating_roots
 from mesh.policy.matching.proxy import gateway_for, item_of
 from mesh.proxies.host_addresses import ip_of
 from mesh.proxies.identity import zone_of_proxy

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from chaos.stored_resources import resource
 from mesh.documents.codec import decode
-from mesh.kinds.security.transition import Side, Transition
+from mesh.kinds.security.rollout import Issuer, Rollout
 from mesh.view import View
 from raftmesh.cli.identity.driver import Driver
 from raftmesh.cli.identity.steps import MeshState
@@ -35,18 +35,18 @@ class OnView(Driver):
     def read(self, more: Iterable[str] = ()) -> MeshState:
         return self.state
 
-    def write(self, state: MeshState, transition: Transition | None, *, dry_run: bool = False) -> Transition:
-        assert transition is not None
-        written = replace(transition, token=transition.token + "+")
+    def write(self, state: MeshState, rollout: Rollout | None, *, dry_run: bool = False) -> Rollout:
+        assert rollout is not None
+        written = replace(rollout, token=rollout.token + "+")
         self.state = state.at(written, written.step)
         return written
 
 
 @pytest.mark.slow
-def test_a_zone_that_reports_its_ca_late_does_not_stop_a_transition() -> None:
+def test_a_zone_that_reports_its_ca_late_does_not_stop_a_rollout() -> None:
     driver = OnView(MeshState(View.of([resource({"type": "Mesh", "name": "m"})]), "m", ""))
     step = driver.write(
-        driver.state, Transition("migrate-identity", Side(), Side(identities=(IDENTITY,)), "trust")
+        driver.state, Rollout("migrate-identity", Issuer(), Issuer(identities=(IDENTITY,)), "trust")
     )
     view, trust = driver.state.view, decode(TRUST)
     driver.state = driver.state._replace(view=view.with_changes(view.index, [(trust.key, trust)])[0])

@@ -11,7 +11,7 @@ import pytest
 from kds.apply.lists import Message, ReceivedCopies
 from kds.rules.held_changes import RETURN, Age, LinkHold
 from kds.rules.incoming import FromZone
-from mesh.kinds.security.transition import RECORD, Side, Transition
+from mesh.kinds.security.rollout import RECORD, Issuer, Rollout
 from mesh.resource import K8S_NAMESPACE, Resource
 from mesh.view import View
 from tests.support.kds.rules.known_global import DATAPLANE, KEY, MESH, MTLS, resource
@@ -22,7 +22,7 @@ def secret(name: str, value: bytes) -> Resource:
 
 
 def record(command: str) -> Resource:
-    return secret(RECORD, msgspec.json.encode(Transition(command, Side(), Side())))
+    return secret(RECORD, msgspec.json.encode(Rollout(command, Issuer(), Issuer())))
 
 
 CA = secret("default.ca-builtin-key-ca-1", b"newer")

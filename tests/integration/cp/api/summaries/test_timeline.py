@@ -8,7 +8,7 @@ import msgspec
 
 from chaos.stored_resources import transaction_of
 from cp.runtime.provenance import ACTOR
-from mesh.kinds.security.transition import RECORD, Side, Transition
+from mesh.kinds.security.rollout import RECORD, Issuer, Rollout
 from raftstore.codec import encode_txn, join_batch
 from tests.support.cp.worker import Api
 from tests.support.identity.documents import MTLS, identity, mesh, secret
@@ -62,7 +62,7 @@ async def test_undoing_a_commit_leaves_other_resources_and_warns_of_later_change
 
 async def test_the_steps_of_a_migration_cannot_be_undone(api: Api) -> None:
     before = await write(api, mesh(**MTLS))
-    record = secret(RECORD, msgspec.json.encode(Transition("migrate-identity", Side(), Side())))
+    record = secret(RECORD, msgspec.json.encode(Rollout("migrate-identity", Issuer(), Issuer())))
     step = await write(api, identity(), record)
     await write(api, timeout("a", "1s"))
     commits = (await api.get("/history/commits?automatic=false&size=3")).json["items"]

@@ -1,4 +1,4 @@
-"""The record of a transition: the proxies of a mesh move from one issuer of certificates to another (docs/adr/0039).
+"""The record of a rollout: the proxies of a mesh move from one issuer of certificates to another (docs/adr/0039).
 
     step       certificates come from    proxies trust
     prepare    the old issuer            the old one; zones create the CA of the new one
@@ -19,16 +19,18 @@ import msgspec
 
 from mesh.reader import Reader
 
-RECORD = "identity-transition"
+RECORD = "identity-transition"  # stored in logs and sent to zones, so it must not change
 Step = Literal["prepare", "trust", "issue", "drop", "verify"]
 STEPS: tuple[Step, ...] = get_args(Step)
 
 
-class Side(msgspec.Struct, frozen=True):
-    """What issues certificates before or after a transition.
+class Issuer(msgspec.Struct, frozen=True):
+    """The resources that issue certificates before or after a rollout.
 
-    backend: the enabled entry of `Mesh.mtls.backends`. secrets: name -> base64, of Secrets that come and go with it.
-    identities: documents of MeshIdentities.
+    Attributes:
+        backend: The enabled entry of `Mesh.mtls.backends`.
+        secrets: The Secrets that are created and deleted with this issuer, as base64 data by name.
+        identities: MeshIdentity documents.
     """
 
     backend: dict[str, Any] | None = None
@@ -36,13 +38,20 @@ class Side(msgspec.Struct, frozen=True):
     identities: tuple[dict[str, Any], ...] = ()
 
 
-class Transition(msgspec.Struct, frozen=True, rename="camel"):
-    """command: that continues it. token: differs for each written step; proxies acknowledge it. roots: PEM of both
-    CAs, if that of `Mesh.mtls` is replaced. cross_mesh: proxies of other meshes depend on this CA."""
+class Rollout(msgspec.Struct, frozen=True, rename="camel"):
+    """A rollout at one of its steps.
+
+    Attributes:
+        command: The command that starts this type of rollout, such as "rotate-ca".
+        token: A random value that changes whenever a step is written. Proxies acknowledge the step with it.
+        roots: The certificates (PEM) of both CAs, if the CA of `Mesh.mtls` is replaced.
+        cross_mesh: Whether proxies of other meshes depend on this CA, and must acknowledge the steps too.
+        aborted: Whether the rollout is being reverted; `old` and `new` have then been swapped.
+    """
 
     command: str
-    old: Side
-    new: Side
+    old: Issuer
+    new: Issuer
     step: Step = "prepare"
     token: str = ""
     roots: str = ""
@@ -60,31 +69,31 @@ class Transition(msgspec.Struct, frozen=True, rename="camel"):
         return self.step in ("drop", "verify")
 
 
-def transition_of(reader: Reader, mesh: str) -> Transition | None:
-    """Return the transition that is under way in a mesh."""
+def rollout_of(reader: Reader, mesh: str) -> Rollout | None:
+    """Return the rollout that is under way in a mesh."""
     record = reader.get("Secret", mesh, RECORD)
-    return None if record is None else parse_transition(record.spec.value())
+    return None if record is None else parse_rollout(record.spec.value())
 
 
-def parse_transition(value: bytes) -> Transition | None:
-    """Return the transition in the value of a Secret; None for anything else."""
+def parse_rollout(value: bytes) -> Rollout | None:
+    """Return the rollout in the value of a Secret; None for anything else."""
     try:
-        return msgspec.json.decode(value, type=Transition)
+        return msgspec.json.decode(value, type=Rollout)
     except (ValueError, RecursionError, msgspec.DecodeError):
         return None
 
 
 def rotating_roots(reader: Reader, mesh: str) -> bytes:
     """Return the CAs (PEM) that proxies trust while that of `Mesh.mtls` is being replaced; b"" otherwise."""
-    transition = transition_of(reader, mesh)
-    return transition.roots.encode() if transition is not None and not transition.has_dropped else b""
+    rollout = rollout_of(reader, mesh)
+    return rollout.roots.encode() if rollout is not None and not rollout.has_dropped else b""
 
 
 def is_trusted(reader: Reader, mesh: str, backend: str) -> bool:
     """Return whether a rotation has sent proxies the CA of a backend, so that the Mesh may change to it."""
-    transition = transition_of(reader, mesh)
-    if transition is None or not transition.roots or transition.step not in ("trust", "issue"):
+    rollout = rollout_of(reader, mesh)
+    if rollout is None or not rollout.roots or rollout.step not in ("trust", "issue"):
         return False
     return any(
-        side.backend and side.backend.get("name") == backend for side in (transition.old, transition.new)
+        issuer.backend and issuer.backend.get("name") == backend for issuer in (rollout.old, rollout.new)
     )
