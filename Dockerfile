@@ -1,4 +1,4 @@
-# One image for the control plane, the data-plane runner, and the init container of a pod (docs/installation.md).
+# One image for the control plane, the data-plane runner, and the init container of a pod (docs/start/installation.md).
 #
 # BASE is any image with Python 3.11 or newer and `venv`; if no image can be pulled, compose/base.sh
 # creates one from Debian's packages. If compose/wheels.sh has built the wheels, the build needs

@@ -123,7 +123,7 @@ pytest = tmp=$$(mktemp -d /tmp/test-XXXX); $(BIN)/python -m pytest $(3) \
 integration: setup ## run the integration tests, with real sockets, replicas and Envoys
 	$(call pytest,3,not slow,tests/integration)
 
-# The real OPA, for the tests of MeshOPA (docs/opa.md). If it cannot be installed, they are skipped.
+# The real OPA, for the tests of MeshOPA (docs/security/opa.md). If it cannot be installed, they are skipped.
 export OPA_TOOLS ?= $(abspath .venv-opa)
 WITH_OPA = PATH=$(OPA_TOOLS)/bin:$$PATH
 
@@ -159,7 +159,7 @@ test-wheel: setup ## build the wheel, and run the demo from fresh environments o
 	PYTHON=$(BIN)/python scripts/wheel.sh $$dist && scripts/test_wheel.sh $$dist/*.whl
 
 .PHONY: release
-release: setup ## make a release in dist/, with its commit and tag: VERSION=0.3.0 (docs/releasing.md)
+release: setup ## make a release in dist/, with its commit and tag: VERSION=0.3.0 (docs/development/releasing.md)
 	VENV=$(VENV) scripts/release.sh $(VERSION)
 
 .PHONY: conformance
@@ -252,7 +252,7 @@ test-some-applications:
 applications: setup opa ## as root, compare real software with and without the mesh: [ARGS="websocket --path zones"]
 	@$(call where_possible,$@,$(BIN)/python -m tests.applications $(ARGS))
 
-# The programs of Kubernetes (docs/kubernetes-rig.md). If they cannot be installed, the tests are skipped.
+# The programs of Kubernetes (docs/development/kubernetes-rig.md). If they cannot be installed, the tests are skipped.
 KUBE_TOOLS ?= $(abspath .venv-kubernetes)
 ON_KUBERNETES = export KUBE_TOOLS=$(KUBE_TOOLS); [ $$(id -u) != 0 ] || tests/support/kubernetes/cluster.sh tools /tmp;
 

@@ -37,8 +37,9 @@ nav:
   - start/first-call.md
   - start/cluster.md
   - start/kuma-zones.md
-  - installation.md
-  - gui.md
+  - start/installation.md
+  - start/compose.md
+  - start/*
 - Concepts:
   - concepts/README.md
   - concepts/proxies.md
@@ -50,7 +51,7 @@ nav:
   - concepts/identity.md
   - concepts/zones.md
   - concepts/log.md
-  - glossary.md
+  - concepts/glossary.md
 - How-to guides:
   - howto/README.md
   - Step by step:
@@ -73,62 +74,62 @@ nav:
     - howto/upgrade.md
     - howto/why-a-request-fails.md
     - howto/*
-  - Operating:
-    - operations.md
-    - kubernetes-operations.md
-    - zones.md
-    - kubernetes.md
-    - kubernetes-resources.md
-    - kubernetes-sidecars.md
-    - kubernetes-pods.md
-    - on-demand.md
-    - global-rate-limits.md
-    - opa.md
-    - proxyless.md
-    - observability.md
-    - traffic.md
-    - troubleshooting.md
-    - tap.md
-    - bug-reports.md
-    - guards.md
-    - compose.md
-    - migration.md
-  - Security:
-    - identity.md
-    - external-authorities.md
-    - tokens.md
-    - binding-policies.md
-    - end-users.md
-    - audit.md
-    - roles.md
-    - security-profile.md
-    - confinement.md
-    - encryption.md
-    - threat-model.md
-    - SECURITY.md
+- Operations:
+  - operations/README.md
+  - operations/cluster.md
+  - operations/membership.md
+  - operations/recovery.md
+  - operations/backup.md
+  - operations/proxies.md
+  - operations/zones.md
+  - operations/*
+  - Traffic:
+    - traffic/*
+  - Observability:
+    - observability/troubleshooting.md
+    - observability/traffic.md
+    - observability/tap.md
+    - observability/monitoring.md
+    - observability/proxies.md
+    - observability/*
+- Kubernetes:
+  - kubernetes/README.md
+  - kubernetes/operations.md
+  - kubernetes/resources.md
+  - kubernetes/sidecars.md
+  - kubernetes/*
+- Security:
+  - security/profile.md
+  - security/mtls.md
+  - security/identity.md
+  - security/external-authorities.md
+  - security/tokens.md
+  - security/roles.md
+  - security/confinement.md
+  - security/binding-policies.md
+  - security/end-users.md
+  - security/opa.md
+  - security/audit.md
+  - security/encryption.md
+  - security/*
+  - SECURITY.md
 - Reference:
   - reference/README.md
   - Resource kinds:
     - reference/kinds/*
   - reference/*
-  - cli.md
-  - api.md
-  - client.md
-  - rights.md
-  - compatibility.md
+  - Interfaces:
+    - interfaces/gui.md
+    - interfaces/cli.md
+    - interfaces/*
+  - Kuma:
+    - kuma/*
   - CHANGELOG.md
 - Internals:
-  - design.md
-  - guarantees.md
-  - known-faults.md
-  - faults.md
-  - benchmarks.md
-  - crossings.md
-  - fault-matrix.md
-  - kubernetes-rig.md
-  - dependencies.md
-  - releasing.md
-  - CONTRIBUTING.md
-  - "*"
+  - design/README.md
+  - design/*
+  - Development:
+    - CONTRIBUTING.md
+    - development/*
   - Decision records:
     - adr/*

@@ -1,6 +1,6 @@
 """Validators of the store's guarantees: each checks a recorded history, and raises the error of a violation.
 
-docs/guarantees.md describes each guarantee under the same name. The validators are pure functions, for histories of
+docs/design/guarantees.md describes each guarantee by name. The validators are pure functions, for histories of
 unit tests, of the simulator and of real processes with injected faults. (Linearizable needs a search over concurrent
 calls, which the history checker of `chaos` does.)
 

@@ -1,4 +1,4 @@
-# The scenarios of docs/faults.md#outages: real replicas and Envoys under traffic, while the control plane is in trouble.
+# The scenarios of docs/development/faults.md#outages: real replicas and Envoys under traffic, while the control plane is in trouble.
 #
 #   compose/wheels.sh && docker build --tag raftmesh .         # at first, and after changes of the code
 #   .venv/bin/python -m chaos.outages --prepare                # for the scenarios with a wrong clock or an upgrade

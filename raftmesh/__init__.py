@@ -1,6 +1,6 @@
 """raftmesh: a service-mesh control plane for Envoy that needs no database.
 
-This package exports the Python client of its API (docs/client.md):
+This package exports the Python client of its API (docs/interfaces/client.md):
 
     import raftmesh
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # `make release VERSION=0.3.0`: set the version, write the changelog, build and test everything in dist/, then commit and
-# tag. Nothing is published. If a step fails, the checkout is as it was before. See docs/releasing.md.
+# tag. Nothing is published. If a step fails, the checkout is as it was before. See docs/development/releasing.md.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 version=${1:-} venv=${VENV:-.venv}
@@ -22,8 +22,8 @@ start_daemon
 sed -i "s/^version = .*/version = \"$version\"/" pyproject.toml
 sed -i "s/^RELEASE = .*/RELEASE = \"$version\"/" raftstore/build.py
 sed -i "s/^version: .*/version: $version/; s/^appVersion: .*/appVersion: \"$version\"/" deploy/raftmesh/Chart.yaml
-sed -i "s|/raftmesh:$current|/raftmesh:$version|" docs/kubernetes-operations.md
-sed -i "s|/opt/raftmesh-$current|/opt/raftmesh-$version|" docs/installation.md
+sed -i "s|/raftmesh:$current|/raftmesh:$version|" docs/kubernetes/operations.md
+sed -i "s|/opt/raftmesh-$current|/opt/raftmesh-$version|" docs/start/installation.md
 "$tools/bin/towncrier" build --yes --version "$version"
 
 rm -rf dist

@@ -1,6 +1,6 @@
 """Real Envoys with mTLS and the default policies, under this build, a former one and Kuma (KUMA_CP, KUMA_DP).
 
-RAFTMESH_BENCH_CASES names some of the cases, separated by commas. docs/benchmarks.md describes them.
+RAFTMESH_BENCH_CASES names some of the cases, separated by commas. docs/development/benchmarks.md describes them.
 """
 
 from __future__ import annotations

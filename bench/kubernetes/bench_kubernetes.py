@@ -1,4 +1,4 @@
-"""One replica of raftmesh, then one of Kuma, each installed by its chart on a real cluster (docs/kubernetes-rig.md).
+"""One raftmesh replica, then one of Kuma, installed by Helm on a real cluster (docs/development/kubernetes-rig.md).
 
 Kuma's chart comes from KUMA_CHART, and its programs from KUMA_CP, KUMA_DP and KUMACTL. RAFTMESH_BENCH_PROXIES is the
 number of simulated pods, and RAFTMESH_BENCH_MINUTES how long each side may take to configure them.

@@ -152,7 +152,7 @@ class Containers:
                 await asyncio.sleep(POLL_S)
 
     async def _sign_in(self, name: str) -> None:
-        """Get a token as docs/compose.md explains: in a replica's container, the command line is the administrator."""
+        """Get a token in a replica's container, where the command line is the administrator (docs/start/compose.md)."""
         command = ["raftmesh", "generate", "user-token", "--name", "chaos", "--group", "mesh-system:admin"]
         with contextlib.suppress(EngineError):  # the signing key does not exist yet
             token = await self.engine.run(await self.container(name), [*command, "--valid-for", "24h"])

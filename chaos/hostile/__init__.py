@@ -1,4 +1,4 @@
-"""Hostile peers: proxies, zones, a Global, users and strangers that attack real replicas (docs/threat-model.md).
+"""Hostile proxies, zones, a Global, users and strangers that attack real replicas (docs/security/threat-model.md).
 
 Each holds a valid but narrow credential, or none, and varies what it controls. Validators judge by effects, and share
 no code with the checks of the control plane. All inputs are harmless markers.

@@ -2,7 +2,7 @@
 
     python -m chaos.hostile.broken_builds NAME cp run ...     is `raftmesh cp run ...` of that build
 
-Each puts a fault of an earlier version back (docs/known-faults.md).
+Each puts a fault of an earlier version back (docs/development/known-faults.md).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The security guarantees of docs/guarantees.md, as the errors that validators raise."""
+"""The security guarantees of docs/design/guarantees.md, as the errors that validators raise."""
 
 from __future__ import annotations
 

@@ -23,7 +23,7 @@ from chaos.trials import until
 from cp.net.api_client import ApiClient
 from xds.server import ads_server as ads
 
-# As docs/threat-model.md lists them. The others of these paths check a credential in their body.
+# As docs/security/threat-model.md lists them. The others of these paths check a credential in their body.
 PUBLIC = re.compile(r"GET (/|/healthy|/ready|/docs|/gui(/.*)?)")
 METHODS = (
     f"/{ads.SERVICE}/{ads.DELTA_METHOD}",

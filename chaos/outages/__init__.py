@@ -1,1 +1,1 @@
-"""Faults of a control plane that is alive, under traffic through real Envoys (docs/faults.md#outages)."""
+"""Faults of a control plane that is alive, under traffic through real Envoys (docs/development/faults.md#outages)."""

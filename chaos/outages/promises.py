@@ -1,4 +1,4 @@
-"""The promises that the control plane causes no outage (docs/guarantees.md), each as the error that names it."""
+"""The promises that the control plane causes no outage (docs/design/guarantees.md), each as the error that names it."""
 
 from chaos.guarantees import Violation
 

@@ -1,4 +1,4 @@
-"""A simulation of proxies and the replicas that serve them, in virtual time (docs/faults.md, ADR 72).
+"""A simulation of proxies and the replicas that serve them, in virtual time (docs/development/faults.md, ADR 72).
 
     python -m chaos.proxies --seeds 20        random schedules, and how often each situation occurred
     python -m chaos.proxies --seed 7          one of them, with its trace

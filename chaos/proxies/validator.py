@@ -1,6 +1,6 @@
 """Compares where callers send requests with who is really alive. It reads neither the log nor a worker's state.
 
-The times are those of docs/guarantees.md, written down again: nothing is imported from the control plane. A limit runs
+The times are copied from docs/design/guarantees.md: nothing is imported from the control plane. A limit runs
 only while the control plane can act (`Cluster.steady_since`), and the caller can hear of it (`Proxy.in_touch_since`).
 """
 

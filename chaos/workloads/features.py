@@ -79,7 +79,7 @@ POLICIES: Mapping[str, Json] = {
 FEATURES = (*POLICIES, CACHE, IDENTITY)
 
 UNSUPPORTED: Mapping[Workload, frozenset[str]] = {
-    # These policies close its ports, and its runner has no cache (docs/proxyless.md).
+    # These policies close its ports, and its runner has no cache (docs/traffic/proxyless.md).
     Workload.PROXYLESS: frozenset({"MeshJWT", "MeshOPA", "MeshTLS", CACHE}),
 }
 

@@ -139,7 +139,7 @@ class SimCluster:
         self.replicas[number] = Replica(self, number)
 
     def restore(self) -> None:
-        """Replace the cluster by one that was restored from `backup` (docs/operations.md).
+        """Replace the cluster by one that was restored from `backup` (docs/operations/backup.md).
 
         It keeps its id, as a control plane without certificates does.
         """

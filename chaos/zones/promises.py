@@ -1,6 +1,6 @@
 """Validators of what a link guarantees: pure functions over the logs of both clusters.
 
-docs/guarantees.md describes each guarantee under the name of its error. They know of the links only the position that a
+docs/design/guarantees.md lists each guarantee by its error's name. They know of the links only the position that a
 receiver writes with the events; what travels, and how it is stored, is asked of kds/rules.
 """
 

@@ -39,7 +39,8 @@ from mesh.registry import KINDS, kind_by_path
 from raftmesh.api.endpoint import NO_BODY
 
 _ABOUT = (
-    "Kuma's API with raftmesh's additions; see docs/api.md. Every response has the header X-Raftmesh-Index."
+    "Kuma's API with raftmesh's additions; see docs/interfaces/api.md. "
+    "Every response has the header X-Raftmesh-Index."
 )
 
 

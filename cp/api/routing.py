@@ -4,7 +4,7 @@
     async def get_encryption(request: web.Request, context: Context) -> EncryptionStatus:
         '''Show the state of the encryption at rest.'''
 
-The router, the authorization of requests, `/openapi.json` and docs/rights.md are all derived from these declarations.
+The router, authorization, `/openapi.json` and docs/reference/rights.md are all derived from these declarations.
 Every module below `cp.api` is searched for them, so there is no list to extend.
 """
 

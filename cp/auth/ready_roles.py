@@ -1,4 +1,4 @@
-"""The ready roles: read-only, owner of a mesh, and owner of a service (docs/roles.md, ADR 61).
+"""The ready roles: read-only, owner of a mesh, and owner of a service (docs/security/roles.md, ADR 61).
 
 A ready role is a group with a reserved name, so a token, a login or a client certificate carries it, and it needs no
 resource. A user who has one is limited to its rules, whatever `access.type` is.

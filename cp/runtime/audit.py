@@ -1,4 +1,4 @@
-"""The audit log: one line of the logger `cp.audit` for each use of a credential or key (docs/audit.md, ADR 165)."""
+"""The audit log: one `cp.audit` log line for each use of a credential or key (docs/security/audit.md, ADR 165)."""
 
 from __future__ import annotations
 

@@ -26,7 +26,7 @@ log = logging.getLogger("raftmesh.dp")
 FILE, SECRET = "configuration", "key"
 # One change of the mesh is several responses, which should be saved together.
 SETTLE_S: Final = 1.0
-# After each write. So a change is written at most SETTLE_S + PAUSE_S later (docs/guarantees.md).
+# After each write. So a change is written at most SETTLE_S + PAUSE_S later (docs/design/guarantees.md).
 PAUSE_S: Final = 4.0
 RESOURCES_PER_CHUNK: Final = 64
 

@@ -6,7 +6,7 @@
     values(resource, rule)       the values of the fields with a rule
     for_other_zones(resource)    without the entries that other zones must not get
 
-A test compares the table with the declarations of the kinds and with docs/zones.md, so a new field needs a row.
+A test compares the table with the kind declarations and with docs/operations/zones.md, so a new field needs a row.
 """
 
 from __future__ import annotations

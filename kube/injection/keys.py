@@ -207,7 +207,7 @@ _key(
 )
 _key(
     PROXYLESS,
-    "`enabled`: the pod gets no Envoy and no redirection, because it uses [proxyless gRPC](../proxyless.md)",
+    "`enabled`: the pod gets no Envoy and no redirection, because it uses [proxyless gRPC](../traffic/proxyless.md)",
     switch,
 )
 _key("kuma.io/transparent-proxying-reachable-services", "the same by `kuma.io/service`, with commas")

@@ -96,7 +96,7 @@ def why_not_found(name: str, pods: Sequence[str], record: Record, unclaimed: Col
     if holders := [other for other in record.with_data() if other not in unclaimed]:
         return (
             f"the volumes of {', '.join(holders)} hold data of the cluster, so a leader must admit this replica, "
-            "which takes a quorum; if a majority of the volumes is lost, see `raftmesh docs kubernetes-operations`"
+            "which takes a quorum; if a majority of the volumes is lost, see `raftmesh docs kubernetes/operations`"
         )
     if unknown := [pod for pod in pods if record.replicas.get(pod) not in (Holds.EMPTY, Holds.REMOVED)]:
         return f"a cluster is founded when all volumes are known to be empty, and {', '.join(unknown)} must start"

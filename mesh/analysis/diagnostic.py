@@ -152,7 +152,7 @@ CODES: dict[str, tuple[Severity, str]] = {
     ),
     "proxyless-unsupported": (
         "error",
-        "correct that, or give the workload a sidecar (raftmesh docs proxyless)",
+        "correct that, or give the workload a sidecar (raftmesh docs traffic/proxyless)",
     ),
     "no-egress": (
         "error",
@@ -356,7 +356,7 @@ CODES: dict[str, tuple[Severity, str]] = {
     ),
     "proxyless-ignored": (
         "warning",
-        "use settings that gRPC follows (raftmesh docs proxyless), or give these workloads a sidecar",
+        "use settings that gRPC follows (raftmesh docs traffic/proxyless), or give these workloads a sidecar",
     ),
     "no-builtin-gateway": ("warning", "select the proxies of the destination, and use `rules`"),
     "destination-at-gateway": ("warning", "use the kind Mesh or MeshHTTPRoute in the entry's targetRef"),

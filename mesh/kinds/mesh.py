@@ -143,7 +143,7 @@ KumaLine = Literal["2.14", "3.0"]
 class Mesh(Model):
     """A mesh.
 
-    compatibility: the line of Kuma whose defaults and rules apply where the two lines differ (docs/compatibility.md).
+    compatibility: the Kuma version whose defaults and rules apply where versions differ (docs/kuma/compatibility.md).
     The control plane sets it when the mesh is created, and only users change it. Older meshes without it are 2.14.
 
     skipCreatingInitialPolicies: kinds of which a new mesh gets no default policy; `*` for all.

@@ -1,7 +1,7 @@
 """Who may set each field of a Dataplane, ZoneIngress or ZoneEgress that a proxy registers itself (docs/adr/0058).
 
-The checks find the fields through this table, and docs/tokens.md shows it. A test compares it with the declarations
-of the kinds, so a new field needs a row.
+The checks find the fields through this table, and docs/security/tokens.md shows it. A test compares it with the
+declarations of the kinds, so a new field needs a row.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The values that the client sends and returns. Their JSON is described in docs/api.md."""
+"""The values that the client sends and returns. Their JSON is described in docs/interfaces/api.md."""
 
 from __future__ import annotations
 
@@ -119,7 +119,7 @@ class Canary(_Model, frozen=True):
 
 
 class Guard(_Model, frozen=True):
-    """A change that the control plane watches, or has watched (docs/guards.md).
+    """A change that the control plane watches, or has watched (docs/traffic/guards.md).
 
     Attributes:
         state: "watching", then "kept", "undone", "aborted", "inconclusive", "superseded" or "failed".

@@ -26,6 +26,7 @@ _INDEX = """\
 - [Values](chart-values.md) of the Helm chart
 - [Commands](commands.md) and their flags
 - [Labels and annotations](annotations.md) on Kubernetes
+- [Who may use which path](rights.md) of the HTTP API
 - [Who may set each field](confinement.md), and whom it may affect
 - [Combinations of features](crossings.md), and those that are not supported
 - [Known differences](differences.md) from running without a mesh, and all limits and timeouts
@@ -46,10 +47,10 @@ def pages() -> dict[Path, str]:
         "crossings.md": crossings.page(),
         "differences.md": differences.page(),
         "kuma-flags.md": kuma_flags.page(),
+        "rights.md": rights.page(),
     }
     note = f"<!-- Made from the declarations by `{COMMAND}`. Do not edit. -->"
     by_path = {FOLDER / name: paragraphs for name, paragraphs in (made | kinds.pages()).items()}
-    by_path[FOLDER.parent / "rights.md"] = rights.page()
     return chart.files(COMMAND) | {
         path: "\n\n".join(filter(None, [note, *paragraphs])) + "\n" for path, paragraphs in by_path.items()
     }

@@ -20,7 +20,11 @@ def page() -> list[str]:
         f"- {title}: " + ", ".join(f"[{name}](#raftmesh-{name})" for name in names)
         for title, names in SECTIONS.items()
     )
-    paragraphs = ["# Commands", "[cli.md](../cli.md) shows how they work together.", "\n".join(contents)]
+    paragraphs = [
+        "# Commands",
+        "[cli.md](../interfaces/cli.md) shows how they work together.",
+        "\n".join(contents),
+    ]
     for context in list(walk())[1:]:
         path = context.command_path
         if path.count(" ") == 1:

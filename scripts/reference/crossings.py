@@ -12,7 +12,8 @@ from tests.crossings.rules import Rule, fields
 _INTRODUCTION = """\
 # Combinations of features
 
-Each pair of these values that no row below excludes is [tested with real Envoys and requests](../crossings.md)."""
+Each pair of these values that no row below excludes is
+[tested with real Envoys and requests](../development/crossings.md)."""
 _UNSUPPORTED = """\
 ## Not supported
 

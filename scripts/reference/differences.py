@@ -18,7 +18,7 @@ _ELSEWHERE = """\
 Three more differences depend on timing or on the machine, so no scenario can state their result: a
 [change of policy](../concepts/transparency.md#existing-meshes-and-kuma-zones) can close connections, an older kernel
 notices some [dead peers](../concepts/transparency.md#dead-peers) late, and the first connection to a
-[destination on demand](../on-demand.md) can be lost if its client closes its sending side at once."""
+[destination on demand](../traffic/on-demand.md) can be lost if its client closes its sending side at once."""
 
 
 def _paths(paths: frozenset[Path]) -> str:

@@ -58,7 +58,7 @@ def _example(kind: Kind) -> tuple[str, str]:
     if kind.read_only:
         url = f"localhost:5681{'/meshes/default' * in_mesh}/{kind.path}"
         command = f'curl -H "Authorization: Bearer $TOKEN" {url}'
-        return "List these resources with [a token](../../tokens.md):", f"```sh\n{command}\n```"
+        return "List these resources with [a token](../../security/tokens.md):", f"```sh\n{command}\n```"
     comment, _, fields = textwrap.dedent(kind.example).strip().partition("\n")
     if not comment.startswith("# "):
         raise ValueError(f"{kind.name}: add an `example` to its declaration, beginning with a comment")

@@ -12,7 +12,7 @@ _INTRODUCTION = """\
 
 Those of Kuma 2.14 and 3.0. A switch is `enabled`, `true` or `yes`, or `disabled`, `false` or `no`; the default
 follows the semicolon. A pod with an invalid value is refused.
-See also [Sidecars on Kubernetes](../kubernetes-sidecars.md)."""
+See also [Sidecars on Kubernetes](../kubernetes/sidecars.md)."""
 
 
 def page() -> list[str]:

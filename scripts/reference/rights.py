@@ -10,9 +10,10 @@ _INTRODUCTION = """\
 
 The server authorizes each request by the right that its route declares. *A user* is a
 client that sends a user token, a client certificate, or the local token of the replica
-([api.md](api.md)). With `apiServer.authn.openToNetwork: true`, every client counts as a user. Names such as
-`adminResources` are lists of users and groups in `access.static`. A user from whom
-[other meshes are hidden](roles.md#hide-other-meshes) can only use the public paths, and those marked with †."""
+([api.md](../interfaces/api.md)). With `apiServer.authn.openToNetwork: true`, every client counts as a user. Names
+such as `adminResources` are lists of users and groups in `access.static`. A user from whom
+[other meshes are hidden](../security/roles.md#hide-other-meshes) can only use the public paths,
+and those marked with †."""
 
 # Other listeners: (port, what, requirement).
 OTHER_PORTS = (
@@ -44,7 +45,7 @@ OTHER_PORTS = (
 
 
 def page() -> list[str]:
-    """Return the paragraphs of docs/rights.md."""
+    """Return the paragraphs of docs/reference/rights.md."""
     paragraphs = [_INTRODUCTION]
     scoped = {(route.template, route.method) for route in all_routes() if route.scope is not Scope.CLUSTER}
     for right in Right:

@@ -130,7 +130,7 @@ class Network:
         return port.resource.zone == client.zone or self._world.security != "none"
 
     def _is_unsupported(self, call: Call) -> bool:
-        """The calls that docs/zones.md lists under "Known limits". A write warns of all but the last."""
+        """The calls that docs/operations/zones.md lists under "Known limits". A write warns of all but the last."""
         world, view = self._world, call.client.view
         if call.port is None:
             if world.has_identity and world.mode == "Disabled":

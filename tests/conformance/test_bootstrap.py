@@ -146,7 +146,7 @@ async def test_every_bootstrap_equals_its_golden() -> None:
     for path in sorted(suite_folder(SUITE).glob("*.golden.yaml")):
         with score.case(path.name):
             golden = yaml.safe_load(path.read_text())
-            # The differences: shorter pauses between attempts, and faster patterns (docs/compatibility.md).
+            # The differences: shorter pauses between attempts, and faster patterns (docs/kuma/compatibility.md).
             for tag in golden["statsConfig"]["statsTags"]:
                 tag["regex"] = FASTER.get(tag["regex"], tag["regex"])
             # And only a gateway closes a connection for its cancellations (ADR 144).

@@ -1,4 +1,4 @@
-"""Run the matrix of features with real replicas, Envoys and requests (docs/crossings.md).
+"""Run the matrix of features with real replicas, Envoys and requests (docs/development/crossings.md).
 
     python -m tests.crossings                                    all valid pairs of values
     python -m tests.crossings --sample                           two thirds of them, in a third of the time

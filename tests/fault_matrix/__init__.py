@@ -1,1 +1,1 @@
-"""Crosses outages with the kind of workload, its credential, and the active features (docs/fault-matrix.md)."""
+"""Crosses outages with workload kinds, credentials, and active features (docs/development/fault-matrix.md)."""

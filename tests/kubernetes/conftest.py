@@ -1,4 +1,4 @@
-"""The clusters that all tests of this folder share (docs/kubernetes-rig.md).
+"""The clusters that all tests of this folder share (docs/development/kubernetes-rig.md).
 
 During a test, its thread is in the network namespace of the node, and KUBECONFIG names the administrator's file.
 If KUBE_CLUSTERS names a directory, the clusters are started there, and keep running for the next session.

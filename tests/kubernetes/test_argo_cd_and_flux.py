@@ -1,4 +1,4 @@
-"""The real controllers of Argo CD and Flux apply meshes, policies and the chart (docs/kubernetes-resources.md)."""
+"""The real controllers of Argo CD and Flux apply meshes, policies and the chart (docs/kubernetes/resources.md)."""
 
 from __future__ import annotations
 

@@ -17,7 +17,9 @@ from raftmesh.cli.chart.install import chart_folder, parse_assignments, render
 from raftmesh.cli.errors import CommandError
 
 HELM = shutil.which("helm", path=f"{os.environ.get('KUBE_TOOLS', '')}/bin:{os.environ['PATH']}")
-pytestmark = pytest.mark.skipif(not HELM, reason="helm is not installed; see docs/kubernetes-rig.md")
+pytestmark = pytest.mark.skipif(
+    not HELM, reason="helm is not installed; see docs/development/kubernetes-rig.md"
+)
 
 ZONE = """
 installCrds: false

@@ -1,4 +1,4 @@
-"""The pods of the fault matrix (docs/fault-matrix.md): each fault that a cluster allows, with all policies active."""
+"""The pods of the fault matrix (docs/development/fault-matrix.md): each possible fault, with all policies active."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""NamespaceContained, with a real API server, Envoys and OPA (docs/guarantees.md, "Hostile tenants")."""
+"""NamespaceContained, with a real API server, Envoys and OPA (docs/design/guarantees.md, "Hostile tenants")."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The injector behind a real API server, and its containers in real pods (docs/kubernetes-sidecars.md)."""
+"""The injector behind a real API server, and its containers in real pods (docs/kubernetes/sidecars.md)."""
 
 from __future__ import annotations
 

@@ -28,7 +28,7 @@ def stateful_set(namespace: str) -> list[Json]:
 
 def gateway(namespace: str) -> list[Json]:
     """The pod of the documentation, and a route from it to the Service `any`."""
-    (text,) = re.findall("```yaml\n(.*?)```", (ROOT / "docs/kubernetes-pods.md").read_text(), re.DOTALL)
+    (text,) = re.findall("```yaml\n(.*?)```", (ROOT / "docs/kubernetes/pods.md").read_text(), re.DOTALL)
     pod = yaml.safe_load(text.replace("shop", namespace).replace("default", MESH))
     pod["spec"]["containers"][0]["image"] = images.RAFTMESH
     listeners = {

@@ -1,1 +1,1 @@
-"""A hostile zone and a hostile Global, each in both protocols, against real replicas (docs/threat-model.md)."""
+"""A hostile zone and a hostile Global, in both protocols, against real replicas (docs/security/threat-model.md)."""

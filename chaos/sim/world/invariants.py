@@ -1,7 +1,7 @@
 """The invariants that are checked after every step, each with an exception of its own.
 
 The first five are those of Raft (Ongaro and Ousterhout 2014, figure 3), the others are the store's
-guarantees (docs/guarantees.md). `Observations` contains all entries, votes and commits of all replicas,
+guarantees (docs/design/guarantees.md). `Observations` contains all entries, votes and commits of all replicas,
 which no single replica knows. checker.py compares the cluster with them.
 """
 

@@ -129,7 +129,7 @@ def _loopback_admin(config: Config, reader: Reader) -> Iterator[Check]:
         text = (
             f"URGENT: {text}, and this machine runs {names}: a client of a proxy can become the administrator"
         )
-    remedy = "set it to false: raftmesh detects the local token; for other clients see `raftmesh docs tokens`"
+    remedy = "set it to false: raftmesh detects the local token; for other clients see `raftmesh docs security/tokens`"
     yield Check("localhost", "warning", f"{text}; {remedy}")
 
 
@@ -201,7 +201,7 @@ def replica_checks(status: Status, stale_reason: str = "") -> Iterator[Check]:
         remedy = "check its process and the network, or replace it: `raftmesh docs howto/replace-a-replica`"
         yield Check("replicas", "error", f"{text}; {remedy}")
     if not status.has_quorum:
-        remedy = "writes are unavailable; start more voters, see `raftmesh docs operations`"
+        remedy = "writes are unavailable; start more voters, see `raftmesh docs operations/recovery`"
         yield Check("replicas", "error", f"there is no quorum: {remedy}")
     elif not lost:
         yield Check("replicas", "ok", f"{len(status.members)} connected; the leader is {status.leader}")
@@ -230,7 +230,7 @@ def _security_profile(config: Config, view: View) -> Iterator[Check]:
         text = "this cluster keeps the unsafe defaults of Kuma and earlier releases"
         if config.access.type == "static":
             text += ", so users without a role can change every Mesh and policy"
-        remedy = "read `raftmesh docs security-profile`, then set defaults.securityProfile to strict"
+        remedy = "read `raftmesh docs security/profile`, then set defaults.securityProfile to strict"
         yield Check("profile", "warning", f"{text}; {remedy}")
 
 
@@ -316,7 +316,8 @@ def _keys_of_zones(reader: Reader) -> Iterator[Check]:
     if meshes := sorted({each.mesh for each in keys}):
         text = (
             f"an earlier release sent the private keys for dataplane tokens of the meshes {', '.join(meshes[:20])} to "
-            "all zones, each of which could sign tokens for the others; rotate these keys (`raftmesh docs zones`)"
+            "all zones, each of which could sign tokens for the others; rotate these keys "
+            "(`raftmesh docs operations/zones`)"
         )
         yield Check("zones", "warning", text)
 

@@ -1,4 +1,4 @@
-"""`/gui`: the web page (docs/gui.md). Its files are in cp/ui; all its data comes from this API.
+"""`/gui`: the web page (docs/interfaces/gui.md). Its files are in cp/ui; all its data comes from this API.
 
 As in Kuma's GUI, an element `kuma-config` holds the API's address and the control plane's settings. The paths of
 scripts and styles contain a hash of all of them, so browsers may keep them for ever.

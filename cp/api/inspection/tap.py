@@ -1,4 +1,4 @@
-"""`GET /meshes/{mesh}/tap`: the requests of a service's proxies, as server-sent events (docs/tap.md).
+"""`GET /meshes/{mesh}/tap`: the requests of a service's proxies, as server-sent events (docs/observability/tap.md).
 
 The events are `status` (cp/observability/tap/session.py), `request` (messages.py), and `end` with a `reason`. A stream
 that ends without `end` has lost its replica. Nothing is kept, so it cannot be resumed.

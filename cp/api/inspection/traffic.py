@@ -1,4 +1,4 @@
-"""`GET /traffic` and below: who calls whom, and the documents that fit it (docs/traffic.md).
+"""`GET /traffic` and below: who calls whom, and the documents that fit it (docs/observability/traffic.md).
 
 Users see the calls of the meshes whose Dataplanes they may read: those of this zone, or at Global of all.
 """

@@ -1,7 +1,8 @@
 """Authentication of requests: by a user token, the replica's local token, or a client certificate.
 
 A source address is no credential, unless `apiServer.authn.localhostIsAdmin` is set (cp/api/requests/local_requests.py).
-Unauthenticated clients may use only a few public paths (docs/rights.md), unless `apiServer.authn.openToNetwork` is set.
+Unauthenticated clients may use only a few public paths (docs/reference/rights.md), unless
+`apiServer.authn.openToNetwork` is set.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A summary of traffic as the API shows it (docs/traffic.md). Pure."""
+"""A summary of traffic as the API shows it (docs/observability/traffic.md). Pure."""
 
 from __future__ import annotations
 

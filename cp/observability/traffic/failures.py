@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 
 class Reason(StrEnum):
-    """The values are part of the API; docs/traffic.md explains each."""
+    """The values are part of the API; docs/observability/traffic.md explains each."""
 
     # The caller's proxy did not try, or gave up.
     NO_ENDPOINTS = "no-endpoints"

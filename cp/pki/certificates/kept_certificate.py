@@ -1,7 +1,8 @@
 """The self-signed certificate of a single replica, which is written to the log before a backup.
 
 Its proxies trust this certificate alone. If the disk is lost, `raftmesh restore` writes it to the new data directory,
-and they reconnect by themselves. Replicas of a cluster have certificates of its CA instead, see docs/operations.md.
+and they reconnect by themselves. Replicas of a cluster have certificates of its CA instead, see
+docs/operations/cluster.md.
 """
 
 from __future__ import annotations

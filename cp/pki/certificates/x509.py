@@ -39,7 +39,7 @@ SKEW_S = 10
 SELF_SIGNED_S = 3650 * 86_400
 SELF_SIGNED_SKEW_S = 300
 
-# The builtin CAs of Kuma have the serial number 0, and Envoy accepts them (docs/dependencies.md).
+# The builtin CAs of Kuma have the serial number 0, and Envoy accepts them (docs/development/dependencies.md).
 warnings.filterwarnings("ignore", message="Parsed a (negative )?serial number")
 
 _PEM = serialization.Encoding.PEM

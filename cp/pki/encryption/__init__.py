@@ -1,4 +1,4 @@
-"""Encryption at rest (docs/encryption.md, docs/adr/0043).
+"""Encryption at rest (docs/security/encryption.md, docs/adr/0043).
 
     master_keys (file, environment, Vault) ──wrap──> data keys, in the keyring record ──encrypt──> records (envelope)
 

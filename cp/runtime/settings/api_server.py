@@ -74,7 +74,7 @@ class LoginMapping(Section, frozen=True):
 
 
 class Oidc(Section, frozen=True):
-    """The OpenID Connect provider of `raftmesh login` (docs/tokens.md).
+    """The OpenID Connect provider of `raftmesh login` (docs/security/tokens.md).
 
     issuer: its URL; "": no logins. client_id: of a client that may use the device flow. client_secret: "" for a
     public client. ca_cert_file: "" for the system's CAs. scopes: asked for besides `openid`. username_claim:
@@ -146,7 +146,7 @@ class ApiServer(Section, frozen=True):
 
 
 class Subjects(Section, frozen=True):
-    """users: those who have this right (docs/rights.md). groups: those whose members have it."""
+    """users: those who have this right (docs/reference/rights.md). groups: those whose members have it."""
 
     users: tuple[str, ...] = ()
     groups: tuple[str, ...] = ()
@@ -169,7 +169,7 @@ class StaticAccess(Section, frozen=True):
 
 
 class TokenLimits(Section, frozen=True):
-    """Limits for users other than administrators (docs/tokens.md).
+    """Limits for users other than administrators (docs/security/tokens.md).
 
     lifetime: the longest that such a user may give a token. per_user: how many unrevoked tokens one may have issued.
     """
@@ -179,10 +179,10 @@ class TokenLimits(Section, frozen=True):
 
 
 class Access(Section, frozen=True):
-    """type: whether rights come from `access.static`, or from AccessRoles (docs/rights.md).
+    """type: whether rights come from `access.static`, or from AccessRoles (docs/reference/rights.md).
 
     owner_budget_mib: the estimated memory that a namespace, service owner or mesh owner may add to another owner's
-    proxy (docs/confinement.md).
+    proxy (docs/security/confinement.md).
     """
 
     type: Literal["static", "rbac"] = "static"

@@ -109,7 +109,7 @@ class SpireVolume(Section, frozen=True):
 
 
 class Injector(Section, frozen=True):
-    """The sidecars of pods (docs/kubernetes-sidecars.md).
+    """The sidecars of pods (docs/kubernetes/sidecars.md).
 
     application_probe_proxy_port: where the kubelet's probes go instead of the application; 0 leaves them as they
     are. virtual_probes_port: for pods that ask for virtual probes. ca_cert_file: the certificates (PEM) with which

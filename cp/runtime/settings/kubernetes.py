@@ -45,7 +45,7 @@ class AdmissionServer(Section, frozen=True):
 
 
 class Kubernetes(Section, frozen=True):
-    """For `environment: kubernetes` (docs/kubernetes.md).
+    """For `environment: kubernetes` (docs/kubernetes/README.md).
 
     kubeconfig: the file with the address of the API server and the credentials; "" for the service account of the pod,
     else $KUBECONFIG. namespaces: the only ones to watch, besides the system namespace; empty for all.
@@ -54,7 +54,7 @@ class Kubernetes(Section, frozen=True):
     zone_proxy_namespaces: the only ones besides the system namespace whose Services can make a pod a zone proxy; `*`
     for all. inbound_tags_disabled: in meshes with only MeshServices, inbounds have no tags, as in Kuma 3.0.
     trusted_namespaces: those that may patch their proxies, and route or log their callers' requests anywhere, as in
-    Kuma (docs/confinement.md); `*` for all.
+    Kuma (docs/security/confinement.md); `*` for all.
     gateway_instances: create a Deployment and a Service for each MeshGatewayInstance.
     """
 

@@ -37,7 +37,7 @@ from cp.runtime.settings.section import Duration, Limits, Port, Secret, Section,
 
 
 class General(Section, frozen=True):
-    """`data_source_dir`: contains the files to which resources may refer (docs/operations.md); "": none.
+    """`data_source_dir`: contains the files to which resources may refer (docs/security/mtls.md); "": none.
 
     tls_cipher_suites: those of TLS 1.2, by their IANA names; empty: OpenSSL's choice. tls_cert_file: the
     certificate (PEM) of all servers that have none of their own. tls_min_version: the oldest version of TLS that
@@ -81,7 +81,7 @@ OtlpEndpoint = Annotated[
 
 
 class TraceExport(Section, frozen=True):
-    """Traces of the control plane over OTLP (docs/observability.md).
+    """Traces of the control plane over OTLP (docs/observability/monitoring.md).
 
     enabled: export also without `endpoint`, to OTEL_EXPORTER_OTLP_ENDPOINT or localhost. endpoint: the URL of the
     collector, or `HOST:PORT` for one without TLS.
@@ -96,7 +96,7 @@ class Tracing(Section, frozen=True):
 
 
 class MetricExport(Section, frozen=True):
-    """Metrics of the control plane over OTLP (docs/observability.md).
+    """Metrics of the control plane over OTLP (docs/observability/monitoring.md).
 
     enabled: export if `endpoint` or OTEL_EXPORTER_OTLP_ENDPOINT is set. interval: between two exports. endpoint:
     the URL of the collector, or `HOST:PORT` for one without TLS.
@@ -118,7 +118,7 @@ class Defaults(Section, frozen=True):
     created with `compatibility` 2.14; Kuma's is `Disabled`. skip_hostname_generators: do not create the default
     HostnameGenerators. access_log_dirs: the directories in which policies may write logs on the hosts of proxies whose
     runner names none, such as kuma-dp; `/` allows every file, as in Kuma. security_profile: `strict` has safe defaults,
-    and `compatible` those of Kuma and of earlier releases (docs/security-profile.md); `auto` is `strict`, unless the
+    and `compatible` those of Kuma and of earlier releases (docs/security/profile.md); `auto` is `strict`, unless the
     cluster was founded by an earlier release or with `compatible`."""
 
     compatibility: Literal["2.14", "3.0"] = "2.14"
@@ -255,7 +255,7 @@ class AcmPca(Section, frozen=True):
 
 
 class AuthoritySettings(Section, frozen=True):
-    """A CA that Meshes can name (docs/external-authorities.md). meshes: those that may, or "*". name: by
+    """A CA that Meshes can name (docs/security/external-authorities.md). meshes: those that may, or "*". name: by
     which they do. command: a program that signs, with its arguments."""
 
     name: str = ""
@@ -266,7 +266,7 @@ class AuthoritySettings(Section, frozen=True):
 
 
 class Encryption(Section, frozen=True):
-    """The master keys of encryption at rest (docs/encryption.md). key_file, key: one or more keys in base64."""
+    """Master keys for encryption at rest (docs/security/encryption.md). key_file, key: one or more keys in base64."""
 
     vault: VaultTransit = VaultTransit()
     key_file: str = ""
@@ -277,7 +277,7 @@ class Encryption(Section, frozen=True):
 
 
 class StatefulSet(Section, frozen=True):
-    """For replicas that are the pods of a StatefulSet; the Helm chart sets these (docs/kubernetes-operations.md).
+    """For replicas that are the pods of a StatefulSet; the Helm chart sets these (docs/kubernetes/operations.md).
 
     name: of the StatefulSet; "" if there is none. secret: the Secret with the CA and the record of the replicas.
     host_names: for which each replica's certificate is valid. webhook_configuration: the name of the mutating and the
@@ -312,8 +312,8 @@ class Raft(Section, frozen=True):
 
 class Config(Section, frozen=True):
     """mode: a zone, which serves proxies, or the global control plane of zones. environment: with `kubernetes`,
-    resources also come from a cluster (docs/kubernetes.md). workers: processes that serve the API and proxies.
-    external_authorities: the CAs outside that Meshes may use (docs/external-authorities.md)."""
+    resources also come from a cluster (docs/kubernetes/README.md). workers: processes that serve the API and proxies.
+    external_authorities: the CAs outside that Meshes may use (docs/security/external-authorities.md)."""
 
     mode: Literal["zone", "global"] = "zone"
     environment: Literal["universal", "kubernetes"] = "universal"

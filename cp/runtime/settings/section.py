@@ -29,7 +29,7 @@ class Section(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields
 
 
 class Limits(Section, frozen=True):
-    """Limits for the clients of a port, per worker process (docs/operations.md).
+    """Limits for the clients of a port, per worker process (docs/operations/limits.md).
 
     head_timeout: for the request line and headers. write_timeout: for a client that does not read its response.
     idle_timeout: between two requests. connections_per_address: open connections of one client.

@@ -1702,7 +1702,7 @@ spec:
             x-kubernetes-preserve-unknown-fields: true
             properties:
               compatibility:
-                description: 'the line of Kuma whose defaults and rules apply where the two lines differ (docs/compatibility.md).
+                description: 'the Kuma version whose defaults and rules apply where versions differ (docs/kuma/compatibility.md).
                   The control plane sets it when the mesh is created, and only users change it. Older meshes without it are
                   2.14. One of: 2.14, 3.0.'
                 x-kubernetes-preserve-unknown-fields: true

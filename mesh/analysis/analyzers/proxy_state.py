@@ -194,7 +194,7 @@ def _seconds(time: str) -> float:
 def _untrusted_domains(reader: Reader, mesh: str, own_zone: str) -> Iterator[tuple[str, str]]:
     """(zone, trust domain) of the proxies whose certificates another zone refuses. own_zone: "" on Global.
 
-    None during a rollout, which writes the MeshTrusts itself. See "Zones" in docs/identity.md.
+    None during a rollout, which writes the MeshTrusts itself. See "Zones" in docs/security/identity.md.
     """
     trusts = reader.list("MeshTrust", mesh)
     if trusts and rollout_of(reader, mesh) is None:

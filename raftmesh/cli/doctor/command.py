@@ -276,6 +276,7 @@ def _check_loading(client: Client, mesh: str) -> Iterator[CheckResult]:
             message = (
                 f"all {estimate['destinations']:,} destinations are loaded by {proxies}; set "
                 f"`networking.outbound.loading: OnDemand` in the Mesh to save roughly {estimate['savedMb']:,} MB "
-                f"in each, {estimate['savedMb'] * estimate['proxies']:,} MB in all; see `raftmesh docs on-demand`"
+                f"in each, {estimate['savedMb'] * estimate['proxies']:,} MB in all; "
+                "see `raftmesh docs traffic/on-demand`"
             )
             yield CheckResult(estimate["mesh"], "loads-all", "warning", message)

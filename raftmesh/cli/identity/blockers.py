@@ -78,7 +78,10 @@ def _ids(state: MeshState, proxy: Resource) -> tuple[tuple[str, ...], bool]:
 def _of_kuma(state: MeshState) -> Iterator[str]:
     streams = ((each.zone, newest(each)) for each in state.all("DataplaneInsight") if state.on_global)
     for zone in sorted({zone for zone, stream in streams if stream and slot_of(stream) == ("", 0)}):
-        yield f"zone {zone} runs Kuma, which does not report what its proxies applied; see `raftmesh docs identity`"
+        yield (
+            f"zone {zone} runs Kuma, which does not report what its proxies applied; "
+            "see `raftmesh docs security/identity`"
+        )
 
 
 def _gaps(before: MeshState, after: MeshState) -> Iterator[str]:
@@ -96,7 +99,7 @@ def _unverifiable(rollout: Rollout, before: MeshState, after: MeshState) -> Iter
         if not creates_trust(identity):
             yield (
                 f'MeshIdentity "{identity.name}" needs the provider Bundled with meshTrustCreation: otherwise it is '
-                "unknown whether proxies get certificates that others trust; see `raftmesh docs identity`"
+                "unknown whether proxies get certificates that others trust; see `raftmesh docs security/identity`"
             )
     if not before.all("MeshIdentity") and not before.all("MeshTrust"):
         return

@@ -1,4 +1,4 @@
-"""`raftmesh mesh status|skip-proxies|migrate-identity|rotate-ca|trust-zones` (docs/identity.md)."""
+"""`raftmesh mesh status|skip-proxies|migrate-identity|rotate-ca|trust-zones` (docs/security/identity.md)."""
 
 from __future__ import annotations
 

@@ -24,10 +24,17 @@ def docs(page: str | None) -> None:
     name = page.partition("#")[0].removeprefix("docs/").removesuffix(".md")
     path = pages.get(name) or pages.get(f"{name}/README")
     if path is None:
-        hint = "".join(f"did you mean {similar!r}? " for similar in get_close_matches(name, pages, n=1))
+        similar = " or ".join(map(repr, _similar_pages(name, list(pages))))
+        hint = f"did you mean {similar}? " if similar else ""
         raise CommandError(f"there is no page {name!r}; {hint}`raftmesh docs` lists all pages")
     text = path.read_text(encoding="utf-8")
     click.echo_via_pager((text.partition("-->")[2] if text.startswith("<!--") else text).strip())
+
+
+def _similar_pages(name: str, pages: list[str]) -> list[str]:
+    """Return the pages, in any folder, whose file name is closest to that of `name`."""
+    closest = get_close_matches(Path(name).name, [Path(page).name for page in pages], n=1)
+    return [page for page in pages if Path(page).name in closest]
 
 
 def _folder() -> Path:

@@ -147,7 +147,10 @@ def settings_lines(kept: dict[str, Any], present: dict[str, Any], file: Path | N
     else:
         return
     yield f"with these settings, {what_they_allow(kept)}"
-    yield "to require tokens, omit apiServer.authn.openToNetwork and localhostIsAdmin; see `raftmesh docs tokens`"
+    yield (
+        "to require tokens, omit apiServer.authn.openToNetwork and localhostIsAdmin; "
+        "see `raftmesh docs security/tokens`"
+    )
 
 
 def save_settings(tree: dict[str, Any], file: Path) -> None:

@@ -47,7 +47,7 @@ from raftstore.types import Key, Record
 
 _AFTER_RESTORE = (
     "Warning: tokens and signing keys that were revoked or deleted after the backup are valid again, and later "
-    "signing keys are lost; see `raftmesh docs operations#tokens-after-a-restore`.\n"
+    "signing keys are lost; see `raftmesh docs operations/backup#tokens-after-a-restore`.\n"
     "Warning: a backup does not contain the audit log, so `raftmesh history` begins with this restore."
 )
 

@@ -249,7 +249,9 @@ def _print_plan(
             print(f"zone {link['zone']}:", *lines, sep="\n")
     for returning in returns:
         print(f"mesh {returning.mesh!r}: all zones change to the CA that Global has, in three steps")
-        print("  if it was retired because it leaked, see `raftmesh docs zones#after-a-restore` first")
+        print(
+            "  if it was retired because it leaked, see `raftmesh docs operations/zones#after-a-restore` first"
+        )
     if zones:
         meshes = ", ".join(str(each["name"]) for each in client.items("/meshes")) or "none"
         print(

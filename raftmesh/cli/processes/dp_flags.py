@@ -120,7 +120,7 @@ class RunFlags:
         "--proxyless",
         variables="DATAPLANE_RUNTIME_PROXYLESS",
         default="false",
-        help="run no Envoy, and configure the gRPC library of the application instead (raftmesh docs proxyless)",
+        help="run no Envoy, and configure the application's gRPC library instead (raftmesh docs traffic/proxyless)",
         **_BOOLEAN,
     )
     proxyless_dir: str = _flag(

@@ -40,7 +40,7 @@ _NEXT = """
 Nothing was started. For a replica, write /etc/raftmesh/config.yaml, and run:
   systemd-sysusers && systemctl daemon-reload
   systemctl enable --now raftmesh-cp raftmesh-backup.timer
-For certificates and proxies, see `raftmesh docs installation`."""
+For certificates and proxies, see `raftmesh docs start/installation`."""
 
 
 @command()

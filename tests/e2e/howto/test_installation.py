@@ -1,4 +1,4 @@
-"""docs/installation.md on a fresh machine that systemd manages, and the image as it starts without arguments."""
+"""docs/start/installation.md on a fresh machine that systemd manages, and the image as it starts without arguments."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.compose
 
 
 def test_replica_backup_and_proxy_under_systemd() -> None:
-    page = (ROOT / "docs/installation.md").read_text().partition("## The container image")[0]
+    page = (ROOT / "docs/start/installation.md").read_text().partition("## The container image")[0]
     with network(f"raftmesh-units-{os.getpid()}") as net:
         machine = booted(net, "cp", BASE)
         machine.run("cp /wheels/raftmesh-*.whl .")

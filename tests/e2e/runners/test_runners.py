@@ -1,4 +1,4 @@
-"""kuma-dp and `raftmesh dp run` side by side, under raftmesh and under Kuma: the table in docs/compatibility.md.
+"""kuma-dp and `raftmesh dp run` side by side, under raftmesh and under Kuma: the table in docs/kuma/compatibility.md.
 
 KUMA_DP, KUMA_DP_3: paths of a kuma-dp of 2.14 and of 3.0. KUMA_CP, KUMA_CP_3: of a kuma-cp.
 """

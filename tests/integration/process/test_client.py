@@ -36,7 +36,7 @@ async def output_of(command: list[str], cluster: LocalMesh, directory: Path) -> 
 async def test_the_pages_work_and_the_client_outlives_its_replica(
     cluster: LocalMesh, api: Api, tmp_path: Path
 ) -> None:
-    page = (ROOT / "docs/client.md").read_text()
+    page = (ROOT / "docs/interfaces/client.md").read_text()
     program, shown = (
         "".join(re.findall(rf"^```{name}\n(.*?)^```$", page, re.M | re.S)) for name in ("python", "text")
     )

@@ -1,4 +1,4 @@
-"""What docs/operations.md tells operators to do, done: real commands against real replicas."""
+"""What docs/operations tells operators to do, done: real commands against real replicas."""
 
 from __future__ import annotations
 

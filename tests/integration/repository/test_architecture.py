@@ -1,4 +1,4 @@
-"""The one-way imports of docs/design.md, and who may import pysyncobj."""
+"""The one-way imports of docs/design/README.md, and who may import pysyncobj."""
 
 from __future__ import annotations
 

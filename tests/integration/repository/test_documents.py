@@ -57,7 +57,9 @@ PROMISES = {
     *("Durable", "Linearizable", "ExactlyOnce", "ReadYourWrites", "Convergent", "Fenced"),
     *("Ordered", "Unique", "Atomic", "Reliable", "Resumable", "Bookmarkable"),
 }
-DESIGN, GUARANTEES, FAULTS = (ROOT / "docs" / f"{name}.md" for name in ("design", "guarantees", "faults"))
+DESIGN = ROOT / "docs/design/README.md"
+GUARANTEES = ROOT / "docs/design/guarantees.md"
+FAULTS = ROOT / "docs/development/faults.md"
 
 
 def quoted(document: Path) -> list[str]:

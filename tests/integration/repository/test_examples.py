@@ -78,5 +78,5 @@ async def test_every_page_that_a_message_names_can_be_printed(cli: Cli) -> None:
     assert len(pages) > 5
     for page in pages:
         assert (await cli("docs", page)).out.startswith("# "), page
-    assert "did you mean 'tokens'?" in (await cli("docs", "token")).err
+    assert "did you mean 'security/tokens'?" in (await cli("docs", "token")).err
     assert re.search(r"^concepts/policies +Policies$", (await cli("docs")).out, re.MULTILINE)

@@ -1,6 +1,6 @@
 """A person at the page, who finds things by their role and name, as a screen reader does.
 
-With RAFTMESH_SCREENSHOTS=docs/gui, the tests save the pictures of docs/gui.md there.
+With RAFTMESH_SCREENSHOTS=docs/interfaces/gui, the tests save the pictures of docs/interfaces/gui.md there.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""A real Kubernetes cluster for tests (docs/kubernetes-rig.md)."""
+"""A real Kubernetes cluster for tests (docs/development/kubernetes-rig.md)."""

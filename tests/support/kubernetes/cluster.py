@@ -40,9 +40,9 @@ def unavailable() -> str:
     if os.geteuid():
         return "a cluster needs root"
     if "KUBE_TOOLS" not in os.environ:
-        return "KUBE_TOOLS is not set; see docs/kubernetes-rig.md"
+        return "KUBE_TOOLS is not set; see docs/development/kubernetes-rig.md"
     if absent := [each for each in _OF_TOOLS if not Path(os.environ["KUBE_TOOLS"], each).exists()]:
-        return f"{absent[0]} is not installed in {os.environ['KUBE_TOOLS']}; see docs/kubernetes-rig.md"
+        return f"{absent[0]} is not installed in {os.environ['KUBE_TOOLS']}; see docs/development/kubernetes-rig.md"
     if absent := missing(_OF_DEBIAN):
         return f"these programs are missing: {', '.join(absent)}"
     with tempfile.TemporaryDirectory(prefix="kubernetes-check-") as directory:

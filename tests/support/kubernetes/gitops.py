@@ -55,7 +55,7 @@ class Tool(abc.ABC):
     def missing(cls) -> str:
         """Why it cannot run, or ""."""
         if cls.VARIABLE not in os.environ:
-            return f"{cls.VARIABLE} is not set; see docs/kubernetes-rig.md"
+            return f"{cls.VARIABLE} is not set; see docs/development/kubernetes-rig.md"
         return f"{absent[0]} is not installed" if (absent := missing(cls.PROGRAMS)) else ""
 
     @contextlib.asynccontextmanager
@@ -231,7 +231,7 @@ class Flux(Tool):
 
 
 class ArgoCd(Tool):
-    """It has the health check of docs/kubernetes-resources.md."""
+    """It has the health check of docs/kubernetes/resources.md."""
 
     VARIABLE = "ARGOCD"
     PROGRAMS = ("git", "redis-server")
@@ -258,7 +258,7 @@ class ArgoCd(Tool):
         return [f"{each['kind']}/{each['name']}" for each in resources if each.get("status") != "Synced"]
 
     async def _start(self) -> None:
-        page = (ROOT / "docs/kubernetes-resources.md").read_text()
+        page = (ROOT / "docs/kubernetes/resources.md").read_text()
         (health,) = (
             each for each in re.findall(r"```yaml\n(.*?)```", page, re.DOTALL) if "argocd-cm" in each
         )

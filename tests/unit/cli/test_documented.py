@@ -53,7 +53,7 @@ def test_command_lines_are_understood(document: Path) -> None:
 
 
 def test_the_reader_finds_commands_and_the_faults_in_them() -> None:
-    lines = list(shown(ROOT / "docs" / "cli.md"))
+    lines = list(shown(ROOT / "docs/interfaces/cli.md"))
     assert len(lines) > 40 and any(whole for _, whole in lines)
     assert arguments("raftmesh get [KIND [NAME]] -o yaml | head # x") == ["get", "KIND", "NAME", "-o", "yaml"]
     assert fault("raftmesh rollback --to 4 --forever").startswith("No such option '--forever'.")

@@ -1,4 +1,4 @@
-"""What a stranger may send and hold open: each limit of the table in docs/operations.md, reached on a real worker.
+"""What a stranger may send and hold open: each limit in docs/operations/limits.md, reached on a real worker.
 
 Streams of proxies: tests/integration/xds/server/test_quota.py and test_health.py; bootstrap requests:
 tests/integration/cp/proxies/server/test_listener.py; watches: test_quota.py;
@@ -170,7 +170,7 @@ async def test_tls_connections_count_before_their_handshake(make_api: ApiFactory
 
 
 def test_the_table_names_settings_with_their_defaults() -> None:
-    text = (ROOT / "docs" / "operations.md").read_text()
+    text = (ROOT / "docs/operations/limits.md").read_text()
     _, _, section = text.partition("## Limits for clients")
     config: Any = load(None, {}).config
     found = re.findall(r"`(\w+(?:\.\w+)*\.limits\.\w+)` \(([^)]+)\)", section)

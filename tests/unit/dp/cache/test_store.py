@@ -1,4 +1,4 @@
-"""What is on disk when the power fails, in virtual time: the times of docs/guarantees.md."""
+"""What is on disk when the power fails, in virtual time: the times of docs/design/guarantees.md."""
 
 import asyncio
 import contextlib

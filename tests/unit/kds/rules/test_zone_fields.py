@@ -12,7 +12,7 @@ from mesh.kinds.base import Kds
 from mesh.registry import KINDS, POLICY_KINDS
 from tests.support.paths import ROOT
 
-PAGE = ROOT / "docs" / "zones.md"
+PAGE = ROOT / "docs/operations/zones.md"
 
 
 def leaves(info: mi.Type, path: str = "") -> Iterator[str]:
@@ -70,4 +70,4 @@ def table() -> Iterator[str]:
 
 def test_the_documentation_shows_the_table() -> None:
     text = "\n".join(table())
-    assert text in PAGE.read_text(), f"put this into docs/zones.md:\n{text}"
+    assert text in PAGE.read_text(), f"put this into docs/operations/zones.md:\n{text}"

@@ -47,4 +47,4 @@ def rows() -> Iterator[str]:
 
 def test_the_documentation_shows_the_table() -> None:
     table = "".join(rows())
-    assert f"|---|\n{table}\n" in (ROOT / "docs" / "tokens.md").read_text(), table
+    assert f"|---|\n{table}\n" in (ROOT / "docs/security/tokens.md").read_text(), table

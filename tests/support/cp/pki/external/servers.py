@@ -22,7 +22,7 @@ from tests.support.paths import ROOT
 VAULT = os.environ.get("VAULT_BINARY", "")
 needs_vault = pytest.mark.skipif(not VAULT, reason="set VAULT_BINARY to the path of vault or bao")
 ROOT_TOKEN = "root-token-of-a-test"
-# As in docs/external-authorities.md and docs/encryption.md.
+# As in docs/security/external-authorities.md and docs/security/encryption.md.
 ROLE = {
     "require_cn": False,
     "key_type": "any",
@@ -143,11 +143,11 @@ def emulated_pca() -> Iterator[str]:
 
 
 class Script:
-    """The script of docs/external-authorities.md, which signs with openssl. It fails while `broken` exists."""
+    """The script of docs/security/external-authorities.md, which signs with openssl. It fails while `broken` exists."""
 
     def __init__(self, directory: Path) -> None:
         self.directory, self.broken = directory, directory / "broken"
-        page = (ROOT / "docs" / "external-authorities.md").read_text()
+        page = (ROOT / "docs/security/external-authorities.md").read_text()
         script = page.split("    #!/bin/sh\n")[1].split("\n\n")[0].replace("/etc/mesh-ca", str(directory))
         fault = f"test -e {self.broken} && echo the HSM is unplugged >&2 && exit 3\n"
         (directory / "sign.sh").write_text(fault + script)

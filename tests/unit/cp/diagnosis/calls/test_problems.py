@@ -246,7 +246,7 @@ def test_a_service_that_vanishes_while_it_is_called_is_an_error_for_a_while() ->
 
 def test_each_cause_of_failing_calls_is_documented() -> None:
     sources = "".join(path.read_text() for path in (ROOT / "cp/diagnosis/calls").glob("*.py"))
-    page = (ROOT / "docs/troubleshooting.md").read_text()
+    page = (ROOT / "docs/observability/troubleshooting.md").read_text()
     errors = [
         code for code, (severity, _) in CODES.items() if severity != "warning" and f'"{code}"' in sources
     ]
