@@ -34,13 +34,13 @@ from kds.kuma.kinds import FROM_ZONES
 from kds.kuma.zone.identity import GLOBAL_HEADER, MESHES_HEADER, PERMITTED_HEADER
 from kds.link_status import epoch_of, is_current
 from kds.port import CallRefused, LiveViews
-from kds.submission import guard_unchanged, put_of, submit_and_wait
 from mesh.kinds.zone import ZONE, ZONE_INSIGHT, Zone
 from mesh.reader import Reader
 from mesh.records import CLUSTER_ID, LINK_STATUS, ZONE_PERMISSIONS, ZONE_TAKEOVER
 from mesh.records.links import Takeover
 from mesh.registry import KINDS
 from mesh.resource import Resource
+from mesh.transactions import put_of, require_unchanged, submit_and_wait
 from mesh.view import View
 from raftstore.port import Store
 from raftstore.types import Absent, Key, Txn
@@ -184,7 +184,7 @@ class Takeovers:
         while not self.is_decided(zone) and takeover_of(self._live.view, zone) != takeover:
             view, record = self._live.view, Key("Zone", "", zone)
             writes = [put_of(ZONE_TAKEOVER.resource(takeover, zone))]
-            guards = [guard_unchanged(view, ZONE_TAKEOVER.key(zone)), Absent(Key("ZoneInsight", "", zone))]
+            guards = [require_unchanged(view, ZONE_TAKEOVER.key(zone)), Absent(Key("ZoneInsight", "", zone))]
             if view.get(*record) is None:
                 writes.append(put_of(Resource(*record, spec=Zone(enabled=True))))
                 guards.append(Absent(record))
@@ -219,7 +219,7 @@ class Takeovers:
                 return
             takeover = confirm_takeover(view, zone, restored=bool(why) or not _was_served(view, zone))
             takeover = msgspec.structs.replace(takeover, found=why)
-            put, guard = put_of(ZONE_TAKEOVER.resource(takeover, zone)), guard_unchanged(view, key)
+            put, guard = put_of(ZONE_TAKEOVER.resource(takeover, zone)), require_unchanged(view, key)
             cause = f"zone {zone} connects to a restored Global"
             await submit_and_wait(
                 Txn((put,), (guard,), actor=self._actor, cause=cause), self._store, self._live

@@ -29,8 +29,8 @@ from mesh.proxies.credential import Credential, credential_in
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.records import KUBERNETES_COPIED, SERVICE_ACCOUNT_KEYS
 from mesh.resource import Resource, ResourceKey
+from mesh.tasks.token_bucket import TokenBucket
 from xds.config_source import StreamRefused
-from xds.server.stream_admission import Bucket
 
 log = logging.getLogger(__name__)
 
@@ -130,7 +130,7 @@ class PodTokens:
         self._refused: dict[str, tuple[float, str]] = {}  # id -> when, why
         self._reviewing: dict[str, asyncio.Task[bool]] = {}
         self._waiting: dict[ResourceKey, set[asyncio.Event]] = {}
-        self._unsigned_reviews = Bucket(UNSIGNED_REVIEWS_PER_S, UNSIGNED_REVIEWS_PER_S)
+        self._unsigned_reviews = TokenBucket(UNSIGNED_REVIEWS_PER_S, UNSIGNED_REVIEWS_PER_S)
         self._paused_until = 0.0
         live.subscribe(lambda view, changes, commit: self._wake(changes.keys))
 

@@ -30,11 +30,11 @@ from cp.auth.tokens import (
     signed_with_newest,
     verify,
 )
-from kds.submission import guard_unchanged, put_of
 from mesh.reader import Reader
 from mesh.records import ISSUED_TOKEN, JOIN_TOKEN_USES, JOINED_NAME
 from mesh.records.values import JoinedName, JoinTokenUses
 from mesh.resource import Resource
+from mesh.transactions import put_of, require_unchanged
 from raftstore.types import Txn
 
 USES_MAX = 10_000
@@ -139,7 +139,7 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
     unchanged = (*(record.key for record in records), dataplane.key, *keys.revocation_lists)
     txn = Txn(
         writes=tuple(map(put_of, records)),
-        guards=tuple(guard_unchanged(reader, key) for key in unchanged),
+        guards=tuple(require_unchanged(reader, key) for key in unchanged),
         cause=f"{name} joins mesh {mesh}: use {uses.count + 1} of {join.uses} of the join token {own['jti']}",
     )
     return Enrollment(signed_with_newest(reader, keys, claims), txn)

@@ -27,7 +27,6 @@ from cp.proxies.lifecycle.connections import Connections
 from cp.runtime.metrics import Metrics
 from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
 from cp.runtime.reconciliation.reconciler import Writes
-from kds.submission import guard_unchanged, put_of
 from mesh.documents.codec import encode_value
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS, ZONE_INGRESS
@@ -36,6 +35,7 @@ from mesh.quarantine.failures import failures, record_key, record_of, recorded_f
 from mesh.quarantine.substitutes import effective
 from mesh.records.values import GENERATORS, Failure
 from mesh.resource import Resource, ResourceKey
+from mesh.transactions import put_of, require_unchanged
 from mesh.view import Changes, View
 from raftstore.errors import Compacted, StoreError
 from raftstore.types import Delete, Key
@@ -259,7 +259,9 @@ class FailureController(Collector):
             return False
         write = Delete(Key(*record)) if failure is None else put_of(record_of(failure))
         cause = f"{_name(key)} {'does not fail any more' if failure is None else 'fails'}"[:500]
-        return (await self._context.submit(Writes((write,), (guard_unchanged(view, record),), cause))).applied
+        return (
+            await self._context.submit(Writes((write,), (require_unchanged(view, record),), cause))
+        ).applied
 
 
 def _is_substitute(failure: Failure, resource: Resource) -> bool:

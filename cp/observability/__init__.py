@@ -1,1 +1,1 @@
-"""Traffic statistics and the discovery of metrics endpoints."""
+"""Traffic statistics, the discovery of metrics endpoints, and the audit of derived configurations."""

@@ -27,12 +27,12 @@ from cp.auth.open_access import grants, log_level, summary
 from cp.auth.pod_tokens import PodTokens
 from cp.auth.token_keys import verifier
 from cp.auth.token_watch import TokenWatch
-from cp.controllers.config_audit import Auditor
-from cp.controllers.initial_resources import provided_by
+from cp.initialization.initial_resources import provided_by
 from cp.isolation.controller import halt_meshes_set_aside
 from cp.isolation.watchdog import Watchdog
 from cp.limits import STOP_TIMEOUT_S
 from cp.net.slow_clients import Site, timed
+from cp.observability.config_audit import Auditor
 from cp.observability.monitoring.server import MonitoringAssignments
 from cp.observability.tap.streams import TapStreams
 from cp.observability.tap.taps import Taps
@@ -92,7 +92,6 @@ log = logging.getLogger(__name__)
 LOADING_S = 20.0
 # Each module of these packages may declare a CONTROLLER (cp/runtime/reconciliation/controller.py).
 CONTROLLER_PACKAGES: tuple[str, ...] = (
-    "cp.controllers",
     "cp.enrollment",
     "cp.guards",
     "cp.isolation",

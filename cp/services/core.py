@@ -28,7 +28,6 @@ from cp.services.limits import CONNECTING_S, ROUND_KEYS, SLICE
 from cp.services.proxies import WORKLOAD_MANAGER, wanted_workload
 from cp.services.statuses import found_of, observe_service, status_of
 from kds.link_status import epoch_of
-from kds.submission import guard_unchanged
 from mesh.admission.admit import complete
 from mesh.admission.labels import ControlPlane
 from mesh.documents.codec import encode_value
@@ -53,6 +52,7 @@ from mesh.resource import (
     Resource,
     ResourceKey,
 )
+from mesh.transactions import require_unchanged
 from mesh.view import Changes, View
 from raftstore.types import Delete, Guard, Key, Put, Write
 from xds.engine import DerivationFailed, Engine, Query
@@ -206,13 +206,13 @@ class Generators:
             write = None if key in set_aside else self._write(key, now_s, clock_s)
             self._of(key.mesh).due.done(key)
             if write is not None:
-                self._planned[key] = write, guard_unchanged(self._view, key)
+                self._planned[key] = write, require_unchanged(self._view, key)
                 yield key, *self._planned[key]
 
     def pop_planned(self, key: ResourceKey, view: View) -> tuple[Write, Guard] | None:
         """Return the planned write of a resource. If there is none, or it is outdated, mark the resource as due."""
         planned = self._planned.pop(key, None)
-        if planned is not None and planned[1] == guard_unchanged(view, key):
+        if planned is not None and planned[1] == require_unchanged(view, key):
             return planned
         if key not in self.failures:
             self._look_at(key)

@@ -16,12 +16,12 @@ from typing import NamedTuple
 
 from cp.runtime.reconciliation.controller import Context, Controller, suffix_of
 from cp.runtime.reconciliation.reconciler import Result, Writes
-from kds.submission import guard_unchanged, put_of
 from mesh.kinds.proxies.addresses import is_local, is_localhost
 from mesh.proxies.host_addresses import KINDS, host_names, ip_of
 from mesh.records import HOST_ADDRESS
 from mesh.records.record import RECORD_KIND
 from mesh.resource import ResourceKey
+from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 from raftstore.types import Delete, Key
 
@@ -74,7 +74,7 @@ def write_for(view: View, name: str, addresses: list[str]) -> Writes | None:
     if not addresses or HOST_ADDRESS.get(view, name) in addresses:
         return None
     record = HOST_ADDRESS.resource(addresses[0], name)
-    return Writes((put_of(record),), (guard_unchanged(view, record.key),), CAUSE)
+    return Writes((put_of(record),), (require_unchanged(view, record.key),), CAUSE)
 
 
 class HostAddresses:
@@ -116,7 +116,7 @@ class HostAddresses:
         self._responses.pop(name, None)
         if (record := HOST_ADDRESS.stored(view, name)) is None:
             return None
-        return Writes((Delete(Key(*record.key)),), (guard_unchanged(view, record.key),), CAUSE)
+        return Writes((Delete(Key(*record.key)),), (require_unchanged(view, record.key),), CAUSE)
 
     async def _resolve(self, name: str, threads: ThreadPoolExecutor) -> float:
         """Look up one name. Returns when to reconcile it again."""

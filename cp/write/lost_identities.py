@@ -10,7 +10,7 @@ the version of that record. New proxies do not conflict with each other.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from functools import cache, partial
 from typing import NamedTuple
 
@@ -30,8 +30,8 @@ from mesh.proxies.coverage import (
 from mesh.proxies.identity import selector_of
 from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
+from mesh.wording import some_of
 
-NAMED_MAX = 5
 # Each becomes a guard, of which a transaction has a limited number.
 RELIED_ON_MAX = 200
 _FIELDS = {"Mesh": "mtls", "MeshIdentity": "spec.selector", "Dataplane": "labels"}
@@ -184,12 +184,6 @@ def trust_advice(trust: Resource[MeshTrust], after: Reader) -> Iterator[str]:
     for position, bundle in enumerate(trust.spec.ca_bundles):
         if not certificates_in(required(bundle.pem).value.encode()):
             yield f"spec.caBundles[{position}].pem.value: is not a certificate and has no effect"
-
-
-def some_of(names: Sequence[str]) -> str:
-    """Return the first names, and how many more there are."""
-    more = len(names) - NAMED_MAX
-    return ", ".join(names[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
 
 
 def _has_identities(before: Reader, after: Reader, mesh: str) -> bool:

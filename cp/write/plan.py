@@ -10,11 +10,11 @@ from cp.runtime.settings.schema import Config
 from cp.write.checks import control_plane_of
 from cp.write.lost_identities import Unidentified
 from cp.write.operations import Operation, PutOp, Result, locate_problem
-from kds.submission import guard_unchanged, put_of
 from mesh.admission.admit import AdmissionResult
 from mesh.reader import Reader
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
+from mesh.transactions import put_of, require_unchanged
 from mesh.view import Change, View
 from mesh.write_hooks import Update
 from raftstore.types import AbsentScope, Delete, DeleteScope, Guard, Key, Scope, Write
@@ -99,7 +99,7 @@ class Plan(WriteContext):
 
     def depend_on(self, key: ResourceKey) -> None:
         """See Draft."""
-        self.guard(guard_unchanged(self.base, key))
+        self.guard(require_unchanged(self.base, key))
 
     def put(self, resource: Resource) -> None:
         """See Draft."""

@@ -33,11 +33,11 @@ from cp.zones.subscriptions import holder, open_subscription
 from kds.events import position
 from kds.link_status import holder_of, is_current
 from kds.port import CallRefused
-from kds.submission import guard_unchanged, put_of, submit_and_wait
 from mesh.kinds.zone import ZONE_INSIGHT, KdsSubscription, Zone, ZoneInsight
 from mesh.records import ZONE_HOLDER
 from mesh.records.links import Holder
 from mesh.resource import Resource, ResourceKey
+from mesh.transactions import put_of, require_unchanged, submit_and_wait
 from mesh.view import View
 from raftstore.errors import StoreError
 from raftstore.port import Store
@@ -212,7 +212,7 @@ def claim(view: View, zone: str, subscription: KdsSubscription, claimant: Holder
     before = stored.spec if stored is not None else ZoneInsight()
     insight = open_subscription(before, subscription, subscription.connect_time or "")
     writes.append(put_of(Resource(*key, spec=insight)))
-    guards += [guard_unchanged(view, key), guard_unchanged(view, ZONE_HOLDER.key(zone))]
+    guards += [require_unchanged(view, key), require_unchanged(view, ZONE_HOLDER.key(zone))]
     if holder_of(view, zone) != claimant or not is_current(view, ZONE_HOLDER.key(zone)):
         writes.append(put_of(ZONE_HOLDER.resource(claimant, zone)))
     return Txn(tuple(writes), tuple(guards), actor=ACTOR, cause=f"zone {zone} has connected")

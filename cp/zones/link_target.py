@@ -15,10 +15,10 @@ from cp.auth.tokens import unverified_claims
 from cp.runtime.settings.federation import TOKEN, addresses_of
 from cp.runtime.settings.schema import Config
 from kds.channel import CannotConnect, GlobalAddress
-from kds.submission import guard_unchanged
 from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.reader import Reader
 from mesh.records import GLOBAL_LINK
+from mesh.transactions import require_unchanged
 from raftstore.types import Guard
 
 CLUSTER_KEY = "zone-link-cluster-key"  # GlobalSecret, see LinkTarget
@@ -88,7 +88,7 @@ def _configured(config: Config, reader: Reader) -> LinkTarget | None:
         tuple(GlobalAddress(url, link.ca.encode(), link.skip_verify, size) for url in link.addresses),
         _secret(reader, TOKEN),
         link.cluster,
-        guards=(guard_unchanged(reader, GLOBAL_LINK.key()),),
+        guards=(require_unchanged(reader, GLOBAL_LINK.key()),),
     )
 
 

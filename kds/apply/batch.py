@@ -20,12 +20,12 @@ from kds.rules.held_changes import Age, LinkHold
 from kds.rules.incoming import IncomingRules
 from kds.rules.receiver import Refused
 from kds.rules.token_keys import replaced_by
-from kds.submission import guard_unchanged, put_of
 from mesh import write_hooks
 from mesh.admission.validation import validate
 from mesh.documents.codec import encode_value
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.resource import Resource, ResourceKey
+from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 from mesh.write_hooks import Hooks, Update
 from raftstore.limits import KEY_PART_BYTES_MAX, TXN_GUARDS_MAX, VALUE_BYTES_MAX
@@ -154,7 +154,7 @@ class Batch:
         if (
             key not in self._changed
         ):  # otherwise it is guarded, and an earlier transaction may have written it
-            self.units[-1].guards.append(guard_unchanged(self._base, key))
+            self.units[-1].guards.append(require_unchanged(self._base, key))
 
     def put(self, resource: Resource) -> None:
         """See Draft."""

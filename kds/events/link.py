@@ -21,10 +21,10 @@ from kds.events.receiver import Superseded
 from kds.events.session import Session
 from kds.link_status import epoch_of, is_current
 from kds.port import LiveViews
-from kds.submission import guard_unchanged, put_of, submit
 from mesh.records import LINK_POSITION, LOG_ID
 from mesh.records.links import LinkStatus, Problem
 from mesh.tasks.concurrency import race
+from mesh.transactions import put_of, require_unchanged, submit
 from mesh.view import Changes, View
 from raftstore.port import Store
 from raftstore.types import Commit, Delete, Guard, Key, Outcome, Txn
@@ -157,7 +157,7 @@ class EventLink:
             if is_current(live.view, LOG_ID.key()):
                 return f"{self._cluster.id}/{LOG_ID.get(live.view)}"
             write = put_of(LOG_ID.resource(uuid.uuid4().hex))
-            outcome = await self._submit(Txn((write,), (guard_unchanged(live.view, LOG_ID.key()),)))
+            outcome = await self._submit(Txn((write,), (require_unchanged(live.view, LOG_ID.key()),)))
             await live.wait_for(outcome.index, VIEW_WAIT_S)
 
     def _follow(self, _view: View, _changes: Changes, commit: Commit | None) -> None:

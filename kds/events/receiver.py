@@ -33,12 +33,12 @@ from kds.link_status import epoch_of, is_current, read_allowed, truncate_problem
 from kds.rules.held_changes import Age, LinkHold, zone_of
 from kds.rules.incoming import NAME_IN_USE, IncomingRules
 from kds.rules.receiver import Refused
-from kds.submission import put_of
 from mesh.documents.codec import decode_value
 from mesh.errors import BadRequest
 from mesh.records import CONFIRMATION, LINK_POSITION
 from mesh.records.links import Allowed, Held, Position
 from mesh.resource import Resource, ResourceKey
+from mesh.transactions import put_of
 from mesh.view import View
 from raftstore.limits import MIB, TXN_BYTES_MAX, TXN_WRITES_MAX
 from raftstore.types import Delete, Guard, Key, Outcome, Txn, VersionIs, Write

@@ -14,12 +14,12 @@ from cp.auth.pod_tokens import PodTokens, pod_token
 from cp.process.worker import Worker
 from cp.runtime.reconciliation.controller import Context, Controller, single_key
 from cp.runtime.reconciliation.reconciler import Result, Writes
-from kds.submission import guard_unchanged, put_of
 from kube.api.client import Api, ApiFailure
 from kube.api.cluster import Cluster
 from kube.api.objects import ApiKind
 from mesh.records import SERVICE_ACCOUNT_KEYS
 from mesh.records.values import ServiceAccountKeys
+from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 
 log = logging.getLogger(__name__)
@@ -83,7 +83,7 @@ class KeyReader:
         if self._keys is None or SERVICE_ACCOUNT_KEYS.get(view) == self._keys:
             return self._due
         record = SERVICE_ACCOUNT_KEYS.resource(self._keys)
-        return Writes((put_of(record),), (guard_unchanged(view, record.key),), "keys of service accounts")
+        return Writes((put_of(record),), (require_unchanged(view, record.key),), "keys of service accounts")
 
 
 CONTROLLER: Controller[None] = Controller(

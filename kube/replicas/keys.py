@@ -2,7 +2,7 @@
 
 The log stays their owner, so that commands can rotate and revoke. The leader mirrors each to a Kubernetes Secret in
 Kuma's format. A log that begins, or begins anew after a recovery, first gets the secrets that it lacks: the mirrored
-ones, and those that Kuma has left. Only then does the control plane create keys (cp/controllers/initial_resources.py).
+ones, and those that Kuma has left. Only then does the control plane create keys (cp/initialization).
 """
 
 from __future__ import annotations
@@ -20,7 +20,6 @@ from cp.restore.epoch import epoch_number
 from cp.runtime.reconciliation.controller import Context, Controller
 from cp.runtime.reconciliation.reconciler import Result, RetryLater, Writes
 from kds.rules.held_changes import is_revocation_list, with_revocations
-from kds.submission import guard_unchanged, put_of
 from kube.api.client import ApiFailure
 from kube.api.objects import SECRET, Json
 from kube.replicas.pod import Pod
@@ -30,6 +29,7 @@ from mesh.kinds.security.secrets import SecretSpec
 from mesh.records import CLUSTER_ID, KEYS_RESTORED
 from mesh.records.record import RECORD_KIND
 from mesh.resource import MESH, ORIGIN, Resource, ResourceKey
+from mesh.transactions import put_of, require_unchanged
 from mesh.view import Changes, View
 
 log = logging.getLogger(__name__)
@@ -166,7 +166,7 @@ def _restoration(keys: Keys, view: View) -> Writes:
         resources.append(KEYS_RESTORED.resource(True, epoch_number(view)))
     return Writes(
         tuple(map(put_of, resources)),
-        tuple(guard_unchanged(view, each.key) for each in resources),
+        tuple(require_unchanged(view, each.key) for each in resources),
         "keys were restored from Kubernetes Secrets",
         is_progress=True,
         on_applied=keys.context.enqueue,

@@ -18,7 +18,6 @@ from typing import Any
 
 from cp.runtime.reconciliation.controller import Context, Controller
 from cp.runtime.reconciliation.reconciler import Result, Writes
-from kds.submission import guard_unchanged, put_of
 from kube.api.client import ApiFailure
 from kube.api.cluster import Cluster
 from kube.api.objects import Event, Ref, Watch
@@ -31,6 +30,7 @@ from kube.source.translation import Patch, Translator
 from mesh.records import GLOBAL_LINK, KUBERNETES_CONFIRMED, KUBERNETES_COPIED, KUBERNETES_STATUS
 from mesh.records.kubernetes import SourceStatus
 from mesh.resource import Resource, ResourceKey
+from mesh.transactions import put_of, require_unchanged
 from mesh.view import Changes, View
 
 log = logging.getLogger(__name__)
@@ -310,7 +310,7 @@ class Follower:
 
 
 def _record_of(record: Resource, view: View) -> Writes:
-    return Writes((put_of(record),), (guard_unchanged(view, record.key),), "follows Kubernetes")
+    return Writes((put_of(record),), (require_unchanged(view, record.key),), "follows Kubernetes")
 
 
 CONTROLLER: Controller[Key] = Controller(

@@ -19,7 +19,6 @@ from cp.write.enforcement.budgets import namespace_refusal, needs_namespace_budg
 from kds.apply.batch import Batch
 from kds.rules.held_changes import Age
 from kds.rules.receiver import Refused
-from kds.submission import guard_unchanged, put_of
 from kube.source.graph import Graph, Source
 from mesh.admission.admit import with_available_services, with_serving_kept
 from mesh.admission.validation import validate_delete
@@ -31,6 +30,7 @@ from mesh.reader import Reader
 from mesh.records import ZONE_REMOVAL
 from mesh.registry import KINDS
 from mesh.resource import ORIGIN, Resource, ResourceKey
+from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 
 KUBERNETES = "kubernetes"
@@ -210,7 +210,7 @@ class Copies:
         if not all(self._graph.translation(each).hands_over for each in self._graph.claimants(stored.key)):
             return None
         labels = without_source(stored.labels)
-        write, guard = put_of(replace(stored, labels=labels)), guard_unchanged(view, stored.key)
+        write, guard = put_of(replace(stored, labels=labels)), require_unchanged(view, stored.key)
         return Writes((write,), (guard,), "handed over by Kubernetes", KUBERNETES)
 
     def _awaits_owner(self, stored: Resource, source: Source) -> bool:

@@ -20,7 +20,6 @@ from cp.runtime.reconciliation.reconciler import Writes
 from cp.runtime.settings.schema import Config
 from kds.apply.deletions import DELETIONS_MAX, DeletionGuard
 from kds.rules.held_changes import name_of
-from kds.submission import guard_unchanged, put_of
 from kube.api.client import Api
 from kube.api.objects import CONFIG_MAP
 from kube.source.copies import Copies, FromKubernetes
@@ -31,6 +30,7 @@ from mesh.records import KUBERNETES_CONFIRMED, KUBERNETES_POSITION, KUBERNETES_S
 from mesh.records.kubernetes import SourceStatus
 from mesh.records.links import NAMES_MAX, Held
 from mesh.resource import Resource, ResourceKey
+from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 
 log = logging.getLogger(__name__)
@@ -103,7 +103,7 @@ class Losses:
 
         write, guard = (
             put_of(KUBERNETES_POSITION.resource(position)),
-            guard_unchanged(view, KUBERNETES_POSITION.key()),
+            require_unchanged(view, KUBERNETES_POSITION.key()),
         )
         return Writes((write,), (guard,), "follows Kubernetes", is_progress=True, on_applied=note)
 

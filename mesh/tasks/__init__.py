@@ -1,1 +1,1 @@
-"""Back-off and concurrent jobs. They are no part of the model, but cp, kds, xds and dp share no other package."""
+"""Back-off, rate limits and concurrent jobs. They are here because cp, kds, xds and dp share no other package."""

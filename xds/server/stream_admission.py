@@ -7,7 +7,7 @@ work (authentication, registration, deriving configuration that is not shared), 
 streams are admitted at a limited rate; a waiting proxy keeps its connection and its last configuration. Proxies
 without any configuration cannot serve traffic yet, so they are admitted first.
 
-`Bucket` is pure; `RateLimiter` is its asyncio shell, with one timer.
+`TokenBucket` is pure; `RateLimiter` is its asyncio shell, with one timer.
 """
 
 from __future__ import annotations
@@ -19,45 +19,10 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 
+from mesh.tasks.token_bucket import TokenBucket
 from xds.config_source import Authenticator, Freshness, NodeInfo, WatchToken
 from xds.limits import ADMITTED_AT_ONCE
 from xds.server.call_budgets import TokenId
-
-
-@dataclass(slots=True)
-class Bucket:
-    """A token bucket: `rate` tokens per second, at most `burst` at once. Rate 0 means no limit."""
-
-    rate: float
-    burst: int
-    _tokens: float = field(init=False)
-    _at: float | None = None
-
-    def __post_init__(self) -> None:
-        self._tokens = float(self.burst)
-
-    def take(self, now: float) -> bool:
-        """Take a token. Returns False if there is none."""
-        if not self.rate:
-            return True
-        self._fill(now)
-        if self._tokens < 1:
-            return False
-        self._tokens -= 1
-        return True
-
-    def wait(self, now: float) -> float:
-        """Seconds until a token is available."""
-        if not self.rate:
-            return 0.0
-        self._fill(now)
-        return max(0.0, (1 - self._tokens) / self.rate)
-
-    def _fill(self, now: float) -> None:
-        if self._at is not None:
-            self._tokens = min(float(self.burst), self._tokens + (now - self._at) * self.rate)
-        self._at = now
-
 
 Waiter = asyncio.Future[None]
 
@@ -65,13 +30,16 @@ Waiter = asyncio.Future[None]
 class RateLimiter:
     """Admits streams at a limited rate: `await limiter.enter(resumed)`. Cancelling it leaves the queue.
 
-    rate, burst: as of a Bucket. clock: monotonic seconds.
+    Args:
+        rate: Streams per second; 0 means no limit.
+        burst: The number of streams that may be admitted at once.
+        clock: Returns monotonic seconds.
     """
 
     def __init__(
         self, rate: float = 0.0, burst: int = 1, clock: Callable[[], float] = time.monotonic
     ) -> None:
-        self._bucket = Bucket(rate, burst)
+        self._bucket = TokenBucket(rate, burst)
         self._clock = clock
         self._fresh: deque[Waiter] = deque()
         self._resumed: deque[Waiter] = deque()

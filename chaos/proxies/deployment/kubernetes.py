@@ -15,10 +15,10 @@ from chaos.proxies.processes import true_time
 from chaos.trials import Patches
 from chaos.workloads.features import Json
 from cp.auth.pod_tokens import AUDIENCE, PodTokens
-from kds.submission import put_of
 from mesh.documents.codec import decode
 from mesh.kinds.proxies.pods import POD_UID, SERVICE_ACCOUNT
 from mesh.resource import K8S_NAMESPACE, Resource
+from mesh.transactions import put_of
 from raftstore.errors import StoreError
 from raftstore.types import Delete, Key, Put, Txn
 

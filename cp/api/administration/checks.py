@@ -41,7 +41,6 @@ from cp.runtime.view.live import Unreadable
 from cp.runtime.view.unreadable import REMEDY, describe_unreadable
 from cp.version import version
 from cp.write.denied_traffic import denies_everything, format_warning
-from cp.write.lost_identities import some_of
 from kds.budget import EXCEEDED
 from kds.link_status import count_of, holder_of
 from kds.rules.sharing import list_withheld
@@ -58,6 +57,7 @@ from mesh.records.links import LinkStatus
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 from mesh.view import View
+from mesh.wording import some_of
 from raftstore.errors import StoreError
 from raftstore.port import Status
 

@@ -28,11 +28,11 @@ from kds.apply.writer import Destination
 from kds.channel import CannotConnect, GlobalAddress
 from kds.kuma.zone.identity import ZoneIdentity
 from kds.kuma.zone.link_check import check_link
-from kds.submission import guard_unchanged, submit_and_wait
 from mesh.errors import FieldError
 from mesh.records import GLOBAL_LINK
 from mesh.records.links import GlobalLink
 from mesh.resource import ResourceKey
+from mesh.transactions import require_unchanged, submit_and_wait
 from mesh.view import View
 from raftmesh.api.headers import INDEX_HEADER
 from raftstore.types import Absent, Guard, Key
@@ -78,7 +78,7 @@ async def join_global(request: web.Request, context: Context) -> web.Response:
     def handed_over(view: View) -> list[CopyChange]:
         return [*named_as_by_global(view), *returned_on_joining(view, link.cluster)]
 
-    unchanged = guard_unchanged(await _current_view(context), GLOBAL_LINK.key())
+    unchanged = require_unchanged(await _current_view(context), GLOBAL_LINK.key())
     await _change(request, context, handed_over, JOINING, unchanged)
     return await _write(request, context, [PutOp(secret), PutOp(record)])
 

@@ -29,7 +29,6 @@ from cp.restore.witnesses import DIFFERS, held_proxies
 from cp.runtime.provenance import request_id
 from cp.runtime.settings.external_services import external_backends
 from cp.runtime.settings.federation import is_federated
-from kds.submission import guard_unchanged, put_of
 from mesh.documents.codec import rfc3339
 from mesh.features import Feature
 from mesh.formats.durations import parse_lifetime_s
@@ -50,6 +49,7 @@ from mesh.proxies.credential import Credential, credential_in
 from mesh.proxies.identity import identity_for
 from mesh.registry import KINDS
 from mesh.resource import Resource, is_proxyless
+from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 from raftstore.types import Txn
 
@@ -176,7 +176,7 @@ async def readmit_tokens(request: web.Request, context: Context) -> Json:
     if asked.ids:
         record = readmission_record(view, asked.mesh, asked.ids, now_s, until_s)
         cause = f"readmit {len(asked.ids)} expired tokens"
-        guard = guard_unchanged(view, record.key)
+        guard = require_unchanged(view, record.key)
         actor = origin_of(request, context).actor
         outcome = await context.store.submit(Txn((put_of(record),), (guard,), actor, request_id(), cause))
         if not outcome.applied:

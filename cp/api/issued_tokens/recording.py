@@ -18,9 +18,9 @@ from cp.auth.users import User
 from cp.http_errors import Problem
 from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX, WRITE_TIMEOUT_S
 from cp.runtime.provenance import request_id
-from kds.submission import guard_unchanged, put_of
 from mesh.records import ISSUED_TOKEN
 from mesh.records.tokens import IssuedToken
+from mesh.transactions import put_of, require_unchanged
 from raftstore.errors import StoreError
 from raftstore.types import Guard, Txn
 
@@ -55,7 +55,7 @@ async def record_issue(request: web.Request, context: Context, token: IssuedToke
             _check_limits(request, context, token)
             # This view may lack the user's revocation, or the record with the issuers of the user's token.
             unchanged = (USER.revocation_lists[0], ISSUED_TOKEN.key(credential))
-            guards = tuple(guard_unchanged(view, key) for key in unchanged)
+            guards = tuple(require_unchanged(view, key) for key in unchanged)
             if await _submit(context, token, guards, WRITE_TIMEOUT_S):
                 audit_token(
                     "token-issued", token, user=user.name, credential=credential, address=request.remote

@@ -15,10 +15,10 @@ from cp.auth.renewal import RENEWED, lifetime_s
 from cp.auth.tokens import unverified_claims
 from cp.runtime.provenance import ACTOR, request_id
 from cp.runtime.view.live import LiveView
-from kds.submission import guard_unchanged, put_of
 from mesh.reader import Reader
 from mesh.records import ISSUED_TOKEN
 from mesh.records.tokens import IssuedToken
+from mesh.transactions import put_of, require_unchanged
 from raftstore.errors import StoreError
 from raftstore.port import Store
 from raftstore.types import Txn
@@ -47,7 +47,7 @@ async def record_renewal(store: Store, live: LiveView, presented: str, renewed: 
                 if token == known:
                     return
                 write = put_of(ISSUED_TOKEN.resource(token, token_id))
-                guard = guard_unchanged(live.view, ISSUED_TOKEN.key(token_id))
+                guard = require_unchanged(live.view, ISSUED_TOKEN.key(token_id))
                 outcome = await store.submit(Txn((write,), (guard,), ACTOR, request_id(), "token renewed"))
                 if outcome.applied and known and token.renewed_twice_s != known.renewed_twice_s:
                     audit_token("token-renewed-twice", token, client=client, first=known.renewed_by)

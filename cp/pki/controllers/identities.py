@@ -8,8 +8,8 @@ from cp.pki.certificates.source_files import SourceFiles
 from cp.pki.controllers.identity_status import changes_of, generated_secrets
 from cp.runtime.reconciliation.controller import Context, Controller
 from cp.runtime.reconciliation.reconciler import Writes
-from kds.submission import guard_unchanged, put_of
 from mesh.resource import ResourceKey
+from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 from raftstore.types import Delete, Key
 
@@ -46,7 +46,7 @@ class Identities:
         read |= {key._replace(kind="MeshIdentity") for key in read if key.kind == "MeshTrust"}
         return Writes(
             tuple(put_of(new) if new else Delete(Key(*key)) for key, new in changes),
-            tuple(guard_unchanged(view, key) for key in sorted(read)),
+            tuple(require_unchanged(view, key) for key in sorted(read)),
             "follows the MeshIdentities",
             is_progress=True,
         )

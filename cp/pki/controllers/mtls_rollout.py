@@ -16,8 +16,6 @@ from typing import Any
 from cp.proxies.lifecycle.presence import is_open, newest
 from cp.runtime.reconciliation.controller import Context, Controller
 from cp.runtime.reconciliation.reconciler import Result, Writes
-from cp.write.lost_identities import some_of
-from kds.submission import guard_unchanged, put_of
 from mesh.features import FIRST, cluster_version
 from mesh.kinds.mesh import MESH
 from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
@@ -27,7 +25,9 @@ from mesh.proxies.serving import said_goodbye
 from mesh.records import MTLS_SKIPPED, MTLS_STEP
 from mesh.records.record import RECORD_KIND
 from mesh.resource import ResourceKey
+from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
+from mesh.wording import some_of
 from raftstore.types import Delete, Key
 
 log = logging.getLogger(__name__)
@@ -48,7 +48,7 @@ def step_writes(view: View, name: str) -> Writes | None:
     record, mesh = MTLS_STEP.stored(view, name), MESH.get(view, "", name)
     if record is None or awaited_proxies(view, name):
         return None
-    guards = guard_unchanged(view, record.key), guard_unchanged(view, ResourceKey("Mesh", "", name))
+    guards = require_unchanged(view, record.key), require_unchanged(view, ResourceKey("Mesh", "", name))
     if mesh is not None and (step := next_step(recorded_step(record), mesh.spec)):
         put = put_of(replace(MTLS_STEP.resource(step, name), labels=record.labels))
         return Writes((put,), guards, CAUSE, is_progress=True)

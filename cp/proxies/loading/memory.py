@@ -13,10 +13,10 @@ from dataclasses import dataclass, field
 
 from cp.runtime.reconciliation.controller import Context, Controller, Placement
 from cp.runtime.reconciliation.reconciler import Result, Writes
-from kds.submission import guard_unchanged, put_of
 from mesh.records import CALLED
 from mesh.records.loading import Caller, Place, called_by, places_in
 from mesh.records.values import Called
+from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 
 # Destinations in the memory of one workload: a record of some 20 kB. Its proxies ask for the others after each start.
@@ -91,7 +91,7 @@ class Memories:
         after = Called(tuple(caller), {str(place): places[place] for place in sorted(places)}, is_observed)
         record = CALLED.resource(after, caller.suffix)
         return Writes(
-            (put_of(record),), (guard_unchanged(view, record.key),), "workloads called destinations"
+            (put_of(record),), (require_unchanged(view, record.key),), "workloads called destinations"
         )
 
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from cp.runtime.reconciliation.controller import Context, Controller, single_key
 from cp.runtime.reconciliation.reconciler import Result, Writes
-from kds.submission import guard_unchanged
 from mesh.kinds.mesh import MESH
 from mesh.records import CALLED
 from mesh.records.loading import Caller, has_proxies
 from mesh.resource import Resource
+from mesh.transactions import require_unchanged
 from mesh.view import View
 from raftstore.types import Delete, Key
 
@@ -47,7 +47,7 @@ def reconcile(context: Context, key: None, view: View, now: float) -> Result:
     if not records:
         return None
     deletions = tuple(Delete(Key(*each.key)) for each in records)
-    guards = tuple(guard_unchanged(view, each.key) for each in records)
+    guards = tuple(require_unchanged(view, each.key) for each in records)
     return Writes(deletions, guards, "workloads are gone", is_progress=True)
 
 

@@ -23,13 +23,13 @@ from cp.runtime.reconciliation.controller import Context, Controller, Placement
 from cp.runtime.reconciliation.reconciler import Result, Writes
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
-from kds.submission import guard_unchanged, put_of
 from mesh.records import REFUSAL
 from mesh.records.refusals import Refusal
 from mesh.resource import ResourceKey
+from mesh.tasks.token_bucket import TokenBucket
+from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 from xds.config_source import Authenticator, NodeInfo, StreamRefused
-from xds.server.stream_admission import Bucket
 
 log = logging.getLogger(__name__)
 
@@ -59,7 +59,7 @@ class Refusals:
         self._of_dataplanes = stream_verifier(authn.dp_proxy.dp_token, "dpServer.authn.dpProxy.dpToken")
         self._of_zones = stream_verifier(authn.zone_proxy.zone_token, "dpServer.authn.zoneProxy.zoneToken")
         # By mesh, so that the tokens of one cannot hide the refusals of another.
-        self._budgets: dict[str, Bucket] = {}
+        self._budgets: dict[str, TokenBucket] = {}
 
     @contextlib.contextmanager
     def recording(self, node: NodeInfo, headers: Mapping[str, str]) -> Iterator[None]:
@@ -93,7 +93,7 @@ class Refusals:
         suffix = _mesh_prefix(refusal.proxy.mesh) + _digest(refusal.token_id)
         if suffix in self.pending or len(self.pending) >= RECORDS_PER_MESH_MAX:
             return
-        budget = self._budgets.setdefault(refusal.proxy.mesh, Bucket(WRITES_PER_S, 10 * WRITES_PER_S))
+        budget = self._budgets.setdefault(refusal.proxy.mesh, TokenBucket(WRITES_PER_S, 10 * WRITES_PER_S))
         if _is_news(refusal, suffix, self._live.view) and budget.take(time.monotonic()):
             log.warning(
                 "refused %r at %s: %s", refusal.proxy.name or "a new machine", address, refusal.reason
@@ -116,7 +116,7 @@ class Refusals:
             self.pending.pop(suffix, None)
             return None
         record = REFUSAL.resource(refusal, suffix)
-        return Writes((put_of(record),), (guard_unchanged(view, record.key),), "proxies were refused")
+        return Writes((put_of(record),), (require_unchanged(view, record.key),), "proxies were refused")
 
 
 class RecordingAuthenticator(NamedTuple):

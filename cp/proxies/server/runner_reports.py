@@ -28,12 +28,12 @@ from cp.runtime.view.live import LiveView
 from dp.reports import PATH, run_id_of
 from mesh.kinds.observability.insights import DUPLICATE_VALID_S, DiscoverySubscription
 from mesh.resource import ResourceKey
+from mesh.tasks.token_bucket import TokenBucket
 from raftstore.errors import StoreError
 from raftstore.port import Store
 from raftstore.types import Txn
 from xds.config_source import Authenticator, NodeInfo, StreamRefused
 from xds.server.addresses import plain_address
-from xds.server.stream_admission import Bucket
 
 TIMEOUT_S = 5.0
 # Writes of errors per second and worker. A goodbye needs no limit: an Envoy has only one.
@@ -66,7 +66,7 @@ class RunnerReports:
         self._store = store
         self._live = live
         self._authentication = authentication
-        self._cache_writes = Bucket(CACHE_WRITES_PER_S, CACHE_WRITES_PER_S)
+        self._cache_writes = TokenBucket(CACHE_WRITES_PER_S, CACHE_WRITES_PER_S)
 
     def routes(self) -> list[web.RouteDef]:
         return [web.post(PATH, self.handle)]

@@ -1,13 +1,13 @@
 """How a controller is declared, discovered and run (ADR 85).
 
-A controller is one function and a declaration, in a module of `cp/controllers` or of another package that the worker
+A controller is one function and a declaration, in a module of any package that the worker
 searches (CONTROLLER_PACKAGES in cp/process/worker.py):
 
     from dataclasses import replace
 
     from cp.runtime.reconciliation.controller import Context, Controller, own_key
     from cp.runtime.reconciliation.reconciler import Result, Writes
-    from kds.submission import guard_unchanged, put_of
+    from mesh.transactions import require_unchanged, put_of
     from mesh.resource import ResourceKey
     from mesh.view import View
 
@@ -16,7 +16,7 @@ searches (CONTROLLER_PACKAGES in cp/process/worker.py):
         if stored is None or "team" in stored.labels:
             return None
         labelled = replace(stored, labels={**stored.labels, "team": "unknown"})
-        return Writes((put_of(labelled),), (guard_unchanged(view, key),), "every Mesh has a team")
+        return Writes((put_of(labelled),), (require_unchanged(view, key),), "every Mesh has a team")
 
     CONTROLLER = Controller(name="team-labels", watches={"Mesh": own_key}, reconcile=reconcile)
 

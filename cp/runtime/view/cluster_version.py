@@ -7,9 +7,9 @@ import contextlib
 
 from cp.limits import CATCH_UP_RETRY_S, INDEX_WAIT_S
 from cp.runtime.view.live import LiveView
-from kds.submission import guard_unchanged, put_of
 from mesh.features import version_record
 from mesh.records import CLUSTER_VERSION, STRICT_PROFILE
+from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 from raftstore import build
 from raftstore.errors import StoreError
@@ -21,7 +21,7 @@ from raftstore.types import Txn
 def upgrade_txn(view: View, version: int, actor: str, cause: str) -> Txn:
     """Return the transaction that sets the version for views and for stores, unless it has changed since `view`."""
     writes = (put_of(version_record(version)), put_version(version))
-    return Txn(writes, (guard_unchanged(view, CLUSTER_VERSION.key()),), actor=actor, cause=cause)
+    return Txn(writes, (require_unchanged(view, CLUSTER_VERSION.key()),), actor=actor, cause=cause)
 
 
 def _founding_txn(view: View, actor: str, is_strict: bool) -> Txn:

@@ -13,7 +13,6 @@ from typing import Any, NamedTuple
 from cp.pki.certificates.x509 import has_root
 from cp.pki.controllers.identity_status import unbridgeable
 from cp.proxies.lifecycle.presence import newest, slot_of
-from cp.write.lost_identities import some_of
 from mesh.admission.labels import ZONE_EGRESS_LISTENER
 from mesh.documents.codec import decode
 from mesh.formats.pem import certificates_in
@@ -24,6 +23,7 @@ from mesh.proxies.coverage import allows_plain_text, gap_of, has_mesh_ca, intend
 from mesh.proxies.identity import services_of, valid_id
 from mesh.registry import policies_with
 from mesh.resource import Resource
+from mesh.wording import some_of
 from raftmesh.cli.identity.beginnings import has_cross_mesh_gateway
 from raftmesh.cli.identity.steps import MeshState, document_of
 from xds.model.inputs.cross_mesh_listeners import enabled_roots

@@ -13,7 +13,6 @@ from urllib.parse import quote
 
 import click
 
-from cp.write.lost_identities import some_of
 from mesh.documents.codec import decode
 from mesh.kinds.mesh import EXTERNAL_TYPES
 from mesh.kinds.security.meshidentity import MESH_IDENTITY
@@ -23,6 +22,7 @@ from mesh.limits import CERTIFICATES_BYTES_MAX
 from mesh.proxies.coverage import allows_plain_text, gap_of
 from mesh.proxies.identity import is_ready
 from mesh.redaction import redact_resource
+from mesh.wording import some_of
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError

@@ -8,7 +8,6 @@ from typing import Literal
 from cp.proxies.lifecycle.presence import is_open, newest
 from cp.restore.witnesses import DIFFERS
 from cp.services.proxies import one_behind
-from cp.write.lost_identities import some_of
 from mesh.kinds.base import required
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.security.meshidentity import MESH_IDENTITY, origin_name, origin_of
@@ -18,6 +17,7 @@ from mesh.proxies.coverage import intended_identity, needs_identity
 from mesh.proxies.identity import valid_id
 from mesh.proxies.serving import said_goodbye
 from mesh.resource import Resource
+from mesh.wording import some_of
 from raftmesh.cli.identity.steps import MeshState, zone_trusts
 from xds.engine import Engine
 from xds.model.inputs.cross_mesh_listeners import enabled_roots

@@ -36,12 +36,12 @@ from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.proxies.types import KIND_OF_TYPE, type_in
 from mesh.records.loading import Caller, Place, caller_of, is_on_demand
 from mesh.resource import SERVICE_TAG, Resource
+from mesh.tasks.token_bucket import TokenBucket
 from mesh.view import View
 from xds.config_source import NodeInfo
 from xds.limits import STAT_SERIES_MAX
 from xds.server.load_reports import Load
 from xds.server.stat_reports import Report
-from xds.server.stream_admission import Bucket
 
 _GAUGE_START, _GAUGE_END = "cluster.", ".upstream_rq_active"
 _SEEN, _SUCCEEDED = Outcome(counts=False), Outcome()
@@ -76,7 +76,7 @@ class Reporter:
         self.interval_s = 0.0
         self.version = 0
         self.due = self.capped_at = self.forget_at = 0.0
-        self.reports = Bucket(limits.REPORTS_PER_S_MAX, limits.REPORTS_AT_ONCE)
+        self.reports = TokenBucket(limits.REPORTS_PER_S_MAX, limits.REPORTS_AT_ONCE)
         self.allowance = float(limits.WORK_AT_ONCE)
 
     def cover(self, seconds: float, now: float) -> tuple[float, int]:

@@ -10,9 +10,9 @@ from cp.guards import limits
 from cp.guards.changes import guard_of, later_change
 from cp.pki.encryption.envelope import is_sensitive
 from cp.runtime.view.history import History
-from kds.submission import put_of
 from mesh.features import version_record
 from mesh.records import GUARD_PLAN
+from mesh.transactions import put_of
 from raftstore.types import Key, Txn
 from tests.support.cp.auth.access import SETTINGS, apply, binding, role, until_there, user
 from tests.support.cp.worker import Answer, Api, ApiFactory

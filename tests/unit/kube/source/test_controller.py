@@ -17,7 +17,6 @@ from cp.diagnosis.analyzers.kubernetes import kubernetes_problems
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.zones.joining import kept_on_leaving
-from kds.submission import put_of
 from kube.api.cache import Failure, Objects
 from kube.api.cluster import Cluster
 from kube.api.objects import NAMESPACE, ApiKind, Event, Json, Ref, Watch
@@ -27,6 +26,7 @@ from mesh.admission.labels import ControlPlane
 from mesh.documents.codec import decode
 from mesh.records import KUBERNETES_CONFIRMED, KUBERNETES_COPIED, KUBERNETES_STATUS
 from mesh.resource import Resource, ResourceKey
+from mesh.transactions import put_of
 from raftstore.types import Delete, Key, Txn
 from tests.support.cp.runtime.controllers import run_controller
 from tests.support.virtualtime import run

@@ -11,7 +11,7 @@ from chaos.memory.store import MemoryStore
 from chaos.minimal_settings import NO_KEYS
 from chaos.stored_resources import transaction_of
 from cp.auth import tokens
-from cp.controllers.initial_resources import provided_by
+from cp.initialization.initial_resources import provided_by
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.security_profile import is_strict

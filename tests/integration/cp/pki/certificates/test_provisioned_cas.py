@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cryptography import x509
 
-from cp.controllers.initial_resources import provided_by
+from cp.initialization.initial_resources import provided_by
 from cp.pki.certificates.ca_backends import backend_of
 from cp.pki.certificates.provisioned_cas import admin_bundle, admin_client
 from cp.pki.certificates.x509 import Ca, InvalidCa

@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from cp.controllers.initial_resources import provided_by
 from cp.http_errors import Problem
+from cp.initialization.initial_resources import provided_by
 from cp.runtime.settings.federation import addresses_of, is_federated, signs_dataplane_tokens
 from cp.runtime.settings.loader import load
 from cp.write.checks import check_writable

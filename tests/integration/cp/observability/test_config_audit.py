@@ -14,7 +14,7 @@ import pytest
 from chaos.fake_envoy import Connection as Client
 from chaos.fake_envoy import FakeEnvoy
 from chaos.memory.admission import admit_all
-from cp.controllers.config_audit import Auditor
+from cp.observability.config_audit import Auditor
 from cp.proxies.lifecycle.connections import Connections
 from cp.runtime.metrics import Metrics
 from mesh.view import Changes, View
@@ -130,7 +130,7 @@ async def test_a_derivation_that_misses_an_event_is_caught(caplog: pytest.LogCap
         assert await auditor.check_next() == []
         newer, _ = changed(view)
         source.advance(newer, Changes.none())
-        with caplog.at_level(logging.ERROR, logger="cp.controllers.config_audit"):
+        with caplog.at_level(logging.ERROR, logger="cp.observability.config_audit"):
             found = await auditor.check_next()
     assert Difference(CLUSTER, API, "stale") in found
     assert f"Cluster {API} (stale)" in caplog.text

@@ -10,10 +10,10 @@ import pytest
 
 from chaos.memory.store import MemoryStore
 from cp.auth.tokens import USER, verify
-from cp.controllers.initial_resources import initial_documents
+from cp.initialization.initial_resources import initial_documents
 from cp.runtime.settings.loader import load
 from mesh.admission.defaults import default_mesh, default_policies
-from tests.support.cp.controllers.initial_resources import until
+from tests.support.cp.initialization.initial_resources import until
 from tests.support.cp.worker import Api, ApiFactory
 
 EVERYTHING = {

@@ -1,14 +1,17 @@
-"""Builds the parts of a transaction, and submits it until the log has decided about it."""
+"""Build transactions from resources, and submit them until the log has applied or rejected them.
+
+This is the only module of `mesh` that imports `raftstore`. It is here because `cp`, `kds` and `kube` all use it.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import logging
 import secrets
+from typing import Protocol
 
 from msgspec.structs import replace
 
-from kds.port import LiveViews
 from mesh.documents.codec import encode_value
 from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
@@ -24,13 +27,21 @@ PAUSE_S_MAX = 5.0
 VIEW_WAIT_S = 5.0
 
 
+class ViewWaiter(Protocol):
+    """A view that follows the log, such as `cp.runtime.view.live.LiveView`."""
+
+    async def wait_for(self, index: int, timeout_s: float) -> bool:
+        """Wait until the view includes a log index. Return False after the timeout."""
+        ...
+
+
 def put_of(resource: Resource) -> Put:
     """Return the write that stores a resource."""
     return Put(Key(*resource.key), encode_value(resource))
 
 
-def guard_unchanged(reader: Reader, key: ResourceKey) -> Guard:
-    """Return the guard that a resource still has the version that it has in `reader`, or is still absent."""
+def require_unchanged(reader: Reader, key: ResourceKey) -> Guard:
+    """Return the precondition that a resource still has its version in `reader`, or is still absent."""
     stored = reader.get(*key)
     return Absent(Key(*key)) if stored is None else VersionIs(Key(*key), stored.version)
 
@@ -64,7 +75,7 @@ async def submit(txn: Txn, store: Store, *, pause_s_max: float = PAUSE_S_MAX) ->
             await asyncio.sleep(pause_s)
 
 
-async def submit_and_wait(txn: Txn, store: Store, live: LiveViews) -> Outcome:
+async def submit_and_wait(txn: Txn, store: Store, live: ViewWaiter) -> Outcome:
     """Like `submit`, but return only once the view includes the transaction."""
     outcome = await submit(txn, store)
     while not await live.wait_for(outcome.index, VIEW_WAIT_S):

@@ -1,1 +1,0 @@
-"""Controllers: background tasks that reconcile the log with the desired state."""

@@ -1,0 +1,1 @@
+"""The resources that a new cluster creates for itself."""
