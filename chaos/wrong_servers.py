@@ -102,7 +102,7 @@ class WritesTwice(Replica):
         if outcome.applied and wrong:
             if self.delayed is not None:
                 self.log.machine.state = replace(self.log.state, requests=Requests())
-                await self.log.submit(structs.replace(self.delayed, guards=()))
+                await self.log.submit(structs.replace(self.delayed, preconditions=()))
             self.delayed = txn
         return outcome
 
@@ -115,7 +115,9 @@ class HalfTransactions(Replica):
         outcome = await super().submit(structs.replace(txn, writes=(first,)))
         for number, write in enumerate(others if outcome.applied else ()):
             await asyncio.sleep(LAG_S / 2)
-            later = structs.replace(txn, writes=(write,), guards=(), request_id=f"{number}-{txn.request_id}")
+            later = structs.replace(
+                txn, writes=(write,), preconditions=(), request_id=f"{number}-{txn.request_id}"
+            )
             await self.log.submit(later)
         return outcome
 

@@ -22,7 +22,7 @@ HTTP_UNAUTHENTICATED_BYTES_PER_ADDRESS_MAX = 32 * MIB
 HTTP_UNAUTHENTICATED_BYTES_MAX = 128 * MIB
 # A transaction of many documents: the largest that the store accepts.
 TRANSACTION_BYTES_MAX = 8 * MIB
-TRANSACTION_DOCUMENTS_MAX = 1_000  # each may add guards, of which the store allows 2,000
+TRANSACTION_DOCUMENTS_MAX = 1_000  # each may add preconditions, of which the store allows 2,000
 # No kind has more than about 20 nested levels; more than 64 can only be an attack.
 DOCUMENT_DEPTH_MAX = 64
 # YAML aliases may repeat a node many times: the expanded size counts, of all documents of a request together.
@@ -57,7 +57,7 @@ WRITE_TIMEOUT_S = 5.0
 WRITES_WAIT_S_MAX = WRITE_TIMEOUT_S / 2
 WRITES_FEW = 256
 WRITES_RETRY_AFTER_S = 1.0
-# Attempts of a write whose guards fail because of concurrent writes.
+# Attempts of a write whose preconditions fail because of concurrent writes.
 WRITE_RACES_MAX = 10
 # A mesh is created with its signing key, which takes 0.1 s of CPU time. If a transaction creates more meshes, the
 # others get their keys right afterwards.

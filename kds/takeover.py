@@ -184,13 +184,18 @@ class Takeovers:
         while not self.is_decided(zone) and takeover_of(self._live.view, zone) != takeover:
             view, record = self._live.view, Key("Zone", "", zone)
             writes = [put_of(ZONE_TAKEOVER.resource(takeover, zone))]
-            guards = [require_unchanged(view, ZONE_TAKEOVER.key(zone)), Absent(Key("ZoneInsight", "", zone))]
+            preconditions = [
+                require_unchanged(view, ZONE_TAKEOVER.key(zone)),
+                Absent(Key("ZoneInsight", "", zone)),
+            ]
             if view.get(*record) is None:
                 writes.append(put_of(Resource(*record, spec=Zone(enabled=True))))
-                guards.append(Absent(record))
+                preconditions.append(Absent(record))
             cause = f"zone {zone} connects for the first time"
             await submit_and_wait(
-                Txn(tuple(writes), tuple(guards), actor=self._actor, cause=cause), self._store, self._live
+                Txn(tuple(writes), tuple(preconditions), actor=self._actor, cause=cause),
+                self._store,
+                self._live,
             )
 
     async def wait(self, zone: str) -> None:
@@ -219,10 +224,10 @@ class Takeovers:
                 return
             takeover = confirm_takeover(view, zone, restored=bool(why) or not _was_served(view, zone))
             takeover = msgspec.structs.replace(takeover, found=why)
-            put, guard = put_of(ZONE_TAKEOVER.resource(takeover, zone)), require_unchanged(view, key)
+            put, precondition = put_of(ZONE_TAKEOVER.resource(takeover, zone)), require_unchanged(view, key)
             cause = f"zone {zone} connects to a restored Global"
             await submit_and_wait(
-                Txn((put,), (guard,), actor=self._actor, cause=cause), self._store, self._live
+                Txn((put,), (precondition,), actor=self._actor, cause=cause), self._store, self._live
             )
 
     def is_held(self, zone: str) -> bool:

@@ -33,10 +33,10 @@ from raftstore.types import (
     Event,
     Exists,
     FeedItem,
-    Guard,
     Key,
     Op,
     Outcome,
+    Precondition,
     Put,
     Record,
     Scope,
@@ -156,7 +156,7 @@ class _VersionIs(_Shape, tag=0):
 
 class _Txn(_Shape):
     writes: tuple[_Put | _Delete, ...]
-    guards: tuple[_VersionIs, ...]
+    preconditions: tuple[_VersionIs, ...]
     actor: str
     request_id: str
     cause: str
@@ -171,8 +171,8 @@ def _write_of(shape: _Put | _Delete) -> Write:
     return Put(key, shape.value) if type(shape) is _Put else Delete(key)
 
 
-def _guard_to_wire(guard: Guard) -> Wire:
-    match guard:
+def _precondition_to_wire(precondition: Precondition) -> Wire:
+    match precondition:
         case VersionIs(key, version):
             return (0, *key, version)
         case Exists(key):
@@ -183,17 +183,17 @@ def _guard_to_wire(guard: Guard) -> Wire:
             return (3, *scope)
 
 
-def _guard_from_wire(wire: object) -> Guard:
+def _precondition_from_wire(wire: object) -> Precondition:
     match wire:
         case (0, kind, mesh, name, version):
-            return VersionIs(_key(kind, mesh, name, "guard"), _int(version, "guard.version"))
+            return VersionIs(_key(kind, mesh, name, "precondition"), _int(version, "precondition.version"))
         case (1, kind, mesh, name):
-            return Exists(_key(kind, mesh, name, "guard"))
+            return Exists(_key(kind, mesh, name, "precondition"))
         case (2, kind, mesh, name):
-            return Absent(_key(kind, mesh, name, "guard"))
+            return Absent(_key(kind, mesh, name, "precondition"))
         case (3, kind, mesh):
-            return AbsentScope(_scope(kind, mesh, "guard"))
-    raise CodecError("guard: unknown shape")
+            return AbsentScope(_scope(kind, mesh, "precondition"))
+    raise CodecError("precondition: unknown shape")
 
 
 def _write_to_wire(write: Write) -> Wire:
@@ -220,7 +220,7 @@ def _write_from_wire(wire: object) -> Write:
 def txn_to_wire(txn: Txn) -> Wire:
     return (
         tuple(_write_to_wire(write) for write in txn.writes),
-        tuple(_guard_to_wire(guard) for guard in txn.guards),
+        tuple(_precondition_to_wire(precondition) for precondition in txn.preconditions),
         txn.actor,
         txn.request_id,
         txn.cause,
@@ -229,10 +229,13 @@ def txn_to_wire(txn: Txn) -> Wire:
 
 
 def txn_from_wire(wire: object) -> Txn:
-    writes, guards, actor, request_id, cause, via = _fields(wire, "txn", 6)
+    writes, preconditions, actor, request_id, cause, via = _fields(wire, "txn", 6)
     return Txn(
         tuple(_write_from_wire(write) for write in _sequence(writes, "txn.writes")),
-        tuple(_guard_from_wire(guard) for guard in _sequence(guards, "txn.guards")),
+        tuple(
+            _precondition_from_wire(precondition)
+            for precondition in _sequence(preconditions, "txn.preconditions")
+        ),
         _string(actor, "txn.actor"),
         _string(request_id, "txn.request_id"),
         _string(cause, "txn.cause"),
@@ -252,7 +255,7 @@ def decode_txn(data: bytes) -> Txn:
         return txn_from_wire(unpack(data, "txn"))
     return Txn(
         tuple([_write_of(write) for write in decoded.writes]),
-        tuple([VersionIs(Key(g.kind, g.mesh, g.name), g.version) for g in decoded.guards]),
+        tuple([VersionIs(Key(g.kind, g.mesh, g.name), g.version) for g in decoded.preconditions]),
         *(decoded.actor, decoded.request_id, decoded.cause, decoded.via),
     )
 
@@ -291,7 +294,7 @@ def check_txn(txn: Txn) -> bytes:
     Raises TooLarge naming the field, and CodecError for a string that is not valid Unicode.
     """
     _at_most("writes", len(txn.writes), limits.TXN_WRITES_MAX, "writes")
-    _at_most("guards", len(txn.guards), limits.TXN_GUARDS_MAX, "guards")
+    _at_most("preconditions", len(txn.preconditions), limits.TXN_PRECONDITIONS_MAX, "preconditions")
     _at_most("request_id", _size(txn.request_id), limits.REQUEST_ID_BYTES_MAX)
     for name in ("actor", "cause", "via"):
         _at_most(name, _size(getattr(txn, name)), limits.TEXT_BYTES_MAX)
@@ -322,13 +325,13 @@ def _size(text: str) -> int:
 
 
 def outcome_to_wire(outcome: Outcome) -> Wire:
-    return (outcome.index, outcome.failed_guard, outcome.current_version)
+    return (outcome.index, outcome.failed_precondition, outcome.current_version)
 
 
 def outcome_from_wire(wire: object) -> Outcome:
     index, failed, current = _fields(wire, "outcome", 3)
     if failed is not None and type(failed) is not int:
-        raise CodecError("outcome.failed_guard: expected a number or None")
+        raise CodecError("outcome.failed_precondition: expected a number or None")
     return Outcome(_int(index, "outcome.index"), failed, _int(current, "outcome.current_version"))
 
 

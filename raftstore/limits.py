@@ -12,7 +12,7 @@ VALUE_BYTES_MAX = 1 * MIB
 KEY_PART_BYTES_MAX = 512
 # `apply -f` of a whole mesh in one transaction; a watcher must hold it in memory as one Commit.
 TXN_WRITES_MAX = 2_000
-TXN_GUARDS_MAX = 2_000
+TXN_PRECONDITIONS_MAX = 2_000
 TXN_BYTES_MAX = 8 * MIB
 # actor, cause, via: shown in histories and audits, so they are short.
 TEXT_BYTES_MAX = 1 * KIB

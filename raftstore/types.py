@@ -3,8 +3,8 @@
 They are values, without I/O, clock or asyncio. The store does not interpret keys and values; `mesh` does.
 
 A *transaction* is atomic: all its events have the same log index, and no reader or watcher sees only some of them.
-Its guards are evaluated when the entry is applied. That has the same result on every replica, so the order of the log
-decides every race.
+Its preconditions are evaluated when the entry is applied. That has the same result on every replica, so the order of
+the log decides every race.
 
 The types are msgspec Structs: immutable like frozen dataclasses, but created in a tenth of the time, which would
 otherwise be a fifth of the load of a busy replica. They cannot be part of a reference cycle, so the garbage collector
@@ -78,7 +78,7 @@ class Event(Struct, frozen=True, gc=False):
     created_ms: int
 
 
-# --- guards: conditions that must be true when a transaction is applied ------------------
+# --- preconditions, which are evaluated when a transaction is applied ---------------------
 
 
 class VersionIs(Struct, frozen=True, gc=False):
@@ -100,7 +100,7 @@ class AbsentScope(Struct, frozen=True, gc=False):
     scope: Scope
 
 
-Guard = VersionIs | Exists | Absent | AbsentScope
+Precondition = VersionIs | Exists | Absent | AbsentScope
 
 
 # --- writes ------------------------------------------------------------------------------
@@ -112,7 +112,7 @@ class Put(Struct, frozen=True, gc=False):
 
 
 class Delete(Struct, frozen=True, gc=False):
-    """Deleting an absent key has no effect and creates no event; use the guard Exists to make it fail."""
+    """Deleting an absent key has no effect and creates no event; use the precondition Exists to make it fail."""
 
     key: Key
 
@@ -130,7 +130,7 @@ class Txn(Struct, frozen=True, gc=False):
     """A request to change the log. The same request_id is applied at most once."""
 
     writes: tuple[Write, ...]
-    guards: tuple[Guard, ...] = ()
+    preconditions: tuple[Precondition, ...] = ()
     actor: str = ""
     request_id: str = ""
     cause: str = ""
@@ -141,17 +141,18 @@ class Outcome(Struct, frozen=True, gc=False):
     """The result of a transaction, which is the same for the first attempt and each retry.
 
     index: the index of the log entry that contained it.
-    failed_guard: the position in Txn.guards of the first guard that was false, or None if the writes were applied.
-    current_version: the version of that guard's key at that index (0: absent).
+    failed_precondition: the position in Txn.preconditions of the first precondition that was false, or None if the
+    writes were applied.
+    current_version: the version of that precondition's key at that index (0: absent).
     """
 
     index: int
-    failed_guard: int | None = None
+    failed_precondition: int | None = None
     current_version: int = 0
 
     @property
     def applied(self) -> bool:
-        return self.failed_guard is None
+        return self.failed_precondition is None
 
 
 # Used instead of an index to start a feed: the oldest state that is kept, then all events since.

@@ -12,12 +12,12 @@ from typing import Any
 from chaos.sim.broken_shell import SHELLS
 from chaos.sim.world.machine import ForgetsRequests
 from chaos.sim.world.replica import Build, ObservedWal, SmallWrites
-from raftstore.consensus.guard.append import AppendGuard
-from raftstore.consensus.guard.context import Context
-from raftstore.consensus.guard.election import ElectionGuard
-from raftstore.consensus.guard.message_filter import Guard
-from raftstore.consensus.guard.messages import BadMessage, Message
-from raftstore.consensus.guard.read_index import OnRead, ReadGuard
+from raftstore.consensus.filters.append import AppendFilter
+from raftstore.consensus.filters.context import Context
+from raftstore.consensus.filters.election import ElectionFilter
+from raftstore.consensus.filters.message_filter import MessageFilter
+from raftstore.consensus.filters.messages import BadMessage, Message
+from raftstore.consensus.filters.read_index import OnRead, ReadFilter
 from raftstore.consensus.node import Node
 from raftstore.errors import StoreError
 from raftstore.limits import FEED_BOOKMARK_S
@@ -31,22 +31,22 @@ from raftstore.types import FeedItem
 STOCK_FALLBACK_S = 30.0
 
 
-# --- without the guard: pysyncobj's own message handling -----------------------------------
+# --- without the message filter: pysyncobj's own message handling -----------------------------------
 
 
-class _StockElection(ElectionGuard):
+class _StockElection(ElectionFilter):
     def may_campaign(self) -> bool:
         return True
 
 
-class _StockRead(ReadGuard):
+class _StockRead(ReadFilter):
     """pysyncobj has no linearizable read; its users read the leader's state."""
 
     def read(self, on_done: OnRead) -> None:
         on_done(self.core.commit_index if self.core.is_leader else None)
 
 
-class _NoGuard(Guard):
+class _NoFilter(MessageFilter):
     election_type = _StockElection
     read_type = _StockRead
 
@@ -70,9 +70,9 @@ class _NoGuard(Guard):
 
 
 class StockNode(Node):
-    """pysyncobj without our guard: no durability, and its default leaderFallbackTimeout."""
+    """pysyncobj without our message filter: no durability, and its default leaderFallbackTimeout."""
 
-    guard_type = _NoGuard
+    filter_type = _NoFilter
 
     def __init__(self, *args: object, **kwargs: object) -> None:
         super().__init__(*args, **kwargs)  # type: ignore[arg-type]
@@ -88,29 +88,29 @@ class StockNode(Node):
 # --- one missing rule --------------------------------------------------------------------
 
 
-class _AcksBeforeSync(AppendGuard):
+class _AcksBeforeSync(AppendFilter):
     def is_durable(self, index: int) -> bool:
         return True
 
 
-class _NoConflictTest(AppendGuard):
+class _NoConflictTest(AppendFilter):
     def only_what_is_new(self, message: Message) -> tuple[Message, int | None]:
         return message, None
 
 
-class _NoTermInAcks(AppendGuard):
+class _NoTermInAcks(AppendFilter):
     def receive_reply(self, peer: str, message: Message) -> BadMessage | None:
         return super().receive_reply(peer, {**message, "term": self.core.term})
 
 
-class _DelayedRepliesCount(AppendGuard):
+class _DelayedRepliesCount(AppendFilter):
     """A reply counts for check-quorum from its arrival, regardless of its delay."""
 
     def _evidence(self, peer: str, q: int) -> float:
         return self.context.clock()
 
 
-class _NoPreVote(ElectionGuard):
+class _NoPreVote(ElectionFilter):
     def may_campaign(self) -> bool:
         return True
 
@@ -118,7 +118,7 @@ class _NoPreVote(ElectionGuard):
         return False
 
 
-class _NoReadQuorum(ReadGuard):
+class _NoReadQuorum(ReadFilter):
     def read(self, on_done: OnRead) -> None:
         if self.core.is_leader:
             on_done(self.core.commit_index)
@@ -126,24 +126,24 @@ class _NoReadQuorum(ReadGuard):
             super().read(on_done)
 
 
-class _ReadIdsRepeat(ReadGuard):
+class _ReadIdsRepeat(ReadFilter):
     def __init__(self, context: Context) -> None:
         super().__init__(context)
         self._number = 0
 
 
 def _with(
-    append: type[AppendGuard] = AppendGuard,
-    election: type[ElectionGuard] = ElectionGuard,
-    read: type[ReadGuard] = ReadGuard,
+    append: type[AppendFilter] = AppendFilter,
+    election: type[ElectionFilter] = ElectionFilter,
+    read: type[ReadFilter] = ReadFilter,
 ) -> type[Node]:
-    class BrokenGuard(Guard):
+    class BrokenFilter(MessageFilter):
         append_type = append
         election_type = election
         read_type = read
 
     class BrokenNode(Node):
-        guard_type = BrokenGuard
+        filter_type = BrokenFilter
 
     return BrokenNode
 
@@ -226,7 +226,7 @@ class _SnapshotsForgetRequests(SmallWrites):
         return replace(super()._state(), requests=Requests())
 
 
-STOCK = Build("guard-off", node=StockNode)
+STOCK = Build("message-filter-off", node=StockNode)
 BROKEN: tuple[Build, ...] = (
     STOCK,
     Build("acknowledge-before-fsync", node=_with(append=_AcksBeforeSync)),

@@ -31,8 +31,8 @@ class _PositionLater(Receiver):
         txn = super().next_write(view)
         if txn is None or len(txn.writes) == 1:
             return txn
-        events = structs.replace(txn, writes=txn.writes[:-1], guards=())
-        position = structs.replace(txn, writes=txn.writes[-1:], guards=txn.guards[:1])
+        events = structs.replace(txn, writes=txn.writes[:-1], preconditions=())
+        position = structs.replace(txn, writes=txn.writes[-1:], preconditions=txn.preconditions[:1])
         return self._in_turn(events, position)
 
     def _in_turn(self, events: Txn, position: Txn) -> Txn:
@@ -54,7 +54,7 @@ class _PositionFirst(_PositionLater):
         return position
 
     def written(self, outcome: Outcome) -> None:
-        if self._second is not None and outcome.failed_guard is None:
+        if self._second is not None and outcome.failed_precondition is None:
             self._first = outcome
             return
         first, self._first, self._second = self._first or outcome, None, None
@@ -62,12 +62,12 @@ class _PositionFirst(_PositionLater):
         self._after = outcome.index
 
 
-class _Unguarded(Receiver):
+class _Unconditional(Receiver):
     """Does not notice that another replica has written the position."""
 
     def next_write(self, view: View) -> Txn | None:
         txn = super().next_write(view)
-        return structs.replace(txn, guards=()) if txn is not None else None
+        return structs.replace(txn, preconditions=()) if txn is not None else None
 
 
 class _ResumesAtHead(Sender):
@@ -151,7 +151,7 @@ RIGHT = Build("right")
 BROKEN = (
     Build("link: position written after the events", receiver=_PositionLater),
     Build("link: position written before the events", receiver=_PositionFirst),
-    Build("link: position not guarded", receiver=_Unguarded),
+    Build("link: position without precondition", receiver=_Unconditional),
     Build("link: resumes at the newest event", sender=_ResumesAtHead),
     Build("link: skips events when busy", sender=_SkipsWhenBusy),
     Build("link: restored log not noticed", sender=_RestoreUnnoticed),

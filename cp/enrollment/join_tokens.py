@@ -2,7 +2,7 @@
 
 A join token is signed with the key of its mesh, and revoked like a dataplane token. Two types of records exist
 until it has expired: one counts its uses, and one for each name says which machine has it. A use writes both in one
-transaction, guarded by their versions, so replicas that race cannot exceed the count or give a name twice.
+transaction, conditional on their versions, so replicas that race cannot exceed the count or give a name twice.
 """
 
 from __future__ import annotations
@@ -139,7 +139,7 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
     unchanged = (*(record.key for record in records), dataplane.key, *keys.revocation_lists)
     txn = Txn(
         writes=tuple(map(put_of, records)),
-        guards=tuple(require_unchanged(reader, key) for key in unchanged),
+        preconditions=tuple(require_unchanged(reader, key) for key in unchanged),
         cause=f"{name} joins mesh {mesh}: use {uses.count + 1} of {join.uses} of the join token {own['jti']}",
     )
     return Enrollment(signed_with_newest(reader, keys, claims), txn)

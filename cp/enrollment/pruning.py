@@ -29,8 +29,8 @@ def prune(context: Context, key: None, view: View, now: float) -> Result:
     if not expired:
         return now + LOOK_S
     writes = tuple(Delete(Key(*record.key)) for record in expired)
-    guards = tuple(VersionIs(Key(*record.key), record.version) for record in expired)
-    return Writes(writes, guards, "tokens or refusals have expired", is_progress=True)
+    preconditions = tuple(VersionIs(Key(*record.key), record.version) for record in expired)
+    return Writes(writes, preconditions, "tokens or refusals have expired", is_progress=True)
 
 
 def _outdated(view: View, now_s: float) -> Iterator[Resource]:

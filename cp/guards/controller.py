@@ -294,7 +294,11 @@ class Guards:
         record(made, guard_id, guard)
         text = f"{prefix}guard {guard_id}: {cause}".encode(errors="replace")[:REASON_BYTES_MAX]
         return Writes(
-            tuple(made.writes), tuple(made.guards), text.decode(errors="ignore"), actor, is_progress=True
+            tuple(made.writes),
+            tuple(made.preconditions),
+            text.decode(errors="ignore"),
+            actor,
+            is_progress=True,
         )
 
 

@@ -53,7 +53,7 @@ def add_guard(made: Plan, guard_id: str, guard: Guard, watched: GuardPlan, allow
         Problem: A limit is exceeded, another guard has one of the resources, or its author could not make all writes.
     """
     if GUARD.stored(made.base, guard_id) is not None:  # a retry: the log responds with the first outcome
-        made.guard(Absent(Key(*GUARD.key(guard_id))))
+        made.require(Absent(Key(*GUARD.key(guard_id))))
         return
     changed = changed_keys(made)
     keys = list(dict.fromkeys([*changed, *(each.key for step in watched.steps for each in step)]))
@@ -69,7 +69,7 @@ def add_guard(made: Plan, guard_id: str, guard: Guard, watched: GuardPlan, allow
     _try_later_writes(made, watched, allowed)
     for key in keys:
         made.depend_on(key)
-    made.guard(Absent(Key(*GUARD.key(guard_id))))
+    made.require(Absent(Key(*GUARD.key(guard_id))))
     made.put(GUARD.resource(replace(guard, resources=digest_resources(made.view, keys)), guard_id))
     made.put(GUARD_PLAN.resource(watched, guard_id))
     ended = [each for each, other in others.items() if other.state != "watching"]

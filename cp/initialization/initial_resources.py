@@ -1,7 +1,7 @@
 """Initial resources of a control plane: the mesh `default`, default resources, and keys to sign tokens.
 
 What is absent is computed from the state (see cp/write/provisioning.py). Every replica tries to create it, and
-the log accepts one attempt: each write is guarded by the absence of what it creates.
+the log accepts one attempt: each write is conditional on the absence of what it creates.
 """
 
 from __future__ import annotations

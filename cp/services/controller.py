@@ -47,16 +47,16 @@ class Generation:
         if (planned := self._generators.pop_planned(key, view)) is None:
             self._context.enqueue(ROUND)
             return None
-        (write, guard), stored = planned, view.get(*key)
+        (write, precondition), stored = planned, view.get(*key)
         # Without these, an ingress whose services have changed would remain for days after its proxy has ended.
-        kept_writes, kept_guards = (
+        kept_writes, kept_preconditions = (
             ownership_kept(stored, view.get(*insight_key(key)))
             if key.kind == "ZoneIngress" and stored is not None
             else ((), ())
         )
         return Writes(
             (write, *kept_writes),
-            (guard, *kept_guards),
+            (precondition, *kept_preconditions),
             "follows the proxies",
             is_progress=True,  # rounds pace the writes
             on_too_large=partial(self._refused, key),

@@ -2,7 +2,7 @@
 
     follow(view, changes)    mark what a change may affect
     step()                   derive some of it; True while there is more
-    take(now, clock)         plan the due writes, each with the guard of what it relied on
+    take(now, clock)         plan the due writes, each with the precondition of what it relied on
     pop_planned(key, view)   the planned write of a resource, once; a retry is planned again
 
 Each mesh has its own engine and queue, and the meshes take turns: the backlog of one does not delay another.
@@ -54,7 +54,7 @@ from mesh.resource import (
 )
 from mesh.transactions import require_unchanged
 from mesh.view import Changes, View
-from raftstore.types import Delete, Guard, Key, Put, Write
+from raftstore.types import Delete, Key, Precondition, Put, Write
 from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.turns import Breakers, Turns
 from xds.model.inputs.facts import vips_of
@@ -93,7 +93,7 @@ class Generators:
         self._leaving: dict[ResourceKey, float] = {}  # when to delete it, by the clock of `take`
         # When to write a change that waits for others (`_pause_s`), by the same clock.
         self._paused_s: dict[ResourceKey, float] = {}
-        self._planned: dict[ResourceKey, tuple[Write, Guard]] = {}
+        self._planned: dict[ResourceKey, tuple[Write, Precondition]] = {}
         for kind in KINDS:
             for resource in view.list(kind):
                 self._look_at(resource.key)
@@ -188,7 +188,7 @@ class Generators:
 
     def take(
         self, now_s: int, clock_s: float, set_aside: Collection[ResourceKey] = ()
-    ) -> Iterator[tuple[ResourceKey, Write, Guard]]:
+    ) -> Iterator[tuple[ResourceKey, Write, Precondition]]:
         """Plan and yield the due writes.
 
         now_s: Unix seconds. clock_s: seconds of a monotonic clock. set_aside: resources of which the view has a
@@ -209,7 +209,7 @@ class Generators:
                 self._planned[key] = write, require_unchanged(self._view, key)
                 yield key, *self._planned[key]
 
-    def pop_planned(self, key: ResourceKey, view: View) -> tuple[Write, Guard] | None:
+    def pop_planned(self, key: ResourceKey, view: View) -> tuple[Write, Precondition] | None:
         """Return the planned write of a resource. If there is none, or it is outdated, mark the resource as due."""
         planned = self._planned.pop(key, None)
         if planned is not None and planned[1] == require_unchanged(view, key):

@@ -5,7 +5,7 @@ for each operation       VALIDATE       the errors of a put, beyond those that a
                          WARN           the warnings of a put
                          AFTER_PUT      further writes of the same transaction
                          BEFORE_DELETE  the same for a deletion, which these hooks may also refuse
-once, on the result      CHECK          refuses the whole transaction, or adds guards and warnings
+once, on the result      CHECK          refuses the whole transaction, or adds preconditions and warnings
 for the response         ADVISE         warnings that depend on the state after the whole transaction
 """
 
@@ -161,7 +161,7 @@ def _add_default_policies(plan: Plan, update: RequestedUpdate) -> None:
         return
     for policy in default_policies(update.resource):
         if plan.view.get(*policy.key) is None:
-            plan.guard(Absent(Key(*policy.key)))
+            plan.require(Absent(Key(*policy.key)))
             plan.put(complete(policy, plan.control_plane))
 
 

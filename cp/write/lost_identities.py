@@ -32,7 +32,7 @@ from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
 from mesh.wording import some_of
 
-# Each becomes a guard, of which a transaction has a limited number.
+# Each becomes a precondition, of which a transaction has a limited number.
 RELIED_ON_MAX = 200
 _FIELDS = {"Mesh": "mtls", "MeshIdentity": "spec.selector", "Dataplane": "labels"}
 KINDS = frozenset(_FIELDS)

@@ -17,7 +17,7 @@ from mesh.resource import Resource, ResourceKey
 from mesh.transactions import put_of, require_unchanged
 from mesh.view import Change, View
 from mesh.write_hooks import Update
-from raftstore.types import AbsentScope, Delete, DeleteScope, Guard, Key, Scope, Write
+from raftstore.types import AbsentScope, Delete, DeleteScope, Key, Precondition, Scope, Write
 from xds.envoy.policies import proxypatch_values
 
 
@@ -52,8 +52,8 @@ class Plan(WriteContext):
 
     Attributes:
         base: The state on which the plan is based.
-        expected: For each guard that is a client's precondition, by position, its resource. If any other guard fails,
-            the cause is a race, and the write is planned again.
+        expected: For each precondition that the client has set, by position, its resource. If any other precondition
+            fails, the cause is a race, and the write is planned again.
         is_partial: The base lacks resources that will exist, so it does not tell whether a mesh has mTLS.
     """
 
@@ -71,8 +71,8 @@ class Plan(WriteContext):
         self.operations = operations
         self.is_partial = is_partial
         self.is_global = config.mode == "global"
-        self.guards: list[Guard] = []
-        self._guarded: set[Guard] = set()
+        self.preconditions: list[Precondition] = []
+        self._required: set[Precondition] = set()
         self.writes: list[Write] = []
         self.results: list[Result] = []
         self.unidentified: list[Unidentified] = []
@@ -88,18 +88,18 @@ class Plan(WriteContext):
             self._changed = []
         return self._view
 
-    def guard(self, guard: Guard, expected: ResourceKey | None = None) -> None:
-        """Make the transaction depend on `guard`. Idempotent."""
-        if guard in self._guarded:
+    def require(self, precondition: Precondition, expected: ResourceKey | None = None) -> None:
+        """Make the transaction depend on `precondition`. Idempotent."""
+        if precondition in self._required:
             return
-        self._guarded.add(guard)
+        self._required.add(precondition)
         if expected is not None:
-            self.expected[len(self.guards)] = expected
-        self.guards.append(guard)
+            self.expected[len(self.preconditions)] = expected
+        self.preconditions.append(precondition)
 
     def depend_on(self, key: ResourceKey) -> None:
         """See Draft."""
-        self.guard(require_unchanged(self.base, key))
+        self.require(require_unchanged(self.base, key))
 
     def put(self, resource: Resource) -> None:
         """See Draft."""
@@ -115,7 +115,7 @@ class Plan(WriteContext):
         """See Draft."""
         view = self.view
         if not self.config.store.unsafe_delete:
-            self.guard(AbsentScope(Scope("Dataplane", mesh)))
+            self.require(AbsentScope(Scope("Dataplane", mesh)))
         self.writes.append(DeleteScope(Scope(None, mesh)))
         kinds = (kind.name for kind in KINDS.values() if kind.scope == "mesh")
         self._changed += [(each.key, None) for kind in kinds for each in view.list(kind, mesh)]

@@ -1,9 +1,9 @@
 """Plans a write: from the client's operations to one transaction of the log, as a pure function of a view.
 
-`plan` takes a view and operations, and returns guards, writes and the resulting state.
+`plan` takes a view and operations, and returns preconditions, writes and the resulting state.
 Each operation is checked against the state after the previous ones, meshes first, so one
 transaction may create a mesh and everything in it, in any order. Whatever the checks relied on becomes a
-guard: if another writer changes it in between, the transaction fails and is planned again.
+precondition: if another writer changes it in between, the transaction fails and is planned again.
 
 The order of the checks, and so which of several errors is reported, is Kuma's: the mesh
 exists, the document decodes, it agrees with the URL, its labels are valid, its content is valid.
@@ -62,7 +62,7 @@ def plan(
     config: Config,
     *,
     allowed: Allowed,
-    expectations_as_guards: bool = False,
+    expectations_as_preconditions: bool = False,
     own: bool = False,
     is_partial: bool = False,
     signing_keys: Mapping[str, bytes] | None = None,
@@ -75,11 +75,11 @@ def plan(
 
     signing_keys: by mesh, a key (PEM) for the tokens of its proxies, written unless the mesh has one.
 
-    expectations_as_guards: leave `expect` to the log alone, so that the retry of an applied write
+    expectations_as_preconditions: leave `expect` to the log alone, so that the retry of an applied write
     returns the first result instead of a conflict.
     """
     write_plan = Plan(view, operations, config, own=own, is_partial=is_partial)
-    planner = _Planner(write_plan, allowed, expectations_as_guards)
+    planner = _Planner(write_plan, allowed, expectations_as_preconditions)
     results: dict[int, Result] = {}
     for position in in_order(operations):
         try:
@@ -170,9 +170,9 @@ class _Checker:
 
 
 class _Planner(_Checker):
-    def __init__(self, made: Plan, allowed: Allowed, as_guards: bool) -> None:
+    def __init__(self, made: Plan, allowed: Allowed, as_preconditions: bool) -> None:
         super().__init__(made, allowed)
-        self._plan, self._base, self._as_guards = made, made.base, as_guards
+        self._plan, self._base, self._as_preconditions = made, made.base, as_preconditions
 
     def add(self, operation: Operation) -> Result:
         """Add one operation to the plan. Raises Problem."""
@@ -184,8 +184,8 @@ class _Planner(_Checker):
         update = self.check(operation)
         resource, previous = update.resource, update.previous
         if resource.mesh and self._base.get("Mesh", "", resource.mesh) is not None:
-            self._plan.guard(Exists(Key("Mesh", "", resource.mesh)))
-        self._guard_record(resource.key, operation.expect, previous)
+            self._plan.require(Exists(Key("Mesh", "", resource.mesh)))
+        self._require_record(resource.key, operation.expect, previous)
         budgets.charge(self._plan, update, self._allowed)
         self._plan.put(resource)
         warnings = [text for warn in hooks.WARN.of(resource.kind) for text in warn(self._plan, resource)]
@@ -199,7 +199,7 @@ class _Planner(_Checker):
         if view.get("Mesh", "", mesh) is None or keys.exist(view):
             return
         secret = decode(tokens.key_document(keys, key))
-        self._plan.guard(Absent(Key(*secret.key)))
+        self._plan.require(Absent(Key(*secret.key)))
         self._plan.put(complete(secret, self._plan.control_plane))
 
     # --- delete ---------------------------------------------------------------------------
@@ -226,7 +226,7 @@ class _Planner(_Checker):
         for validate in hooks.VALIDATE_DELETE.of(kind.name):
             if errors := list(validate(previous, self._plan.view)):
                 raise not_valid(DELETE, errors)
-        self._guard_record(key, operation.expect, previous)
+        self._require_record(key, operation.expect, previous)
         for hook in hooks.BEFORE_DELETE.of(kind.name):
             hook(self._plan, previous)
         self._plan.delete(key)
@@ -246,18 +246,18 @@ class _Planner(_Checker):
             return False
         return not KINDS[key.kind].read_only
 
-    # --- guards ---------------------------------------------------------------------------
+    # --- preconditions ---------------------------------------------------------------------------
 
-    def _guard_record(self, key: ResourceKey, expect: Expect, previous: Resource | None) -> None:
-        """Guard the state on which the plan is based (a version, or absence), and the client's precondition."""
+    def _require_record(self, key: ResourceKey, expect: Expect, previous: Resource | None) -> None:
+        """Require the state on which the plan is based (a version, or absence), and the client's precondition."""
         record = Key(*key)
-        if expect and not self._as_guards and not expect.holds(previous):
+        if expect and not self._as_preconditions and not expect.holds(previous):
             raise precondition_failed(key, previous)
-        if expect and self._as_guards:
+        if expect and self._as_preconditions:
             if expect.version is not None:
-                self._plan.guard(VersionIs(record, expect.version), key)
+                self._plan.require(VersionIs(record, expect.version), key)
             elif expect.absent:
-                self._plan.guard(Absent(record), key)
+                self._plan.require(Absent(record), key)
             else:
-                self._plan.guard(Exists(record), key)
+                self._plan.require(Exists(record), key)
         self._plan.depend_on(key)

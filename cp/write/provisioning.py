@@ -3,7 +3,7 @@
 They are reconciled: what is absent is computed from the view, after each relevant change and
 periodically, until nothing is absent. So missed events, races between replicas and failed attempts do no harm.
 
-    view ──absent──> needs ──> documents and keys, made in a thread ──> one transaction, guarded by absence
+    view ──absent──> needs ──> documents and keys, made in a thread ──> one transaction, conditional on absence
 """
 
 from __future__ import annotations

@@ -1,12 +1,12 @@
 """Writes resources: plan on the view, submit to the log, and plan again after a conflict.
 
 Every write goes through here: the API, transactions, the defaults at start, the
-registration of proxies. The plan's guards hold what it relied on, so two writers never
+registration of proxies. The plan's preconditions hold what it relied on, so two writers never
 overwrite each other unnoticed, whichever replicas they used.
 
 A replica may lag, and a client may just have written through another one. So a refusal because of the state
 (no such mesh, another version) is returned only once this view has everything that was committed when the
-request arrived; a write that the state allows needs no such check, as its guards are checked by the log.
+request arrived; a write that the state allows needs no such check, as its preconditions are checked by the log.
 
 Exactly once: attempt N of a request has the id `<request id>#N`. A client that retries
 with the same id repeats the same attempts, and the log answers each with its first outcome.
@@ -122,7 +122,7 @@ class ResourceWriter:
                 operations,
                 self._config,
                 allowed=allowed,
-                expectations_as_guards=origin.retry,
+                expectations_as_preconditions=origin.retry,
                 own=own,
                 signing_keys=signing_keys,
             )
@@ -150,7 +150,7 @@ class ResourceWriter:
             if outcome.applied:
                 return Written(outcome.index, self._results(write_plan, outcome), write_plan)
             await self._live.wait_for(outcome.index, INDEX_WAIT_S)
-            expected = write_plan.expected.get(outcome.failed_guard or 0)
+            expected = write_plan.expected.get(outcome.failed_precondition or 0)
             if expected is not None:
                 raise precondition_failed(expected, self._live.view.get(*expected))
             self._metrics.store_conflicts.inc()
@@ -186,7 +186,7 @@ class ResourceWriter:
 
     @staticmethod
     def _timed_out(origin: Origin, attempts: int) -> StoreError:
-        """The error after attempts whose guards failed. An earlier request with the same id may have been applied."""
+        """Return the error for failed preconditions. An earlier request with the same id may have been applied."""
         if origin.retry:
             return UnknownOutcome(
                 "the write timed out and its outcome is unknown; retry with the same request id"
@@ -202,7 +202,7 @@ class ResourceWriter:
     async def _submit(self, made: Plan, origin: Origin, request_id: str, deadline: float) -> Outcome:
         txn = Txn(
             writes=tuple(made.writes),
-            guards=tuple(made.guards),
+            preconditions=tuple(made.preconditions),
             actor=origin.actor,
             request_id=request_id,
             cause=origin.cause,

@@ -41,7 +41,7 @@ from mesh.transactions import put_of, require_unchanged, submit_and_wait
 from mesh.view import View
 from raftstore.errors import StoreError
 from raftstore.port import Store
-from raftstore.types import Absent, Exists, Guard, Key, Txn, VersionIs, Write
+from raftstore.types import Absent, Exists, Key, Precondition, Txn, VersionIs, Write
 
 log = logging.getLogger(__name__)
 
@@ -203,16 +203,16 @@ def claim(view: View, zone: str, subscription: KdsSubscription, claimant: Holder
     """The transaction by which a subscription gets the name of a zone. It creates the Zone at the first contact."""
     writes: list[Write] = []
     record = Key("Zone", "", zone)
-    guards: list[Guard] = [Exists(record)]
+    preconditions: list[Precondition] = [Exists(record)]
     if view.get(*record) is None:
         writes.append(put_of(Resource(*record, spec=Zone(enabled=True))))
-        guards = [Absent(record)]
+        preconditions = [Absent(record)]
     key = ResourceKey("ZoneInsight", "", zone)
     stored = view.get(*key)
     before = stored.spec if stored is not None else ZoneInsight()
     insight = open_subscription(before, subscription, subscription.connect_time or "")
     writes.append(put_of(Resource(*key, spec=insight)))
-    guards += [require_unchanged(view, key), require_unchanged(view, ZONE_HOLDER.key(zone))]
+    preconditions += [require_unchanged(view, key), require_unchanged(view, ZONE_HOLDER.key(zone))]
     if holder_of(view, zone) != claimant or not is_current(view, ZONE_HOLDER.key(zone)):
         writes.append(put_of(ZONE_HOLDER.resource(claimant, zone)))
-    return Txn(tuple(writes), tuple(guards), actor=ACTOR, cause=f"zone {zone} has connected")
+    return Txn(tuple(writes), tuple(preconditions), actor=ACTOR, cause=f"zone {zone} has connected")

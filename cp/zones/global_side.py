@@ -62,7 +62,7 @@ from mesh.records import LINK_STATUS
 from mesh.records.links import Holder
 from mesh.view import View
 from raftstore.port import Store
-from raftstore.types import Exists, Guard, Key
+from raftstore.types import Exists, Key, Precondition
 from xds.config_source import AdmittedHeaders
 
 log = logging.getLogger(__name__)
@@ -151,7 +151,7 @@ class GlobalSide:
                 store=self._store, live=self._live, id=cluster, release=version(), replica=self._node_id
             )
             link = connection.link = EventLink(
-                here, call.zone, is_global=True, notice=notice, guards=_guards_of(call.zone)
+                here, call.zone, is_global=True, notice=notice, preconditions=_preconditions_of(call.zone)
             )
             yield link
 
@@ -383,7 +383,7 @@ class GlobalSide:
             actor=f"mesh-system:zone/{zone}",
             cause=f"sent by zone {zone}",
             via=self._node_id,
-            guards=_guards_of(zone),
+            preconditions=_preconditions_of(zone),
         )
         known = LINK_STATUS.get(self._live.view, zone)
         copies = CopyWriter(zone, FromZone(zone), destination, known.held if known else ())
@@ -405,7 +405,7 @@ class GlobalSide:
                 del self.inspections[call.zone, call.method]
 
 
-def _guards_of(zone: str) -> tuple[Guard, ...]:
+def _preconditions_of(zone: str) -> tuple[Precondition, ...]:
     """What a zone has sent is not stored after its deletion, when nothing would remove it any more."""
     return (Exists(Key("Zone", "", zone)),)
 

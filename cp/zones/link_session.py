@@ -100,7 +100,7 @@ class LinkSession:
             replica=self._config.raft.node_id,
             roots=_trusted_roots,
         )
-        link = EventLink(cluster, self._zone, is_global=False, guards=target.guards)
+        link = EventLink(cluster, self._zone, is_global=False, preconditions=target.preconditions)
         identity = ZoneIdentity(
             name=self._zone,
             instance=self._instance,
@@ -153,7 +153,7 @@ class LinkSession:
             actor="mesh-system:global",
             cause="sent by Global",
             via=replica,
-            guards=target.guards,
+            preconditions=target.preconditions,
         )
         settings = redact_settings(self._config)
         # By this, a Global of Kuma knows that the names of pods contain their namespaces.

@@ -19,7 +19,7 @@ from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.reader import Reader
 from mesh.records import GLOBAL_LINK
 from mesh.transactions import require_unchanged
-from raftstore.types import Guard
+from raftstore.types import Precondition
 
 CLUSTER_KEY = "zone-link-cluster-key"  # GlobalSecret, see LinkTarget
 RENEWED_TOKEN = "zone-link-renewed-token"  # GlobalSecret: `<SHA-256 of the configured token>:<renewed token>`
@@ -29,14 +29,14 @@ RENEWED_TOKEN = "zone-link-renewed-token"  # GlobalSecret: `<SHA-256 of the conf
 class LinkTarget:
     """token: "" if Global needs none. cluster: the id of the Global that was joined, "" if unknown.
     key: the secret by which Global recognizes the replicas of this zone. renewed: the successor of `token`, or "".
-    guards: hold until the zone leaves this Global, so that nothing which it sends is stored afterwards."""
+    preconditions: hold until the zone leaves this Global, so that nothing which it sends is stored afterwards."""
 
     addresses: tuple[GlobalAddress, ...]
     token: str = field(default="", repr=False)
     cluster: str = ""
     key: str = field(default="", repr=False)
     renewed: str = field(default="", repr=False)
-    guards: tuple[Guard, ...] = ()
+    preconditions: tuple[Precondition, ...] = ()
 
     @property
     def newest_token(self) -> str:
@@ -88,7 +88,7 @@ def _configured(config: Config, reader: Reader) -> LinkTarget | None:
         tuple(GlobalAddress(url, link.ca.encode(), link.skip_verify, size) for url in link.addresses),
         _secret(reader, TOKEN),
         link.cluster,
-        guards=(require_unchanged(reader, GLOBAL_LINK.key()),),
+        preconditions=(require_unchanged(reader, GLOBAL_LINK.key()),),
     )
 
 

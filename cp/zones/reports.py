@@ -43,7 +43,7 @@ from mesh.resource import Resource, ResourceKey
 from mesh.transactions import put_of, submit_and_wait
 from mesh.view import Changes, View
 from raftstore.port import Store
-from raftstore.types import Absent, Delete, Guard, Key, Put, Txn, VersionIs, Write
+from raftstore.types import Absent, Delete, Key, Precondition, Put, Txn, VersionIs, Write
 
 log = logging.getLogger(__name__)
 
@@ -181,9 +181,9 @@ class LinkReports:
             return self.due(key)
         self._written[key] = now
         record = Key(*key)
-        guard = Absent(record) if stored is None else VersionIs(record, stored.version)
+        precondition = Absent(record) if stored is None else VersionIs(record, stored.version)
         writes = (Put(record, encode_value(resource)), *others)
-        return Writes(writes, (guard,), "the state of links with zones")
+        return Writes(writes, (precondition,), "the state of links with zones")
 
 
 class Reporter:
@@ -250,8 +250,8 @@ class Reporter:
             key = decode({"type": "GlobalSecret", "name": REQUEST_KEY, "data": data})
             await self._write(put_of(key), Absent(Key(*key.key)))
 
-    async def _write(self, write: Put, *guards: Guard) -> None:
-        txn = Txn((write,), guards, actor=ACTOR, cause="requests between replicas of Global")
+    async def _write(self, write: Put, *preconditions: Precondition) -> None:
+        txn = Txn((write,), preconditions, actor=ACTOR, cause="requests between replicas of Global")
         await submit_and_wait(txn, self._store, self._live)
 
     async def stop(self, timeout_s: float) -> None:

@@ -2,7 +2,7 @@
 
 A *subscription* is one connection of a zone's control plane. The newest open one is also a claim: only this control
 plane exchanges resources in the name of the zone. It is written before the first resource is, by a transaction that
-is guarded by the previous record, so of two zones with one name only one gets it, whichever replicas they reached.
+is conditional on the previous record, so of two zones with one name only one gets it, whichever replicas they reached.
 
 `globalInstanceId` is the node id of the replica that serves a stream.
 """

@@ -313,8 +313,8 @@ class Rules:
         return table
 
     def _mangle(self) -> Table:
-        is_guarded = self._host.hardened and self._redirect.inbound.enabled
-        table = Table("mangle", (REOPENED,) if is_guarded else ())
+        is_protected = self._host.hardened and self._redirect.inbound.enabled
+        table = Table("mangle", (REOPENED,) if is_protected else ())
         if self._settings.drop_invalid_packets:
             table.add("PREROUTING", Rule("DROP", "invalid packets", state="INVALID"))
         for direction in (self._redirect.inbound, self._redirect.outbound) if self._host.hardened else ():
@@ -329,7 +329,7 @@ class Rules:
             why, port = "only redirected queries may reach the runner", self._redirect.dns.port
             rule = Rule("DROP", why, protocol, not_arriving_at=self._host.loopback, dport=port, is_local=True)
             table.add("PREROUTING", rule)
-        if is_guarded:
+        if is_protected:
             table.add("PREROUTING", *self._reopened())
             table.add(REOPENED, *self._inbound("DROP"))
         if self._redirect.inbound.preserve_client_address:

@@ -1,6 +1,6 @@
 """Applies the copies that another cluster sends to the local log, whichever protocol has decoded them (ADR 87).
 
-batch       checks each copy, runs the hooks of its kind, and builds the guarded transactions
+batch       checks each copy, runs the hooks of its kind, and builds the conditional transactions
 deletions   decides which of the resources that a source lacks are held for the operator
 lists       follows a source that sends a complete list of each kind and then changes, as Kuma does
 writer      submits what `lists` decides, and remembers what was refused or held

@@ -7,8 +7,8 @@ Each copy passes the same phases, whatever its source:
     hold         the source is not behind this cluster (kds/rules/held_changes.py)
     add writes   the hooks of its kind (mesh/write_hooks.py)
 
-A copy that fails one of them changes nothing: the stored resource is kept. Every write is guarded by the version that
-it replaces, because a user, a controller or another zone may write the same name at the same time.
+A copy that fails one of them changes nothing: the stored resource is kept. Every write is conditional on the version
+that it replaces, because a user, a controller or another zone may write the same name at the same time.
 """
 
 from __future__ import annotations
@@ -28,24 +28,24 @@ from mesh.resource import Resource, ResourceKey
 from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 from mesh.write_hooks import Hooks, Update
-from raftstore.limits import KEY_PART_BYTES_MAX, TXN_GUARDS_MAX, VALUE_BYTES_MAX
+from raftstore.limits import KEY_PART_BYTES_MAX, TXN_PRECONDITIONS_MAX, VALUE_BYTES_MAX
 from raftstore.types import (
     Absent,
     AbsentScope,
     Delete,
     DeleteScope,
     Exists,
-    Guard,
     Key,
+    Precondition,
     Put,
     Scope,
     VersionIs,
     Write,
 )
 
-# Leaves room for the guards of the link and of its position, which the caller adds to each transaction.
-_GUARDS_MAX = TXN_GUARDS_MAX - 2
-# What the encoding of a write and its guard adds to their keys and value, generously.
+# Leaves room for the preconditions of the link and of its position, which the caller adds to each transaction.
+_PRECONDITIONS_MAX = TXN_PRECONDITIONS_MAX - 2
+# What the encoding of a write and its precondition adds to their keys and value, generously.
 _OVERHEAD_BYTES = 64
 
 AgeOf = Callable[[Resource, Resource | None], Age]
@@ -61,10 +61,10 @@ class CopyChange(NamedTuple):
 
 
 class Unit(NamedTuple):
-    """Writes that must be in one transaction, and the guards that they need."""
+    """Writes that must be in one transaction, and the preconditions that they need."""
 
     writes: list[Write]
-    guards: list[Guard]
+    preconditions: list[Precondition]
 
 
 class MeshMissing(Refused):
@@ -153,8 +153,8 @@ class Batch:
         """See Draft."""
         if (
             key not in self._changed
-        ):  # otherwise it is guarded, and an earlier transaction may have written it
-            self.units[-1].guards.append(require_unchanged(self._base, key))
+        ):  # otherwise it is conditional, and an earlier transaction may have written it
+            self.units[-1].preconditions.append(require_unchanged(self._base, key))
 
     def put(self, resource: Resource) -> None:
         """See Draft."""
@@ -169,7 +169,7 @@ class Batch:
         self.deletes_mesh = True
         self.units[-1].writes.append(DeleteScope(Scope(None, mesh)))
         if not DATAPLANE.list(self._base, mesh):
-            self.units[-1].guards.append(AbsentScope(Scope("Dataplane", mesh)))
+            self.units[-1].preconditions.append(AbsentScope(Scope("Dataplane", mesh)))
 
     def _write(self, key: ResourceKey, new: Resource | None, write: Write) -> None:
         stored = self._base.get(*key)
@@ -203,35 +203,36 @@ AFTER_PUT: Hooks[Callable[[Batch, Update], None]] = Hooks(
 
 
 def unit_of(change: CopyChange) -> Unit:
-    """Return the guarded write for a change that this cluster has decided itself. No hooks run."""
+    """Return the conditional write for a change that this cluster has decided itself. No hooks run."""
     key, new, version = Key(*change.key), change.new, change.version
-    guards: list[Guard] = [VersionIs(key, version) if version else Absent(key)]
+    preconditions: list[Precondition] = [VersionIs(key, version) if version else Absent(key)]
     if new is not None and key.mesh:
-        guards.append(Exists(Key("Mesh", "", key.mesh)))
-    return Unit([Delete(key) if new is None else put_of(new)], guards)
+        preconditions.append(Exists(Key("Mesh", "", key.mesh)))
+    return Unit([Delete(key) if new is None else put_of(new)], preconditions)
 
 
 def transactions(units: Iterable[Unit], writes_max: int, bytes_max: int) -> Iterator[Unit]:
     """Join units, in their order, into as few transactions as the limits allow. A unit is never split."""
     writes: list[Write] = []
-    guards: dict[Guard, None] = {}
+    preconditions: dict[Precondition, None] = {}
     size = 0
     for unit in units:
         unit_size = sum(map(_size_of, unit.writes))
         is_too_many = (
-            len(writes) + len(unit.writes) > writes_max or len(guards) + len(unit.guards) > _GUARDS_MAX
+            len(writes) + len(unit.writes) > writes_max
+            or len(preconditions) + len(unit.preconditions) > _PRECONDITIONS_MAX
         )
         if writes and (is_too_many or size + unit_size > bytes_max):
-            yield Unit(writes, list(guards))
-            writes, guards, size = [], {}, 0
+            yield Unit(writes, list(preconditions))
+            writes, preconditions, size = [], {}, 0
         writes += unit.writes
-        guards.update(dict.fromkeys(unit.guards))
+        preconditions.update(dict.fromkeys(unit.preconditions))
         size += unit_size
     if writes:
-        yield Unit(writes, list(guards))
+        yield Unit(writes, list(preconditions))
 
 
 def _size_of(write: Write) -> int:
-    """The bytes of a write and of its guard."""
+    """The bytes of a write and of its precondition."""
     key_bytes = 0 if isinstance(write, DeleteScope) else sum(map(len, write.key))
     return _OVERHEAD_BYTES + 2 * key_bytes + (len(write.value) if isinstance(write, Put) else 0)

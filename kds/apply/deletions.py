@@ -74,7 +74,7 @@ def is_suspicious(kind: str, present: int, deleted: int, received: int = 0) -> b
     return lost > DELETIONS_MAX and lost > SHARE_MAX * present
 
 
-class DeletionGuard:
+class MassDeletionCheck:
     """Applies the rules above to what one comparison, or the first lists of one connection, lack.
 
     Args:

@@ -25,7 +25,7 @@ from dataclasses import dataclass
 
 from kds.apply import retired
 from kds.apply.batch import Batch, CopyChange, MeshMissing, Unit, unit_of
-from kds.apply.deletions import DeletionGuard, follows_pods, meshes_in_use
+from kds.apply.deletions import MassDeletionCheck, follows_pods, meshes_in_use
 from kds.rules.held_changes import Age, LinkHold, name_of
 from kds.rules.incoming import NAME_IN_USE, IncomingRules
 from mesh.records.links import NAMES_MAX, Held, Problem
@@ -71,7 +71,7 @@ class ReceivedCopies:
     def __init__(self, rules: IncomingRules, held: Iterable[str] = (), hold: LinkHold | None = None) -> None:
         """held: kinds whose deletions were held on the previous connection. hold: in a zone, for changes."""
         self._rules, self._hold = rules, hold
-        self._guard = DeletionGuard(rules, held, hides_restores=hold is not None)
+        self._deletion_check = MassDeletionCheck(rules, held, hides_restores=hold is not None)
         self._listed: set[str] = set()
         self._lists: dict[str, set[ResourceKey]] = {}  # for kinds with missing resources: what the source has
         self._waiting: dict[ResourceKey, Resource] = {}
@@ -81,7 +81,7 @@ class ReceivedCopies:
     def settle(self) -> None:
         """Note that the source will list no more kinds. `retry` then returns the deletions that waited for this."""
         self._is_settled = True
-        self._guard.held &= self._lists.keys()  # the source has no such kind any more
+        self._deletion_check.held &= self._lists.keys()  # the source has no such kind any more
         self._follow_hold()
 
     def reconcile(self, view: View, message: Message, allowed: int = 0) -> Result:
@@ -97,7 +97,7 @@ class ReceivedCopies:
 
     def roll_back(self) -> None:
         """Forget that the last result was written, so that the same call returns what is left of it."""
-        self._listed, self._lists, self._guard.held, retried = self._before
+        self._listed, self._lists, self._deletion_check.held, retried = self._before
         self._waiting.update((copy.key, copy) for copy in retried)
 
     def waiting(self) -> Iterator[str]:
@@ -110,10 +110,10 @@ class ReceivedCopies:
 
     def is_decided(self, kind: str) -> bool:
         """Return whether no deletions of this kind wait for a list, for other lists or for the operator."""
-        return kind not in self._guard.held and kind not in self._lists
+        return kind not in self._deletion_check.held and kind not in self._lists
 
     def _checkpoint(self, retried: Sequence[Resource] = ()) -> None:
-        self._before = set(self._listed), dict(self._lists), set(self._guard.held), retried
+        self._before = set(self._listed), dict(self._lists), set(self._deletion_check.held), retried
 
     def _reconcile(self, view: View, message: Message, allowed: int, *, is_retry: bool) -> Result:
         kind, batch = message.kind, Batch(view, self._rules, self._hold, needs_mesh=True)
@@ -162,7 +162,9 @@ class ReceivedCopies:
         self._listed.add(kind)
         owned = [stored.key for stored in self._rules.owned(kind, view) if not follows_pods(stored)]
         missing = sum(key not in has for key in owned)
-        self._guard.count(kind, present=len(owned), missing=missing, received=len(has), is_empty=not has)
+        self._deletion_check.count(
+            kind, present=len(owned), missing=missing, received=len(has), is_empty=not has
+        )
 
     def _note_changes(self, batch: Batch, view: View, message: Message, has: Collection[ResourceKey]) -> bool:
         """Follow a message that is no complete list. Return whether its deletions count as what a list lacks."""
@@ -172,7 +174,7 @@ class ReceivedCopies:
             listed.difference_update(removed)
             listed.update(key for key in has if key in self._waiting or batch.get(key) is not None)
         if self._hold is not None and any(self._hold.keeps(key, view) for key in removed):
-            self._guard.held.add(kind)
+            self._deletion_check.held.add(kind)
         elif not (self._rules.sends_meshes and meshes_in_use(removed, view)):
             self._delete(batch, removed)
             return False
@@ -186,12 +188,12 @@ class ReceivedCopies:
         self._delete(batch, (stored.key for stored in missing if follows_pods(stored)))
         gone = [stored for stored in missing if not follows_pods(stored)]
         if kind == "Mesh":
-            self._guard.missing_meshes = [stored.key for stored in gone]
-        if self._guard.holds(kind, gone, view, allowed):
+            self._deletion_check.missing_meshes = [stored.key for stored in gone]
+        if self._deletion_check.holds(kind, gone, view, allowed):
             return Held(kind, len(gone), len(owned), tuple(name_of(each.key) for each in gone[:NAMES_MAX]))
         if self._is_settled or len(gone) <= allowed:
             del self._lists[kind]
-            self._guard.held.discard(kind)
+            self._deletion_check.held.discard(kind)
             self._delete(batch, (stored.key for stored in gone))
         return None
 
@@ -204,7 +206,7 @@ class ReceivedCopies:
         if self._hold is not None and self._is_settled:
             self._hold.end()
         elif self._hold is not None:
-            self._guard.is_behind |= self._hold.is_behind
+            self._deletion_check.is_behind |= self._hold.is_behind
 
     def _retire(self, view: View, changes: Iterable[CopyChange]) -> list[CopyChange]:
         """Return the records that remember the states which these changes leave behind."""

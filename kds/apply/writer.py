@@ -21,7 +21,7 @@ from mesh.resource import ResourceKey
 from mesh.transactions import submit_and_wait
 from raftstore.errors import StoreError
 from raftstore.port import Store
-from raftstore.types import Guard, Txn
+from raftstore.types import Precondition, Txn
 
 # One transaction: some milliseconds of every replica's event loop.
 WRITES_PER_TXN, TXN_BYTES = 500, 2 << 20
@@ -33,20 +33,24 @@ PROBLEMS_KEPT = 10_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Destination:
-    """The local log, and how writes to it are labelled. guards: what must hold for every write of the peer."""
+    """The local log, and how writes to it are labelled. preconditions: what must hold for every write of the peer."""
 
     store: Store
     live: LiveViews
     actor: str
     cause: str
     via: str
-    guards: Sequence[Guard] = ()
+    preconditions: Sequence[Precondition] = ()
 
     def transactions(self, units: Iterable[Unit]) -> Iterator[Txn]:
-        """Return the transactions that write the units, without request ids. Each begins with `guards`."""
-        for writes, guards in transactions(units, WRITES_PER_TXN, TXN_BYTES):
+        """Return the transactions that write the units, without request ids. Each begins with `preconditions`."""
+        for writes, preconditions in transactions(units, WRITES_PER_TXN, TXN_BYTES):
             yield Txn(
-                tuple(writes), (*self.guards, *guards), actor=self.actor, cause=self.cause, via=self.via
+                tuple(writes),
+                (*self.preconditions, *preconditions),
+                actor=self.actor,
+                cause=self.cause,
+                via=self.via,
             )
 
 
@@ -84,7 +88,7 @@ class CopyWriter:
         return tuple(summary[kind] for kind in sorted(summary))
 
     async def write(self, message: Message, undecodable: Iterable[Problem] = ()) -> Result:
-        """Write what a message changes. Raises CallRefused if a guard of the link fails.
+        """Write what a message changes. Raises CallRefused if a precondition of the link fails.
 
         undecodable: why the copies of `message.unreadable` cannot be decoded.
         """
@@ -152,8 +156,8 @@ class CopyWriter:
                 raise CallRefused(
                     "RESOURCE_EXHAUSTED", f"the log refuses these resources: {error}"
                 ) from error
-            if outcome.failed_guard is not None:
-                if outcome.failed_guard < len(to.guards):
+            if outcome.failed_precondition is not None:
+                if outcome.failed_precondition < len(to.preconditions):
                     raise CallRefused(
                         "UNAVAILABLE", f"the link of zone {self._zone!r} was removed or replaced"
                     )

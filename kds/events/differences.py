@@ -6,7 +6,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterator, Mapping
 from itertools import islice
 
-from kds.apply.deletions import DeletionGuard, follows_pods
+from kds.apply.deletions import MassDeletionCheck, follows_pods
 from kds.events import digests, frames
 from kds.events.digests import EVERYTHING, Range
 from kds.events.frames import Ask, Compare, Contents, Digests, Frame, ProtocolError
@@ -102,16 +102,18 @@ class Differences:
                 delete.append(stored.key)
             else:
                 by_kind.setdefault(stored.kind, []).append(stored)
-        guard = DeletionGuard(self._rules, held)
-        guard.is_behind = self._restored or hold.is_behind
-        guard.missing_meshes = [mesh.key for mesh in by_kind.get("Mesh", ())]
+        deletion_check = MassDeletionCheck(self._rules, held)
+        deletion_check.is_behind = self._restored or hold.is_behind
+        deletion_check.missing_meshes = [mesh.key for mesh in by_kind.get("Mesh", ())]
         for kind, missing in () if is_outdated else by_kind.items():
             left = present[kind] - len(missing)
             is_empty = not left and kind not in self._sent_kinds
-            guard.count(kind, present=present[kind], missing=len(missing), received=left, is_empty=is_empty)
+            deletion_check.count(
+                kind, present=present[kind], missing=len(missing), received=left, is_empty=is_empty
+            )
         for kind in sorted(by_kind, key=lambda kind: kind == "Mesh"):
             keys = [stored.key for stored in by_kind[kind]]
-            if guard.holds(kind, by_kind[kind], view, allowed.get(kind, 0)):
+            if deletion_check.holds(kind, by_kind[kind], view, allowed.get(kind, 0)):
                 hold.hold_deletions(keys, present[kind])
             else:
                 delete += keys

@@ -27,7 +27,7 @@ from mesh.tasks.concurrency import race
 from mesh.transactions import put_of, require_unchanged, submit
 from mesh.view import Changes, View
 from raftstore.port import Store
-from raftstore.types import Commit, Delete, Guard, Key, Outcome, Txn
+from raftstore.types import Commit, Delete, Key, Outcome, Precondition, Txn
 
 log = logging.getLogger(__name__)
 
@@ -53,16 +53,22 @@ class EventLink:
     """The link between Global and one zone, over one connection. Implements `kds.link.Link`.
 
     zone: the name of the zone; on Global the authenticated one. is_global: whether this cluster is Global.
-    notice: see Session. guards: what must hold for every write of the peer; the link ends when one fails.
+    notice: see Session. preconditions: what must hold for every write of the peer; the link ends when one fails.
     """
 
     session_type = Session
     counters = None
 
     def __init__(
-        self, cluster: Cluster, zone: str, *, is_global: bool, notice: str = "", guards: Sequence[Guard] = ()
+        self,
+        cluster: Cluster,
+        zone: str,
+        *,
+        is_global: bool,
+        notice: str = "",
+        preconditions: Sequence[Precondition] = (),
     ) -> None:
-        self._notice, self._guards = notice, guards
+        self._notice, self._preconditions = notice, preconditions
         self._cluster, self._zone, self._is_global = cluster, zone, is_global
         self._wake = asyncio.Event()  # something has happened
         self._may_write = asyncio.Event()  # and the session has processed it
@@ -196,8 +202,12 @@ class EventLink:
             self._may_write.clear()
             processed = session.processed
             while (txn := session.next_write()) is not None:
-                outcome = await self._submit(structs.replace(txn, guards=(*txn.guards, *self._guards)))
-                if outcome.failed_guard is not None and outcome.failed_guard >= len(txn.guards):
+                outcome = await self._submit(
+                    structs.replace(txn, preconditions=(*txn.preconditions, *self._preconditions))
+                )
+                if outcome.failed_precondition is not None and outcome.failed_precondition >= len(
+                    txn.preconditions
+                ):
                     raise Superseded(f"the link of zone {self._zone!r} was removed or replaced")
                 session.written(outcome)
                 self._wake.set()

@@ -41,7 +41,7 @@ from mesh.resource import Resource, ResourceKey
 from mesh.transactions import put_of
 from mesh.view import View
 from raftstore.limits import MIB, TXN_BYTES_MAX, TXN_WRITES_MAX
-from raftstore.types import Delete, Guard, Key, Outcome, Txn, VersionIs, Write
+from raftstore.types import Delete, Key, Outcome, Precondition, Txn, VersionIs, Write
 
 # A commit of the sender is one transaction here if the log accepts that. The position needs some of it.
 _TXN_WRITES_MAX, _TXN_BYTES_MAX = TXN_WRITES_MAX - 1, TXN_BYTES_MAX - MIB
@@ -76,7 +76,7 @@ class _Step(NamedTuple):
     """A transaction, and the position that it writes."""
 
     writes: Sequence[Write]
-    guards: Sequence[Guard]
+    preconditions: Sequence[Precondition]
     position: Position
 
 
@@ -229,15 +229,16 @@ class Receiver:
         step = self._steps[0]
         own = VersionIs(Key(*LINK_POSITION.key(self._zone)), self._version)
         return Txn(
-            (*step.writes, put_of(LINK_POSITION.resource(step.position, self._zone))), (own, *step.guards)
+            (*step.writes, put_of(LINK_POSITION.resource(step.position, self._zone))),
+            (own, *step.preconditions),
         )
 
     def written(self, outcome: Outcome) -> None:
         """Raises Superseded."""
         self._after = outcome.index
-        if outcome.failed_guard == 0:
+        if outcome.failed_precondition == 0:
             raise Superseded("another replica applies the events of this link")
-        if outcome.failed_guard is not None:
+        if outcome.failed_precondition is not None:
             # Another writer has changed one of the resources, such as a controller its status, or a proxy has joined.
             self._steps.clear()
             self._queue.extendleft(reversed(self._taken))

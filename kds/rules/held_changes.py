@@ -105,7 +105,7 @@ class LinkHold:
         key = new.key
         if key == IDENTITY and stored is not None and stored.origin == "global" and stored.spec != new.spec:
             self.meet_other_global()
-        kept = self._kept(new, stored, reader, age) if self._is_guarded(new, stored) else new
+        kept = self._kept(new, stored, reader, age) if self._is_protected(new, stored) else new
         if kept is not None and kept.spec == new.spec:
             self.release(key)
             return new
@@ -135,7 +135,7 @@ class LinkHold:
     def _is_held(self, key: ResourceKey) -> bool:
         return key in self._changes or key in self.deletions
 
-    def _is_guarded(self, new: Resource, stored: Resource | None) -> bool:
+    def _is_protected(self, new: Resource, stored: Resource | None) -> bool:
         """What only Global shows of a zone affects no request, and neither does a status."""
         if not self.is_behind or new.kind in self._confirmed:
             return False

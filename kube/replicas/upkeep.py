@@ -84,8 +84,8 @@ async def _publish_ca(context: Context, pod: Pod) -> None:
                 patch.append({"op": "add", "path": path, "value": base64.b64encode(completed).decode()})
         if patch:
             version = found["metadata"]["resourceVersion"]
-            guard = {"op": "replace", "path": "/metadata/resourceVersion", "value": version}
-            await pod.api.patch(kind, "", name, [guard, *patch])
+            precondition = {"op": "replace", "path": "/metadata/resourceVersion", "value": version}
+            await pod.api.patch(kind, "", name, [precondition, *patch])
             log.info("wrote the CA to %s %s", kind.kind, name)
 
 

@@ -210,8 +210,8 @@ class Copies:
         if not all(self._graph.translation(each).hands_over for each in self._graph.claimants(stored.key)):
             return None
         labels = without_source(stored.labels)
-        write, guard = put_of(replace(stored, labels=labels)), require_unchanged(view, stored.key)
-        return Writes((write,), (guard,), "handed over by Kubernetes", KUBERNETES)
+        write, precondition = put_of(replace(stored, labels=labels)), require_unchanged(view, stored.key)
+        return Writes((write,), (precondition,), "handed over by Kubernetes", KUBERNETES)
 
     def _awaits_owner(self, stored: Resource, source: Source) -> bool:
         """Whether the stored resource comes from a kind that takes precedence, and whose objects are still unknown."""
@@ -253,4 +253,4 @@ def _add_absent(batch: Batch, resources: Sequence[Resource]) -> None:
 
 def _writes(batch: Batch, cause: str, actor: str) -> Writes:
     (unit,) = batch.units
-    return Writes(tuple(unit.writes), tuple(unit.guards), cause, actor)
+    return Writes(tuple(unit.writes), tuple(unit.preconditions), cause, actor)

@@ -18,7 +18,7 @@ from typing import Any
 
 from cp.runtime.reconciliation.reconciler import Writes
 from cp.runtime.settings.schema import Config
-from kds.apply.deletions import DELETIONS_MAX, DeletionGuard
+from kds.apply.deletions import DELETIONS_MAX, MassDeletionCheck
 from kds.rules.held_changes import name_of
 from kube.api.client import Api
 from kube.api.objects import CONFIG_MAP
@@ -101,11 +101,11 @@ class Losses:
         def note() -> None:
             self._marked = created
 
-        write, guard = (
+        write, precondition = (
             put_of(KUBERNETES_POSITION.resource(position)),
             require_unchanged(view, KUBERNETES_POSITION.key()),
         )
-        return Writes((write,), (guard,), "follows Kubernetes", is_progress=True, on_applied=note)
+        return Writes((write,), (precondition,), "follows Kubernetes", is_progress=True, on_applied=note)
 
     async def _shortfall(self, api: Api, view: View) -> int:
         """By how much the counter in the API server is less than that in the log."""
@@ -151,21 +151,23 @@ class Losses:
             by_kind.setdefault(absent.kind, []).append(absent)
         unwatched = {each.kind for each in missing if not self._is_watched(each)}
         rules = FromKubernetes(self._config, view)
-        guard = DeletionGuard(rules, self.held.keys() | unwatched)
-        guard.is_behind = is_behind
+        deletion_check = MassDeletionCheck(rules, self.held.keys() | unwatched)
+        deletion_check.is_behind = is_behind
         present = {kind: sum(map(self._is_of_user, rules.owned(kind, view))) for kind in by_kind}
         for kind, gone in by_kind.items():
             if (
                 len(gone) > DELETIONS_MAX
             ):  # the list of an API server is never merely incomplete, as a peer's may be
                 left = present[kind] - len(gone)
-                guard.count(kind, present=present[kind], missing=len(gone), received=left, is_empty=False)
+                deletion_check.count(
+                    kind, present=present[kind], missing=len(gone), received=left, is_empty=False
+                )
         undecided = {key.kind for key in self._copies.missing} - by_kind.keys()
         held = {kind: each for kind, each in self.held.items() if kind in undecided}
         confirmed = (KUBERNETES_CONFIRMED.get(view) or "").split()
         for kind, gone in sorted(by_kind.items(), key=lambda item: item[0] == "Mesh"):
             digest = _digest(gone)
-            if guard.holds(kind, gone, view, len(gone) if digest in confirmed else 0):
+            if deletion_check.holds(kind, gone, view, len(gone) if digest in confirmed else 0):
                 names = tuple(name_of(each.key) for each in gone[:NAMES_MAX])
                 held[kind] = Held(kind, len(gone), present[kind], names, digest=digest)
         if held.keys() - self.held.keys():

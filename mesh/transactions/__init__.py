@@ -18,7 +18,7 @@ from mesh.resource import Resource, ResourceKey
 from mesh.tasks.backoff import Backoff
 from raftstore.errors import Overloaded, StoreError
 from raftstore.port import Store
-from raftstore.types import Absent, Guard, Key, Outcome, Put, Txn, VersionIs
+from raftstore.types import Absent, Key, Outcome, Precondition, Put, Txn, VersionIs
 
 log = logging.getLogger(__name__)
 
@@ -40,7 +40,7 @@ def put_of(resource: Resource) -> Put:
     return Put(Key(*resource.key), encode_value(resource))
 
 
-def require_unchanged(reader: Reader, key: ResourceKey) -> Guard:
+def require_unchanged(reader: Reader, key: ResourceKey) -> Precondition:
     """Return the precondition that a resource still has its version in `reader`, or is still absent."""
     stored = reader.get(*key)
     return Absent(Key(*key)) if stored is None else VersionIs(Key(*key), stored.version)

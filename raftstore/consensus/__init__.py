@@ -1,1 +1,1 @@
-"""One node's Raft, sans-io: pysyncobj's core and the guard around it."""
+"""One node's Raft, sans-io: pysyncobj's core and the message filter around it."""

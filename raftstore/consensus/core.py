@@ -1,6 +1,6 @@
 """One node's Raft state: the consensus engine (engine.py) with our journal, clock, batches and apply.
 
-Safety rules are not enforced here, but by the guard (raftstore/consensus/guard/message_filter.py).
+Safety rules are not enforced here, but by the message filter (raftstore/consensus/filters).
 """
 
 from __future__ import annotations
@@ -179,7 +179,7 @@ class Core:
         return self.applied_index < self.commit_index
 
     def deliver(self, peer: str, message: Message) -> None:
-        """Handle a message of a type that pysyncobj knows, after validation and guard."""
+        """Handle a message of a type that pysyncobj knows, after validation and filtering."""
         with self._running:
             self._wire.deliver(peer, message)
 

@@ -1,7 +1,7 @@
 """The interface through which consensus stores its log and its vote.
 
 The method names in camel case are pysyncobj's Journal interface (its journal.py). The
-others tell the guard what has reached the disk. raftstore/log is the implementation.
+others tell the message filter what has reached the disk. raftstore/log is the implementation.
 
 *lsn* counts the changes of the journal: each append, truncation and clear has the next
 number. All changes up to `durable_lsn` are on stable storage. Node.durable() reports to the

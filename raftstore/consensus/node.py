@@ -1,4 +1,4 @@
-"""One replica's consensus, sans-io: it combines core, guard, journal and state machine.
+"""One replica's consensus, sans-io: it combines core, message filter, journal and state machine.
 
 Events are passed to receive(), tick(), durable(), peer_up() and peer_down(); requests to
 propose(), read_index(), transfer_leadership(), add_member() and remove_member(). Effects
@@ -27,10 +27,10 @@ from raftstore.consensus import entry_types
 from raftstore.consensus.core import CANDIDATE, FOLLOWER, LEADER, Core
 from raftstore.consensus.core_start import Hooks, SnapshotMeta
 from raftstore.consensus.entry_types import Change
-from raftstore.consensus.guard.context import Context
-from raftstore.consensus.guard.message_filter import Guard
-from raftstore.consensus.guard.messages import BadMessage, Message
-from raftstore.consensus.guard.read_index import OnRead
+from raftstore.consensus.filters.context import Context
+from raftstore.consensus.filters.message_filter import MessageFilter
+from raftstore.consensus.filters.messages import BadMessage, Message
+from raftstore.consensus.filters.read_index import OnRead
 from raftstore.consensus.journal import Journal
 from raftstore.consensus.raft_config import RaftConfig
 from raftstore.limits import BATCH_BYTES_MAX
@@ -96,7 +96,7 @@ class Node:
     on_snapshot_needed(peer): called while leader, with each heartbeat, until `peer` has caught up.
     """
 
-    guard_type = Guard
+    filter_type = MessageFilter
 
     def __init__(
         self,
@@ -135,7 +135,7 @@ class Node:
             voters,
             journal=journal,
             hooks=Hooks(
-                send=self._send_guarded,
+                send=self._send_filtered,
                 may_campaign=self._may_campaign,
                 commit_limit=self._commit_limit,
                 apply=self._apply,
@@ -157,7 +157,7 @@ class Node:
             snapshot_needed=lambda peer: self.on_snapshot_needed(peer),
             epoch=rng.getrandbits(48),
         )
-        self.guard = self.guard_type(context)
+        self.message_filter = self.filter_type(context)
         self.counts = context.counts
         self._seen: tuple[str, str | None, int] = (self.role, None, self.term)
         self._fingerprint: tuple[object, ...] = ()
@@ -233,8 +233,8 @@ class Node:
         now: in seconds of the given clock.
         """
         if self.is_leader:
-            return self.guard.append.quorum_heard(self.config.election_timeout_min_s)
-        silent_s = now - self.guard.append.heard_leader_at
+            return self.message_filter.append.quorum_heard(self.config.election_timeout_min_s)
+        silent_s = now - self.message_filter.append.heard_leader_at
         return self.leader is not None and silent_s < self.config.election_timeout_max_s
 
     def membership_committed(self) -> bool:
@@ -273,7 +273,7 @@ class Node:
 
     def receive(self, peer: str, message: object) -> BadMessage | None:
         """Handle a message from `peer`, which the transport has authenticated. Never raises because of its content."""
-        bad = self.guard.incoming(peer, message)
+        bad = self.message_filter.incoming(peer, message)
         self._after_event()
         return bad
 
@@ -289,7 +289,7 @@ class Node:
         announce=False: do not send a new commit index alone; the next append or the next advance() does.
         """
         self._core.advance(announce)
-        self.guard.tick()
+        self.message_filter.tick()
         self._transfer_if_read_only()
         self._advance_transfer()
         self._after_event()
@@ -301,14 +301,14 @@ class Node:
     def durable(self) -> None:
         """The journal's durable_lsn has risen. Call tick() next, which may commit."""
         self.read_only_reason = ""
-        self.guard.durable()
+        self.message_filter.durable()
 
     def peer_up(self, peer: str) -> None:
         self._core.peer_up(peer)
 
     def peer_down(self, peer: str) -> None:
         self._core.peer_down(peer)
-        self.guard.peer_down(peer)
+        self.message_filter.peer_down(peer)
 
     def drain_outbox(self) -> list[tuple[str, Message]]:
         """(peer, message) to send, in order; messages are msgpack-able."""
@@ -336,7 +336,7 @@ class Node:
 
     def read_index(self, on_done: OnRead) -> None:
         """Any role. on_done(index): reads of the state at `index` are linearizable; on_done(None): retry."""
-        self.guard.read.read(on_done)
+        self.message_filter.read.read(on_done)
 
     def transfer_leadership(self, to: str) -> str:
         """Leader only: transfer leadership to `to`. Returns "" or the reason for a refusal; on_role reports success.
@@ -424,11 +424,11 @@ class Node:
     def _send(self, peer: str, message: Message) -> None:
         self._outbox.append((peer, message))
 
-    def _send_guarded(self, peer: str, message: Message) -> None:
-        self.guard.outgoing(peer, message)
+    def _send_filtered(self, peer: str, message: Message) -> None:
+        self.message_filter.outgoing(peer, message)
 
     def _may_campaign(self) -> bool:
-        return not self.read_only_reason and self.guard.election.may_campaign()
+        return not self.read_only_reason and self.message_filter.election.may_campaign()
 
     def _transfer_if_read_only(self) -> None:
         if self.read_only_reason and self.is_leader and self._transfer is None and self._core.peers:
@@ -481,7 +481,7 @@ class Node:
             return
         became_leader = self.is_leader and self._seen[::2] != now_seen[::2]
         if became_leader:
-            self.guard.append.became_leader()
+            self.message_filter.append.became_leader()
             # From an earlier leadership, and removed from this log since: other logs may still contain them.
             cut = [i for i, p in self._proposals.items() if self._core.term_at(i) != p.term]
             self._forget_proposals(cut)

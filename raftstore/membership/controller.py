@@ -1,7 +1,7 @@
 """The controller of the membership: it reconciles the voters with the membership record
 (raftstore/state/membership_record.py).
 
-Any replica accepts an operator's command: it is a transaction on the record, guarded by its
+Any replica accepts an operator's command: it is a transaction on the record, conditional on its
 version. Every TICK_S, the leader reads the record, takes the next
 step, and waits for the outcome before it reads the record again. From the same record, all replicas derive which
 replicas they connect to, and to which observers they replicate while leading.
@@ -112,7 +112,7 @@ class Membership:
         """Register `node_id` at "host:port". It becomes a voter once it has caught up, or else stays an observer.
 
         replaces: a member that is lost, and is removed by the same transaction; `node_id` becomes a voter.
-        others: further guards and writes of the same transaction. Returns what is still under
+        others: further preconditions and writes of the same transaction. Returns what is still under
         way after WAIT_S (or immediately, without `wait`), or "". Raises Refused, Unavailable, UnknownOutcome.
         """
         check_address(address)
@@ -156,15 +156,18 @@ class Membership:
             # This replica may be behind, and the change must be based on the current record.
             await self._requests.up_to_date()
             record, version = self.record, self._version
-            guard = VersionIs(RECORD_KEY, version) if version else Absent(RECORD_KEY)
+            precondition = VersionIs(RECORD_KEY, version) if version else Absent(RECORD_KEY)
             put = Put(RECORD_KEY, membership_record.encode(make(record, self._voters())))
             txn = replace(
-                others, guards=(guard, *others.guards), writes=(put, *others.writes), cause="membership"
+                others,
+                preconditions=(precondition, *others.preconditions),
+                writes=(put, *others.writes),
+                cause="membership",
             )
             outcome = await self._requests.submitted(txn)
             if outcome.applied:
                 return await self._wait() if wait else self._explained(self.pending())
-            if outcome.failed_guard:
+            if outcome.failed_precondition:
                 raise Refused("the join token has just been used or withdrawn: create another one")
         raise Unavailable("write conflict: the membership changed during all attempts; retry")
 

@@ -105,7 +105,7 @@ class Joining:
         ca, certificate = await signing
         if not grant.used_by:
             spent = Put(record.key, join_protocol.used(grant, mark).encode())
-            others = Txn((spent,), guards=(VersionIs(record.key, record.version),))
+            others = Txn((spent,), preconditions=(VersionIs(record.key, record.version),))
             await self._membership.add(
                 node_id, address, voter=grant.voter, replaces=grant.replaces, others=others, wait=False
             )

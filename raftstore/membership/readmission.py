@@ -28,7 +28,7 @@ import logging
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from raftstore.consensus.guard.messages import NUMBER_MAX
+from raftstore.consensus.filters.messages import NUMBER_MAX
 from raftstore.consensus.node import Fate, Node, ProposeResult
 from raftstore.driver.interface import Send
 from raftstore.errors import DiskFull

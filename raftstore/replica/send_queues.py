@@ -18,7 +18,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from raftstore import limits
-from raftstore.consensus.guard.messages import Message
+from raftstore.consensus.filters.messages import Message
 
 
 class Wire(Protocol):

@@ -23,17 +23,17 @@ from raftstore.types import (
     Delete,
     Event,
     Exists,
-    Guard,
     Key,
     Op,
     Outcome,
+    Precondition,
     Put,
     Record,
     Txn,
     VersionIs,
 )
 
-# Outcome.failed_guard of a transaction that could not be decoded.
+# Outcome.failed_precondition of a transaction that could not be decoded.
 NOT_UNDERSTOOD = -1
 
 
@@ -94,7 +94,7 @@ class _Work:
         self.events: list[Event] = []
         self.rejected = 0
         self.duplicates = 0
-        self._applied = Outcome(index)  # shared by all transactions whose guards are true
+        self._applied = Outcome(index)  # shared by all transactions whose preconditions are true
 
     def state(self) -> State:
         """Return the new state. Must be called only once, at the end."""
@@ -126,8 +126,8 @@ class _Work:
         return outcome
 
     def _decide(self, txn: Txn) -> Outcome:
-        for position, guard in enumerate(txn.guards):
-            holds, version = self._check(guard)
+        for position, precondition in enumerate(txn.preconditions):
+            holds, version = self._check(precondition)
             if not holds:
                 return Outcome(self.index, position, version)
         for write in txn.writes:
@@ -140,16 +140,16 @@ class _Work:
                     self._delete(txn, key)
         return self._applied
 
-    def _check(self, guard: Guard) -> tuple[bool, int]:
-        """Whether the guard is true, and the version of its key (0: absent)."""
-        if isinstance(guard, AbsentScope):
-            existing = self.records.done().any(guard.scope)
+    def _check(self, precondition: Precondition) -> tuple[bool, int]:
+        """Whether the precondition is true, and the version of its key (0: absent)."""
+        if isinstance(precondition, AbsentScope):
+            existing = self.records.done().any(precondition.scope)
             return existing is None, existing.version if existing else 0
-        record = self.records.get(guard.key)
+        record = self.records.get(precondition.key)
         version = record.version if record else 0
-        match guard:
+        match precondition:
             case VersionIs():
-                return version == guard.version, version
+                return version == precondition.version, version
             case Exists():
                 return record is not None, version
             case Absent():

@@ -6,7 +6,7 @@ One record of the log contains the address and the wanted role of each replica:
     voter      votes as soon as it has caught up
     removed    has no vote and no connection
 
-An operator's command only changes this record, guarded by its version, so
+An operator's command only changes this record, conditional on its version, so
 two operators cannot undo each other's changes. The leader compares it with the current voters and takes one
 step at a time (`next_step`): each is a single-server change, which is safe by itself. After a crash, the next
 leader reads the same record and continues. So no unfinished change has to be

@@ -35,12 +35,12 @@ def server_listener(ctx: Context, inbound: Inbound, address: str) -> Encoded:
     name, security = listener_name(address, inbound.facts.port), inbound.security
     text = dict(inbound.rules).get(permissions.KIND, "")
     # A client that does not know the filter must reject the first listener, or it would keep that one for ever.
-    guards: Iterable[Draft] = [_NOBODY if text else _rules("ALLOW", [{"any": True}])]
+    rbac_configs: Iterable[Draft] = [_NOBODY if text else _rules("ALLOW", [{"any": True}])]
     if security is not None:
-        guards = _guards(text, inbound.mesh, security)
+        rbac_configs = _rbac_configs(text, inbound.mesh, security)
     filters = [
         named_extension(f"{permission.HTTP_FILTER}.{number}", permission.HTTP_RBAC, {"rules": rules})
-        for number, rules in enumerate(guards)
+        for number, rules in enumerate(rbac_configs)
     ]
     host = {
         "name": "all",
@@ -60,7 +60,7 @@ def server_listener(ctx: Context, inbound: Inbound, address: str) -> Encoded:
     return encode(LISTENER, name, serialized(hcm.LISTENER, draft))
 
 
-def _guards(text: str, mesh: str, security: Security) -> Iterator[Draft]:
+def _rbac_configs(text: str, mesh: str, security: Security) -> Iterator[Draft]:
     """The rules of the RBAC filters, all of which must admit a client.
 
     The first stands for a sidecar's check of the trust domain. It also refuses all calls to an application that has

@@ -42,7 +42,7 @@ async def _is_served(caller: Proxy, service: str) -> bool:
     NeverBackwards,
     broken={
         "zones-take-older-states": {
-            "kds.rules.held_changes:LinkHold._is_guarded": lambda original: lambda *_: False
+            "kds.rules.held_changes:LinkHold._is_protected": lambda original: lambda *_: False
         }
     },
     quick=True,

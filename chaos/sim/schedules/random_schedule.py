@@ -271,8 +271,8 @@ class Schedule:
         if self._chance(self.parameters.write):
             self._count += 1
             register, host = f"r{rng.randrange(self.parameters.registers)}", rng.choice(running)
-            guard = f" if {host.machine.register(register)[1]}" if rng.random() < 0.15 else ""
-            self._do(f"submit w{self._count} {register} {host.id}{guard}{self._lost()}")
+            precondition = f" if {host.machine.register(register)[1]}" if rng.random() < 0.15 else ""
+            self._do(f"submit w{self._count} {register} {host.id}{precondition}{self._lost()}")
         for request_id in cluster.clients.due():
             register = cluster.clients.register_of(request_id)
             self._do(f"submit {request_id} {register} {rng.choice(running).id}{self._lost()}")

@@ -222,7 +222,7 @@ class Clients:
         history = self.history
         history.highest_index = max(history.highest_index, outcome.index)
         if not outcome.applied:
-            self._world.reached[Reached.GUARD_REFUSES] += 1
+            self._world.reached[Reached.PRECONDITION_REFUSES] += 1
             return
         history.acknowledged[write.request_id] = outcome.index
         history.operations.append(

@@ -64,7 +64,7 @@ class Reached(StrEnum):
     READ_AT_FOLLOWER = "a linearizable read is answered by a follower"
     READ_AT_OBSERVER = "a linearizable read is answered by an observer"
     RETRY_REMEMBERED = "a retry gets the outcome of the first attempt"
-    GUARD_REFUSES = "a guard refuses a write"
+    PRECONDITION_REFUSES = "a precondition refuses a write"
     WATCH_MOVES = "a watch is resumed at another replica"
     WATCH_COMPACTED = "a watch restarts with a snapshot, because its next index is compacted"
 

@@ -36,12 +36,12 @@ def register_key(register: str) -> Key:
 def txn_of(request_id: str, register: str, expected: int | None) -> bytes:
     """A client's write: its own key and a register, in one transaction.
 
-    expected: the version that the register must have (a guard); None: any.
+    expected: the version that the register must have (a precondition); None: any.
     """
-    guards = () if expected is None else (VersionIs(register_key(register), expected),)
+    preconditions = () if expected is None else (VersionIs(register_key(register), expected),)
     value = request_id.encode()
     writes = (Put(key_of(request_id), value), Put(register_key(register), value))
-    return encode_txn(Txn(writes=writes, guards=guards, request_id=request_id, via="sim"))
+    return encode_txn(Txn(writes=writes, preconditions=preconditions, request_id=request_id, via="sim"))
 
 
 class SimMachine(StateMachine):

@@ -35,7 +35,7 @@ from mesh.resource import ResourceKey
 from mesh.transactions import require_unchanged, submit_and_wait
 from mesh.view import View
 from raftmesh.api.headers import INDEX_HEADER
-from raftstore.types import Absent, Guard, Key
+from raftstore.types import Absent, Key, Precondition
 
 TITLE = "Could not join Global"
 
@@ -111,20 +111,22 @@ async def _change(
     context: Context,
     remaining: Callable[[View], list[CopyChange]],
     cause: str,
-    link: Guard,
+    link: Precondition,
 ) -> None:
     """Write changes until none remain. Repeating the request continues this if it is interrupted. Raises Problem.
 
     link: the state of the link for which they are meant. This replica may stall while the zone leaves and joins.
     """
     actor, via = origin_of(request, context).actor, context.config.raft.node_id
-    to = Destination(store=context.store, live=context.live, actor=actor, cause=cause, via=via, guards=[link])
+    to = Destination(
+        store=context.store, live=context.live, actor=actor, cause=cause, via=via, preconditions=[link]
+    )
     for _ in range(WRITE_RACES_MAX):
         if not (changes := remaining(await _current_view(context))):
             return
         for txn in to.transactions(map(unit_of, changes)):
             outcome = await submit_and_wait(txn, context.store, context.live)
-            if outcome.failed_guard == 0:
+            if outcome.failed_precondition == 0:
                 raise Problem(
                     409, "Conflict", "another request has changed the link; see `raftmesh zone status`"
                 )

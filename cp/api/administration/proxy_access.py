@@ -176,9 +176,11 @@ async def readmit_tokens(request: web.Request, context: Context) -> Json:
     if asked.ids:
         record = readmission_record(view, asked.mesh, asked.ids, now_s, until_s)
         cause = f"readmit {len(asked.ids)} expired tokens"
-        guard = require_unchanged(view, record.key)
+        precondition = require_unchanged(view, record.key)
         actor = origin_of(request, context).actor
-        outcome = await context.store.submit(Txn((put_of(record),), (guard,), actor, request_id(), cause))
+        outcome = await context.store.submit(
+            Txn((put_of(record),), (precondition,), actor, request_id(), cause)
+        )
         if not outcome.applied:
             raise Problem(409, READMIT_TITLE, "write conflict: another user has readmitted tokens; retry")
         await context.live.wait_for(outcome.index, INDEX_WAIT_S)

@@ -16,7 +16,7 @@ from cp.http_errors import Problem
 from cp.limits import INDEX_WAIT_S
 from cp.runtime.view.cluster_version import target_of, upgrade_blockers, upgrade_txn
 from mesh.features import cluster_version
-from raftstore.limits import TXN_GUARDS_MAX, TXN_WRITES_MAX
+from raftstore.limits import TXN_PRECONDITIONS_MAX, TXN_WRITES_MAX
 from raftstore.types import Delete, Key, Txn, VersionIs
 
 
@@ -54,10 +54,14 @@ async def discard_unreadable(request: web.Request, context: Context) -> Json:
     """
     actor = await _begin(request, context)
     unreadable = context.live.unreadable
-    chosen = {Key(*key): unreadable[key] for key in islice(unreadable, min(TXN_GUARDS_MAX, TXN_WRITES_MAX))}
+    chosen = {
+        Key(*key): unreadable[key] for key in islice(unreadable, min(TXN_PRECONDITIONS_MAX, TXN_WRITES_MAX))
+    }
     if chosen:
-        guards = tuple(VersionIs(key, each.version) for key, each in chosen.items())
-        await _commit(context, Txn(tuple(map(Delete, chosen)), guards, actor, cause="no replica can read it"))
+        preconditions = tuple(VersionIs(key, each.version) for key, each in chosen.items())
+        await _commit(
+            context, Txn(tuple(map(Delete, chosen)), preconditions, actor, cause="no replica can read it")
+        )
     names = ["/".join(filter(None, key)) for key in chosen]
     return {"deleted": names, "remaining": len(context.live.unreadable)}
 

@@ -22,7 +22,7 @@ from mesh.records import ISSUED_TOKEN
 from mesh.records.tokens import IssuedToken
 from mesh.transactions import put_of, require_unchanged
 from raftstore.errors import StoreError
-from raftstore.types import Guard, Txn
+from raftstore.types import Precondition, Txn
 
 log = logging.getLogger(__name__)
 
@@ -55,8 +55,8 @@ async def record_issue(request: web.Request, context: Context, token: IssuedToke
             _check_limits(request, context, token)
             # This view may lack the user's revocation, or the record with the issuers of the user's token.
             unchanged = (USER.revocation_lists[0], ISSUED_TOKEN.key(credential))
-            guards = tuple(require_unchanged(view, key) for key in unchanged)
-            if await _submit(context, token, guards, WRITE_TIMEOUT_S):
+            preconditions = tuple(require_unchanged(view, key) for key in unchanged)
+            if await _submit(context, token, preconditions, WRITE_TIMEOUT_S):
                 audit_token(
                     "token-issued", token, user=user.name, credential=credential, address=request.remote
                 )
@@ -88,10 +88,12 @@ def _check_limits(request: web.Request, context: Context, token: IssuedToken) ->
         check_limits(context.config, context.live.view, user, token, now_s)
 
 
-async def _submit(context: Context, token: IssuedToken, guards: tuple[Guard, ...], timeout_s: float) -> bool:
+async def _submit(
+    context: Context, token: IssuedToken, preconditions: tuple[Precondition, ...], timeout_s: float
+) -> bool:
     write = put_of(ISSUED_TOKEN.resource(token, token.id))
     cause = f"issue a {token.type} token"
-    txn = Txn((write,), guards, token.issuers[0], request_id(), cause, context.config.raft.node_id)
+    txn = Txn((write,), preconditions, token.issuers[0], request_id(), cause, context.config.raft.node_id)
     outcome = await context.store.submit(txn, timeout_s=timeout_s)
     await context.live.wait_for(outcome.index, INDEX_WAIT_S)
     return outcome.applied

@@ -130,7 +130,7 @@ async def commit_guarded(request: web.Request, context: Context) -> web.Response
     await _expect_guards(context, TITLE)
     trial = await context.resources.check_with_view(
         lambda view: plan(
-            view, operations, context.config, allowed=allowed, expectations_as_guards=origin.retry
+            view, operations, context.config, allowed=allowed, expectations_as_preconditions=origin.retry
         )
     )
     keys, impact = changed_keys(trial), None

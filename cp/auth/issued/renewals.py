@@ -47,8 +47,10 @@ async def record_renewal(store: Store, live: LiveView, presented: str, renewed: 
                 if token == known:
                     return
                 write = put_of(ISSUED_TOKEN.resource(token, token_id))
-                guard = require_unchanged(live.view, ISSUED_TOKEN.key(token_id))
-                outcome = await store.submit(Txn((write,), (guard,), ACTOR, request_id(), "token renewed"))
+                precondition = require_unchanged(live.view, ISSUED_TOKEN.key(token_id))
+                outcome = await store.submit(
+                    Txn((write,), (precondition,), ACTOR, request_id(), "token renewed")
+                )
                 if outcome.applied and known and token.renewed_twice_s != known.renewed_twice_s:
                     audit_token("token-renewed-twice", token, client=client, first=known.renewed_by)
                 elif outcome.applied:

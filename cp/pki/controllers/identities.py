@@ -37,7 +37,7 @@ class Identities:
         return sorted({resource.mesh for resource in resources})
 
     def reconcile(self, mesh: str, view: View, now: float) -> Writes | None:
-        """Return the changes of a mesh, guarded by what they replace, and each MeshTrust by its identity."""
+        """Return the changes of a mesh, conditional on what they replace, and each MeshTrust by its identity."""
         zone, now_s = self._context.config.multizone.zone.name, self._context.live.clock.now()
         changes = list(changes_of(view, mesh, zone, self._files.read, now_s))
         if not changes:

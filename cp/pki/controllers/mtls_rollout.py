@@ -42,19 +42,22 @@ CAUSE = "mTLS is switched on or off in steps"
 def step_writes(view: View, name: str) -> Writes | None:
     """Return the next step of a mesh, or the end of its switch; None without a switch, or while proxies are awaited.
 
-    The guards hold that neither the record nor the Mesh has changed. Otherwise a user who switches back when the last
-    step ends would switch all proxies at once.
+    The preconditions require that neither the record nor the Mesh has changed. Otherwise a user who switches back when
+    the last step ends would switch all proxies at once.
     """
     record, mesh = MTLS_STEP.stored(view, name), MESH.get(view, "", name)
     if record is None or awaited_proxies(view, name):
         return None
-    guards = require_unchanged(view, record.key), require_unchanged(view, ResourceKey("Mesh", "", name))
+    preconditions = (
+        require_unchanged(view, record.key),
+        require_unchanged(view, ResourceKey("Mesh", "", name)),
+    )
     if mesh is not None and (step := next_step(recorded_step(record), mesh.spec)):
         put = put_of(replace(MTLS_STEP.resource(step, name), labels=record.labels))
-        return Writes((put,), guards, CAUSE, is_progress=True)
+        return Writes((put,), preconditions, CAUSE, is_progress=True)
     end = Delete(Key(*record.key)), Delete(Key(*MTLS_SKIPPED.key(name)))
     done = partial(log.info, "mesh %s: all proxies have applied the mTLS mode", name)
-    return Writes(end, guards, CAUSE, is_progress=True, on_applied=done)
+    return Writes(end, preconditions, CAUSE, is_progress=True, on_applied=done)
 
 
 def awaited_proxies(view: View, mesh: str) -> dict[str, str]:

@@ -9,7 +9,7 @@ from cp.pki.encryption.envelope import is_sensitive, key_id_of
 from cp.pki.encryption.keyring import KEYRING, KIND, Keyring, read_keyring
 from raftstore.replica.snapshots import purging
 from raftstore.state.records import record_hash
-from raftstore.types import Absent, Guard, Key, Record, VersionIs
+from raftstore.types import Absent, Key, Precondition, Record, VersionIs
 
 OWN_KINDS = frozenset({KIND, purging.KIND})
 """Kinds of records that are no resources: the view, and so API and KDS, never have them."""
@@ -74,8 +74,8 @@ class Inventory:
         self.pending.pop(key, None)
         self.checksum_offset -= self._offsets.pop(key, 0)
 
-    def keyring_unchanged(self) -> Guard:
-        """Return the guard that the keyring is still as it is here."""
+    def keyring_unchanged(self) -> Precondition:
+        """Return the precondition that the keyring is still as it is here."""
         return VersionIs(KEYRING, self._own[KEYRING].version) if self.keyring else Absent(KEYRING)
 
     def report(self, node_id: str) -> Report:

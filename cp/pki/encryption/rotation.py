@@ -45,7 +45,7 @@ CAUSE = "encrypted with a new key; the content is unchanged"
 
 def next_step(inventory: Inventory, keys: DataKeys) -> Txn | None:
     """Return the transaction that continues a rotation, as it is stored; None if there is nothing to do."""
-    keyring, guards = inventory.keyring, [inventory.keyring_unchanged()]
+    keyring, preconditions = inventory.keyring, [inventory.keyring_unchanged()]
     if keyring is None:
         return None
     writes: list[Put] = []
@@ -53,7 +53,7 @@ def next_step(inventory: Inventory, keys: DataKeys) -> Txn | None:
         writes.append(
             Put(record.key, keys.encrypt(record.key, keys.plain(record.key, record.value), keyring))
         )
-        guards.append(VersionIs(record.key, record.version))
+        preconditions.append(VersionIs(record.key, record.version))
         if sum(len(each.value) for each in writes) >= BATCH_BYTES:
             break
     if writes and keyring.settled:  # a replica of an older release has written plain text
@@ -61,7 +61,7 @@ def next_step(inventory: Inventory, keys: DataKeys) -> Txn | None:
     elif not writes and not keyring.settled:
         settled = replace(keyring, wrapped={keyring.active: keyring.wrapped[keyring.active]}, settled=True)
         writes = [settled.put(), Put(purging.REQUEST, b"")]
-    return Txn(tuple(writes), tuple(guards), actor=ACTOR, cause=CAUSE) if writes else None
+    return Txn(tuple(writes), tuple(preconditions), actor=ACTOR, cause=CAUSE) if writes else None
 
 
 def member_ids(status: Status) -> list[str]:

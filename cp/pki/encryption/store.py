@@ -3,8 +3,8 @@
 A record that cannot be decrypted is never left out: to a controller or to KDS it would look deleted. Instead the store
 *locks*: the feed ends before that record, and nothing is written any more (cp/process/locked.py).
 
-A transaction with a sensitive record is guarded by the keyring that this worker knows, or by its absence. So the log
-decides: a worker that lags can store neither plain text nor a value whose key has been dropped.
+A transaction with a sensitive record is conditional on the keyring that this worker knows, or by its absence. So the
+log decides: a worker that lags can store neither plain text nor a value whose key has been dropped.
 """
 
 from __future__ import annotations
@@ -90,17 +90,17 @@ class EncryptedStore:
             await self._avoid_plain_text(timeout_s)
         for attempt in range(WRITE_RACES_MAX):
             is_plain = self.inventory.keyring is None
-            guarded = replace(
+            conditional = replace(
                 txn,
                 writes=tuple(map(self._encrypted, txn.writes)),
-                guards=(self.inventory.keyring_unchanged(), *txn.guards),
+                preconditions=(self.inventory.keyring_unchanged(), *txn.preconditions),
                 request_id=_request_id(txn.request_id, attempt),
             )
-            outcome = await self.inner.submit(guarded, timeout_s=timeout_s)
-            if outcome.failed_guard is None:
+            outcome = await self.inner.submit(conditional, timeout_s=timeout_s)
+            if outcome.failed_precondition is None:
                 return outcome
-            if outcome.failed_guard > 0:
-                return replace(outcome, failed_guard=outcome.failed_guard - 1)
+            if outcome.failed_precondition > 0:
+                return replace(outcome, failed_precondition=outcome.failed_precondition - 1)
             if is_plain:  # it had no effect, but its entry is in the log
                 await self.inner.submit(Txn((Put(purging.REQUEST, b""),)), timeout_s=timeout_s)
             await self.reach(outcome.index)

@@ -18,9 +18,9 @@ The proxy of a pod is deleted only with its pod.
 Marking a running proxy as silent is harmless, so it needs no proof: callers still use it if they need it, and a worker
 whose open stream is closed in the log opens it there again (cp/proxies/lifecycle/served_proxies.py).
 
-A deletion is guarded by the versions of what it deletes. So a Dataplane that a user has written meanwhile is kept, and
-so is an insight with a newer status. Delays are measured with a monotonic clock from when a version was first
-seen, not with the system clock.
+A deletion is conditional on the versions of what it deletes. So a Dataplane that a user has written meanwhile is kept,
+and so is an insight with a newer status. Delays are measured with a monotonic clock from when a version was first seen,
+not with the system clock.
 """
 
 from __future__ import annotations
@@ -191,8 +191,8 @@ class Departures:
             and last.state != "goodbye"
             and self._is_revoked_instance(proxy, view)
         ):
-            write, guard = newest_replaced(insight, replace(last, state="goodbye"))
-            return Writes((write,), (guard,), "instances were revoked")
+            write, precondition = newest_replaced(insight, replace(last, state="goodbye"))
+            return Writes((write,), (precondition,), "instances were revoked")
         node_id = slot_of(last)[0] if last is not None else ""
         if proxy is not None and is_open(last):
             if (away := self._seen.pop(key, None)) and away.is_silent and self._delays.holds:
@@ -307,8 +307,8 @@ def _removal(
     unchanged = VersionIs(own, insight.version)
     if proxy is None:
         return Writes((Delete(own),), (unchanged, Absent(Key(*key))), "insights without a proxy")
-    guards = (unchanged, VersionIs(Key(*key), proxy.version))
-    return Writes((Delete(Key(*key)), Delete(own)), guards, cause)
+    preconditions = (unchanged, VersionIs(Key(*key), proxy.version))
+    return Writes((Delete(Key(*key)), Delete(own)), preconditions, cause)
 
 
 def _unix_ms(time_text: str | None) -> int:

@@ -145,16 +145,18 @@ def _drain_change(proxy: _Proxy, insight: Resource | None) -> Writes | None:
         return None
     if proxy.is_draining is None or proxy.is_draining == (last.state == "draining"):
         return None
-    write, guard = newest_replaced(insight, changed(last, state="draining" if proxy.is_draining else None))
-    return Writes((write,), (guard,), "proxies drain")
+    write, precondition = newest_replaced(
+        insight, changed(last, state="draining" if proxy.is_draining else None)
+    )
+    return Writes((write,), (precondition,), "proxies drain")
 
 
 def _state_change(dataplane: Resource[Dataplane], networking: object, insight: Resource | None) -> Writes:
     """The write of a Dataplane with other states. A Dataplane that belongs to its proxy still does so afterwards."""
     updated = replace(dataplane, spec=changed(dataplane.spec, networking=networking))
-    write, guard = (
+    write, precondition = (
         Put(Key(*dataplane.key), encode_value(updated)),
         VersionIs(Key(*dataplane.key), dataplane.version),
     )
     more, unchanged = ownership_kept(dataplane, insight)
-    return Writes((write, *more), (guard, *unchanged), CAUSE)
+    return Writes((write, *more), (precondition, *unchanged), CAUSE)

@@ -31,7 +31,7 @@ from mesh.kinds.observability.insights import (
 )
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.resource import Resource, ResourceKey
-from raftstore.types import Guard, Key, Put, VersionIs, Write
+from raftstore.types import Key, Precondition, Put, VersionIs, Write
 from xds.protocol.status import StreamStatus, TypeStatus
 from xds.types import CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE
 
@@ -145,8 +145,8 @@ def record_status(insight: Insight, status: DiscoverySubscriptionStatus) -> Insi
     return replace(insight, subscriptions=(*insight.subscriptions[:-1], last))
 
 
-def newest_replaced(insight: Resource, stream: DiscoverySubscription) -> tuple[Write, Guard]:
-    """Return the write of a stored insight with a changed newest stream, and its guard."""
+def newest_replaced(insight: Resource, stream: DiscoverySubscription) -> tuple[Write, Precondition]:
+    """Return the write of a stored insight with a changed newest stream, and its precondition."""
     streams = (*insight.spec.subscriptions[:-1], stream)
     spec = replace(insight.spec, subscriptions=streams, registered_version=registered_version(insight))
     key = Key(*insight.key)
@@ -183,7 +183,9 @@ def belongs_to_proxy(proxy: Resource, insight: Resource | None) -> bool:
     return registered_version(insight) == proxy.version
 
 
-def ownership_kept(proxy: Resource, insight: Resource | None) -> tuple[tuple[Write, ...], tuple[Guard, ...]]:
+def ownership_kept(
+    proxy: Resource, insight: Resource | None
+) -> tuple[tuple[Write, ...], tuple[Precondition, ...]]:
     """Return what a transaction needs in which the control plane itself writes `proxy`: it still belongs to its proxy
     afterwards, if it did before."""
     if insight is None or not belongs_to_proxy(proxy, insight):

@@ -194,7 +194,7 @@ class Registrar:
         planned = write_plan.results[0].resource
         if stored and planned and (planned.spec, planned.labels) == (stored.spec, stored.labels):
             return None
-        return DataplaneWrite(tuple(write_plan.writes), tuple(write_plan.guards))
+        return DataplaneWrite(tuple(write_plan.writes), tuple(write_plan.preconditions))
 
     def report(self, peer: Peer, report: Report) -> None:
         """Record the status of a stream."""

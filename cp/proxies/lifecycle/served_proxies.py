@@ -79,7 +79,7 @@ from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from raftstore.types import Absent, Commit, Exists, Guard, Key, Op, Put, VersionIs, Write
+from raftstore.types import Absent, Commit, Exists, Key, Op, Precondition, Put, VersionIs, Write
 from xds.config_source import StreamRefused
 
 # Timeout for the admission of a stream: it may wait for a Dataplane that another replica has just written, or for the
@@ -99,10 +99,10 @@ class Report(NamedTuple):
 
 
 class DataplaneWrite(NamedTuple):
-    """The write of the Dataplane that a proxy sent, with its guards."""
+    """The write of the Dataplane that a proxy sent, with its preconditions."""
 
     writes: tuple[Write, ...]
-    guards: tuple[Guard, ...]
+    preconditions: tuple[Precondition, ...]
 
 
 PlanDataplane = Callable[[View, NodeIdentity], DataplaneWrite | None]
@@ -409,8 +409,8 @@ class ServedProxies:
         write = Put(Key(*insight_key(proxy.key)), _encoded(proxy.key, spec))
         unchanged = _unchanged(proxy.key, insight)
         if planned is not None:
-            actor, guards = f"proxy {proxy.mesh}.{proxy.name}", (*planned.guards, unchanged)
-            return Writes((*planned.writes, write), guards, "proxy registration", actor)
+            actor, preconditions = f"proxy {proxy.mesh}.{proxy.name}", (*planned.preconditions, unchanged)
+            return Writes((*planned.writes, write), preconditions, "proxy registration", actor)
         cause = "proxies acknowledged" if registration.recorded else "proxies connected"
         return Writes((write,), (unchanged, Exists(Key(*proxy.key))), cause)
 
@@ -491,8 +491,10 @@ def _probe_for_duplicate(registration: Registration, duplicate: DuplicateProxy |
 
 def _duplicate_writes(insight: Resource, duplicate: DuplicateProxy) -> Writes:
     """The write that records a duplicate in the newest subscription."""
-    write, guard = newest_replaced(insight, replace(insight.spec.subscriptions[-1], duplicate=duplicate))
-    return Writes((write,), (guard,), "second machines claimed the names of proxies")
+    write, precondition = newest_replaced(
+        insight, replace(insight.spec.subscriptions[-1], duplicate=duplicate)
+    )
+    return Writes((write,), (precondition,), "second machines claimed the names of proxies")
 
 
 def disconnect_writes(
@@ -528,7 +530,7 @@ def _encoded(proxy: ResourceKey, spec: Insight) -> bytes:
     return encode_value(Resource(*insight_key(proxy), spec=spec))
 
 
-def _unchanged(proxy: ResourceKey, insight: Resource | None) -> Guard:
+def _unchanged(proxy: ResourceKey, insight: Resource | None) -> Precondition:
     return (
         Absent(Key(*insight_key(proxy))) if insight is None else VersionIs(Key(*insight.key), insight.version)
     )

@@ -47,8 +47,8 @@ def reconcile(context: Context, key: None, view: View, now: float) -> Result:
     if not records:
         return None
     deletions = tuple(Delete(Key(*each.key)) for each in records)
-    guards = tuple(require_unchanged(view, each.key) for each in records)
-    return Writes(deletions, guards, "workloads are gone", is_progress=True)
+    preconditions = tuple(require_unchanged(view, each.key) for each in records)
+    return Writes(deletions, preconditions, "workloads are gone", is_progress=True)
 
 
 CONTROLLER = Controller(

@@ -119,8 +119,10 @@ class RunnerReports:
             if state == last.state and not self._cache_writes.take(time.monotonic()):
                 raise BootstrapError(503, "too many runners are reporting errors; retry")
             cause = "proxy reported on its host" if state == last.state else "proxy said goodbye"
-            write, guard = newest_replaced(insight, wanted)
-            index = (await self._store.submit(Txn((write,), (guard,), ACTOR, request_id(), cause))).index
+            write, precondition = newest_replaced(insight, wanted)
+            index = (
+                await self._store.submit(Txn((write,), (precondition,), ACTOR, request_id(), cause))
+            ).index
         raise TimeoutError
 
 

@@ -3,7 +3,7 @@
 This is the only place that polls the store for that. The store has no event to offer: whether it has a quorum depends
 on the time since it last heard from its peers.
 
-Leadership only saves work. A replica may believe for a moment that it still leads, so every write must be guarded.
+Leadership only saves work. A replica may believe for a moment that it still leads, so every write must be conditional.
 """
 
 from __future__ import annotations

@@ -13,9 +13,9 @@ in the queue.
 - One write at a time for a key: its next reconciliation sees the outcome of the last one in the view.
 - A write with an unknown outcome may still be applied. It is submitted again, as the same request, until its
   outcome is known: only then can the reconcile function decide whether to undo it.
-- Writes for one key that follow each other quickly are delayed more and more, whether their guards fail or another
-  writer undoes them: two writers that disagree must not fill the log.
-- Writes of many keys share a transaction. When a guard fails, the others are retried without that key.
+- Writes for one key that follow each other quickly are delayed more and more, whether their preconditions fail or
+  another writer undoes them: two writers that disagree must not fill the log.
+- Writes of many keys share a transaction. When a precondition fails, the others are retried without that key.
 - An exception concerns only its key, which is retried with back-off.
 """
 
@@ -35,7 +35,7 @@ from mesh.resource import ResourceKey
 from mesh.tasks.backoff import Backoff
 from mesh.view import View
 from raftstore.errors import Overloaded, StoreError, TooLarge, UnknownOutcome
-from raftstore.types import Guard, Outcome, Txn, Write
+from raftstore.types import Outcome, Precondition, Txn, Write
 
 log = logging.getLogger(__name__)
 
@@ -63,7 +63,7 @@ class RetryLater(Exception):
 
 
 class Writes(NamedTuple):
-    """What the log lacks for one key. It is applied atomically, and only if all guards hold.
+    """What the log lacks for one key. It is applied atomically, and only if all preconditions hold.
 
     Attributes:
         cause: For the audit log. Writes of several keys with equal cause and actor may share a transaction.
@@ -73,7 +73,7 @@ class Writes(NamedTuple):
     """
 
     writes: tuple[Write, ...]
-    guards: tuple[Guard, ...]
+    preconditions: tuple[Precondition, ...]
     cause: str
     actor: str = ACTOR
     is_progress: bool = False
@@ -82,7 +82,9 @@ class Writes(NamedTuple):
 
     def transaction(self) -> Txn:
         """Return these writes as a transaction with a new request id."""
-        return Txn(self.writes, self.guards, actor=self.actor, request_id=request_id(), cause=self.cause)
+        return Txn(
+            self.writes, self.preconditions, actor=self.actor, request_id=request_id(), cause=self.cause
+        )
 
 
 Result = Writes | float | None
@@ -91,17 +93,17 @@ Result = Writes | float | None
 
 @dataclass(eq=False, slots=True)
 class Attempt(Generic[K]):
-    """A transaction to submit. parts: what it consists of, in the order of its guards."""
+    """A transaction to submit. parts: what it consists of, in the order of its preconditions."""
 
     txn: Txn
     parts: dict[K, Writes]
 
-    def conflicting(self, guard: int) -> list[K]:
-        """Return the key whose guard failed; all keys if the log did not understand the transaction."""
+    def conflicting(self, precondition: int) -> list[K]:
+        """Return the key whose precondition failed; all keys if the log did not understand the transaction."""
         for key, part in self.parts.items():
-            if 0 <= guard < len(part.guards):
+            if 0 <= precondition < len(part.preconditions):
                 return [key]
-            guard -= len(part.guards)
+            precondition -= len(part.preconditions)
         return list(self.parts)
 
 
@@ -235,10 +237,10 @@ class Reconciler(Generic[K]):
         """Record the log's outcome. The view passed to `step` from now on must include it."""
         self._store_backoff.succeeded()
         self._store_resumes_at = 0.0
-        if outcome.failed_guard is None:
+        if outcome.failed_precondition is None:
             counted = [key for key, part in attempt.parts.items() if not part.is_progress]
         else:
-            counted = attempt.conflicting(outcome.failed_guard)
+            counted = attempt.conflicting(outcome.failed_precondition)
         for key in counted:
             self._count(key, now)
         self._alone.difference_update(attempt.parts)
@@ -294,5 +296,5 @@ class Reconciler(Generic[K]):
 def _combine(parts: list[Writes]) -> Writes:
     return parts[0]._replace(
         writes=tuple(write for part in parts for write in part.writes),
-        guards=tuple(guard for part in parts for guard in part.guards),
+        preconditions=tuple(precondition for part in parts for precondition in part.preconditions),
     )

@@ -29,7 +29,9 @@ def _founding_txn(view: View, actor: str, is_strict: bool) -> Txn:
     txn = upgrade_txn(view, build.VERSION, actor, "a new cluster")
     if not is_strict:
         return txn
-    return Txn((*txn.writes, put_of(STRICT_PROFILE.resource(True))), txn.guards, actor=actor, cause=txn.cause)
+    return Txn(
+        (*txn.writes, put_of(STRICT_PROFILE.resource(True))), txn.preconditions, actor=actor, cause=txn.cause
+    )
 
 
 def target_of(status: Status) -> int:

@@ -119,7 +119,7 @@ def _content(command: bytes) -> dict[str, Any]:
             "requestId": txn.request_id,
             "actor": txn.actor,
             "via": txn.via,
-            "guards": len(txn.guards),
+            "preconditions": len(txn.preconditions),
             "writes": [_write(write) for write in txn.writes],
         }
         if txn is not None

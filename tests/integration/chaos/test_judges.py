@@ -13,7 +13,7 @@ from chaos.wrong_servers import RIGHT, WRONG, Wrong
 
 # The names of broken builds and servers in the documentation.
 NAMED = {
-    "guard-off",
+    "message-filter-off",
     "acknowledge-before-fsync",
     "leader-counts-what-is-not-on-disk",
     "vote-not-durable",
@@ -56,4 +56,4 @@ def test_judges_end_with_one_line_that_counts(capsys: pytest.CaptureFixture[str]
 def test_a_judge_that_finds_nothing_is_no_success(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--seeds", "0", "no-such-judge"]) == 2
     error = capsys.readouterr().err
-    assert "'no-such-judge'" in error and "guard-off, " in error
+    assert "'no-such-judge'" in error and "message-filter-off, " in error

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from chaos.memory.disk import MemoryDisk
-from raftstore.consensus.guard.messages import BadMessage
+from raftstore.consensus.filters.messages import BadMessage
 from raftstore.consensus.node import Node, SnapshotMeta
 from raftstore.consensus.raft_config import RaftConfig
 from raftstore.log.wal import Wal

@@ -26,7 +26,7 @@ writes = st.one_of(
     st.builds(Delete, keys),
     st.builds(DeleteScope, scopes),
 )
-guards = st.one_of(
+preconditions = st.one_of(
     st.builds(VersionIs, keys, st.integers(0, 8)),
     st.builds(Exists, keys),
     st.builds(Absent, keys),
@@ -35,7 +35,7 @@ guards = st.one_of(
 txns = st.builds(
     Txn,
     st.lists(writes, max_size=4).map(tuple),
-    st.lists(guards, max_size=2).map(tuple),
+    st.lists(preconditions, max_size=2).map(tuple),
     actor=st.sampled_from(["", "ann"]),
     request_id=st.sampled_from(["", "r1", "r2", "r3", "r4"]),
     cause=st.sampled_from(["", "why"]),

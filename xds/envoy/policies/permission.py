@@ -48,16 +48,16 @@ def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
     if inbound.requires_mtls and not (inbound.security and inbound.security.accepts_plain):
         for chain in draft["filter_chains"]:
             if "transport_socket" not in chain:
-                _guard_chain(chain, [{"rules": {}}], inbound.listener_name)
+                _add_rbac_filters(chain, [{"rules": {}}], inbound.listener_name)
     if inbound.security is None:
         return
-    filters = guards(dict(inbound.rules).get(KIND.name, ""), inbound.mesh, inbound.security)
+    filters = rbac_configs(dict(inbound.rules).get(KIND.name, ""), inbound.mesh, inbound.security)
     for chain in draft["filter_chains"]:
         if "transport_socket" in chain:
-            _guard_chain(chain, filters, inbound.listener_name)
+            _add_rbac_filters(chain, filters, inbound.listener_name)
 
 
-def _guard_chain(chain: Draft, filters: Sequence[Draft], listener: str) -> None:
+def _add_rbac_filters(chain: Draft, filters: Sequence[Draft], listener: str) -> None:
     managers = [found for found in chain["filters"] if found["name"] == hcm.HCM_FILTER]
     for fields in filters:
         for manager in managers:
@@ -80,19 +80,21 @@ def close_tcp(draft: Draft, kind: str, filter_name: str, stat_prefix: str) -> No
 def edit_zone_chain(draft: Draft, chain: Chain, listener: ZoneListener) -> None:
     """Restrict the access to an external service through an egress."""
     assert chain.security is not None, "only chains that terminate TLS are edited"
-    _guard_chain(draft, guards(chain.permissions, listener.mesh, chain.security), listener.name)
+    _add_rbac_filters(draft, rbac_configs(chain.permissions, listener.mesh, chain.security), listener.name)
 
 
-def guards(text: str, mesh: str, security: Security) -> Sequence[Draft]:
+def rbac_configs(text: str, mesh: str, security: Security) -> Sequence[Draft]:
     """The fields of the RBAC filters, all of which must admit a client. text: see xds/model/identity/permissions.py."""
-    filters = _guards(text, mesh, bool(security.spiffe), security.has_mesh_ca, security.trusts_spiffe_ids)
+    filters = _rbac_configs(
+        text, mesh, bool(security.spiffe), security.has_mesh_ca, security.trusts_spiffe_ids
+    )
     if security.revoked:
         return (revocation.with_denial(filters[0], security.revoked), *filters[1:])
     return filters
 
 
 @lru_cache(maxsize=PERMISSIONS_KEPT)
-def _guards(text: str, mesh: str, has_id: bool, has_mesh_ca: bool, trusts_ids: bool) -> Sequence[Draft]:
+def _rbac_configs(text: str, mesh: str, has_id: bool, has_mesh_ca: bool, trusts_ids: bool) -> Sequence[Draft]:
     """The values are finished messages: each TCP inbound has a filter of its own, but all share these."""
     permissions = _decoded(text)
     filters = []
@@ -112,7 +114,7 @@ def _decoded(text: str) -> Permissions:
 
 
 def allows(text: str, mesh: str, security: Security | None, uris: Sequence[str], sni: str) -> bool:
-    """The decision of the filters of `guards` for a client with these URIs in its certificate, and this server name."""
+    """Evaluate the filters of `rbac_configs` for a client with these certificate URIs and this server name."""
     permissions = _decoded(text)
     if (rules := permissions.rules) is not None:
         denied = any(_matches(match, uris, sni) for rule in rules for match in rule.deny)

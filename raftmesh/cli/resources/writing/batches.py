@@ -10,7 +10,7 @@ import msgspec
 from cp.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
 
 T = TypeVar("T")
-_BYTES_MAX = TRANSACTION_BYTES_MAX // 2  # the store's limit includes guards and keys
+_BYTES_MAX = TRANSACTION_BYTES_MAX // 2  # the store's limit includes preconditions and keys
 
 
 def batches(

@@ -123,7 +123,7 @@ async def test_a_refusal_tells_what_is_there_now(replicas: tuple[Api, Api, Behin
 
 
 async def test_of_a_repeated_write_too(replicas: tuple[Api, Api, Behind]) -> None:
-    """Its expectations are guards in the log; what they met is read after they failed."""
+    """Its expectations are preconditions in the log; what they met is read after they failed."""
     first, other, store = replicas
     old = (await first.put(T1, TIMEOUT)).headers["ETag"]
     new = (await first.put(T1, timeout("1s"))).headers["ETag"]

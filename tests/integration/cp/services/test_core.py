@@ -87,10 +87,12 @@ class World:
             if not found:
                 return writes
             writes += len(found)
-            for key, write, guard in found:
+            for key, write, precondition in found:
                 stored = self.view.get(*key)
                 record = Key(*key)
-                assert guard == (Absent(record) if stored is None else VersionIs(record, stored.version))
+                assert precondition == (
+                    Absent(record) if stored is None else VersionIs(record, stored.version)
+                )
                 if isinstance(write, Put):
                     index = self.view.index + 1
                     self.move(decode_value(key, write.value, index, index, index))
@@ -536,8 +538,8 @@ def test_a_write_that_was_not_applied_is_planned_again_from_the_present_view() -
     world = World(MESH, dataplane("web-1", 8080))
     while world.generators.step():
         pass
-    ((key, write, guard),) = world.generators.take(world.now, 0.0)
-    assert world.generators.pop_planned(key, world.view) == (write, guard)
+    ((key, write, precondition),) = world.generators.take(world.now, 0.0)
+    assert world.generators.pop_planned(key, world.view) == (write, precondition)
     assert world.generators.pop_planned(key, world.view) is None
     assert world.settle() == 2
 

@@ -220,7 +220,7 @@ async def test_a_copy_that_is_under_way_when_the_zone_leaves_is_not_stored(
 
         # The worst moment: the link is deleted, and nothing else has changed yet.
         await zone.worker.resources.write([DeleteOp(GLOBAL_LINK.key())], Origin("test"))
-        assert (await MemoryStore.submit(store, late)).failed_guard is not None
+        assert (await MemoryStore.submit(store, late)).failed_precondition is not None
         assert (await zone.delete("/global-link")).status == 200
         assert names(zone) == {"early"}
         assert not any(each.origin == "global" for each in zone.worker.live.view)

@@ -49,10 +49,10 @@ async def test_a_follower_forwards_in_order_and_answers_when_it_has_applied(thre
     assert follower.core.machine.state.get(Key("Thing", "default", "same")).value == b"49"  # type: ignore[union-attr]
 
 
-async def test_a_guard_that_fails_is_an_outcome(three: Replicas) -> None:
+async def test_a_precondition_that_fails_is_an_outcome(three: Replicas) -> None:
     key = Key("Thing", "default", "absent")
     outcome = await (await three.leader()).submit(Txn((Put(key, b"v"),), (Exists(key),)))
-    assert not outcome.applied and outcome.failed_guard == 0
+    assert not outcome.applied and outcome.failed_precondition == 0
 
 
 async def test_times_are_the_leaders_and_equal_everywhere(three: Replicas) -> None:
@@ -192,7 +192,7 @@ async def test_an_unexpected_error_of_the_timer_ends_it_too(tmp_path: Path) -> N
 async def test_an_unexpected_error_over_a_frame_ends_it_too(three: Replicas) -> None:
     """The link alone would end, and come back, and end."""
     follower = (await three.followers())[0]
-    follower.core.node.guard = None  # type: ignore[assignment]
+    follower.core.node.message_filter = None  # type: ignore[assignment]
     with pytest.raises(AttributeError):
         async with asyncio.timeout(DEADLINE_S):
             await follower.failed

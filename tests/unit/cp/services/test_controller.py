@@ -190,7 +190,7 @@ def test_a_retry_meets_an_event(event: str, offset_s: float) -> None:
 
 
 @pytest.mark.slow
-def test_a_write_whose_guard_keeps_failing_does_not_fill_the_log() -> None:
+def test_a_write_whose_precondition_keeps_failing_does_not_fill_the_log() -> None:
     """Without pauses, 58 entries a second went into the log, none of which had an effect."""
 
     class Conflicts(MemoryStore):

@@ -116,8 +116,11 @@ def test_a_zone_allows_plain_text_only_for_its_own_proxies(zone: str, is_refused
 def test_two_writes_at_once_do_not_each_rely_on_what_the_other_removes() -> None:
     stored = [mesh(**MTLS), API, identity()]
     for operation in (PutOp(mesh()), DeleteOp(resource(identity()).key)):
-        guards = planned(stored, operation).guards
-        assert {each.key.kind for each in guards if isinstance(each, VersionIs)} == {"Mesh", "MeshIdentity"}
+        preconditions = planned(stored, operation).preconditions
+        assert {each.key.kind for each in preconditions if isinstance(each, VersionIs)} == {
+            "Mesh",
+            "MeshIdentity",
+        }
 
 
 async def applied_at_once(stored: list[Document], *operations: Operation) -> list[bool]:
@@ -127,7 +130,9 @@ async def applied_at_once(stored: list[Document], *operations: Operation) -> lis
         index = (await store.submit(transaction_of(*stored))).index
         view = View.of(replace(resource(each), version=index) for each in stored)
         plans = [plan(view, [each], config, allowed=allow_everything) for each in operations]
-        return [(await store.submit(Txn(tuple(each.writes), tuple(each.guards)))).applied for each in plans]
+        return [
+            (await store.submit(Txn(tuple(each.writes), tuple(each.preconditions)))).applied for each in plans
+        ]
     finally:
         await store.close()
 

@@ -176,13 +176,13 @@ def test_a_loss_in_one_kind_holds_the_deletions_of_the_others() -> None:
 
 
 @pytest.mark.slow
-def test_transactions_are_guarded_by_the_state_that_they_are_based_on() -> None:
+def test_transactions_are_conditional_on_the_state_that_they_are_based_on() -> None:
     sent = message(*(timeout(f"t{number}") for number in range(700)))
     result = ReceivedCopies(FromZone("east", any_name=True)).reconcile(view(MESH), sent)
     first, second = transactions(result.units, writes_max=500, bytes_max=1 << 20)
     assert (len(first.writes), len(second.writes)) == (500, 200)
-    assert all(Exists(Key("Mesh", "", "default")) in each.guards for each in (first, second))
-    assert Absent(Key("MeshTimeout", "default", "t699")) in second.guards
+    assert all(Exists(Key("Mesh", "", "default")) in each.preconditions for each in (first, second))
+    assert Absent(Key("MeshTimeout", "default", "t699")) in second.preconditions
 
 
 def test_deletions_are_returned_again_after_a_conflict_with_another_writer() -> None:

@@ -192,7 +192,7 @@ def test_a_status_that_a_controller_wrote_meanwhile_is_kept() -> None:
         assert txn is not None
         await zone.write(resource(service | {"spec": ports, "labels": labels, "status": status}))
         refused = await zone.store.submit(txn)
-        assert refused.failed_guard == 1
+        assert refused.failed_precondition == 1
         one.written(refused)
         await zone.live.wait_for(refused.index, 5)
         await write(zone, one)

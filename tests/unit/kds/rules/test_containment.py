@@ -147,7 +147,7 @@ def test_a_name_that_an_earlier_release_accepted_blocks_nobody(protocol: str) ->
 def test_two_zones_cannot_write_one_name_at_the_same_time() -> None:
     sent, batch = copy("MeshService", "cart"), Batch(View.of([MESH]), FromZone("east"))
     batch.receive(sent, lambda *_: Age())
-    assert batch.units[0].guards == [Absent(Key(*sent.key))]
+    assert batch.units[0].preconditions == [Absent(Key(*sent.key))]
 
 
 def test_each_name_that_other_zones_get_has_one_source() -> None:

@@ -114,7 +114,7 @@ def test_keys_for_tokens_of_zone_proxies_are_kept() -> None:
 def test_a_mesh_is_deleted_with_everything_in_it_unless_a_proxy_joins_first() -> None:
     (unit,) = ReceivedCopies(FromGlobal()).reconcile(View.of([MESH]), Message("Mesh", (), (MESH.key,))).units
     assert unit.writes == [DeleteScope(Scope(None, "default")), Delete(Key(*MESH.key))]
-    assert AbsentScope(Scope("Dataplane", "default")) in unit.guards
+    assert AbsentScope(Scope("Dataplane", "default")) in unit.preconditions
 
 
 def test_what_the_lists_lack_of_a_mesh_with_proxies_is_held_with_the_mesh() -> None:

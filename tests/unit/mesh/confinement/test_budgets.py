@@ -122,7 +122,7 @@ def test_a_service_owner_is_charged_only_for_its_own_policies_in_other_proxies()
 def test_the_record_of_an_owner_serializes_its_writes_and_ends_with_the_mesh() -> None:
     write = written(EMPTY, owner_of("web"), policy(BALANCING, "a", to=ring(1)))
     (record,) = CHARGED_POLICIES.all(write.view)
-    assert Absent(Key(*record.key)) in write.guards
+    assert Absent(Key(*record.key)) in write.preconditions
     deletion = plan(
         write.view, [DeleteOp(ResourceKey("Mesh", "", "default"))], Config(), allowed=allow_everything
     )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftstore import limits
-from raftstore.consensus.guard.messages import Message
+from raftstore.consensus.filters.messages import Message
 from raftstore.replica.send_queues import Outbound
 
 

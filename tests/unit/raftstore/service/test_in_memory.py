@@ -37,7 +37,7 @@ async def test_it_is_a_store_and_writes_are_seen_in_state_and_feed() -> None:
     )
 
 
-async def test_a_failed_guard_is_an_outcome_and_a_bookmark() -> None:
+async def test_a_failed_precondition_is_an_outcome_and_a_bookmark() -> None:
     store = MemoryStore()
     await store.submit(put())
     outcome = await store.submit(Txn((Put(K, b"x"),), (Absent(K),)))

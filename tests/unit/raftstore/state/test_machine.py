@@ -53,14 +53,18 @@ class Model:
         return outcome
 
     def decide(self, index: int, txn: Txn) -> Outcome:
-        for position, guard in enumerate(txn.guards):
-            if isinstance(guard, AbsentScope):
-                held = sorted(k for k in self.data if guard.scope.holds(k))
+        for position, precondition in enumerate(txn.preconditions):
+            if isinstance(precondition, AbsentScope):
+                held = sorted(k for k in self.data if precondition.scope.holds(k))
                 version, ok = (self.data[held[0]][1], False) if held else (0, True)
             else:
-                version = self.data.get(guard.key, (b"", 0))[1]
+                version = self.data.get(precondition.key, (b"", 0))[1]
                 wanted = {Exists: version > 0, Absent: version == 0}
-                ok = version == guard.version if isinstance(guard, VersionIs) else wanted[type(guard)]
+                ok = (
+                    version == precondition.version
+                    if isinstance(precondition, VersionIs)
+                    else wanted[type(precondition)]
+                )
             if not ok:
                 return Outcome(index, position, version)
         for write in txn.writes:

@@ -125,9 +125,9 @@ async def test_switching_back_when_the_last_step_ends_takes_steps_again(make_api
     assert isinstance(last.writes[0], Delete)
     off = plan(before, [PutOp(mesh())], api.worker.config, allowed=lambda kind, key, edit=None: None)
     await api.put("/meshes/default", mesh())
-    assert not (await api.store.submit(Txn(last.writes, last.guards))).applied
+    assert not (await api.store.submit(Txn(last.writes, last.preconditions))).applied
     record = MTLS_STEP.stored(before, "default")
-    assert record is not None and VersionIs(Key(*record.key), record.version) in off.guards
+    assert record is not None and VersionIs(Key(*record.key), record.version) in off.preconditions
 
 
 async def test_a_global_control_plane_records_no_steps(make_api: ApiFactory) -> None:

@@ -1,4 +1,4 @@
-"""Directed schedules: the production build passes all of them, and pysyncobj without the guard fails many.
+"""Directed schedules: the production build passes all of them, and pysyncobj without the message filter fails many.
 
 Each broken build, which lacks one rule, is detected by the schedule that was written for this rule.
 """
@@ -30,7 +30,7 @@ from chaos.sim.world.invariants import (
 from chaos.sim.world.replica import Build
 from raftstore.errors import StoreError
 
-# The violation of the unguarded core in each schedule; it passes the others.
+# The violation of the unfiltered core in each schedule; it passes the others.
 STOCK_FAILS: dict[str, type[Violation]] = {
     "stale_acknowledgement": NotDurable,
     "repeated_append": IndexDecreased,
@@ -49,7 +49,7 @@ STOCK_FAILS: dict[str, type[Violation]] = {
 
 # For each broken build, the schedule that detects it, and the violation.
 SCHEDULE_OF_BUILD: dict[str, tuple[str, type[Violation]]] = {
-    "guard-off": ("overlapping_changes", CommittedEntryMissing),
+    "message-filter-off": ("overlapping_changes", CommittedEntryMissing),
     "acknowledge-before-fsync": ("followers_lose_power", NotDurable),
     "leader-counts-what-is-not-on-disk": ("leader_loses_power", NotDurable),
     "vote-not-durable": ("vote_then_power_cut", TwoVotes),
@@ -106,7 +106,7 @@ def test_timers_that_fire_in_the_iteration_of_an_event_lose_nothing(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", STOCK_FAILS)
-def test_the_unguarded_core_fails(name: str) -> None:
+def test_the_unfiltered_core_fails(name: str) -> None:
     with pytest.raises(STOCK_FAILS[name]):
         Directed(name).run(STOCK)
 
@@ -120,5 +120,5 @@ def test_each_broken_build_is_detected_by_its_schedule(name: str) -> None:
 
 
 def test_the_error_for_an_unknown_build_lists_the_known_ones() -> None:
-    with pytest.raises(StoreError, match=r"'x'.*guard-off, "):
+    with pytest.raises(StoreError, match=r"'x'.*message-filter-off, "):
         by_name("x")

@@ -27,8 +27,8 @@ def test_a_new_store_is_encrypted_from_the_first_write_and_looks_as_ever() -> No
         await asyncio.gather(one.put(secret("a")), other.put(secret("b")))
         assert not has_plain_text(log)
         assert await one.secrets() == await Follower(log, NEW, OLD).secrets() == {"a": DATA, "b": DATA}
-        guarded = replace(transaction_of(secret("a")), guards=(Exists(A), Absent(A)))
-        assert (await one.store.submit(guarded)).failed_guard == 1
+        conditional = replace(transaction_of(secret("a")), preconditions=(Exists(A), Absent(A)))
+        assert (await one.store.submit(conditional)).failed_precondition == 1
         await one.store.submit(Txn((Delete(A),)))
         assert await one.secrets() == {"b": DATA}
         plain = [

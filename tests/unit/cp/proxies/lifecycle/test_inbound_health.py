@@ -100,7 +100,7 @@ def test_a_dataplane_still_belongs_to_its_proxy() -> None:
     )
     attempt = Rig(proxy, own).report(BAD, 5)
     assert attempt is not None
-    assert len(attempt.txn.writes) == len(attempt.txn.guards) == 2
+    assert len(attempt.txn.writes) == len(attempt.txn.preconditions) == 2
     assert belongs_to_proxy(*map(stored, attempt.txn.writes))
     users = replace(own, spec=DataplaneInsight(registered_version=None))
     attempt = Rig(proxy, users).report(BAD, 5)

@@ -117,11 +117,11 @@ def test_an_unknown_outcome_is_asked_for_again_as_the_same_request() -> None:
     assert again.txn == attempt.txn
 
 
-def test_a_guard_that_fails_does_not_hold_up_the_others_nor_fill_the_log() -> None:
+def test_a_precondition_that_fails_does_not_hold_up_the_others_nor_fill_the_log() -> None:
     rig, now, writes = Rig(), 0.0, 0
     rig.want("good", "bad", "fine")
     (attempt,) = rig.step()
-    rig.reconciler.completed(attempt, Outcome(1, failed_guard=2), now)
+    rig.reconciler.completed(attempt, Outcome(1, failed_precondition=2), now)
     while now < 60.0:
         for attempt in rig.step(now):
             writes += 1
@@ -129,7 +129,7 @@ def test_a_guard_that_fails_does_not_hold_up_the_others_nor_fill_the_log() -> No
             failed = attempt.txn.writes.index(
                 next(each for each in attempt.txn.writes if each.key.name == "bad")
             )
-            rig.reconciler.completed(attempt, Outcome(writes, failed_guard=2 * failed), now)
+            rig.reconciler.completed(attempt, Outcome(writes, failed_precondition=2 * failed), now)
         now = max(now, rig.reconciler.deadline() or 0.0)
     assert FREE_WRITES < writes < 20
 

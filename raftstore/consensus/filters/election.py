@@ -23,9 +23,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from raftstore.consensus.guard.append import AppendGuard
-from raftstore.consensus.guard.context import NEVER, Context
-from raftstore.consensus.guard.messages import BadMessage, Message
+from raftstore.consensus.filters.append import AppendFilter
+from raftstore.consensus.filters.context import NEVER, Context
+from raftstore.consensus.filters.messages import BadMessage, Message
 
 
 @dataclass(slots=True)
@@ -37,10 +37,10 @@ class _Round:
     granted: set[str] = field(default_factory=set)
 
 
-class ElectionGuard:
+class ElectionFilter:
     """Votes, pre-votes, terms, transfers."""
 
-    def __init__(self, context: Context, append: AppendGuard) -> None:
+    def __init__(self, context: Context, append: AppendFilter) -> None:
         self.context = context
         self.core = context.core
         self._append = append

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftstore.consensus import entry_types
-from raftstore.consensus.guard.messages import NUMBER_MAX, SHAPES, fault
+from raftstore.consensus.filters.messages import NUMBER_MAX, SHAPES, fault
 from tests.support.raftstore.lone_node import LoneNode
 
 GOOD: dict[str, dict[str, Any]] = {

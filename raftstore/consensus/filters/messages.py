@@ -5,7 +5,7 @@ compromised. So a message that does not exactly match a known format is
 rejected here with a reason, and never reaches the core (which would raise a KeyError, or trust it).
 Messages are msgpack maps; arrays may arrive as list or tuple.
 
-pysyncobj's own messages, with two fields added by the guard (`q` numbers the appends of
+pysyncobj's own messages, with two fields added by the message filter (`q` numbers the appends of
 a term to one peer, `term` dates the replies):
 
     append_entries   term q commit_index prevLogIdx prevLogTerm entries

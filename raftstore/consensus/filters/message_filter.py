@@ -1,4 +1,4 @@
-"""The guard: a pure message filter between the core and the network that restores Raft's rules.
+"""A pure message filter between the core and the network that restores Raft's rules.
 
 pysyncobj follows Raft in its own decisions (vote comparison, commits only of the own term,
 no-op at the start of a term), but not in its handling of delayed or malformed messages. Each
@@ -27,21 +27,21 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from raftstore.consensus.guard.append import AppendGuard
-from raftstore.consensus.guard.context import Context
-from raftstore.consensus.guard.election import ElectionGuard
-from raftstore.consensus.guard.messages import BadMessage, Message, fault
-from raftstore.consensus.guard.read_index import ReadGuard
+from raftstore.consensus.filters.append import AppendFilter
+from raftstore.consensus.filters.context import Context
+from raftstore.consensus.filters.election import ElectionFilter
+from raftstore.consensus.filters.messages import BadMessage, Message, fault
+from raftstore.consensus.filters.read_index import ReadFilter
 
 Handler = Callable[[str, Message], BadMessage | None]
 
 
-class Guard:
+class MessageFilter:
     """All rules together: `outgoing` for messages of the core, `incoming` for messages of peers."""
 
-    append_type = AppendGuard
-    election_type = ElectionGuard
-    read_type = ReadGuard
+    append_type = AppendFilter
+    election_type = ElectionFilter
+    read_type = ReadFilter
 
     def __init__(self, context: Context) -> None:
         self.context = context

@@ -1,4 +1,4 @@
-"""What the parts of the guard share: core, journal, configuration, clock and network."""
+"""What the parts of the message filter share: core, journal, configuration, clock and network."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from raftstore.consensus.core import Core
-from raftstore.consensus.guard.messages import Message
+from raftstore.consensus.filters.messages import Message
 from raftstore.consensus.journal import Journal
 from raftstore.consensus.raft_config import RaftConfig
 

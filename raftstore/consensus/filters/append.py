@@ -26,15 +26,15 @@ from __future__ import annotations
 
 from collections import defaultdict, deque
 
-from raftstore.consensus.guard.context import NEVER, Context
-from raftstore.consensus.guard.messages import BadMessage, Message
+from raftstore.consensus.filters.context import NEVER, Context
+from raftstore.consensus.filters.messages import BadMessage, Message
 
 
 class Contradiction(Exception):
     """A leader contradicts an entry that is committed here, so the data of one of them is corrupt."""
 
 
-class AppendGuard:
+class AppendFilter:
     """Both sides of append_entries and its reply, next_node_idx."""
 
     def __init__(self, context: Context) -> None:

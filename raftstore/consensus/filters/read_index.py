@@ -16,8 +16,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from raftstore.consensus.guard.context import Context
-from raftstore.consensus.guard.messages import BadMessage, Message
+from raftstore.consensus.filters.context import Context
+from raftstore.consensus.filters.messages import BadMessage, Message
 
 OnRead = Callable[[int | None], None]
 # A replica serves some ten thousand reads per second; more waiting reads than this mean an overload.
@@ -40,7 +40,7 @@ class _Round:
     confirmed: set[str] = field(default_factory=set)
 
 
-class ReadGuard:
+class ReadFilter:
     """Reads requested on this node in any role, and those of peers while leading."""
 
     def __init__(self, context: Context) -> None:

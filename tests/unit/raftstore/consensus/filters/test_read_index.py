@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftstore.consensus.guard import read_index
+from raftstore.consensus.filters import read_index
 from tests.support.raftstore.lone_node import LoneNode
 
 
@@ -193,5 +193,7 @@ def test_too_many_reads_are_declined() -> None:
 
 def test_numbers_start_anew_in_each_life() -> None:
     first, second = leader(), leader()
-    assert first.node.guard.context.epoch == second.node.guard.context.epoch  # the same seed
-    assert first.node.guard.context.epoch > 10**6
+    assert (
+        first.node.message_filter.context.epoch == second.node.message_filter.context.epoch
+    )  # the same seed
+    assert first.node.message_filter.context.epoch > 10**6
