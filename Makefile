@@ -24,7 +24,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help
 help: ## this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-13s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 # The demo installs only run-time dependencies into the virtual environment; all other targets also install linters
 # and test tools. The versions are those of requirements/. When these files change, the environment is updated.
@@ -65,7 +65,7 @@ demo-script: $(VENV)/.run ## the same, unattended, then with two zones; exits wi
 # The three tiers of tests (CONTRIBUTING.md). The last line of `test` and `test-rest` prints the duration of each stage.
 TIERS := tests/e2e tests/integration tests/unit
 STAGES := check unit integration test-demo test-sim
-REST := docs conformance test-compute test-slow test-catalogue test-some-applications test-side-by-side test-some-crossings test-kubernetes
+REST := docs conformance test-compute test-slow test-catalogue test-some-applications test-side-by-side test-some-pairwise test-kubernetes
 
 # $(call run_stages,stages)
 define run_stages
@@ -112,7 +112,7 @@ test-faults:
 .PHONY: test-long
 test-long: setup opa ## run the part of test-all that CI leaves to the night (ADR 134)
 	$(call pytest,3,long,$(TIERS))
-	@$(MAKE) --no-print-directory test-wheel test-compose HOWTO=yes test-crossings applications fault-matrix judges
+	@$(MAKE) --no-print-directory test-wheel test-compose HOWTO=yes test-pairwise applications fault-matrix mutation-checks
 
 # Test files run side by side; those with processes mostly wait. ARGS=-n0 runs one after the other. In the usual folders
 # of xdist, the paths of sockets would be too long. The files stay if a test fails. $(call pytest,workers,markers,folders)
@@ -185,9 +185,9 @@ churn: setup ## check that a replica's memory levels off while services come and
 agreement: setup ## compare inspection, configurations and peers in SEEDS=n random worlds, new ones or from FIRST_SEED=k on
 	$(BIN)/python -m tests.agreement.check --seeds $(SEEDS) --first-seed $(SOAK_SEED) $(ARGS)
 
-.PHONY: judges
-judges: setup ## verify that the tests detect deliberately broken builds and servers
-	$(BIN)/python -m chaos.judges
+.PHONY: mutation-checks
+mutation-checks: setup ## verify that the tests detect deliberately broken builds and servers
+	$(BIN)/python -m chaos.mutation_checks
 
 .PHONY: renewal
 renewal: setup ## run a mesh with tokens of one minute for ten lifetimes, under load and with restarts
@@ -213,10 +213,10 @@ outages: setup ## cause outages of a live control plane under traffic: [ARGS="lo
 fault-matrix: setup opa ## as root, cross outages with workloads, credentials and features: [ARGS="proxyless disk-is-full"]
 	@$(call where_possible,$@,$(BIN)/python -m tests.fault_matrix $(ARGS))
 
-.PHONY: crossings
-crossings: setup opa ## as root, test all triples of destination, identity and policy, then broken builds: [ARGS=--verbose]
-	$(WITH_OPA) $(BIN)/python -m tests.crossings --triples $(ARGS)
-	$(BIN)/python -m tests.crossings --judge
+.PHONY: pairwise
+pairwise: setup opa ## as root, test all triples of destination, identity and policy, then broken builds: [ARGS=--verbose]
+	$(WITH_OPA) $(BIN)/python -m tests.pairwise --triples $(ARGS)
+	$(BIN)/python -m tests.pairwise --broken-builds
 
 .PHONY: chaos
 chaos: setup ## inject faults into real replicas, as root: [FAULT="name ..."] [ARGS="--replicas 5"]
@@ -240,11 +240,11 @@ test-outages: setup
 test-diagnosis: setup ## as root, stage the catalogue of outages with the default intervals; each must be named within 45 s
 	OUTAGES_IN_REAL_TIME=yes $(BIN)/python -m pytest $(CATALOGUE) -s $(ARGS)
 
-.PHONY: test-crossings test-some-crossings
-test-some-crossings:
-	@$(MAKE) --no-print-directory test-crossings ARGS=--sample
-test-crossings: setup opa ## as root, test all pairs of features with real Envoys: [ARGS="--only policy=MeshRetry"]
-	@$(call where_possible,$@,$(WITH_OPA) $(BIN)/python -m tests.crossings $(ARGS))
+.PHONY: test-pairwise test-some-pairwise
+test-some-pairwise:
+	@$(MAKE) --no-print-directory test-pairwise ARGS=--sample
+test-pairwise: setup opa ## as root, test all pairs of features with real Envoys: [ARGS="--only policy=MeshRetry"]
+	@$(call where_possible,$@,$(WITH_OPA) $(BIN)/python -m tests.pairwise $(ARGS))
 
 .PHONY: applications test-some-applications
 test-some-applications:
@@ -263,7 +263,7 @@ test-kubernetes: setup opa
 .PHONY: kubernetes
 kubernetes: setup opa ## as root, run all tests on a real Kubernetes cluster, also the long ones: [ARGS="-k rolling"]
 	@$(ON_KUBERNETES) $(BIN)/python -m pytest tests/kubernetes -rs $(ARGS)
-	@$(ON_KUBERNETES) [ -n '$(ARGS)' ] || $(BIN)/python -m tests.crossings --only other_zone=PODS --worlds 2
+	@$(ON_KUBERNETES) [ -n '$(ARGS)' ] || $(BIN)/python -m tests.pairwise --only other_zone=PODS --worlds 2
 
 .PHONY: demo-kubernetes
 demo-kubernetes: setup ## as root, follow the guides for Kubernetes on a real cluster, without a registry: [ARGS=--keep]

@@ -1,6 +1,6 @@
 """Settings of a control plane that shares a machine with others, and runs only the parts that are needed.
 
-For the broken servers of the judges, for tests and for benchmarks.
+For the broken servers of the mutation checks, for tests and for benchmarks.
 """
 
 from __future__ import annotations

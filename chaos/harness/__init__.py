@@ -15,6 +15,6 @@ ends all its processes and networks with it:
         assert not traffic.failures()
         await harness.close()
 
-The outage scenarios (chaos/outages), the pairwise tests (tests/crossings) and the differential suite
+The outage scenarios (chaos/outages), the pairwise tests (tests/pairwise) and the differential suite
 (tests/applications) are built on it.
 """

@@ -34,7 +34,7 @@ def _parsed(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser.add_argument("--quick", action="store_true", help="only the scenarios of `make test-all`")
     parser.add_argument("--build", default="", help="run this broken build of the scenario instead")
     parser.add_argument(
-        "--judge", action="store_true", help="also run the broken builds of the named scenarios"
+        "--broken-builds", action="store_true", help="also run the broken builds of the named scenarios"
     )
     parser.add_argument(
         "--jobs", type=int, default=0, help="scenarios at a time (default: one for each core)"
@@ -76,7 +76,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if any(known[name].promise is UpgradesFailNoRequest for name in names):
         _prepare()  # scenarios have no network from which to install an Envoy
     trials = [(name, options.build) for name in names]
-    if options.judge or not options.names:
+    if options.broken_builds or not options.names:
         trials += [(name, build) for name in names for build in known[name].broken]
     wrong = 0
     outcomes = trial.outcomes(trials, options.jobs, ["--keep"] * options.keep)

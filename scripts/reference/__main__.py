@@ -6,9 +6,9 @@ from pathlib import Path
 
 from scripts.reference import (
     chart,
+    combinations,
     commands,
     confinement,
-    crossings,
     differences,
     kinds,
     kuma_flags,
@@ -28,7 +28,7 @@ _INDEX = """\
 - [Labels and annotations](annotations.md) on Kubernetes
 - [Who may use which path](rights.md) of the HTTP API
 - [Who may set each field](confinement.md), and whom it may affect
-- [Combinations of features](crossings.md), and those that are not supported
+- [Combinations of features](combinations.md), and those that are not supported
 - [Known differences](differences.md) from running without a mesh, and all limits and timeouts
 - [Flags and variables of kumactl and kuma-dp](kuma-flags.md), and what raftmesh does with them
 - The kinds of resources, with all their fields. `raftmesh lint` also checks the rules between fields, and
@@ -44,7 +44,7 @@ def pages() -> dict[Path, str]:
         "commands.md": commands.page(),
         "annotations.md": labels.page(),
         "confinement.md": confinement.page(),
-        "crossings.md": crossings.page(),
+        "combinations.md": combinations.page(),
         "differences.md": differences.page(),
         "kuma-flags.md": kuma_flags.page(),
         "rights.md": rights.page(),

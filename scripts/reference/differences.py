@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from scripts.reference.crossings import table
+from scripts.reference.combinations import table
 from tests.applications.envoy_limits import LIMITS
 from tests.applications.model import DESCRIPTIONS, MESHED, Path, Scenario, declared
 

@@ -1,4 +1,4 @@
-"""Everything that the documentation names exists: files, tests, commands, judges, faults, validators and errors.
+"""Everything that the documentation names exists: files, tests, commands, broken builds, faults, validators and errors.
 
 If a test is renamed, the documentation must follow; otherwise readers cannot find the test of a guarantee.
 """
@@ -164,7 +164,7 @@ def test_every_error_of_a_validator_is_a_promise_that_is_written_down() -> None:
     assert set(guarantees.GUARANTEES) | {"Linearizable"} == PROMISES
 
 
-def test_what_is_broken_on_purpose_is_what_the_judges_know() -> None:
+def test_the_documented_broken_builds_exist() -> None:
     known = {build.name for build in BROKEN} | {wrong.name for wrong in WRONG}
     known |= {link.name for link in broken_links.BROKEN}
     named = {

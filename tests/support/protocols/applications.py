@@ -30,7 +30,7 @@ from tests.support.protocols.protocol import Protocol
 
 CALL_HEADER = "x-call"
 INSTANCE_HEADER = "x-instance"
-GRPC_METHOD = "/crossings.Echo/Talk"
+GRPC_METHOD = "/pairwise.Echo/Talk"
 GREETING = b"ready\n"
 FAILED = 503
 EVERYWHERE = "*"

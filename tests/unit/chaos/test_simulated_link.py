@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from chaos.judges import of_cores
 from chaos.kds.broken_cores import BROKEN
 from chaos.kds.simulated_link import Build, violation
+from chaos.mutation_checks import of_cores
 
 pytestmark = pytest.mark.slow
 

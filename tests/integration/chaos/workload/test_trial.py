@@ -20,7 +20,7 @@ from raftstore.types import Commit
 
 
 class Rig:
-    """The right servers of the judges' tests, as a rig."""
+    """The right servers of the mutation checks, as a rig."""
 
     def __init__(self, cluster: servers.Cluster) -> None:
         self.cluster, self.replicas = cluster, cluster.replicas

@@ -135,7 +135,7 @@ def test_random_changes_converge(steps: list[tuple[str, str, str, str, bool]]) -
     assert not any(judged.held for link in clusters.links for judged in link.judged)
 
 
-# --- judges: rules with a fault, each of which must be noticed --------------------------------------
+# --- mutation checks: rules with a fault, each of which must be noticed -----------------------------
 
 
 def _without_disabled(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 from functools import partial
 
-from tests.crossings.behaviours.judge import (
+from tests.pairwise.behaviours.assertions import (
     SERVED,
     SOMEBODY_ELSE,
     attempts,
@@ -14,8 +14,8 @@ from tests.crossings.behaviours.judge import (
     outcome,
     switches,
 )
-from tests.crossings.dimensions import Identity, OtherZone
-from tests.crossings.scene import Scene, Target, ask
+from tests.pairwise.dimensions import Identity, OtherZone
+from tests.pairwise.scene import Scene, Target, ask
 from tests.support.policies.tokens import Issuer
 from tests.support.protocols.applications import CALL_HEADER, Call
 from tests.support.protocols.clients import CLOSED, send

@@ -1,19 +1,19 @@
-"""The page of the combinations of features, from the data of the matrix in tests/crossings."""
+"""The page of the combinations of features, from the dimensions and rules in tests/pairwise."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from tests.crossings import covering
-from tests.crossings.dimensions import DIMENSIONS, POLICIES, Value
-from tests.crossings.limits import RULES
-from tests.crossings.rules import Rule, fields
+from tests.pairwise import covering
+from tests.pairwise.dimensions import DIMENSIONS, POLICIES, Value
+from tests.pairwise.limits import RULES
+from tests.pairwise.rules import Rule, fields
 
 _INTRODUCTION = """\
 # Combinations of features
 
 Each pair of these values that no row below excludes is
-[tested with real Envoys and requests](../development/crossings.md)."""
+[tested with real Envoys and requests](../development/pairwise-tests.md)."""
 _UNSUPPORTED = """\
 ## Not supported
 

@@ -1,13 +1,13 @@
 """The tests of the cluster detect each broken server and build, and pass with the correct ones.
 
-`make judges` runs them all; here are those that take no time.
+`make mutation-checks` runs them all; here are those that take no time.
 """
 
 from __future__ import annotations
 
 import pytest
 
-from chaos.judges import WRITES_ENOUGH, main, of_server
+from chaos.mutation_checks import WRITES_ENOUGH, main, of_server
 from chaos.sim.broken_builds import BROKEN
 from chaos.wrong_servers import RIGHT, WRONG, Wrong
 
@@ -48,12 +48,12 @@ def test_all_that_were_asked_for_are_there() -> None:
 
 @pytest.mark.slow
 @pytest.mark.long
-def test_judges_end_with_one_line_that_counts(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_last_line_counts_the_caught_builds(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--seeds", "0", "vote-not-durable", "resume-by-head-only", "watch-skips-on-overload"]) == 0
-    assert capsys.readouterr().out.strip().splitlines()[-1] == "judges: caught 3 of 3"
+    assert capsys.readouterr().out.strip().splitlines()[-1] == "mutation checks: caught 3 of 3"
 
 
 def test_a_judge_that_finds_nothing_is_no_success(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["--seeds", "0", "no-such-judge"]) == 2
+    assert main(["--seeds", "0", "no-such-build"]) == 2
     error = capsys.readouterr().err
-    assert "'no-such-judge'" in error and "message-filter-off, " in error
+    assert "'no-such-build'" in error and "message-filter-off, " in error

@@ -1,13 +1,13 @@
-"""Run the matrix of features with real replicas, Envoys and requests (docs/development/crossings.md).
+"""Run the pairwise tests with real replicas, Envoys and requests (docs/development/pairwise-tests.md).
 
-    python -m tests.crossings                                    all valid pairs of values
-    python -m tests.crossings --sample                           two thirds of them, in a third of the time
-    python -m tests.crossings --triples                          all triples of destination, identity and policy
-    python -m tests.crossings --only policy=MeshRetry --verbose  those of the cases that have a value
-    python -m tests.crossings --case policy=MeshRetry,path=EGRESS --keep     one case, and keep its logs
-    python -m tests.crossings --judge                            the broken builds, each of which must be caught
+    python -m tests.pairwise                                    all valid pairs of values
+    python -m tests.pairwise --sample                           two thirds of them, in a third of the time
+    python -m tests.pairwise --triples                          all triples of destination, identity and policy
+    python -m tests.pairwise --only policy=MeshRetry --verbose  those of the cases that have a value
+    python -m tests.pairwise --case policy=MeshRetry,path=EGRESS --keep     one case, and keep its logs
+    python -m tests.pairwise --broken-builds                    the broken builds, each of which must be caught
 
-The exit status is 1 if a case fails or a broken build is not caught, and 2 if this machine cannot run the matrix.
+The exit status is 1 if a case fails or a broken build is not caught, and 2 if this machine cannot run them.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from functools import partial
 
 from chaos.harness.isolation import isolated
 from chaos.trials import conduct, outcomes_of
-from tests.crossings import covering
-from tests.crossings.builds import BROKEN
-from tests.crossings.dimensions import DIMENSIONS, Case, OtherZone, Value, word_of
-from tests.crossings.limits import RULES
-from tests.crossings.running import Plan, play
+from tests.pairwise import covering
+from tests.pairwise.builds import BROKEN
+from tests.pairwise.dimensions import DIMENSIONS, Case, OtherZone, Value, word_of
+from tests.pairwise.limits import RULES
+from tests.pairwise.running import Plan, play
 from tests.support.kubernetes import cluster
 from tests.support.packet_filters import can_redirect
 
@@ -48,19 +48,19 @@ def _choice(text: str) -> Choice:
         values = DIMENSIONS.get(name, ())
         found[name] = [each for each in values if wanted in (word_of(each), *word_of(each).split("."))]
         if not found[name]:
-            raise argparse.ArgumentTypeError(f"{name}={wanted} is not in tests/crossings/dimensions.py")
+            raise argparse.ArgumentTypeError(f"{name}={wanted} is not in tests/pairwise/dimensions.py")
     return found
 
 
 def _case(text: str) -> Case:
     case = covering.completed({name: values[0] for name, values in _choice(text).items()}, covering.OPTIONAL)
     if case is None:
-        raise argparse.ArgumentTypeError(f"no valid case has {text}; see docs/reference/crossings.md")
+        raise argparse.ArgumentTypeError(f"no valid case has {text}; see docs/reference/combinations.md")
     return case
 
 
 def _parsed(arguments: Sequence[str]) -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="python -m tests.crossings")
+    parser = argparse.ArgumentParser(prog="python -m tests.pairwise")
     parser.add_argument("--triples", action="store_true", help="instead of the pairs")
     parser.add_argument("--sample", action="store_true", help="only the worlds with the most pairs")
     parser.add_argument("--only", type=_choice, action="append", default=[], metavar="DIMENSION=VALUE")
@@ -69,7 +69,7 @@ def _parsed(arguments: Sequence[str]) -> argparse.Namespace:
         "--build", choices=BROKEN, default="", help="run the cases that must catch this build"
     )
     parser.add_argument("--only-kuma", action="store_true", help="only the cases that need programs of Kuma")
-    parser.add_argument("--judge", action="store_true", help="do that for each broken build")
+    parser.add_argument("--broken-builds", action="store_true", help="repeat --build for each broken build")
     parser.add_argument("--list", action="store_true", help="only print the cases")
     parser.add_argument("--worlds", type=int, default=Plan.worlds_at_once, help="how many run at a time")
     parser.add_argument("--within", type=float, default=Plan.within_s, help="seconds for each step of a case")
@@ -140,10 +140,10 @@ def main(arguments: Sequence[str]) -> int:
     if options.inside:
         return conduct(partial(play, _plan(options)), RUN_S, keep=options.keep)
     if not can_redirect():
-        print("the matrix needs root, and a kernel and iptables that can redirect traffic", file=sys.stderr)
+        print("these tests need root, and a kernel and iptables that can redirect traffic", file=sys.stderr)
         return 2
-    command = [sys.executable, "-m", "tests.crossings", "--inside"]
-    if options.judge:
+    command = [sys.executable, "-m", "tests.pairwise", "--inside"]
+    if options.broken_builds:
         return _judge(command)
     without, reason = _left_out()
     if without:

@@ -10,15 +10,15 @@ import pytest
 from chaos.trials import apply
 from mesh.policy.matching.destination import REAL_KINDS
 from mesh.registry import KINDS, POLICY_KINDS
-from tests.crossings import covering
-from tests.crossings.behaviours import BEHAVIOURS
-from tests.crossings.builds import BROKEN
-from tests.crossings.covering import LEFT_OUT
-from tests.crossings.dimensions import DIMENSIONS, POLICIES, Case, Destination, Policy, Value
-from tests.crossings.limits import RULES
+from tests.pairwise import covering
+from tests.pairwise.behaviours import BEHAVIOURS
+from tests.pairwise.builds import BROKEN
+from tests.pairwise.covering import LEFT_OUT
+from tests.pairwise.dimensions import DIMENSIONS, POLICIES, Case, Destination, Policy, Value
+from tests.pairwise.limits import RULES
 
 Pair = tuple[tuple[str, Value], tuple[str, Value]]
-REMEDY = "run `python -m tests.crossings.covering`"
+REMEDY = "run `python -m tests.pairwise.covering`"
 
 
 def pairs_in(cases: Iterable[Case]) -> set[Pair]:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from tests.crossings.dimensions import By, OtherZone, Proxy, Written
-from tests.crossings.dimensions import Destination as To
-from tests.crossings.dimensions import Identity as Id
-from tests.crossings.dimensions import Path as Via
-from tests.crossings.rules import Rule, but, fields, impossible, kinds, unsupported
+from tests.pairwise.dimensions import By, OtherZone, Proxy, Written
+from tests.pairwise.dimensions import Destination as To
+from tests.pairwise.dimensions import Identity as Id
+from tests.pairwise.dimensions import Path as Via
+from tests.pairwise.rules import Rule, but, fields, impossible, kinds, unsupported
 from tests.support.protocols.protocol import Protocol
 
 _BYTES = {each for each in Protocol if each.declared == "tcp"}

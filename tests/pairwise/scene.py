@@ -9,10 +9,10 @@ from typing import Any, TypeVar
 from chaos.guarantees import Violation
 from chaos.trials import RigFailed, path_of, until
 from mesh.resource import ALLOW_UNENFORCED
-from tests.crossings import parties
-from tests.crossings.dimensions import By, Case, Path, Written
-from tests.crossings.parties import Party
-from tests.crossings.services import (
+from tests.pairwise import parties
+from tests.pairwise.dimensions import By, Case, Path, Written
+from tests.pairwise.parties import Party
+from tests.pairwise.services import (
     EAST,
     KUBERNETES_ZONES,
     NAMESPACE,
@@ -23,8 +23,8 @@ from tests.crossings.services import (
     Target,
     resource,
 )
-from tests.crossings.site import with_origin
-from tests.crossings.world import World, caller_of, sorts_of
+from tests.pairwise.site import with_origin
+from tests.pairwise.world import World, caller_of, sorts_of
 from tests.support.protocols.applications import Call
 from tests.support.protocols.clients import Headers, Response, send
 

@@ -10,9 +10,9 @@ from typing import Any
 
 import covertable
 
-from tests.crossings.dimensions import DIMENSIONS, By, Case, OtherZone, Proxy, Value, word_of
-from tests.crossings.limits import RULES
-from tests.crossings.rules import Rule
+from tests.pairwise.dimensions import DIMENSIONS, By, Case, OtherZone, Proxy, Value, word_of
+from tests.pairwise.limits import RULES
+from tests.pairwise.rules import Rule
 
 OF_KUMA: frozenset[Value] = frozenset({Proxy.KUMA_DP, OtherZone.KUMA, OtherZone.KUBERNETES})
 """Values that need programs of Kuma."""
@@ -91,7 +91,7 @@ def store() -> None:
     for without in LEFT_OUT:
         cases |= dict.fromkeys(_array(without, [each for each in cases if without.isdisjoint(each)]))
     head = (
-        "# Made by `python -m tests.crossings.covering`, which keeps the valid lines. Empty it to get fewer."
+        "# Made by `python -m tests.pairwise.covering`, which keeps the valid lines. Empty it to get fewer."
     )
     STORED.write_text("\n".join([head, *sorted(" ".join(map(word_of, each)) for each in cases)]) + "\n")
 

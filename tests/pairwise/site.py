@@ -16,11 +16,11 @@ from chaos.harness.machines import Machine
 from chaos.harness.mesh import STRICT_MTLS, MeshHarness
 from chaos.harness.proxies import Proxy
 from chaos.trials import at_start, path_of, until
-from tests.crossings import builds, parties
-from tests.crossings.dimensions import Line
-from tests.crossings.kubernetes import KubernetesZone
-from tests.crossings.parties import LOGS, WORK, Party
-from tests.crossings.services import (
+from tests.pairwise import builds, parties
+from tests.pairwise.dimensions import Line
+from tests.pairwise.kubernetes import KubernetesZone
+from tests.pairwise.parties import LOGS, WORK, Party
+from tests.pairwise.services import (
     DOOR,
     DOOR_PORT,
     EAST,

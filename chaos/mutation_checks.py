@@ -1,7 +1,7 @@
 """Verify that the tests detect errors: run them with deliberately broken builds and servers.
 
-    python -m chaos.judges                         all
-    python -m chaos.judges stale-read-served-as-linearizable ...     some, by name
+    python -m chaos.mutation_checks                         all
+    python -m chaos.mutation_checks stale-read-served-as-linearizable ...     some, by name
 
 A broken build of the simulation lacks one rule (chaos/sim/broken_builds.py). It runs the directed
 schedules, and random ones if these find nothing. A broken server violates one guarantee towards its clients
@@ -48,7 +48,7 @@ DEADLINE_S = 60.0
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    parser = argparse.ArgumentParser(prog="python -m chaos.judges")
+    parser = argparse.ArgumentParser(prog="python -m chaos.mutation_checks")
     parser.add_argument("names", nargs="*", help="names of broken builds and servers; default: all")
     parser.add_argument(
         "--seeds", type=int, default=RANDOM_SEEDS, help="maximum number of random schedules per build"
@@ -66,7 +66,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     # Broken builds log many errors.
     logging.disable(logging.CRITICAL)
     try:
-        return _judge(set(options.names or known), options.seeds)
+        return _run_checks(set(options.names or known), options.seeds)
     finally:
         logging.disable(logging.NOTSET)
 
@@ -117,7 +117,7 @@ def of_link(build: broken_links.Build) -> list[str]:
     return [] if found is None else [f"{type(found).__name__}: {found}"]
 
 
-def _judge(names: set[str], seeds: int) -> int:
+def _run_checks(names: set[str], seeds: int) -> int:
     builds = [build for build in BROKEN if build.name in names]
     if builds:
         builds.insert(0, REAL)
@@ -150,7 +150,7 @@ def _judge(names: set[str], seeds: int) -> int:
         names = names - {build.name for build in attacked}
     elif attacked:
         caught += _attack(attacked, false_alarms)
-    print(f"judges: caught {caught} of {len(names)}")
+    print(f"mutation checks: caught {caught} of {len(names)}")
     return int(bool(false_alarms) or caught < len(names))
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
-from tests.crossings.dimensions import By, Destination, Identity, Path
-from tests.crossings.scene import Scene, Target, Violated
+from tests.pairwise.dimensions import By, Destination, Identity, Path
+from tests.pairwise.scene import Scene, Target, Violated
 from tests.support.protocols.applications import Call, Seen
 from tests.support.protocols.clients import Response
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from aiohttp import web
 
-from tests.crossings.behaviours.judge import (
+from tests.pairwise.behaviours.assertions import (
     attempts,
     for_the_caller,
     has_requests,
@@ -18,8 +18,8 @@ from tests.crossings.behaviours.judge import (
     sees,
     switches,
 )
-from tests.crossings.dimensions import Destination, Path
-from tests.crossings.scene import Scene, Target, Violated, ask
+from tests.pairwise.dimensions import Destination, Path
+from tests.pairwise.scene import Scene, Target, Violated, ask
 from tests.support.protocols.applications import CALL_HEADER, Call
 from tests.support.protocols.clients import CLOSED, send
 from tests.support.protocols.protocol import Protocol
@@ -69,7 +69,7 @@ async def trace(scene: Scene) -> None:
 
     async def collect(request: web.BaseRequest) -> web.Response:
         spans: list[dict[str, Any]] = await request.json()
-        collected.update(span["traceId"] for span in spans if span["tags"].get("team") == "crossings")
+        collected.update(span["traceId"] for span in spans if span["tags"].get("team") == "pairwise")
         return web.Response(status=202)
 
     async def observe(target: Target) -> str:
@@ -86,7 +86,7 @@ async def trace(scene: Scene) -> None:
     url = f"http://{scene.outside_address}:{listening.getsockname()[1]}/api/v2/spans"
     config = {
         "backends": [{"type": "Zipkin", "zipkin": {"url": url}}],
-        "tags": [{"name": "team", "literal": "crossings"}],
+        "tags": [{"name": "team", "literal": "pairwise"}],
     }
     spec = scene.spec(config)
     if (scene.case.destination, scene.case.path) == (Destination.EXTERNAL, Path.ZONE_DATAPLANES):

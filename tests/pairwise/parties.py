@@ -18,7 +18,7 @@ from dp.dns.message import A, wire
 from dp.envoy.admin import admin_address
 from dp.http.client import Address, request_async
 from dp.workdir import BOOTSTRAP
-from tests.crossings.services import SERVICE, Target
+from tests.pairwise.services import SERVICE, Target
 
 BEHIND_NAT = "192.168.0.2"  # the address that a machine behind NAT believes it has
 LOGS, WORK = "logs", "work"  # in the directory of a machine

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from tests.crossings.dimensions import DIMENSIONS, POLICIES, Case, Policy, Value
+from tests.pairwise.dimensions import DIMENSIONS, POLICIES, Case, Policy, Value
 
 
 @dataclass(frozen=True, slots=True, eq=False)

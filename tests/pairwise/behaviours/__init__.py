@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 
-from tests.crossings.behaviours import resilience, routing, security, telemetry
-from tests.crossings.dimensions import POLICIES, Policy
-from tests.crossings.scene import Scene
+from tests.pairwise.behaviours import resilience, routing, security, telemetry
+from tests.pairwise.dimensions import POLICIES, Policy
+from tests.pairwise.scene import Scene
 
 Behaviour = Callable[[Scene], Awaitable[None]]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from tests.crossings.behaviours.judge import (
+from tests.pairwise.behaviours.assertions import (
     INJECTED,
     SERVED,
     attempts,
@@ -13,8 +13,8 @@ from tests.crossings.behaviours.judge import (
     outcome,
     switches,
 )
-from tests.crossings.parties import refusing
-from tests.crossings.scene import Scene, Target, ask
+from tests.pairwise.parties import refusing
+from tests.pairwise.scene import Scene, Target, ask
 from tests.support.protocols.applications import EVERYWHERE, Call
 from tests.support.protocols.clients import CLOSED
 from tests.support.protocols.protocol import Protocol

@@ -8,9 +8,9 @@ from contextlib import AsyncExitStack
 from functools import partial
 from typing import Any
 
-from tests.crossings.behaviours.judge import SERVED, attempts, has_requests, outcome, sees, switches
-from tests.crossings.dimensions import Line, Path
-from tests.crossings.scene import Scene, Target, ask
+from tests.pairwise.behaviours.assertions import SERVED, attempts, has_requests, outcome, sees, switches
+from tests.pairwise.dimensions import Line, Path
+from tests.pairwise.scene import Scene, Target, ask
 from tests.support.protocols.applications import CALL_HEADER, EVERYWHERE, Call, serve
 from tests.support.protocols.clients import CLOSED, Headers, send
 from tests.support.protocols.protocol import Protocol

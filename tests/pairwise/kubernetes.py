@@ -18,8 +18,8 @@ from chaos.processes.namespaces import entered
 from chaos.trials import until
 from dp.options import POD_WORK_DIR
 from dp.workdir import BOOTSTRAP
-from tests.crossings.parties import Party
-from tests.crossings.services import EAST, PODS, PORT, SECTION, ZONE, Json, Target, namespace_of
+from tests.pairwise.parties import Party
+from tests.pairwise.services import EAST, PODS, PORT, SECTION, ZONE, Json, Target, namespace_of
 from tests.support.kubernetes import chart, images, kuma
 from tests.support.kubernetes.cluster import BUSYBOX, POLL_S, Kubernetes
 from tests.support.kubernetes.pods import Pod

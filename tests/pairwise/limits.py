@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from chaos.harness.mesh import STRICT_MTLS
-from tests.crossings.behaviours import rules as of_kinds
-from tests.crossings.dimensions import By, Line, Loading, OtherZone, Policy, Proxy, Written
-from tests.crossings.dimensions import Destination as To
-from tests.crossings.dimensions import Identity as Id
-from tests.crossings.dimensions import Path as Via
-from tests.crossings.rules import Rule, but, fields, impossible, kinds, unsupported
-from tests.crossings.services import DOOR, NAME, SERVICE, ZONE, ZONE_PROXIES, Json, resource
+from tests.pairwise.behaviours import rules as of_kinds
+from tests.pairwise.dimensions import By, Line, Loading, OtherZone, Policy, Proxy, Written
+from tests.pairwise.dimensions import Destination as To
+from tests.pairwise.dimensions import Identity as Id
+from tests.pairwise.dimensions import Path as Via
+from tests.pairwise.rules import Rule, but, fields, impossible, kinds, unsupported
+from tests.pairwise.services import DOOR, NAME, SERVICE, ZONE, ZONE_PROXIES, Json, resource
 from tests.support.protocols.protocol import Protocol
 from tests.support.zones.documents import IDENTITY
 

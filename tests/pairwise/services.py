@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from tests.crossings.dimensions import By, Case, Destination, Line, OtherZone, Path, Written
+from tests.pairwise.dimensions import By, Case, Destination, Line, OtherZone, Path, Written
 from tests.support.protocols.applications import Application
 from tests.support.protocols.protocol import Protocol
 

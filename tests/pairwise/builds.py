@@ -1,4 +1,4 @@
-"""Builds that differ from the real one: broken ones, which the matrix must catch, and one that admits producers."""
+"""Builds that differ from the real one: broken ones, which the tests must catch, and one that admits producers."""
 
 from __future__ import annotations
 

@@ -21,10 +21,10 @@ from chaos.harness.clusters import START_S
 from chaos.harness.mesh import STRICT_MTLS
 from chaos.harness.proxies import APPLICATION_PORT, BORDER_PORT, INBOUND_PORTS, REDIRECTION
 from chaos.trials import until
-from tests.crossings import parties
-from tests.crossings.dimensions import Case, Destination, Identity, Line, Loading, OtherZone, Path, Proxy
-from tests.crossings.parties import BEHIND_NAT, Party
-from tests.crossings.services import (
+from tests.pairwise import parties
+from tests.pairwise.dimensions import Case, Destination, Identity, Line, Loading, OtherZone, Path, Proxy
+from tests.pairwise.parties import BEHIND_NAT, Party
+from tests.pairwise.services import (
     EAST,
     KUBERNETES_ZONES,
     KUMA_ZONES,
@@ -35,7 +35,7 @@ from tests.crossings.services import (
     resource,
     sort_of,
 )
-from tests.crossings.site import Once, Site, program
+from tests.pairwise.site import Once, Site, program
 from tests.support.mesh.gateways import mesh_gateway
 from tests.support.protocols.applications import serve
 from tests.support.zones.documents import IDENTITY

@@ -18,18 +18,18 @@ from chaos.harness.mesh import MeshHarness
 from chaos.harness.proxies import INBOUND_PORTS
 from chaos.processes.namespaces import Network
 from chaos.trials import RigFailed, path_of
-from tests.crossings import parties
-from tests.crossings.behaviours import BEHAVIOURS
-from tests.crossings.behaviours.judge import SERVED, identities, outcome, sees
-from tests.crossings.covering import world_of
-from tests.crossings.dimensions import Case, Proxy
-from tests.crossings.dimensions import Path as Via
-from tests.crossings.kubernetes import ACCOUNT
-from tests.crossings.rules import Rule
-from tests.crossings.scene import Declined, Scene, Target, Violated, ask
-from tests.crossings.services import EAST, NAMESPACE, WEST, Json
-from tests.crossings.site import Site, with_origin
-from tests.crossings.world import SIDECARS, World
+from tests.pairwise import parties
+from tests.pairwise.behaviours import BEHAVIOURS
+from tests.pairwise.behaviours.assertions import SERVED, identities, outcome, sees
+from tests.pairwise.covering import world_of
+from tests.pairwise.dimensions import Case, Proxy
+from tests.pairwise.dimensions import Path as Via
+from tests.pairwise.kubernetes import ACCOUNT
+from tests.pairwise.rules import Rule
+from tests.pairwise.scene import Declined, Scene, Target, Violated, ask
+from tests.pairwise.services import EAST, NAMESPACE, WEST, Json
+from tests.pairwise.site import Site, with_origin
+from tests.pairwise.world import SIDECARS, World
 from tests.support.protocols import clients
 from tests.support.protocols.protocol import Protocol
 
