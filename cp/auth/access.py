@@ -40,8 +40,9 @@ from mesh.confinement.conditions import Context
 from mesh.confinement.effects import ALL_MESHES
 from mesh.confinement.uses import uses_of
 from mesh.documents.json_form import plain
+from mesh.kinds.proxies.pods import claims_of_pods
 from mesh.registry import KINDS, Kind
-from mesh.resource import SERVICE_TAG, ResourceKey
+from mesh.resource import K8S_NAMESPACE, SERVICE_TAG, ResourceKey
 from mesh.view import KIND, Changes, View
 from raftstore.types import Commit
 
@@ -109,6 +110,18 @@ def _check_within_mesh(user: User, edit: Edit) -> None:
                 raise access_denied(user, f"write this {resource.kind}: {use.reason}")
 
 
+def _check_no_pod_identity(user: User, edit: Edit, *, reaches_pods: bool) -> None:
+    """Refuse a write that lets a machine's Dataplane pass for a pod. Raises Problem (403)."""
+    if edit.after is None or edit.after.kind != "Dataplane":
+        return
+    for claim in claims_of_pods(edit.after):
+        # Without Kubernetes, a service may be named like a pod's. A namespace would still count in other zones.
+        if reaches_pods or claim.startswith(f"{K8S_NAMESPACE}="):
+            raise access_denied(
+                user, f"write this Dataplane: only pods may have the label or tag {claim:.300}; remove it"
+            )
+
+
 class Access:
     """Authorizes the requests of one worker. Each method raises Problem (403) if the user lacks the right."""
 
@@ -158,6 +171,7 @@ class Access:
                 raise access_denied(user, "access the resource")
             if ready_roles.is_limited(user):
                 _check_within_mesh(user, edit)
+                _check_no_pod_identity(user, edit, reaches_pods=self._reaches_pods)
         elif kind.admin_only and not roles.may_read_secret(rules, kind, key):
             raise access_denied(user, f'access the resource of type "{kind.name}"')
 

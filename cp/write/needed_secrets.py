@@ -16,6 +16,7 @@ from mesh.confinement.conditions import Context
 from mesh.confinement.declarations import effect_of_kind
 from mesh.confinement.uses import Use, uses_of
 from mesh.documents.json_form import plain
+from mesh.kinds.security.revoked_instances import revocation_list_name
 from mesh.redaction import secret_references
 from mesh.resource import ResourceKey
 
@@ -40,9 +41,27 @@ def needed_secrets(edit: Edit, config: Config) -> Iterator[Needed]:
     if edit.after is not None:
         for field, name in secret_references(resource):
             yield Needed(ResourceKey("Secret", mesh, name), f'{field} refers to the Secret "{name}"')
+    if _changes_revocation_list(edit):
+        reason = (
+            "only an administrator may edit a revocation list; use `raftmesh revoke` or `raftmesh readmit`"
+        )
+        yield Needed(ResourceKey("GlobalSecret", "", ""), reason)
     for use in _uses_of_edit(edit, config):
         if kind := use.effect.secret_kind:
             yield Needed(ResourceKey(kind, mesh if kind == "Secret" else "", ""), use.reason)
+
+
+def _changes_revocation_list(edit: Edit) -> bool:
+    """Return whether a write could take back a revocation. Labels count, because they decide what zones receive."""
+    before, after = edit
+    if (
+        before is not None
+        and after is not None
+        and (before.spec, before.labels) == (after.spec, after.labels)
+    ):
+        return False
+    secrets = (resource for resource in edit if resource is not None and resource.kind == "Secret")
+    return any(revocation_list_name(secret.mesh) in (secret.name, secret.display_name) for secret in secrets)
 
 
 def _uses_of_edit(edit: Edit, config: Config) -> Iterator[Use]:

@@ -17,6 +17,7 @@ from cp.api.requests.consistency import view_for
 from cp.api.resources.crud import origin_of
 from cp.api.routing import Json, route
 from cp.api.schemas import DURATION, FLAG, READ, TEXT, TIME, array, obj
+from cp.auth.access import access_denied
 from cp.auth.revocations import ID, Revocations
 from cp.auth.rights import Right, Scope
 from cp.auth.tokens import of_proxies
@@ -104,10 +105,12 @@ async def revoke_instance(request: web.Request, context: Context, mesh: str) -> 
     if refusal := Feature.REVOKED_INSTANCES.refusal(view):
         raise Problem(409, TITLE, refusal)
     instance, dataplane = _resolve(context, view, mesh, asked)
-    entry = RevokedInstance(instance, asked.keep_connections)
+    is_by_owner = not context.access.is_administrator(user_of(request, context))
+    entry = RevokedInstance(instance, asked.keep_connections, is_by_owner)
     token = credential_in(view.get(*insight_key(dataplane.key))) if dataplane else Credential()
 
     def added_to(known: Revocations) -> Revocations:
+        _authorize_change(request, context, parse_instances(mesh, known.encode()).get(instance.id))
         known = _without(known, mesh, instance.id)
         if len(parse_instances(mesh, known.encode())) >= REVOKED_INSTANCES_MAX:
             raise Problem(
@@ -140,6 +143,7 @@ async def readmit_instance(request: web.Request, context: Context, mesh: str, na
     _authorize_list(request, context, mesh, READMIT_TITLE)
 
     def removed_from(known: Revocations) -> Revocations:
+        _authorize_change(request, context, parse_instances(mesh, known.encode()).get(name))
         others = _without(known, mesh, name)
         if others == known:
             raise Problem(404, READMIT_TITLE, f"no revoked instance of mesh {mesh!r} has the ID {name!r}")
@@ -200,6 +204,15 @@ def _authorize_list(request: web.Request, context: Context, mesh: str, title: st
     _authorize(request, context, mesh, title)
     if is_federated(context.config, context.live.view):
         raise Problem(405, title, "all zones get the revoked instances from Global; run the command there")
+
+
+def _authorize_change(request: web.Request, context: Context, stored: RevokedInstance | None) -> None:
+    """Check that the caller may replace or remove an entry of the list. Raises Problem (403)."""
+    user = user_of(request, context)
+    if stored is not None and not stored.is_by_owner and not context.access.is_administrator(user):
+        raise access_denied(
+            user, f'change the revocation of "{stored.instance.name}", which an administrator wrote; ask one'
+        )
 
 
 def _window_s(text: str) -> float:

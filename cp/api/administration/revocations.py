@@ -289,7 +289,7 @@ def _operations(context: Context, keys: Keys, change: Callable[[Revocations], Re
     is_local = keys != USER and is_federated(context.config, view)
     lists = (LOCAL_REVOCATIONS,) if is_local else keys.kuma_revocation_lists
     known = read_lists(view, lists)
-    # The owner of a mesh can write any expiry into its list, which would end a revocation after that user's own.
+    # Under earlier releases, a mesh owner could write any expiry into its list, which would end a revocation.
     if not keys.mesh:
         known = known.pruned(context.live.clock.now())
     value = change(known).encode()

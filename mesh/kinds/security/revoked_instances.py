@@ -4,6 +4,8 @@ A revoked instance is an entry in the token revocation list of its mesh (cp/auth
 zones like a revoked token. Kuma takes it for an unknown token ID. Its parts are percent-encoded:
 
     instance:ZONE:NAME:POD_UID:close     or, if open connections are kept, ...:keep
+
+It ends with `:owner` if a user who is no administrator wrote it (ADR 183).
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ from mesh.resource import ENV
 INSTANCE_ID = re.compile(r"instance-[0-9a-f]{32}")
 # Every inbound of the mesh has the whole list.
 REVOKED_INSTANCES_MAX = 100
-_ENTRY = re.compile(r"instance:([^:,\s]*):([^:,\s]+):([^:,\s]*):(close|keep)")
+_ENTRY = re.compile(r"instance:([^:,\s]*):([^:,\s]+):([^:,\s]*):(close|keep)(:owner)?")
 
 
 class Instance(NamedTuple):
@@ -53,16 +55,20 @@ class RevokedInstance(NamedTuple):
 
     Attributes:
         keeps_connections: Servers refuse its new connections and requests, but drain nothing.
+        is_by_owner: Its author is no administrator, so the mesh owner may take it back.
     """
 
     instance: Instance
     keeps_connections: bool = False
+    is_by_owner: bool = False
 
     def encode(self) -> str:
         """Return the text of the entry."""
         parts = (self.instance.zone, self.instance.name, self.instance.pod_uid)
         quoted = ":".join(quote(part, safe="") for part in parts)
-        return f"instance:{quoted}:{'keep' if self.keeps_connections else 'close'}"
+        connections = "keep" if self.keeps_connections else "close"
+        author = ":owner" if self.is_by_owner else ""
+        return f"instance:{quoted}:{connections}{author}"
 
 
 def instance_of(mesh: str, zone: str, name: str, labels: Mapping[str, str]) -> Instance:
@@ -87,8 +93,12 @@ def revoked_instances(reader: Reader, mesh: str) -> Mapping[str, RevokedInstance
 def parse_instances(mesh: str, value: bytes) -> Mapping[str, RevokedInstance]:
     """Return the instances in the value of a revocation list by their IDs."""
     revoked: dict[str, RevokedInstance] = {}
-    # Lists that were merged after a restore may have both forms of an entry. "close" sorts first, and wins.
-    for *parts, connections in sorted(_ENTRY.findall(value.decode(errors="replace"))):
+    for *parts, connections, author in sorted(_ENTRY.findall(value.decode(errors="replace"))):
         instance = Instance(mesh, *map(unquote, parts))
-        revoked.setdefault(instance.id, RevokedInstance(instance, connections == "keep"))
+        entry = RevokedInstance(instance, connections == "keep", is_by_owner=bool(author))
+        # Lists that were merged after a restore may have several forms of an entry. An administrator's wins, and
+        # then "close", which sorts first.
+        earlier = revoked.get(instance.id)
+        if earlier is None or (earlier.is_by_owner and not entry.is_by_owner):
+            revoked[instance.id] = entry
     return revoked

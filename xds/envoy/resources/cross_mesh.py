@@ -129,13 +129,16 @@ def cross_mesh_assignment(ctx: Context, cluster: str, target: CrossMeshListener,
 # --- the gateway's side --------------------------------------------------------------------------
 
 
-def open_to_all(ctx: Context, security: Security, *, unified: bool) -> tuple[Security, Item]:
+def open_to_all(ctx: Context, own_mesh: str, security: Security, *, unified: bool) -> tuple[Security, Item]:
     """The security of a cross-mesh listener, which accepts proxies of any mesh, and the secret with their CAs."""
     name = naming.ca_secret_name(ALL_MESHES, unified=unified)
     prefixes = tuple(naming.domain_prefix(mesh) for mesh in secured_meshes(ctx))
-    # The owner of another mesh can write its list by hand, and must not be able to inflate this listener.
-    revoked = [
-        entry for mesh in secured_meshes(ctx) for entry in revoked_in(ctx, mesh)[:REVOKED_INSTANCES_MAX]
-    ]
+    revoked = []
+    for mesh in secured_meshes(ctx):
+        # A list from an earlier release or from Kuma can have any length, and must not inflate this listener.
+        for entry in revoked_in(ctx, mesh)[:REVOKED_INSTANCES_MAX]:
+            # A drain would close the connections of all meshes, which another mesh's owner must not cause.
+            is_foreign = entry.is_by_owner and mesh != own_mesh
+            revoked.append(entry._replace(keeps_connections=True) if is_foreign else entry)
     opened = replace(security, ca_secret=name, trust_prefixes=prefixes, revoked=tuple(revoked))
     return opened, Item(SECRET, name, authorities.query(name, ALL_MESHES))

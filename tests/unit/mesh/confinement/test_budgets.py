@@ -20,11 +20,11 @@ from cp.write.planner import plan
 from cp.write.writer import allow_everything
 from kube.resources.conversion import rights_of
 from mesh.records import CHARGED_POLICIES
-from mesh.resource import ResourceKey
+from mesh.resource import K8S_NAMESPACE, ResourceKey
 from mesh.view import View
 from raftstore.types import Absent, Key
 from tests.support.kubernetes.custom_resources import ALL, SYSTEM, Json, config_of, custom, service
-from tests.support.xds.envoy.worlds import mesh, policy, view_of
+from tests.support.xds.envoy.worlds import dataplane, mesh, policy, view_of
 
 EMPTY = view_of([mesh()])
 BALANCING = "MeshLoadBalancingStrategy"
@@ -155,3 +155,9 @@ def test_the_work_of_other_proxies_is_limited(kind: str, config: Json, limit: st
     assert limit in refusal(applied, EMPTY, custom(kind, "a", "guest", to=to))
     assert limit in refusal(written, EMPTY, owner_of("web"), policy(kind, "a", to=to))
     written(EMPTY, owner_of("api"), policy(kind, "a", targetRef=service("api"), to=to))
+
+
+def test_a_mesh_owner_cannot_put_a_machine_into_a_namespace() -> None:
+    written(EMPTY, owner_of(), dataplane("web"))
+    labelled = dataplane("web") | {"labels": {K8S_NAMESPACE: "shop"}}
+    assert "only pods may have" in refusal(written, EMPTY, owner_of(), labelled)

@@ -153,7 +153,9 @@ class _Planner:
         ]
         if entries[0].cross_mesh and self.profile.security is not None:
             unified = self.profile.unified
-            opened, all_authorities = crossmesh.open_to_all(self.ctx, self.profile.security, unified=unified)
+            opened, all_authorities = crossmesh.open_to_all(
+                self.ctx, self.facts.mesh, self.profile.security, unified=unified
+            )
             listener = replace(listener, security=opened)
             items.append(all_authorities)
         if listener.protocol in ("TCP", "TLS"):

@@ -1,4 +1,4 @@
-"""Revocations where mesh owners take part: they can write their mesh's list, and other meshes may be hidden."""
+"""Revocations where mesh owners take part: they can add to their mesh's list, and other meshes may be hidden."""
 
 from __future__ import annotations
 
@@ -48,10 +48,10 @@ async def write_list(api: Api, mesh: str, text: str, headers: Headers) -> Answer
     return await apply(api, secret, headers=headers)
 
 
-async def test_an_owner_cannot_make_a_revocation_expire(api: Api) -> None:
+async def test_an_expiry_in_the_list_of_a_mesh_ends_no_revocation(api: Api) -> None:
     eve = await user(api, "eve", *OWNER_OF_BOTH)
     token_id = await issue(api, "shop", eve)
-    assert (await write_list(api, "shop", f"{token_id},expires:{token_id}:1", eve)).status == 200
+    assert (await write_list(api, "shop", f"{token_id},expires:{token_id}:1", {})).status == 200
     assert (await revoke(api, type="user", name="eve")).status == 200
     assert (await revoke(api, type="dataplane", mesh="shop", id="unrelated")).status == 200
     assert await status_of(api, token_id) == "revoked"
@@ -60,17 +60,16 @@ async def test_an_owner_cannot_make_a_revocation_expire(api: Api) -> None:
 async def test_a_full_list_saves_no_token_of_another_mesh(api: Api) -> None:
     eve = await user(api, "eve", *OWNER_OF_BOTH)
     token_ids = {mesh: await issue(api, mesh, eve) for mesh in MESHES}
-    assert (await write_list(api, "bank", "x" * LIST_BYTES_MAX, eve)).status == 200
+    assert (await write_list(api, "bank", "x" * LIST_BYTES_MAX, {})).status == 200
     response = await revoke(api, type="user", name="eve")
     assert response.status == 409 and "bank is full" in response.text
     assert await status_of(api, token_ids["shop"]) == "revoked"
 
 
 async def test_the_limit_of_instances_holds_for_a_list_that_is_written_by_hand(api: Api) -> None:
-    eve = await user(api, "eve", *OWNER_OF_BOTH)
     entries = [f"instance:east:web-{number}::keep" for number in range(REVOKED_INSTANCES_MAX + 1)]
-    assert (await write_list(api, "shop", ",".join(entries[1:]), eve)).status == 200
-    assert "revoked instances" in (await write_list(api, "shop", ",".join(entries), eve)).text
+    assert (await write_list(api, "shop", ",".join(entries[1:]), {})).status == 200
+    assert "revoked instances" in (await write_list(api, "shop", ",".join(entries), {})).text
 
 
 async def test_an_id_of_another_list_causes_a_warning_and_discloses_nothing(api: Api) -> None:
@@ -82,14 +81,15 @@ async def test_an_id_of_another_list_causes_a_warning_and_discloses_nothing(api:
 
 
 async def test_an_owner_with_hidden_meshes_manages_the_credentials_of_its_own(api: Api) -> None:
-    await issue(api, "bank", await user(api, "eve", *OWNER_OF_BOTH))
+    unlimited = await user(api, "eve", *OWNER_OF_BOTH)
+    await issue(api, "bank", unlimited)
     eve = await user(api, "eve", *OWNER_OF_BOTH, ONLY_MESH + "shop")
     token_id = await issue(api, "shop", eve)
     listed = await api.get("/tokens", headers=eve)
     assert token_id in listed.text and "bank" not in listed.text
     for mesh, status in (("shop", 200), ("bank", 403)):
         path, instance = f"/meshes/{mesh}/revoked-instances", {"name": "web-1", "zone": "default"}
-        instance_id = (await api.call("POST", path, instance)).json["instance"]["id"]
+        instance_id = (await api.call("POST", path, instance, headers=unlimited)).json["instance"]["id"]
         responses = [
             await api.call("POST", path, instance, headers=eve),
             await api.get(path, headers=eve),
@@ -98,3 +98,24 @@ async def test_an_owner_with_hidden_meshes_manages_the_credentials_of_its_own(ap
         ]
         assert {response.status for response in responses} == {status}
     assert (await api.call("POST", "/tokens/readmissions", {}, headers=eve)).status == 403
+
+
+async def test_an_owner_cannot_take_back_the_revocations_of_an_administrator(api: Api) -> None:
+    eve = await user(api, "eve", *OWNER_OF_BOTH)
+    path = "/meshes/shop/revoked-instances"
+    instance = {"name": "web-1", "zone": "default"}
+    # Having been first does not make it the owner's.
+    assert (await api.call("POST", path, instance, headers=eve)).status == 200
+    instance_id = (await api.call("POST", path, instance)).json["instance"]["id"]
+    list_path = f"/meshes/shop/secrets/{revocation_list_name('shop')}"
+    secret = (await api.get(list_path)).json
+    assert (await apply(api, secret, headers=eve)).status == 200
+    attempts = [
+        await api.call("POST", path, instance | {"keepConnections": True}, headers=eve),
+        await api.delete(f"{path}/{instance_id}", headers=eve),
+        await apply(api, secret | {"labels": {"kuma.io/kds-sync": "disabled"}}, headers=eve),
+        await write_list(api, "shop", "another-id", eve),
+        await api.delete(list_path, headers=eve),
+    ]
+    assert [response.status for response in attempts] == [403] * 5
+    assert (await api.delete(f"{path}/{instance_id}")).status == 200

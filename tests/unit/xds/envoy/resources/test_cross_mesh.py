@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from mesh.kinds.security.revoked_instances import Instance, revocation_list_name
 from tests.support.xds.envoy.envoy_check import validate
 from tests.support.xds.envoy.worlds import (
     MTLS,
@@ -20,6 +21,7 @@ from tests.support.xds.envoy.worlds import (
     rendered,
     view_of,
 )
+from xds.ecds.access import is_revoked
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import CLUSTER, ENDPOINT, LISTENER, SECRET
 
@@ -203,3 +205,23 @@ def test_a_route_applies_to_the_gateway_of_another_mesh() -> None:
     redirected, other = manager["routeConfig"]["virtualHosts"][0]["routes"]
     assert redirected["redirect"]["hostRedirect"] == "elsewhere.test"
     assert other["route"]["cluster"] in found[CLUSTER]
+
+
+@pytest.mark.parametrize(
+    ("of_mesh", "author", "drains"),
+    [("other", ":owner", False), ("other", "", True), ("default", ":owner", True)],
+)
+def test_the_owner_of_another_mesh_cannot_drain_the_gateway(of_mesh: str, author: str, drains: bool) -> None:
+    def listener_with(entry: str) -> Any:
+        data = base64.b64encode(entry.encode()).decode()
+        secret = {"type": "Secret", "mesh": of_mesh, "name": revocation_list_name(of_mesh), "data": data}
+        stream = DerivedConfigSource(view_of([*world(), secret])).connect(node("edge-1"), lambda deltas: None)
+        return next(listener for listener in stream.snapshot()[LISTENER].values() if listener.split)
+
+    before = listener_with("a-token").split
+    after = listener_with(f"instance:east:client::close{author}")
+    assert Instance(of_mesh, "east", "client").id.encode() in after.body
+    assert after.split.listener == before.listener
+    assert (
+        any(is_revoked(before.access[name], access) for name, access in after.split.access.items()) == drains
+    )
