@@ -20,9 +20,6 @@ API_WRITE_S = 30.0
 # request has a few KB.
 HTTP_UNAUTHENTICATED_BYTES_PER_ADDRESS_MAX = 32 * MIB
 HTTP_UNAUTHENTICATED_BYTES_MAX = 128 * MIB
-# A transaction of many documents: the largest that the store accepts.
-TRANSACTION_BYTES_MAX = 8 * MIB
-TRANSACTION_DOCUMENTS_MAX = 1_000  # each may add preconditions, of which the store allows 2,000
 # No kind has more than about 20 nested levels; more than 64 can only be an attack.
 DOCUMENT_DEPTH_MAX = 64
 # YAML aliases may repeat a node many times: the expanded size counts, of all documents of a request together.
@@ -32,12 +29,8 @@ DOCUMENT_NODES_MAX = 200_000
 YAML_INLINE_BYTES_MAX = 8 << 10
 # Units of work (mesh/work) that a request may use on the event loop, some 50 ms; beyond that it runs in a thread.
 INLINE_WORK_MAX = 50_000
-# Kuma's: the default page and the largest one.
-PAGE_SIZE_DEFAULT = 100
-PAGE_SIZE_MAX = 1_000
 # The limits of raftstore for request ids and short strings.
 REQUEST_ID_BYTES_MAX = 128
-REASON_BYTES_MAX = 512
 
 # Cache of encoded resources for later responses: some 70,000 proxies.
 DOCUMENTS_BYTES_MAX = 64 * MIB
@@ -76,7 +69,6 @@ HISTORY_SLICE = 5_000
 HISTORY_CHUNK = 64 << 10
 # Tolerance for clients whose clock is ahead of ours, before a time is refused as being in the future.
 AT_AHEAD_S_MAX = 5.0
-WATCH_BOOKMARK_S = 10.0
 # Per worker. One client can use half of them (cp/api/requests/quota.py).
 WATCHES_MAX = 2_000
 
@@ -153,5 +145,3 @@ UNRETURNED_S_MAX = 90.0
 CLOCK_CHECK_S = 60.0
 # Tokens that are checked in one event-loop iteration after a signing key has changed, at some 0.1 ms each.
 TOKENS_AT_ONCE = 32
-
-TOKEN_CHARS_MAX = 16_384

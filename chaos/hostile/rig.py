@@ -21,8 +21,8 @@ from chaos.commands import run
 from chaos.trials import RigFailed, merged, path_of, until
 from cp.auth.tokens import new_key, public_pem, sign, user_claims
 from cp.net.api_client import FAILURES, ApiClient
-from cp.net.api_response import ApiResponse
 from dp.ports import free_ports
+from raftmesh.api.transport.responses import ApiResponse
 from raftmesh.demo.processes import Process, python
 from raftstore.net.certificates import create_ca, issue
 

@@ -22,7 +22,6 @@ from typing import Any, NamedTuple
 import jwt
 
 from cp.auth.tokens import SKEW_S, InvalidToken, unverified_claims
-from cp.limits import TOKEN_CHARS_MAX
 from cp.runtime.view.live import LiveView
 from mesh.kinds.proxies.pods import POD_UID, SERVICE_ACCOUNT
 from mesh.proxies.credential import Credential, credential_in
@@ -30,6 +29,7 @@ from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.records import KUBERNETES_COPIED, SERVICE_ACCOUNT_KEYS
 from mesh.resource import Resource, ResourceKey
 from mesh.tasks.token_bucket import TokenBucket
+from raftmesh.api.transport.limits import TOKEN_CHARS_MAX
 from xds.config_source import StreamRefused
 
 log = logging.getLogger(__name__)

@@ -22,12 +22,12 @@ from cp.auth.tokens import (
     unverified_claims,
     verify,
 )
-from cp.limits import TOKEN_CHARS_MAX
 from cp.runtime.settings.api_server import PublicKey, Validator
 from cp.runtime.settings.ports import Unusable
 from cp.runtime.settings.proxies import ProxyToken
 from mesh.reader import Reader
 from mesh.records import READMITTED_TOKENS
+from raftmesh.api.transport.limits import TOKEN_CHARS_MAX
 
 
 @dataclass(frozen=True, slots=True)

@@ -28,10 +28,10 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from cp.auth.private_keys import load_private_key
 from cp.auth.revocations import Revocations, name_in, parse
-from cp.limits import TOKEN_CHARS_MAX
 from mesh.kinds.security.revoked_instances import revocation_list_name
 from mesh.reader import Reader
 from mesh.resource import ResourceKey
+from raftmesh.api.transport.limits import TOKEN_CHARS_MAX
 from raftstore.net.certificate_parts import private_pem
 
 KEY_BITS = 2048

@@ -27,7 +27,6 @@ from cp.guards.measurement import Period, drained_since, exact_window_s, query_o
 from cp.guards.scope import overlaps
 from cp.guards.verdict import ANY_CALLER, Verdict
 from cp.http_errors import Problem
-from cp.limits import REASON_BYTES_MAX
 from cp.observability.drains.counts import last_drained
 from cp.observability.traffic.service import Traffic
 from cp.restore.epoch import first_index
@@ -42,6 +41,7 @@ from mesh.records import GUARD, GUARD_PLAN
 from mesh.records.guards import PREPARING, Call, Content, Guard, GuardPlan, State
 from mesh.records.record import RECORD_KIND
 from mesh.view import Changes, View
+from raftmesh.api.transport.limits import REASON_BYTES_MAX
 
 log = logging.getLogger(__name__)
 

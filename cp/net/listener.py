@@ -27,13 +27,14 @@ from typing import Protocol, cast
 
 from aiohttp import web
 
-from cp.limits import API_HEAD_S, API_WRITE_S, TOKEN_CHARS_MAX
+from cp.limits import API_HEAD_S, API_WRITE_S
 from cp.net import strangers
 from cp.net.address_limit import PerAddress, descriptors
 from cp.net.relayed_address import name_of, socket_name
 from cp.net.slow_clients import ClientTimeouts, Connection, address_of, timed
 from cp.net.tls import ALPN
 from cp.net.tls.server import TlsServer
+from raftmesh.api.transport.limits import TOKEN_CHARS_MAX
 from xds.server.addresses import plain_address
 from xds.server.budgets import CpuBudget
 

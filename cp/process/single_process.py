@@ -12,13 +12,13 @@ import signal
 import sys
 from pathlib import Path
 
-from cp.auth.login.local_token import new_token
 from cp.isolation.watchdog import Watchdog
 from cp.process.garbage_collection import configure_worker_gc
 from cp.process.locked import run_workers
 from cp.process.store import store_config, unusable_store
 from cp.process.worker import Worker
 from cp.runtime.settings.schema import Config
+from raftmesh.api.transport.local_token import new_token
 from raftstore.service.embedded import EmbeddedStore
 
 

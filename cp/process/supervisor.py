@@ -29,13 +29,13 @@ from pathlib import Path
 
 import msgspec
 
-from cp.auth.login.local_token import new_token
 from cp.isolation.limits import FROZEN_S
 from cp.isolation.liveness import signs_of_life, until_frozen
 from cp.limits import HEALTHY_AFTER_S, STOP_TIMEOUT_S
 from cp.runtime.background_tasks import BackgroundTasks, Ended
 from cp.runtime.settings.ports import StoreUnusable, Unusable
 from cp.runtime.settings.schema import Config
+from raftmesh.api.transport.local_token import new_token
 
 log = logging.getLogger(__name__)
 

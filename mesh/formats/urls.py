@@ -5,10 +5,8 @@ Python's `urlsplit` accepts nearly everything: spaces in host names, and "%zz", 
 
 from __future__ import annotations
 
-import ipaddress
 import re
 from dataclasses import dataclass
-from urllib.parse import urlsplit
 
 _SCHEME = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*):")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
@@ -83,15 +81,3 @@ def _authority(text: str) -> tuple[str, str, str]:
     if not _HOST.fullmatch(host):
         raise ValueError("invalid character in host name")
     return user, host, port.group(1) or ""
-
-
-def is_confidential(url: str) -> bool:
-    """Return whether the network cannot read what is sent to a URL: it uses TLS, or leads to this machine."""
-    try:
-        parts = urlsplit(url)
-        host = parts.hostname or ""
-        if parts.scheme == "http":
-            return host == "localhost" or ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return False
-    return parts.scheme == "https" and bool(host)

@@ -13,6 +13,7 @@ from typing import Any
 import click
 
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.kinds import kind_of
 from raftmesh.cli.output import warn
 from raftmesh.cli.parameters import DURATION, FILE, flag, pass_flags
 from raftmesh.client.client import Client
@@ -23,6 +24,7 @@ from raftmesh.client.contexts import (
     default_path,
     select_control_plane,
 )
+from raftmesh.client.kinds import ResourceKind
 
 LOG_LEVELS = ("off", "info", "debug")
 # The first request imports urllib3; collecting garbage meanwhile, every 700 objects, costs 5 % of a short command.
@@ -40,9 +42,29 @@ class _Warnings(logging.Handler):
 logging.getLogger("raftmesh.client").addHandler(_Warnings(logging.WARNING))
 
 
+class _CommandClient(Client):
+    """Looks kinds up in the registry of this release, which saves each command a request."""
+
+    def _find_kind(self, name: str) -> ResourceKind:
+        return kind_of(name)
+
+
 def open_contexts(config_file: str) -> ContextFile:
     """Read the file of --config-file, or the default one. Raises CommandError."""
     return ContextFile(Path(config_file) if config_file else default_path())
+
+
+def save_contexts(file: ContextFile) -> None:
+    """Replace the file atomically, readable by its owner only: it may hold tokens. Raises CommandError."""
+    import yaml
+
+    from raftstore.private_files import write_private  # most commands only read the file
+
+    try:
+        file.path.parent.mkdir(parents=True, exist_ok=True)
+        write_private(file.path, yaml.safe_dump(file.document, sort_keys=False).encode())
+    except OSError as error:
+        raise CommandError(f"{file.path}: cannot write the configuration: {error.strerror}") from None
 
 
 def complete_contexts(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
@@ -90,7 +112,7 @@ class Connection:
     def client(self, *, at: str = "", control_plane: ControlPlane | None = None) -> Client:
         """Return a client of the control plane; with `at`, one that reads the past. Raises CommandError."""
         gc.set_threshold(_GC_OBJECTS)
-        return Client(control_plane or self.control_plane(), timeout_s=self.timeout_s, at=at)
+        return _CommandClient(control_plane or self.control_plane(), timeout_s=self.timeout_s, at=at)
 
     def control_plane(self) -> ControlPlane:
         """Return the control plane that flags, environment and context name. Raises CommandError."""

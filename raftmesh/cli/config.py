@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from raftmesh.cli.command import group
-from raftmesh.cli.common import complete_contexts, open_contexts
+from raftmesh.cli.common import complete_contexts, open_contexts, save_contexts
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import show
 from raftmesh.cli.parameters import FILE, TABLE, flag, output_option, pass_flags
@@ -118,7 +118,7 @@ def add_control_plane(
     if not skip_check:
         _check(control_plane)
     file.add(control_plane, overwrite=overwrite)
-    file.write()
+    save_contexts(file)
     show(
         output,
         {"added": name, "active": name},
@@ -136,7 +136,7 @@ def remove(name: str, config_file: str, output: str) -> None:
     file = open_contexts(config_file)
     if not file.remove(name):
         raise CommandError(f"--name: there is no Control Plane with name {name!r}; see `control-planes list`")
-    file.write()
+    save_contexts(file)
     show(output, {"removed": name}, f'removed Control Plane "{name}"')
 
 
@@ -150,7 +150,7 @@ def switch(name: str, config_file: str, output: str) -> None:
     if all(each.name != name for each in file.control_planes()):
         raise CommandError(f"--name: there is no Control Plane with name {name!r}; see `control-planes list`")
     file.document["currentContext"] = name
-    file.write()
+    save_contexts(file)
     show(output, {"active": name}, f'switched active Control Plane to "{name}"')
 
 

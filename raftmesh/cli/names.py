@@ -15,12 +15,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from cp.limits import PAGE_SIZE_MAX
 from mesh.errors import closest
+from raftmesh.api.transport.limits import PAGE_SIZE_MAX
 from raftmesh.cli.common import Connection
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.kinds import kind_of
 from raftmesh.cli.parameters import Decorator, complete_kinds
-from raftmesh.client.client import Client, kind_of, path_of
+from raftmesh.client.client import Client, path_of
 from raftmesh.client.errors import NotFound
 from raftmesh.client.models import Stored
 

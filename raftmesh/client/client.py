@@ -6,16 +6,17 @@ import builtins
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import quote
 
-from cp.limits import REASON_BYTES_MAX
-from mesh.errors import closest
 from raftmesh.api.endpoint import Document
 from raftmesh.api.headers import REASON_HEADER
+from raftmesh.api.transport.limits import REASON_BYTES_MAX
 from raftmesh.client.contexts import default_path, select_control_plane
 from raftmesh.client.errors import Error, decode_response
+from raftmesh.client.kinds import ResourceKind, ServedKinds
 from raftmesh.client.models import (
     Commit,
     Delete,
@@ -31,9 +32,6 @@ from raftmesh.client.models import (
 )
 from raftmesh.client.session import Session
 from raftmesh.client.watch import follow
-
-if TYPE_CHECKING:
-    from mesh.registry import Kind
 
 Moment = int | str
 """A log index, or a time in RFC 3339."""
@@ -78,7 +76,7 @@ class Client(Session):
         """Return a resource and its version, now or at a past moment. Raises NotFound."""
         if not name:
             raise Error("name: must not be empty")
-        response = self.call("GET", path_of(kind_of(kind), mesh, name), params=_query(at=at))
+        response = self.call("GET", path_of(self._find_kind(kind), mesh, name), params=_query(at=at))
         version = response.headers.get("ETag", "").removeprefix("W/").strip('"')
         return Stored(decode_response(response.body, Document), int(version) if version.isdecimal() else 0)
 
@@ -91,7 +89,9 @@ class Client(Session):
         at: Moment = "",
     ) -> builtins.list[Document]:
         """Return the resources of a kind that have all `labels`, as of one log index. `mesh=None` lists all meshes."""
-        return self.items(path_of(kind_of(kind), mesh), _query(at=at) | label_filters(labels or {}), pin=True)
+        return self.items(
+            path_of(self._find_kind(kind), mesh), _query(at=at) | label_filters(labels or {}), pin=True
+        )
 
     def index(self) -> int:
         """Return the log index of the newest committed write. Later reads of this client include that write."""
@@ -105,7 +105,7 @@ class Client(Session):
         self, kind: str, name: str, *, mesh: str = "default", if_version: int | None = None, reason: str = ""
     ) -> Written:
         """Delete a resource. Raises NotFound, or Conflict if it does not have the version `if_version`."""
-        return self.transact([Delete(kind_of(kind).name, mesh, name, if_version)], reason=reason)
+        return self.transact([Delete(self._find_kind(kind).name, mesh, name, if_version)], reason=reason)
 
     def transact(
         self,
@@ -219,7 +219,7 @@ class Client(Session):
         self, kind: str = "", name: str = "", *, mesh: str = "", since: Moment = "", actor: str = ""
     ) -> Iterator[Event]:
         """Yield the changes after `since` that match all given filters, newest first, as far as they are retained."""
-        params = _filters(kind, name, mesh) | _query(since=since, actor=actor, include="changes")
+        params = self._history_filters(kind, name, mesh) | _query(since=since, actor=actor, include="changes")
         return (decode_response(event, Event) for event in history_pages(self, params))
 
     def watch(
@@ -238,9 +238,9 @@ class Client(Session):
         Raises:
             Compacted: The next commit is no longer in the history. Watch again without `since`.
         """
-        if name and (not kind or (mesh is None and kind_of(kind).scope == "mesh")):
+        if name and (not kind or (mesh is None and self._find_kind(kind).scope == "mesh")):
             raise Error("name: requires a kind and a mesh")
-        path = path_of(kind_of(kind), mesh, name) if kind else "/history"
+        path = path_of(self._find_kind(kind), mesh, name) if kind else "/history"
         items: builtins.list[Document] = []
         for event, body in follow(self, path, _query(since=since, mesh="" if kind else mesh or "")):
             if event == "commit":
@@ -250,6 +250,19 @@ class Client(Session):
                 items += part.items
                 if body.get("last"):
                     yield Snapshot(part.index, tuple(items))
+
+    @cached_property
+    def _served_kinds(self) -> ServedKinds:
+        return ServedKinds(self)
+
+    def _find_kind(self, name: str) -> ResourceKind:
+        return self._served_kinds.find(name)
+
+    def _history_filters(self, kind: str, name: str, mesh: str) -> dict[str, str]:
+        if not kind:
+            return _query(name=name, mesh=mesh)
+        served = self._find_kind(kind)
+        return _query(type=served.name, name=name, mesh=mesh if served.scope == "mesh" else "")
 
 
 def history_pages(session: Session, params: Mapping[str, str]) -> Iterator[dict[str, Any]]:
@@ -263,26 +276,7 @@ def history_pages(session: Session, params: Mapping[str, str]) -> Iterator[dict[
         query["until"] = str(page["items"][-1]["index"] - 1)
 
 
-def kind_of(name: str) -> Kind:
-    """Return the kind with this name, singular, plural or short name. Raises Error, which suggests similar ones."""
-    # Many commands name no kind.
-    from mesh.kinds.removed import removed_kind
-    from mesh.registry import KINDS, kind_by_arg
-
-    kind = kind_by_arg(name)
-    if kind is not None and kind.path:
-        return kind
-    if removed := removed_kind(name):
-        raise Error(removed.detail)
-    named = [kind for kind in KINDS.values() if kind.arg]
-    similar = closest(name, [each for kind in named for each in (kind.arg, kind.path)])
-    allowed = ", ".join(sorted(kind.arg for kind in named))
-    raise Error(
-        f"unknown TYPE: {name}. Allowed values: {allowed}" + (f"\nDid you mean {similar}?" if similar else "")
-    )
-
-
-def path_of(kind: Kind, mesh: str | None, name: str = "") -> str:
+def path_of(kind: ResourceKind, mesh: str | None, name: str = "") -> str:
     """Return the API path of a kind's collection, or of one resource in it. `mesh=None` means all meshes."""
     is_in_mesh = kind.scope == "mesh" and mesh is not None
     base = f"/meshes/{quote(mesh or '', safe='')}/{kind.path}" if is_in_mesh else f"/{kind.path}"
@@ -309,13 +303,6 @@ def _guard_path(guard_id: str) -> str:
 
 def _duration(seconds: float) -> dict[str, str]:
     return {"duration": f"{seconds:.3f}s"}
-
-
-def _filters(kind: str, name: str, mesh: str) -> dict[str, str]:
-    if not kind:
-        return _query(name=name, mesh=mesh)
-    declared = kind_of(kind)
-    return _query(type=declared.name, name=name, mesh=mesh if declared.scope == "mesh" else "")
 
 
 def _check(check_s: float | None) -> dict[str, str]:

@@ -119,7 +119,7 @@ def address_of(text: str) -> str:
 
 
 class ContextFile:
-    """The configuration file. It is read and written as a whole."""
+    """The configuration file. The client only reads it; commands write it with `save_contexts`."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -128,15 +128,15 @@ class ContextFile:
             self.document.update(self._read())
 
     def _read(self) -> dict[str, Any]:
-        from mesh.formats.yaml_loader import load  # slow to import, and there may be no file
+        import yaml  # slow to import, and there may be no file
 
         try:
             if self.path.stat().st_size > CONFIG_FILE_BYTES_MAX:
                 raise Error(
                     f"{self.path}: larger than {CONFIG_FILE_BYTES_MAX} bytes; not a configuration file"
                 )
-            document = load(self.path.read_text())
-        except (OSError, ValueError) as error:
+            document = yaml.safe_load(self.path.read_text())
+        except (OSError, ValueError, RecursionError, yaml.YAMLError) as error:
             raise Error(f"{self.path}: cannot read the configuration: {error}") from None
         if not isinstance(document, dict):
             raise Error(f"{self.path}: must be a YAML mapping")
@@ -145,18 +145,6 @@ class ContextFile:
         except msgspec.ValidationError as error:
             raise Error(f"{self.path}: not in the format of kumactl's configuration: {error}") from None
         return document
-
-    def write(self) -> None:
-        """Replace the file atomically, readable by its owner only: it may hold tokens. Raises Error."""
-        import yaml
-
-        from raftstore.private_files import write_private  # most commands only read the file
-
-        try:
-            self.path.parent.mkdir(parents=True, exist_ok=True)
-            write_private(self.path, yaml.safe_dump(self.document, sort_keys=False).encode())
-        except OSError as error:
-            raise Error(f"{self.path}: cannot write the configuration: {error.strerror}") from None
 
     def control_planes(self) -> list[ControlPlane]:
         return [parse(document) for document in self.document["controlPlanes"] or []]

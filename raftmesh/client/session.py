@@ -21,11 +21,11 @@ from urllib.parse import parse_qs, urlencode, urlsplit
 
 import msgspec
 
-from cp.limits import PAGE_SIZE_MAX
-from cp.net.api_response import ApiResponse, ResponseTooLarge
-from mesh.formats.urls import is_confidential
 from raftmesh.api.endpoint import Document, Endpoint, RequestT, ResponseT
 from raftmesh.api.headers import INDEX_HEADER, MIN_INDEX_HEADER, REQUEST_ID_HEADER
+from raftmesh.api.transport.limits import PAGE_SIZE_MAX
+from raftmesh.api.transport.responses import ApiResponse, ResponseTooLarge
+from raftmesh.api.transport.urls import is_confidential
 from raftmesh.client.contexts import ControlPlane
 from raftmesh.client.errors import ApiError, Error, UnknownOutcome, Unreachable, api_error, decode_response
 from raftmesh.client.transport import NotSent, Request, RequestFailed, Response, Timeout, local_access, send

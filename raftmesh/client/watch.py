@@ -13,9 +13,8 @@ from typing import Any
 
 import msgspec
 
-from cp.limits import WATCH_BOOKMARK_S
-from cp.net.api_response import EventReader
-from mesh.tasks.backoff import Backoff
+from raftmesh.api.transport.limits import WATCH_BOOKMARK_S
+from raftmesh.api.transport.responses import EventReader
 from raftmesh.client.errors import ApiError, Compacted, Error, Unreachable
 from raftmesh.client.session import TRY_ANOTHER, Session, log
 
@@ -32,7 +31,8 @@ def follow(session: Session, path: str, params: Mapping[str, str]) -> Iterator[M
         Compacted: Changes that were not yielded yet are no longer in the history.
         Error: The first connection failed, or the request was refused.
     """
-    query, backoff = {**params, "watch": "true"}, Backoff(RETRY_S_MIN, RETRY_S_MAX)
+    query = {**params, "watch": "true"}
+    pause_s = RETRY_S_MIN
     was_connected, attempts = False, 0
     while True:
         resumed_at, attempts = query.get("since"), attempts + 1
@@ -54,10 +54,11 @@ def follow(session: Session, path: str, params: Mapping[str, str]) -> Iterator[M
                 raise
             reason = str(error)
         if query.get("since") != resumed_at:
-            backoff.succeeded()
+            pause_s = RETRY_S_MIN
         log.warning("the stream was interrupted, reconnecting: %s", reason)
         session.prefer_next_replica()
-        time.sleep(backoff.failed())
+        time.sleep(pause_s)
+        pause_s = min(2 * pause_s, RETRY_S_MAX)
 
 
 def _messages(chunks: Iterator[bytes], query: dict[str, str]) -> Iterator[Message]:

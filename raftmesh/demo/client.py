@@ -10,10 +10,10 @@ from typing import Any
 
 import aiohttp
 
-from cp.auth.login.local_token import find_token
 from cp.net.api_client import FAILURES, ApiClient
-from cp.net.api_response import ApiResponse
 from raftmesh.api.headers import REQUEST_ID_HEADER
+from raftmesh.api.transport.local_token import find_token
+from raftmesh.api.transport.responses import ApiResponse
 
 TIMEOUT_S = 10.0
 RETRY_S = 0.05

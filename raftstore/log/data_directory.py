@@ -5,7 +5,7 @@
     <data>/wal/         the log's segments
     <data>/snapshots/   complete snapshots, and chunks of one that is being received
     <data>/addresses.json   addresses of the replicas, a cache (raftstore/membership/addresses.py)
-    <data>/admin.token      not of the store: the local token of the control plane (cp/auth/login/local_token.py)
+    <data>/admin.token      not of the store: the local token of the control plane (ADR 60)
     <data>/set-aside-N/     the content before a rebuild or a recovery (raftstore/replica/offline_recovery.py)
 
 If the wrong node replays a log, that node votes twice; two processes that append to one

@@ -25,7 +25,6 @@ from cp.api.summaries.expirations import certificate_files, of_file
 from cp.auth.issued.renewals import copied_tokens
 from cp.auth.open_access import grants, is_loopback, summary
 from cp.auth.rights import Right
-from cp.net.api_types import Check, CheckStatus, ReplicaChecks
 from cp.pki.certificates.own_names import own_names
 from cp.pki.certificates.x509 import host_names
 from cp.pki.controllers.mtls_rollout import waiting_messages
@@ -58,6 +57,7 @@ from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 from mesh.view import View
 from mesh.wording import some_of
+from raftmesh.api.cluster import Check, CheckStatus, ReplicaChecks
 from raftstore.errors import StoreError
 from raftstore.port import Status
 

@@ -25,7 +25,6 @@ from cp.api.schemas import ANYTHING, DURATION, NUMBER, TEXT, describe_json, desc
 from cp.auth.rights import Right, Scope
 from cp.auth.tokens import USER, read_revocations
 from cp.http_errors import Problem, not_valid
-from cp.net.api_types import ClusterMember, ClusterStatus
 from cp.net.request_body import read_json, read_object
 from cp.net.responses import json_response
 from cp.pki.certificates.kept_certificate import kept_certificate
@@ -37,6 +36,7 @@ from mesh.errors import FieldError
 from mesh.features import cluster_version
 from mesh.formats.durations import parse_lifetime_s
 from mesh.records.tokens import IssuedToken
+from raftmesh.api.cluster import ClusterMember, ClusterStatus
 from raftstore.errors import StoreError
 from raftstore.membership.join_protocol import MESSAGE_BYTES_MAX, parse_token
 from raftstore.state.membership_record import Refused

@@ -13,7 +13,6 @@ from cp.api.requests.local_requests import ends_on_this_machine
 from cp.api.routing import Json, gui_path, route
 from cp.api.schemas import FLAG, NUMBER, TEXT, obj, query
 from cp.auth.login.local_admin import SESSION_PREFIX, SESSION_S, InvalidLink, is_local
-from cp.auth.login.local_token import NONCE_BYTES, proof
 from cp.auth.rights import Right, Scope
 from cp.auth.tokens import unverified_claims
 from cp.auth.users import ADMIN
@@ -21,6 +20,7 @@ from cp.http_errors import Problem, bad_request
 from cp.net.request_body import read_json
 from cp.net.responses import json_response
 from cp.runtime import audit
+from raftmesh.api.transport.local_token import NONCE_BYTES, proof
 
 TITLE = "Could not sign in"
 LINK_S = 120

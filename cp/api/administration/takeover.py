@@ -19,7 +19,6 @@ from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, NUMBER, TEXT, array, obj
 from cp.auth.rights import Right
 from cp.http_errors import Problem, not_valid
-from cp.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
 from cp.net.request_body import read_documents, read_object
 from cp.net.responses import json_response
 from cp.write.operations import PutOp
@@ -35,6 +34,7 @@ from mesh.records.links import Problem as Refused
 from mesh.registry import KINDS, Kind
 from mesh.resource import Resource, ResourceKey
 from raftmesh.api.headers import INDEX_HEADER
+from raftmesh.api.transport.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
 
 TITLE = "Could not take over the resources of the zone"
 ID_CHARS_MAX = 100

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from cp.write.field_diff import field_changes
 from mesh.documents.codec import decode_value, rfc3339, to_document
+from mesh.documents.field_diff import field_changes
 from mesh.errors import BadRequest
 from mesh.redaction import redacted_document
 from mesh.resource import ResourceKey

@@ -28,7 +28,6 @@ from cp.api.schemas import DURATION, NUMBER, TEXT, describe_media, query
 from cp.api.summaries.topology import topology_for
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem, bad_parameter
-from cp.limits import WATCH_BOOKMARK_S
 from cp.observability.tap import messages
 from cp.observability.tap.messages import Batch, Filter, Poll, merge
 from cp.observability.tap.session import TOO_MANY, Session
@@ -36,6 +35,7 @@ from cp.zones.queries.sending import TAP
 from mesh.formats.durations import format_s
 from mesh.kinds.proxies.pods import name_in_zone
 from mesh.resource import ResourceKey
+from raftmesh.api.transport.limits import WATCH_BOOKMARK_S
 
 log = logging.getLogger(__name__)
 

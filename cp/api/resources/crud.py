@@ -37,7 +37,7 @@ from cp.api.schemas import (
 )
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem, bad_parameter, not_found
-from cp.limits import REASON_BYTES_MAX, REQUEST_ID_BYTES_MAX
+from cp.limits import REQUEST_ID_BYTES_MAX
 from cp.net.request_body import read_object
 from cp.net.responses import json_response
 from cp.write.checks import check_target
@@ -53,6 +53,7 @@ from mesh.registry import KINDS, Kind
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftmesh.api.headers import INDEX_HEADER, REASON_HEADER, REQUEST_ID_HEADER
+from raftmesh.api.transport.limits import REASON_BYTES_MAX
 
 RETRIEVE = "Could not retrieve a resource"
 _PATHS = ("/meshes/{mesh}/{plural}/{name}", "/{plural}/{name}")

@@ -19,12 +19,12 @@ from cp.api.requests.parameters import flag
 from cp.api.requests.scope import in_scope
 from cp.api.resources.consequences import review_plan
 from cp.limits import DRY_RUN_PROXIES_MAX, DRY_RUN_RESOURCES_MAX
-from cp.write.field_diff import field_changes
 from cp.write.impact import Impact, ProxyChange, changes_of
 from cp.write.operations import Operation, Result
 from cp.write.planner import plan
 from cp.write.writer import run_check
 from mesh.documents.codec import to_document
+from mesh.documents.field_diff import field_changes
 from mesh.records import IDENTITY_ARRIVALS
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey

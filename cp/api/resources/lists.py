@@ -17,7 +17,6 @@ from cp.api.routing import Operation, route
 from cp.api.schemas import FILTERS, PAGES, PROXY_FILTERS, READ, TEXT, WATCH, Spec, describe_json, page, ref
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem, bad_parameter, not_found, not_valid
-from cp.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
 from cp.net.responses import json_response
 from mesh.errors import FieldError
 from mesh.kinds.mesh import MESH
@@ -27,6 +26,7 @@ from mesh.quarantine.failures import failures
 from mesh.registry import Kind
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
+from raftmesh.api.transport.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
 
 # A list of a removed kind, which kumactl still asks for.
 NONE = {"total": 0, "items": [], "next": None}

@@ -31,7 +31,6 @@ from cp.api.routing import route
 from cp.api.schemas import ANYTHING, MOMENT, NUMBER, READ, SELECTION, TEXT, array, obj, query
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem, bad_parameter
-from cp.limits import TRANSACTION_DOCUMENTS_MAX
 from cp.net.responses import json_response
 from cp.write.enforcement import unenforced
 from cp.write.enforcement.reverting import opening_access
@@ -43,6 +42,7 @@ from mesh.redaction import redact_resource
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
+from raftmesh.api.transport.limits import TRANSACTION_DOCUMENTS_MAX
 from raftstore.types import Commit
 
 TITLE = "Could not roll back"

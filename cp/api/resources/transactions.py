@@ -29,7 +29,6 @@ from cp.api.routing import route
 from cp.api.schemas import ANYTHING, FLAG, MOMENT, NUMBER, TEXT, WRITE, array, obj, one_of, query
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem, not_valid
-from cp.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
 from cp.net.request_body import read_documents
 from cp.net.responses import json_response
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result
@@ -40,6 +39,7 @@ from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 from mesh.view import View
 from raftmesh.api.headers import INDEX_HEADER
+from raftmesh.api.transport.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
 
 TITLE = "Could not process a transaction"
 _OPERATION = obj(

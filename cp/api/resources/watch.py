@@ -26,11 +26,12 @@ from cp.api.requests.auth import while_authenticated
 from cp.api.requests.consistency import moment
 from cp.api.requests.scope import in_scope
 from cp.http_errors import Problem, bad_parameter
-from cp.limits import WATCH_BOOKMARK_S, WATCH_CHUNK
+from cp.limits import WATCH_CHUNK
 from cp.runtime.view.live import LiveView
 from mesh.resource import ResourceKey
 from mesh.view import View
 from raftmesh.api.headers import INDEX_HEADER
+from raftmesh.api.transport.limits import WATCH_BOOKMARK_S
 from raftstore.errors import Compacted
 from raftstore.types import Commit, Event
 

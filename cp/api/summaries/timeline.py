@@ -41,8 +41,8 @@ from cp.auth.rights import Right, Scope
 from cp.limits import COMMIT_EVENTS_MAX, DIFF_RESOURCES_MAX, HISTORY_BUCKETS, HISTORY_SLICE
 from cp.runtime.provenance import ACTOR, OTHER_CLUSTERS
 from cp.runtime.view.history import Entry
-from cp.write.field_diff import field_changes
 from mesh.documents.codec import rfc3339, to_document
+from mesh.documents.field_diff import field_changes
 from mesh.records import GUARD
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey

@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 from cryptography.fernet import Fernet, InvalidToken
 
-from cp.auth.login.local_token import FILE_NAME, PREFIX, new_token
+from raftmesh.api.transport.local_token import FILE_NAME, PREFIX, new_token
 from raftstore.private_files import write_private
 
 log = logging.getLogger(__name__)

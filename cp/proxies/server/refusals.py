@@ -17,7 +17,6 @@ from typing import Any, NamedTuple
 from cp.auth.token_keys import stream_verifier
 from cp.auth.tokens import ZONE, of_dataplanes, token_in, unverified_claims
 from cp.enrollment.problems import is_current
-from cp.limits import TOKEN_CHARS_MAX
 from cp.proxies.lifecycle.node_identity import key_of
 from cp.runtime.reconciliation.controller import Context, Controller, Placement
 from cp.runtime.reconciliation.reconciler import Result, Writes
@@ -29,6 +28,7 @@ from mesh.resource import ResourceKey
 from mesh.tasks.token_bucket import TokenBucket
 from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
+from raftmesh.api.transport.limits import TOKEN_CHARS_MAX
 from xds.config_source import Authenticator, NodeInfo, StreamRefused
 
 log = logging.getLogger(__name__)

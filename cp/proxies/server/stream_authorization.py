@@ -32,7 +32,6 @@ from cp.auth.tokens import (
     token_in,
     unverified_claims,
 )
-from cp.limits import TOKEN_CHARS_MAX
 from cp.proxies.lifecycle.node_identity import NodeIdentity, key_of, proxy_of
 from cp.proxies.lifecycle.presence import insight_key, version_kept
 from cp.proxies.lifecycle.registration import is_stored
@@ -48,6 +47,7 @@ from mesh.proxies.credential import IGNORED_MAX, Binding, Credential
 from mesh.proxies.local_addresses import local_addresses
 from mesh.proxies.self_registration import FOR_PROXY, Pair, to_register
 from mesh.resource import CREDENTIAL, Resource
+from raftmesh.api.transport.limits import TOKEN_CHARS_MAX
 from xds.config_source import AdmittedHeaders, NodeInfo, StreamRefused
 
 log = logging.getLogger(__name__)

@@ -12,9 +12,9 @@ import msgspec
 
 from cp.auth.tokens import LOGIN, unverified_claims
 from mesh.formats.durations import format_s
-from mesh.formats.urls import is_confidential
+from raftmesh.api.transport.urls import is_confidential
 from raftmesh.cli.command import command
-from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.common import Connection, connection_options, save_contexts
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import render, show
 from raftmesh.cli.parameters import output_option
@@ -151,4 +151,4 @@ def _save(connection: Connection, name: str, token: str) -> None:
     """The file is read again: while a person logs in, another command may change it, or switch the context."""
     if file := connection.context_file():
         file.set_token(name, token)
-        file.write()
+        save_contexts(file)

@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from cp.auth.tokens import unverified_claims
-from cp.limits import TOKEN_CHARS_MAX
+from raftmesh.api.transport.limits import TOKEN_CHARS_MAX
 from raftmesh.cli.access.instances import revoke_dataplane
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options

@@ -30,10 +30,11 @@ from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.doctor import bundle, pods, problems, proxies, replicas
 from raftmesh.cli.doctor.results import CheckResult, Status, count, print_fitted, report
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.kinds import kind_of
 from raftmesh.cli.names import complete_names, mesh_option, stored_name
 from raftmesh.cli.output import Progress, is_terminal, pluralize, show
 from raftmesh.cli.parameters import DURATION, PATH, TABLE, output_option
-from raftmesh.client.client import Client, kind_of, path_of
+from raftmesh.client.client import Client, path_of
 from raftmesh.client.contexts import ControlPlane
 from raftmesh.client.errors import Unreachable
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from cp.net.api_types import ClusterMember, ClusterStatus, ReplicaChecks
+from raftmesh.api.cluster import ClusterMember, ClusterStatus, ReplicaChecks
 from raftmesh.cli.doctor.results import CheckResult, decode_response
 from raftmesh.cli.errors import CommandError
 from raftmesh.client.client import Client

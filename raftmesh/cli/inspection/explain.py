@@ -18,11 +18,11 @@ from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.inspection.fields import schema_at, schema_lines
+from raftmesh.cli.kinds import kind_of
 from raftmesh.cli.names import complete_names, mesh_option, stored_name
 from raftmesh.cli.output import render, show
 from raftmesh.cli.parameters import TABLE, at_option, complete_kinds, exclusive, output_option
 from raftmesh.cli.tables import table
-from raftmesh.client.client import kind_of
 
 Document = Mapping[str, Any]
 TYPES = ("cluster", "endpoint", "listener", "route", "secret")

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from mesh.documents.json_schema import Schema, document_schema
 from mesh.errors import closest
 from raftmesh.cli.errors import CommandError
-from raftmesh.client.client import kind_of
+from raftmesh.cli.kinds import kind_of
 
 _WIDTH = 100
 

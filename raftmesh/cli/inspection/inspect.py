@@ -25,11 +25,12 @@ from raftmesh.cli.inspection.attachments import HEADING, affected_text, attached
 from raftmesh.cli.inspection.inspect_tables import SPARE, TABLES, Row
 from raftmesh.cli.inspection.outdated import OUTDATED, outdated_text
 from raftmesh.cli.inspection.proxy_parts import ASPECTS, Part, is_about_a_part, part_text
+from raftmesh.cli.kinds import kind_of
 from raftmesh.cli.names import NAMESPACE, complete_names, label_of, mesh_option, stored_name
 from raftmesh.cli.output import is_terminal, render
 from raftmesh.cli.parameters import TABLE, at_option, flag, output_option, pass_flags
 from raftmesh.cli.tables import age, fit_table, table
-from raftmesh.client.client import Client, kind_of, path_of
+from raftmesh.client.client import Client, path_of
 
 Document = Mapping[str, Any]
 PROXY_TYPES = ("policies", "config", "config-dump", "stats", "clusters", "status", *ASPECTS)

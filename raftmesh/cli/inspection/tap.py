@@ -11,7 +11,7 @@ from typing import Any
 
 import click
 
-from cp.net.api_response import EventReader
+from raftmesh.api.transport.responses import EventReader
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from cp.write.field_diff import of_document
 from mesh.analysis.analyzers.service_ports import is_about_service
+from mesh.documents.field_diff import of_document
 from mesh.kinds.removed import REMOVED
 from mesh.resource import ResourceKey
 from raftmesh.cli.errors import CommandError

@@ -20,8 +20,8 @@ import click
 import yaml
 from msgspec.structs import replace
 
-from cp.net.api_types import ClusterMember, ClusterStatus
 from mesh.formats.durations import format_s
+from raftmesh.api.cluster import ClusterMember, ClusterStatus
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError

@@ -13,10 +13,10 @@ from collections.abc import Iterable, Sequence
 import click
 import msgspec
 
-from cp.limits import TRANSACTION_DOCUMENTS_MAX
 from mesh.documents.codec import to_document
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.resource import Resource
+from raftmesh.api.transport.limits import TRANSACTION_DOCUMENTS_MAX
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError

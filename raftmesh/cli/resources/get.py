@@ -19,6 +19,7 @@ from raftmesh.cli.access.issued_tokens import show_tokens
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.kinds import kind_of
 from raftmesh.cli.names import (
     NAMESPACE,
     complete_more,
@@ -38,7 +39,7 @@ from raftmesh.cli.resources.columns import STATUS, columns_of
 from raftmesh.cli.resources.prune import key_of, requirements_of, selector_option
 from raftmesh.cli.resources.writing.preconditions import version_of
 from raftmesh.cli.tables import table
-from raftmesh.client.client import Client, kind_of, label_filters, path_of
+from raftmesh.client.client import Client, label_filters, path_of
 from raftmesh.client.errors import ApiError
 from raftmesh.client.models import Commit
 

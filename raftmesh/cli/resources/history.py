@@ -15,13 +15,14 @@ from typing import Any
 import click
 import orjson
 
-from cp.write.field_diff import field_changes, of_document
+from mesh.documents.field_diff import field_changes, of_document
 from mesh.registry import Kind
 from raftmesh.api.endpoint import Document
 from raftmesh.api.headers import OLDEST_HEADER
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.kinds import kind_of
 from raftmesh.cli.names import (
     complete_names,
     complete_references,
@@ -35,7 +36,7 @@ from raftmesh.cli.names import (
 from raftmesh.cli.output import print_coloured, printable, show, warn
 from raftmesh.cli.parameters import MOMENT, TEXT, complete_kinds, output_option
 from raftmesh.cli.resources.plan import results_lines
-from raftmesh.client.client import Client, history_pages, kind_of, path_of
+from raftmesh.client.client import Client, history_pages, path_of
 from raftmesh.client.errors import decode_response
 from raftmesh.client.models import Result
 from raftmesh.client.watch import follow

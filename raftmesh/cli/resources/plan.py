@@ -18,7 +18,7 @@ from typing import Any
 import click
 import msgspec
 
-from cp.write.field_diff import of_document
+from mesh.documents.field_diff import of_document
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.names import describe_key

@@ -15,8 +15,8 @@ from pathlib import Path
 import click
 import msgspec
 
-from cp.limits import TRANSACTION_DOCUMENTS_MAX
 from mesh.resource import ResourceKey
+from raftmesh.api.transport.limits import TRANSACTION_DOCUMENTS_MAX
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError

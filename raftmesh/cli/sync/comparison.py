@@ -7,9 +7,9 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from cp.limits import PAGE_SIZE_MAX
 from mesh.resource import ResourceKey
 from raftmesh.api.endpoint import Document
+from raftmesh.api.transport.limits import PAGE_SIZE_MAX
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import describe_key
 from raftmesh.cli.parameters import flag

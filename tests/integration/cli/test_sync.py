@@ -15,7 +15,7 @@ import yaml
 import raftmesh
 from chaos.stored_resources import resource, value_of
 from cp.auth import tokens
-from cp.limits import TRANSACTION_DOCUMENTS_MAX
+from raftmesh.api.transport.limits import TRANSACTION_DOCUMENTS_MAX
 from raftmesh.cli.resources.plan import CHANGES
 from raftmesh.cli.sync import command, comparison
 from raftmesh.cli.sync.ownership import DIGEST, OWNER

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from cp.net import api_response
-from cp.net.api_response import ApiResponse
 from cp.pki.certificates.server_tls import server_context, server_files
 from cp.runtime.settings.loader import load
 from raftmesh import Client, ControlPlane, Error, Unreachable
+from raftmesh.api.transport import responses
+from raftmesh.api.transport.responses import ApiResponse
 from raftmesh.client.transport import Request, RequestFailed, Timeout, download, send
 from tests.support.cli.running import Host
 
@@ -91,7 +91,7 @@ async def test_what_is_no_complete_response_is_a_failure(response: bytes, reason
 
 
 async def test_the_size_of_a_response_is_limited(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(api_response, "RESPONSE_BYTES_MAX", 4)
+    monkeypatch.setattr(responses, "RESPONSE_BYTES_MAX", 4)
     with pytest.raises(Error, match="exceeds the limit of 4 bytes"):
         await get(ControlPlane(addresses=(await host(echo),)), "/")
 

@@ -58,6 +58,12 @@ def test_internal_records_are_reached_through_their_declarations() -> None:
     assert offenders == {"mesh/kinds/security/secrets.py", "mesh/records/record.py"}
 
 
+def test_the_api_declarations_need_only_msgspec() -> None:
+    names = {name for path in (ROOT / "raftmesh/api").rglob("*.py") for name in imported(path)}
+    packages = {name.split(".")[0] for name in names if not name.startswith("raftmesh.api.")}
+    assert packages - sys.stdlib_module_names == {"msgspec"}
+
+
 def test_commands_send_requests_only_through_the_client() -> None:
     clients = ("aiohttp", "urllib3", "urllib.request", "http.client", "cp.net.api_client")
     users = {
@@ -199,7 +205,8 @@ def test_yaml_is_read_in_one_place() -> None:
             isinstance(node, ast.Attribute) and reading.match(node.attr) and ast.unparse(node.value) == "yaml"
         )
     }
-    assert offenders == {"mesh/formats/yaml_loader.py"}
+    # The client cannot import `mesh`, and reads only its user's own configuration file (ADR 176).
+    assert offenders == {"mesh/formats/yaml_loader.py", "raftmesh/client/contexts.py"}
 
 
 # An identity: (text that computes it, the module that may contain it). See ADR 75.

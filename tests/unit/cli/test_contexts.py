@@ -2,6 +2,7 @@ from pathlib import Path
 
 import pytest
 
+from raftmesh.cli.common import save_contexts
 from raftmesh.cli.errors import CommandError
 from raftmesh.client.contexts import DEFAULT_ADDRESS, ContextFile, ControlPlane, address_of
 
@@ -17,7 +18,7 @@ def test_without_a_file_it_is_the_local_control_plane(tmp_path: Path) -> None:
 def test_a_control_plane_survives_the_file(tmp_path: Path) -> None:
     file = ContextFile(tmp_path / "dir" / "config")
     file.add(PROD, overwrite=False)
-    file.write()
+    save_contexts(file)
     assert ContextFile(file.path).current() == PROD
     assert file.path.stat().st_mode & 0o777 == 0o600
 
@@ -75,7 +76,7 @@ def test_a_file_that_cannot_be_written(tmp_path: Path) -> None:
     file = ContextFile(tmp_path / "none")
     file.path = tmp_path / "taken" / "config"
     with pytest.raises(CommandError, match="cannot write the configuration"):
-        file.write()
+        save_contexts(file)
 
 
 @pytest.mark.parametrize("text", ["nonsense", "ftp://x", "http://", "http:///x", ""])

@@ -20,9 +20,9 @@ import yaml
 from aiohttp import web
 
 from chaos.tagged_demo import Cluster
-from cp.auth.login import local_token
 from cp.auth.login.local_admin import SESSION_S, InvalidLink, LocalAdmin, write_token
 from dp.ports import free_ports
+from raftmesh.api.transport import local_token
 from raftmesh.cli.common import Connection
 from raftmesh.client.contexts import ControlPlane
 from raftmesh.demo import client

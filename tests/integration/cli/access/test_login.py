@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from raftmesh.cli.common import save_contexts
 from raftmesh.client.contexts import ContextFile, ControlPlane
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api
@@ -12,7 +13,7 @@ from tests.support.cp.worker import Api
 async def test_no_token_is_lost_or_sent_in_the_clear(cli: Cli, api: Api, tmp_path: Path) -> None:
     file = ContextFile(tmp_path / "config")
     file.add(ControlPlane("prod", (api.base,), token="of the administrator"), overwrite=False)
-    file.write()
+    save_contexts(file)
     flags = ("--config-file", str(file.path))
     for command, named in {
         ("login", "--cp-address", "http://cp.invalid:5681"): "--allow-http",

@@ -10,7 +10,7 @@ import pytest
 
 from chaos.stored_resources import transaction_of
 from cp.api.administration.checks import certificate_check, replica_checks
-from cp.net.api_types import ReplicaChecks
+from raftmesh.api.cluster import ReplicaChecks
 from raftmesh.cli.doctor.replicas import clock_check
 from raftstore.net.certificates import create_ca
 from raftstore.port import Member, Status

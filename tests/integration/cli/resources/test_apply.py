@@ -11,7 +11,7 @@ import pytest
 import yaml
 from aiohttp import web
 
-from cp.limits import TRANSACTION_DOCUMENTS_MAX
+from raftmesh.api.transport.limits import TRANSACTION_DOCUMENTS_MAX
 from raftmesh.cli.resources.plan import CHANGES
 from tests.support.cli.resources.apply import WEB, timeout, write
 from tests.support.cli.running import Cli, Host

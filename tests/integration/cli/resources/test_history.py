@@ -7,7 +7,7 @@ from typing import Any
 
 import orjson
 
-from cp.write.field_diff import field_changes
+from mesh.documents.field_diff import field_changes
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api
 

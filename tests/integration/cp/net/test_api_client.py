@@ -10,10 +10,11 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from cp.net import api_client, api_response
+from cp.net import api_client
 from cp.net.api_client import ApiClient, events, why
-from cp.net.api_response import Event, ResponseTooLarge
 from raftmesh.api.headers import INDEX_HEADER
+from raftmesh.api.transport import responses
+from raftmesh.api.transport.responses import Event, ResponseTooLarge
 
 STREAM = 'id: 7\nevent: commit\ndata: {"a": "ü"}\n\nid: 9\nevent: bookmark\ndata: {}\n\nid: 10\nevent: com'
 
@@ -57,7 +58,7 @@ async def test_an_answer_has_status_body_and_index(url: str) -> None:
 
 
 async def test_an_answer_has_a_limit(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(api_response, "RESPONSE_BYTES_MAX", 4)
+    monkeypatch.setattr(responses, "RESPONSE_BYTES_MAX", 4)
     async with ApiClient() as api:
         with pytest.raises(ResponseTooLarge, match="4 bytes"):
             await api.ask("GET", url + "/text")
@@ -70,7 +71,7 @@ async def test_events_are_complete_or_left_out(url: str) -> None:
 
 
 async def test_an_event_has_a_limit(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(api_response, "EVENT_BYTES_MAX", 8)
+    monkeypatch.setattr(responses, "EVENT_BYTES_MAX", 8)
     async with ApiClient() as api, api.open("GET", url + "/stream") as response:
         with pytest.raises(aiohttp.ClientPayloadError, match="8 bytes"):
             async for _ in events(response):

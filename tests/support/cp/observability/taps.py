@@ -11,7 +11,7 @@ from typing import Any
 
 import aiohttp
 
-from cp.net.api_response import EventReader
+from raftmesh.api.transport.responses import EventReader
 from raftmesh.demo.scenario import until
 
 Json = dict[str, Any]

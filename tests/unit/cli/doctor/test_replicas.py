@@ -7,7 +7,7 @@ from typing import Any, cast
 
 import msgspec
 
-from cp.net.api_types import ClusterMember, ClusterStatus
+from raftmesh.api.cluster import ClusterMember, ClusterStatus
 from raftmesh.cli.doctor.replicas import Replica, compare, examine
 from raftmesh.client.client import Client
 from raftmesh.client.errors import api_error

@@ -13,6 +13,7 @@ import pytest
 from cp.api.administration import login
 from cp.auth.tokens import unverified_claims
 from raftmesh.cli import main
+from raftmesh.cli.common import save_contexts
 from raftmesh.client.contexts import ContextFile, ControlPlane
 from tests.support.cp.auth.login.glewlwyd import CLIENT, CLIENT_SECRET, PUBLIC_CLIENT, Glewlwyd, running
 from tests.support.cp.worker import Answer, Api, ApiFactory
@@ -49,7 +50,7 @@ async def test_a_person_logs_in_works_and_logs_out(
     api = await make_api(**provider.settings())
     file = ContextFile(tmp_path / "config")
     file.add(ControlPlane("prod", (api.base,)), overwrite=False)
-    file.write()
+    save_contexts(file)
     before, flags = file.path.read_text(), ["--config-file", str(file.path)]
     assert await asyncio.to_thread(main, ["get", "meshes", *flags]) == 1
 

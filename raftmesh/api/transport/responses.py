@@ -1,4 +1,4 @@
-"""A response of our own HTTP API, and the limits of its clients (api_client.py, raftmesh/client)."""
+"""A response of our own HTTP API, and the limits of its clients (cp/net/api_client.py, raftmesh/client)."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-import orjson
+import msgspec
 
 from raftmesh.api.headers import INDEX_HEADER
 
@@ -82,8 +82,8 @@ def check_size(content: bytearray) -> None:
 def decoded_body(content: bytearray) -> Any:
     """Return the body as JSON, or as text if it is not JSON."""
     try:
-        return orjson.loads(content)
-    except orjson.JSONDecodeError:
+        return msgspec.json.decode(content)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         return content.decode(errors="replace")
 
 
