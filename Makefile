@@ -77,8 +77,8 @@ done; echo "make $@: all stages passed;$${took%,}"
 endef
 
 .PHONY: unit
-unit: setup ## run the unit tests, in under a minute: [PKG=xds/protocol]
-	$(BIN)/python -m pytest tests/unit/$(PKG) -m unit $(if $(PKG),,-n 2 --dist loadfile) $(ARGS)
+unit: setup ## run the unit tests, in under a minute; or all of one package, also the slow ones: [PKG=xds/protocol]
+	$(BIN)/python -m pytest tests/unit/$(PKG) $(if $(PKG),,-m unit -n 2 --dist loadfile) $(ARGS)
 
 .PHONY: test
 test: ## run checks, unit and integration tests, the demo and a short simulation; needs no root

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of api share with others."""
+"""Replays Kuma's recorded API requests, and compares the responses."""
 
 from __future__ import annotations
 

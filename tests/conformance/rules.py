@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of rules share with others."""
+"""Converts rule subsets, ours and those in Kuma's golden files, to comparable JSON."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of rules inbound share with others."""
+"""Converts inbound rules, ours and those in Kuma's golden files, to comparable JSON."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of xds share with others."""
+"""Loads Kuma's xDS conformance cases."""
 
 from __future__ import annotations
 

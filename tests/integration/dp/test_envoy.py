@@ -25,13 +25,6 @@ def bootstrap(directory: Path) -> bytes:
     return yaml.safe_dump({"node": {"id": "m.n", "cluster": "c"}, "admin": admin}).encode()
 
 
-def test_the_command_line_has_what_was_asked_for() -> None:
-    command = command_line("/envoy", Path("/b.yaml"), OPTIONS)
-    assert command[:3] == ["/envoy", "--config-path", "/b.yaml"]
-    assert command[-2:] == ["--concurrency", "1"]
-    assert "--disable-hot-restart" in command
-
-
 def test_the_bundled_envoy_is_found_and_tells_its_version() -> None:
     assert envoy_version(find_envoy("")).startswith("1.40.")
 
@@ -44,14 +37,6 @@ def test_a_binary_that_is_not_there_is_named() -> None:
 def test_a_binary_that_is_not_envoy_is_refused() -> None:
     with pytest.raises(EnvoyFailed, match="/bin/true"):
         envoy_version("/bin/true")
-
-
-def test_the_admin_address_is_read_from_the_bootstrap() -> None:
-    assert admin_address(b"admin: {address: {pipe: {path: /a.sock}}}") == Address(path="/a.sock")
-    tcp = b"admin: {address: {socketAddress: {address: 127.0.0.1, portValue: 9901}}}"
-    assert admin_address(tcp) == Address(host="127.0.0.1", port=9901)
-    with pytest.raises(EnvoyFailed, match=r"admin\.address"):
-        admin_address(b"node: {}")
 
 
 @pytest.mark.envoy

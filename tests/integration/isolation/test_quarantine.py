@@ -25,22 +25,22 @@ from mesh.analysis.analyzers.proxy_state import failed_resources
 from mesh.documents.codec import to_json, unknown_fields
 from mesh.limits import ORDINARY_PORTS, WORK_MAX
 from mesh.quarantine.failures import failures, recorded_failures
-from mesh.quarantine.substitutes import EffectiveView, effective, substitutes
+from mesh.quarantine.substitutes import EffectiveView, effective
 from mesh.records.values import Failure
 from mesh.resource import Resource, ResourceKey
 from mesh.work import spend
 from raftstore.errors import TooLarge
 from raftstore.types import Outcome, Txn
 from tests.support.cp.runtime.controllers import run_controller
+from tests.support.isolation.permissions import Json, permission
 from tests.support.waiting import eventually
-from tests.support.xds.envoy.worlds import MTLS, dataplane, mesh, node, policy, rendered, resource
+from tests.support.xds.envoy.worlds import MTLS, dataplane, mesh, node, policy, rendered
 from xds.engine.incremental import _Recorder
 from xds.engine.turns import Breakers
 from xds.envoy import limits as envoy_limits
 from xds.envoy.proxies.mesh_sources import MeshSources
 from xds.types import CLUSTER, LISTENER
 
-Json = dict[str, Any]
 DEADLINE_S = 120.0
 WEB = dataplane("web", networking={"outbound": [{"port": 10001, "tags": {"kuma.io/service": "web"}}]})
 
@@ -114,17 +114,6 @@ async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
 def timeout(name: str, seconds: int, bug: str = "") -> Json:
     to = [{"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": f"{seconds}s"}}]
     return policy("MeshTimeout", name, to=to) | ({"labels": {"bug": bug}} if bug else {})
-
-
-def permission(name: str, **actions: str) -> Json:
-    entries = [
-        {
-            "targetRef": {"kind": "MeshSubset", "tags": {"kuma.io/service": client}},
-            "default": {"action": action},
-        }
-        for client, action in actions.items()
-    ]
-    return policy("MeshTrafficPermission", name, from_=entries)
 
 
 def connect_timeout(stream: Any) -> str:
@@ -244,15 +233,6 @@ async def test_a_write_of_a_generator_that_is_too_large_is_reported(world: World
     world.store.too_large = ""
     await world.put(dataplane("web", 81))
     await world.failed(0)
-
-
-def test_the_substitute_of_a_permission_denies_what_it_denies_and_allows_nothing_new() -> None:
-    before = resource(permission("p", old="Allow", revoked="Allow"))
-    reduced, closed = substitutes(resource(permission("p", old="Allow", new="Allow", thief="Deny")), [before])
-    assert reduced.resource is not None
-    assert reduced.resource.spec == resource(permission("p", old="Allow", thief="Deny")).spec
-    assert "deny every client" in closed.effect
-    assert list(substitutes(before, []))[-1].resource is None, "without denials, nobody need be denied"
 
 
 async def test_a_permission_whose_denials_block_denies_every_client(world: World) -> None:

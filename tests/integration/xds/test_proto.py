@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import datetime
 import subprocess
 import sys
 
 import pytest
 
-from xds import proto, types
+from xds import proto
 
 NEEDED = [
     "envoy.config.cluster.v3.Cluster",
@@ -74,72 +73,9 @@ def test_every_message_a_mesh_needs_is_there(name: str) -> None:
     assert proto.msg(name).DESCRIPTOR.full_name == name
 
 
-@pytest.mark.parametrize("url", types.SEND_ORDER)
-def test_the_types_we_serve_are_found_by_their_url(url: str) -> None:
-    cls = proto.msg_of_url(url)
-    assert proto.type_url(cls) == url
-
-
-def test_an_unknown_message_is_named() -> None:
-    with pytest.raises(proto.UnknownMessage, match=r"envoy\.Nothing"):
-        proto.msg("envoy.Nothing")
-
-
 def test_no_generated_module_is_imported() -> None:
     proto.msg("envoy.config.cluster.v3.Cluster")
     assert not [name for name in sys.modules if name.startswith("envoy.config")]
-
-
-def test_maps_are_serialised_in_one_order_whatever_the_order_of_insertion() -> None:
-    fields = {f"key-{i}": i for i in range(50)}
-    backwards = dict(reversed(fields.items()))
-    assert proto.serialize(proto.struct(fields)) == proto.serialize(proto.struct(backwards))
-
-
-def test_any_round_trip() -> None:
-    router = proto.msg("envoy.extensions.filters.http.router.v3.Router")(suppress_envoy_headers=True)
-    packed = proto.pack_any(router)
-    assert packed.type_url == "type.googleapis.com/envoy.extensions.filters.http.router.v3.Router"
-    assert proto.unpack_any(packed) == router
-
-
-def test_any_with_bytes_of_something_else_is_refused() -> None:
-    packed = proto.msg("google.protobuf.Any")(type_url=types.CLUSTER, value=b"\xff\xff")
-    with pytest.raises(ValueError, match="Cluster"):
-        proto.unpack_any(packed)
-
-
-@pytest.mark.parametrize("seconds", [0.0, 1.5, 0.000001, -1.5, 3600.0])
-def test_durations_are_exact(seconds: float) -> None:
-    assert proto.duration(seconds).ToTimedelta() == datetime.timedelta(seconds=seconds)
-
-
-CLUSTER_JSON = {
-    "name": "backend",
-    "connectTimeout": "1.500s",
-    "transportSocket": {
-        "name": "tls",
-        "typedConfig": {
-            "@type": "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext",
-            "sni": "backend",
-        },
-    },
-}
-
-
-def test_json_round_trip_opens_any() -> None:
-    cluster = proto.from_json("envoy.config.cluster.v3.Cluster", CLUSTER_JSON)
-    assert proto.to_json(cluster) == CLUSTER_JSON
-
-
-def test_json_accepts_field_names_of_the_proto_files() -> None:
-    cluster = proto.from_json("envoy.config.cluster.v3.Cluster", '{"connect_timeout": "2s"}')
-    assert cluster.connect_timeout.seconds == 2
-
-
-def test_json_with_an_unknown_field_names_it() -> None:
-    with pytest.raises(ValueError, match=r"Cluster.*conectTimeout"):
-        proto.from_json("envoy.config.cluster.v3.Cluster", {"conectTimeout": "2s"})
 
 
 def test_threads_can_load_the_same_messages_at_once() -> None:

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of documented share with others."""
+"""Checks that a command line from the documentation can be parsed."""
 
 from __future__ import annotations
 

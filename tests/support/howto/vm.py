@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of vm share with others."""
+"""Boots a container with systemd, which stands in for a virtual machine."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of traffic share with others."""
+"""A mesh that migrates to a MeshIdentity under traffic."""
 
 from __future__ import annotations
 

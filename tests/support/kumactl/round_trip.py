@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of round trip share with others."""
+"""Documents for a round trip through kumactl."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of mtls modes share with others."""
+"""A mesh whose mTLS mode changes, with our runner or with kuma-dp."""
 
 from __future__ import annotations
 

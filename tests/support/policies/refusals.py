@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of refusals share with others."""
+"""Configuration that Envoy rejects."""
 
 from __future__ import annotations
 

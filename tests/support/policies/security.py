@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of security share with others."""
+"""A mesh with mTLS and traffic permissions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of changes under load share with others."""
+"""Configuration changes that are applied under traffic."""
 
 from __future__ import annotations
 

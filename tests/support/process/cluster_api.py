@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of cluster api share with others."""
+"""A policy to write to a cluster, and its API path."""
 
 from __future__ import annotations
 

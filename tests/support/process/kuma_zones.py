@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of kuma zones share with others."""
+"""Runs kuma-cp as a zone control plane."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of envoy share with others."""
+"""Connects a real Envoy to the xDS server, and records the stream's events."""
 
 from __future__ import annotations
 

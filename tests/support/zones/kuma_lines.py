@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of kuma lines share with others."""
+"""Starts proxies in zones that run different Kuma versions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of stories share with others."""
+"""The combinations of control planes in multi-zone scenarios."""
 
 from __future__ import annotations
 

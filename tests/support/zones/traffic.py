@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of traffic share with others."""
+"""Services and permissions for cross-zone traffic."""
 
 from __future__ import annotations
 

@@ -8,13 +8,7 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from chaos.containers.docker_api import Engine, version_for
-
-
-def test_an_engine_is_spoken_to_in_a_version_that_it_knows() -> None:
-    assert version_for({"ApiVersion": "1.41", "MinAPIVersion": "1.12"}) == "/v1.41"
-    assert version_for({"ApiVersion": "1.52", "MinAPIVersion": "1.44"}) == "/v1.44"
-    assert version_for({}) == "/v1.41"
+from chaos.containers.docker_api import Engine
 
 
 @pytest.mark.parametrize(("oldest", "spoken"), [("1.24", "/v1.41"), ("1.44", "/v1.44")])

@@ -12,52 +12,10 @@ from dp.control_plane import bootstrap_request
 from dp.errors import BadInput
 from dp.options import Options
 from raftmesh.cli import main
-from raftmesh.cli.kuma.arguments import Refused, translate
-from raftmesh.cli.operations.generate import _tags
 from raftmesh.cli.processes.dp import options_from
 from raftmesh.cli.processes.dp_flags import RunFlags
 from raftmesh.cli.processes.dp_variables import with_variables
 from tests.support.cli.arguments import parse_flags
-
-
-@pytest.mark.parametrize(
-    ("given", "meant"),
-    [
-        ("", "--help"),
-        ("help get", "get --help"),
-        ("dp help run", "dp run --help"),
-        ("--version", "--version"),
-        ("--context", "--context"),
-        ("-m a get dataplanes -mb", "get dataplanes --mesh=a --mesh=b"),
-        ("--no-config --cp-address u get dataplane n", "get dataplane n --cp-address u --no-config"),
-        ("--context=c -m m history x", "history x --context=c -m m"),
-        ("-m m get accessroles -o=json", "get accessroles -m m --output=json"),
-        ("inspect dataplane -m m n --config-dump", "inspect dataplane n --mesh=m --type=config-dump"),
-        ("delete --mesh m meshtimeout -- -m", "delete meshtimeout --mesh=m -- -m"),
-        ("export -ap all", "export --include-admin --profile=all"),
-        ("apply --dry-run --dry-run=false -f -", "apply --file=-"),
-        (
-            "dp --log-level off run -v a=1,2,b=3",
-            "dp run --log-level=off --dataplane-var=a=1,2 --dataplane-var=b=3",
-        ),
-        ("dp run --dns-enabled=0 --dns-coredns-port 53", "dp run --dns-enabled=false --dns-port=53"),
-        ("install transparent-proxy --config-file a,b", "install transparent-proxy --config=a --config=b"),
-    ],
-)
-def test_translation(given: str, meant: str) -> None:
-    assert translate(given.split(), {}) == (meant.split(), [])
-
-
-def test_a_switch_takes_only_booleans() -> None:
-    with pytest.raises(Refused, match="--dry-run: 'no' must be true or false"):
-        translate(["apply", "--dry-run=no"], {})
-
-
-def test_a_tag_of_a_token_may_have_several_values() -> None:
-    assert _tags(["kuma.io/service=web,web-admin", "a=1", "a=2"]) == {
-        "kuma.io/service": ["web", "web-admin"],
-        "a": ["1", "2"],
-    }
 
 
 def test_the_file_of_contexts_may_be_named_anywhere(

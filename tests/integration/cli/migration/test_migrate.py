@@ -11,7 +11,6 @@ from aiohttp import web
 from mesh.admission.kuma_defaults import kuma_default_policies
 from mesh.proxies.self_registration import FOR_PROXY
 from raftmesh.cli.migration.migrate import INCOMPLETE
-from raftmesh.cli.resources.writing.batches import batches
 from tests.support.cli.migration.serving import Serve
 from tests.support.cli.resources.export import DOCUMENTS
 from tests.support.cli.running import Cli
@@ -203,15 +202,6 @@ async def test_answers_that_make_no_sense_end_it(
 async def test_an_address_where_nobody_is(target: Api, cli: Cli) -> None:
     ran = await cli("migrate", "kuma", "--address", "http://127.0.0.1:1", api=target)
     assert ran.err.startswith("Error: cannot reach the control plane: http://127.0.0.1:1: ")
-
-
-def test_batches_keep_the_order_within_both_limits() -> None:
-    operations = [{"op": "put", "n": "x" * n} for n in range(10)]
-    by_count = list(batches(operations, count_max=4))
-    assert [len(batch) for batch in by_count] == [4, 4, 2]
-    assert [each for batch in by_count for each in batch] == operations
-    assert next(len(batch) for batch in batches(operations, bytes_max=60)) == 3  # 19, 20 and 21
-    assert list(batches([])) == []
 
 
 async def test_copies_of_proxies_that_registered_themselves_only_hold_their_places(

@@ -9,7 +9,7 @@ from pathlib import Path
 import jwt
 import pytest
 
-from cp.auth.tokens import USER, new_key, of_dataplanes, read_public_key, unverified_claims, verify
+from cp.auth.tokens import USER, of_dataplanes, unverified_claims, verify
 from mesh.view import View
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import ApiFactory
@@ -69,11 +69,6 @@ async def test_a_certificate_that_a_server_can_use(cli: Cli, tmp_path: Path) -> 
         assert key.stat().st_mode & 0o777 == 0o600
     ran = await cli("generate", "tls-certificate", "--type=client", "--key-file=-", "--cert-file=-")
     assert ran.out.startswith("-----BEGIN PRIVATE KEY-----") and "BEGIN CERTIFICATE" in ran.out
-
-
-def test_a_public_key_is_read_from_both_halves() -> None:
-    pem = new_key()
-    assert read_public_key(pem).key_size == 2048
 
 
 @pytest.mark.parametrize(

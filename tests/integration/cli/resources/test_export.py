@@ -8,8 +8,7 @@ from typing import Any
 import pytest
 import yaml
 
-from raftmesh.cli.resources.export import arrange_documents, choose
-from tests.support.cli.resources.export import DOCUMENTS, KEY, MTLS
+from tests.support.cli.resources.export import DOCUMENTS, KEY
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api, ApiFactory
 
@@ -116,14 +115,3 @@ async def test_the_form_of_kubernetes_can_be_applied_too(
 async def test_what_there_is_not(source: Api, cli: Cli, flags: tuple[str, str]) -> None:
     ran = await cli("export", *flags, api=source)
     assert (ran.status, ran.err.startswith(f'Error: invalid {flags[0][2:]}: "{flags[1]}"')) == (1, True)
-
-
-def test_kinds_that_are_unknown_here_are_named() -> None:
-    served = {"resources": [{"name": "TrafficRoute"}, {"name": "Mesh", "includeInFederation": True}]}
-    chosen = choose(served, "federation", False)
-    assert ([kind.name for kind in chosen.kinds], chosen.unknown) == (["Mesh"], ["TrafficRoute"])
-
-
-def test_a_builtin_authority_without_its_secrets_stays() -> None:
-    mesh = {"type": "Mesh", "name": "m", "mtls": MTLS}
-    assert arrange_documents([mesh], "federation")[0]["mtls"] == MTLS

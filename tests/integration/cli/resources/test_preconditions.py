@@ -6,8 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from raftmesh.cli.errors import CommandError
-from raftmesh.cli.resources.writing.preconditions import version_of
 from tests.support.cli.resources.apply import timeout, write
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api
@@ -76,10 +74,3 @@ async def test_conditions_that_make_no_sense(
         *(each.format(one=one, two=two) for each in arguments), "--cp-address", "http://127.0.0.1:1"
     )
     assert (ran.status, said in ran.err) == (1, True), ran.err
-
-
-def test_a_version_may_be_pasted_from_a_header() -> None:
-    assert (version_of("42", "x"), version_of('"42"', "x"), version_of('W/"42"', "x")) == (42, 42, 42)
-    for wrong in ("0", "-1", "", '"', "4 2"):
-        with pytest.raises(CommandError):
-            version_of(wrong, "--if-match")

@@ -3,32 +3,16 @@
 from __future__ import annotations
 
 import ssl
-import time
 from pathlib import Path
 
 import aiohttp
-import jwt
 import pytest
-from cryptography.hazmat.primitives import serialization
 
-from chaos.stored_resources import view_of
-from cp.api.requests.cors import Cors
-from cp.auth.token_keys import verifier
-from cp.auth.tokens import USER, InvalidToken, key_document, new_key
-from cp.runtime.settings.api_server import PublicKey, Validator
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.ports import Unusable
 from mesh.formats.settings import SettingsError
-from mesh.view import View
 from tests.support.certificates import Certificate, make_certificate
 from tests.support.cp.worker import Api, ApiFactory
-
-PEM = new_key()
-PUBLIC = (
-    serialization.load_pem_private_key(PEM, password=None)
-    .public_key()
-    .public_bytes(serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
-)
 
 
 @pytest.fixture(scope="module")
@@ -97,22 +81,6 @@ async def test_pages_of_other_sites(make_api: ApiFactory) -> None:
     assert "Access-Control-Allow-Origin" not in (await api.get("/meshes", headers=foe)).headers
 
 
-@pytest.mark.parametrize(
-    ("entry", "origin", "allowed"),
-    [
-        ("https://mesh.example.com", "https://mesh.example.com", True),
-        ("https://mesh.example.com", "https://meshXexample.com", False),
-        (r"https://mesh\.example\.com", "https://mesh.example.com", True),
-        ("https://.*.example.com", "https://a.b.example.com", True),
-        ("https://.*.example.com", "https://evilXexample.com", False),
-        ("https://[a.b]+.example.com", "https://a.b.example.com", True),
-        (".*", "https://anything", True),
-    ],
-)
-def test_dots_of_allowed_origins_are_dots(entry: str, origin: str, allowed: bool) -> None:
-    assert Cors([entry]).allows(origin) == allowed
-
-
 async def test_no_other_site_by_default(api: Api) -> None:
     answer = await api.get("/meshes", headers={"Origin": "https://mesh.example.com"})
     assert "Access-Control-Allow-Origin" not in answer.headers
@@ -127,41 +95,3 @@ async def test_another_base_path(make_api: ApiFactory) -> None:
 
 
 # --- keys from the settings -----------------------------------------------------------------
-
-
-def signed(kid: str) -> str:
-    now = int(time.time())
-    return jwt.encode({"Name": "a", "exp": now + 60}, PEM, algorithm="RS256", headers={"kid": kid})
-
-
-def test_a_public_key_verifies_what_was_signed_elsewhere() -> None:
-    nothing = View.empty()
-    key = PublicKey(kid="ci", key=PUBLIC.decode())
-    assert (
-        verifier(Validator(public_keys=(key,)), "v").verify(nothing, USER, signed("ci"), time.time())["Name"]
-        == "a"
-    )
-    other_mesh = verifier(Validator(public_keys=(PublicKey(kid="ci", mesh="m", key=PUBLIC.decode()),)), "v")
-    with pytest.raises(InvalidToken, match="no signing key"):
-        other_mesh.verify(nothing, USER, signed("ci"), time.time())
-
-
-def test_keys_of_the_log_can_be_switched_off() -> None:
-    reader = view_of([key_document(USER, PEM)])
-    assert verifier(Validator(), "v").verify(reader, USER, signed("1"), time.time())
-    with pytest.raises(InvalidToken, match="no key"):
-        verifier(Validator(use_secrets=False), "v").verify(reader, USER, signed("1"), time.time())
-
-
-@pytest.mark.parametrize(
-    ("key", "reason"),
-    [
-        (PublicKey(key="x"), r"v\.publicKeys\[0\]\.kid"),
-        (PublicKey(kid="a", key="x"), r"v\.publicKeys\[0\]: .*RSA public key"),
-        (PublicKey(kid="a"), "key and keyFile"),
-        (PublicKey(kid="a", key_file="/absent"), "/absent: No such file"),
-    ],
-)
-def test_keys_that_are_none(key: PublicKey, reason: str) -> None:
-    with pytest.raises(Unusable, match=reason):
-        verifier(Validator(public_keys=(key,)), "v")

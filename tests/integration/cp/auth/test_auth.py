@@ -6,21 +6,16 @@ import asyncio
 import logging
 import os
 import ssl
-import time
 from pathlib import Path
 from typing import Any
 
 import aiohttp
 import pytest
 from aiohttp.test_utils import make_mocked_request
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes, serialization
 
-from cp.api.requests.auth import user_of_certificate
 from cp.api.requests.local_requests import FORWARDED, not_local
-from cp.auth.users import ADMIN
 from cp.process.logs import InvalidHttpFilter
-from raftstore.net.certificate_parts import certificate_builder, common_name, new_ec_key, private_pem
+from tests.support.cp.auth.client_certificates import certificate
 from tests.support.cp.worker import Api, ApiFactory
 
 ADMIN_NAME, NOBODY = "mesh-system:admin", ""
@@ -152,38 +147,6 @@ async def test_an_origin_that_is_none(api: Api, origin: str) -> None:
 
 
 # --- certificates of clients --------------------------------------------------------------
-
-
-@pytest.mark.parametrize(
-    ("certificate", "name", "groups"),
-    [
-        ({"subject": ((("commonName", "ops"),),)}, ADMIN.name, ADMIN.groups),
-        ({"subjectAltName": (("DNS", "user:root"),)}, ADMIN.name, ADMIN.groups),
-        ({"subject": ((("commonName", "user:jane"),),)}, "jane", ("mesh-system:authenticated",)),
-        (
-            {"subjectAltName": (("URI", "user:jane"), ("URI", "group:ops"), ("URI", "group:dev"))},
-            "jane",
-            ("ops", "dev", "mesh-system:authenticated"),
-        ),
-        ({"subjectAltName": (("URI", "group:ops"),)}, "", ("ops", "mesh-system:authenticated")),
-    ],
-)
-def test_whom_a_certificate_names(certificate: dict[str, Any], name: str, groups: tuple[str, ...]) -> None:
-    user = user_of_certificate(certificate)
-    assert (user.name, user.groups) == (name, groups)
-
-
-def certificate(directory: Path, name: str, *uris: str) -> tuple[Path, Path]:
-    """A self-signed client certificate: its file, and that of its key."""
-    key, subject, now_s = new_ec_key(), common_name(name), time.time()
-    builder = certificate_builder(subject, subject, key.public_key(), now_s - 60, now_s + 86_400)
-    if uris:
-        names = [x509.UniformResourceIdentifier(uri) for uri in uris]
-        builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
-    cert_path, key_path = directory / f"{name}.pem", directory / f"{name}.key"
-    cert_path.write_bytes(builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM))
-    key_path.write_bytes(private_pem(key))
-    return cert_path, key_path
 
 
 def https(tmp_path: Path, **more: str) -> dict[str, str]:

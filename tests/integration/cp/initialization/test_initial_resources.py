@@ -10,8 +10,6 @@ import pytest
 
 from chaos.memory.store import MemoryStore
 from cp.auth.tokens import USER, verify
-from cp.initialization.initial_resources import initial_documents
-from cp.runtime.settings.loader import load
 from mesh.admission.defaults import default_mesh, default_policies
 from tests.support.cp.initialization.initial_resources import until
 from tests.support.cp.worker import Api, ApiFactory
@@ -43,20 +41,6 @@ WANTED = POLICIES | {
 async def events(api: Api) -> list[dict[str, Any]]:
     found: list[dict[str, Any]] = (await api.get("/history?size=1000")).json["items"]
     return found
-
-
-@pytest.mark.parametrize(
-    ("settings", "services"),
-    [
-        ({}, {"mode": "Exclusive"}),
-        ({"RAFTMESH_MODE": "global"}, {"mode": "Exclusive"}),
-        ({"RAFTMESH_DEFAULTS_MESH_SERVICES_MODE": "Disabled"}, None),
-        ({"RAFTMESH_DEFAULTS_COMPATIBILITY": "3.0"}, None),
-    ],
-)
-def test_the_default_mesh_uses_mesh_services(settings: dict[str, str], services: object) -> None:
-    (mesh,) = (each for each in initial_documents(load(None, settings).config) if each["type"] == "Mesh")
-    assert mesh.get("meshServices") == services
 
 
 async def test_an_existing_default_mesh_keeps_its_services_by_tags(make_api: ApiFactory) -> None:

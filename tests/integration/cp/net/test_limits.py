@@ -16,7 +16,6 @@ from typing import Any
 
 import pytest
 
-from cp.net.address_limit import PerAddress
 from cp.runtime.settings.loader import load
 from raftstore.membership.join_protocol import MESSAGE_BYTES_MAX
 from tests.support.cp.worker import Api, ApiFactory
@@ -117,13 +116,6 @@ async def test_a_request_to_join_is_short_json(make_api: ApiFactory) -> None:
             assert response.status == status
 
 
-def test_an_address_gets_back_what_it_closed() -> None:
-    connections = PerAddress(1, "a.setting")
-    assert [connections.open(address) for address in ("a", "a", "b")] == [True, False, True]
-    connections.close("a")
-    assert connections.open("a")
-
-
 async def test_one_address_cannot_take_all_file_descriptors(make_api: ApiFactory) -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (300, hard))
@@ -136,12 +128,6 @@ async def test_one_address_cannot_take_all_file_descriptors(make_api: ApiFactory
         assert await held[-1][0].read() == b""
     for _, writer in held:
         writer.close()
-
-
-def test_a_client_has_all_addresses_of_its_ipv6_network() -> None:
-    connections = PerAddress(1, "a.setting")
-    addresses = ("2001:db8::1", "2001:db8::ffff", "2001:db8:0:1::1", "::ffff:10.0.0.1", "10.0.0.1")
-    assert [connections.open(address) for address in addresses] == [True, False, True, True, False]
 
 
 async def test_tls_connections_count_before_their_handshake(make_api: ApiFactory, tmp_path: Path) -> None:

@@ -27,19 +27,6 @@ SOON_S = 60.0  # a deadline of the test, far beyond what it takes
 GET = b"GET /meshes HTTP/1.1\r\nHost: localhost\r\n\r\n"
 
 
-def test_whose_time_is_over() -> None:
-    deadlines: Deadlines[str] = Deadlines(10.0)
-    deadlines.begin("a", 0.0)
-    deadlines.begin("b", 5.0)
-    deadlines.begin("a", 9.0)  # runs already
-    assert deadlines.take_overdue(9.9) == []
-    assert deadlines.take_overdue(10.0) == ["a"]
-    assert deadlines.take_overdue(14.0) == [] and deadlines
-    deadlines.end("b")
-    deadlines.end("b")
-    assert deadlines.take_overdue(99.0) == [] and not deadlines
-
-
 @given(st.lists(st.tuples(st.sampled_from("abc"), st.booleans(), st.floats(0, 9))))
 def test_nobody_is_overdue_before_time_and_everybody_is_after(
     steps: list[tuple[str, bool, float]],

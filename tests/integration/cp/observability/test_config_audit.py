@@ -17,82 +17,19 @@ from chaos.memory.admission import admit_all
 from cp.observability.config_audit import Auditor
 from cp.proxies.lifecycle.connections import Connections
 from cp.runtime.metrics import Metrics
-from mesh.view import Changes, View
+from mesh.view import Changes
+from tests.support.xds.envoy.audit import API, changed, snapshot_of, world
 from tests.support.xds.envoy.worlds import (
     TRANSPARENT,
     dataplane,
     mesh,
-    mesh_service,
     node,
-    policy,
     resource,
-    view_of,
 )
-from xds.envoy.proxies.audit import Difference, audit, copy_held
+from xds.envoy.proxies.audit import Difference, audit
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.server.ads_server import AdsServer
 from xds.types import CLUSTER
-
-API = "default_api___msvc_80"
-
-
-def world(*documents: Any) -> View:
-    return view_of(
-        [
-            mesh(),
-            dataplane("web", 8080, networking=TRANSPARENT),
-            dataplane("api-1", 80, service="api"),
-            mesh_service("api", vip="241.0.0.1"),
-            *documents,
-        ]
-    )
-
-
-SLOW = policy(
-    "MeshTimeout", "slow", to=[{"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": "7s"}}]
-)
-
-
-def changed(view: View) -> tuple[View, Changes]:
-    made = resource(SLOW)
-    return view.with_changes(2, [(made.key, made)])
-
-
-def snapshot_of(source: DerivedConfigSource) -> Any:
-    snapshot = source.connect(node("web"), lambda deltas: None).snapshot()
-    assert snapshot is not None
-    return copy_held(snapshot)
-
-
-def test_what_followed_every_event_equals_a_build_from_scratch() -> None:
-    view = world()
-    source = DerivedConfigSource(view)
-    stream = source.connect(node("web"), lambda deltas: None)
-    view, changes = changed(view)
-    source.advance(view, changes)
-    snapshot = stream.snapshot()
-    assert snapshot is not None
-    assert audit(view, node("web"), "", copy_held(snapshot)) == []
-
-
-def test_each_way_to_be_wrong_is_named() -> None:
-    view = world()
-    have = {type_url: dict(of_type) for type_url, of_type in snapshot_of(DerivedConfigSource(view)).items()}
-    clusters = have[CLUSTER]
-    stale = snapshot_of(DerivedConfigSource(changed(view)[0]))[CLUSTER][API]
-    clusters["ghost"] = stale._replace(name="ghost")
-    clusters[API] = stale
-    lost = next(name for name in clusters if name.startswith("localhost"))
-    del clusters[lost]
-    assert audit(view, node("web"), "", have) == [
-        Difference(CLUSTER, API, "stale"),
-        Difference(CLUSTER, "ghost", "left over"),
-        Difference(CLUSTER, lost, "missing"),
-    ]
-
-
-def test_a_proxy_whose_dataplane_is_gone_is_not_judged() -> None:
-    assert audit(view_of([mesh()]), node("web"), "", {}) is None
 
 
 @asynccontextmanager

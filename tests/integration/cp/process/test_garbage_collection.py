@@ -5,8 +5,6 @@ from __future__ import annotations
 import subprocess
 import sys
 
-from cp.process.garbage_collection import GROWTH, LEAST_BYTES, Growth
-
 TAMED = """
 import asyncio, gc
 from cp.process import garbage_collection
@@ -118,30 +116,3 @@ gc.collect()
 assert died
 """
     )
-
-
-def test_memory_that_proxies_explain_causes_no_full_collection() -> None:
-    """With 5,000 proxies, one blocked a worker for 4 s, and freed nothing."""
-    growth = Growth(lambda: 3 * LEAST_BYTES)
-    growth.explained = lambda: LEAST_BYTES
-    assert not growth.is_large()
-    growth.explained = lambda: LEAST_BYTES // 4
-    assert growth.is_large()
-
-
-def test_the_next_full_search_is_due_at_twice_the_size_after_the_last() -> None:
-    size = LEAST_BYTES
-    growth = Growth(lambda: size)
-    assert not growth.is_large()
-    size = int(GROWTH * LEAST_BYTES) + 1
-    assert growth.is_large()
-    size = 3 * LEAST_BYTES // 2
-    growth.collected()
-    size = 2 * LEAST_BYTES
-    assert not growth.is_large()
-    size = 3 * LEAST_BYTES + 2
-    assert growth.is_large()
-    size = LEAST_BYTES // 4
-    growth.collected()
-    size = LEAST_BYTES
-    assert not growth.is_large(), "never below what any worker has"

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from dp.dns import message
-from dp.dns.message import AAAA, FORMAT_ERROR, NO_SUCH_NAME, SERVER_FAILURE, A, code_of, question_of
+from dp.dns.message import AAAA, FORMAT_ERROR, NO_SUCH_NAME, SERVER_FAILURE, A, code_of
 from dp.dns.server import listening_sockets
-from dp.dns.table import Document, OnDemand, Table, read
+from dp.dns.table import Document, OnDemand, Table
 from dp.errors import Busy
 from dp.metrics.families import write
 from dp.metrics.names import name_metrics
@@ -115,29 +115,6 @@ async def test_what_is_no_query_is_refused(tmp_path: Path) -> None:
     async with serving(tmp_path, NOBODY) as (_, port):
         refused = await ask(port, query("web.mesh")[:-1])
         assert (refused[:2], code_of(refused)) == (b"\0\7", FORMAT_ERROR)
-
-
-@pytest.mark.parametrize(
-    "data",
-    [
-        b"",
-        b"\0" * 11,
-        query("web.mesh")[:-1],
-        query("a")[:12] + b"\x3f" * 9,
-        query("a")[:12] + b"\xc0\x0c\0\1\0\1",
-        query("a")[:12] + b"\1a" * 130 + b"\0\0\1\0\1",
-    ],
-)
-def test_invalid_queries(data: bytes) -> None:
-    with pytest.raises(message.Invalid):
-        question_of(data)
-
-
-def test_invalid_tables() -> None:
-    assert len(read(b'{"records": [{"name": "a.mesh."}]}')) == 1
-    for record in ('{"name": "a..mesh"}', '{"name": "a", "ips": ["240.0.0.999"]}', '{"name": 1}'):
-        with pytest.raises(ValueError):
-            read(f'{{"records": [{record}]}}'.encode())
 
 
 def test_a_port_in_use_is_named() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import subprocess
 import sys
 from pathlib import Path
@@ -10,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from chaos.memory.disk import MemoryDisk
-from raftstore.errors import DiskFailed, DiskFull
+from raftstore.errors import DiskFull
 from raftstore.log import Disk, RealDisk, Wal
 from raftstore.log.disk import disk_error
 
@@ -62,13 +61,6 @@ def test_writing_over_a_file(disk: Disk) -> None:
 def test_truncate_makes_an_absent_file(disk: Disk) -> None:
     disk.truncate("new", 0)
     assert disk.read("new") == b""
-
-
-def test_errors_are_sorted_into_full_and_failed() -> None:
-    for number in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG):
-        assert isinstance(disk_error(OSError(number, "x"), "writing"), DiskFull)
-    failed = disk_error(OSError(errno.EIO, "Input/output error"), "writing segment 3")
-    assert isinstance(failed, DiskFailed) and str(failed) == "writing segment 3: Input/output error"
 
 
 def test_a_really_full_device_is_disk_full() -> None:

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of takeover share with others."""
+"""The resources of a Kuma control plane that is being taken over."""
 
 from __future__ import annotations
 

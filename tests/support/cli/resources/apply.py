@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of apply share with others."""
+"""Resource files for `raftmesh apply`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of export share with others."""
+"""A mesh with mTLS and Secrets, for `raftmesh export`."""
 
 from __future__ import annotations
 

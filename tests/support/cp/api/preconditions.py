@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of api preconditions share with others."""
+"""A MeshTimeout for conditional writes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of access share with others."""
+"""Roles, role bindings and users, and the audit records of their requests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of rights of streams share with others."""
+"""An API server and tokens, for the authorization of streams."""
 
 from __future__ import annotations
 

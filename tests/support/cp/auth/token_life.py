@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of token life share with others."""
+"""Issues proxy tokens through the API, and checks whether they are accepted."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of initial resources share with others."""
+"""Waits for the initial resources."""
 
 from __future__ import annotations
 

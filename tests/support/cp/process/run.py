@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of run share with others."""
+"""Finds the store process of a replica."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of core share with others."""
+"""A Mesh and Dataplanes from which MeshServices are generated."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of denied traffic share with others."""
+"""A Mesh with mTLS, which denies traffic by default."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of lost identities share with others."""
+"""Plans a write, and returns its warnings about lost identities."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of unenforced denials share with others."""
+"""Proxies and target references, for denials that cannot be enforced."""
 
 from __future__ import annotations
 

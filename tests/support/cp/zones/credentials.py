@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of credentials share with others."""
+"""Zone tokens, and a view with their signing keys."""
 
 from __future__ import annotations
 

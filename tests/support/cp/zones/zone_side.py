@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of zone side share with others."""
+"""Resources for the zone's side of KDS."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of known global share with others."""
+"""Resources for the KDS rules that depend on the global control plane's identity."""
 
 from __future__ import annotations
 

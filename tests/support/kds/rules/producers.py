@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of producers share with others."""
+"""Producer policies, and the services that they target."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of recordings share with others."""
+"""Reads the resources in recorded KDS sessions."""
 
 from __future__ import annotations
 

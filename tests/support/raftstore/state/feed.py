@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of feed share with others."""
+"""Writes commits for the tests of the change feed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of snapshot share with others."""
+"""A populated state machine to take snapshots of."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of costs share with others."""
+"""A large mesh, for counting the work that a change causes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of other zones share with others."""
+"""The zone ingress and services of a remote zone."""
 
 from __future__ import annotations
 

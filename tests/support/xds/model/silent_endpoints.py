@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of silent endpoints share with others."""
+"""The insight of an unreachable proxy."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of ads server share with others."""
+"""Runs the ADS server with token authentication."""
 
 from __future__ import annotations
 

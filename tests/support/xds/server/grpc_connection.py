@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of grpc connection share with others."""
+"""An HTTP/2 client for the gRPC server, in virtual time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of stream share with others."""
+"""An in-memory transport for one xDS stream."""
 
 from __future__ import annotations
 

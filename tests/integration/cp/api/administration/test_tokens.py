@@ -2,27 +2,16 @@
 
 from __future__ import annotations
 
-import base64
 import time
 from typing import Any
 
-import jwt
 import pytest
 
-from chaos.stored_resources import view_of
-from cp.auth.tokens import USER as USER_KEYS
 from cp.auth.tokens import (
     ZONE,
-    InvalidToken,
-    NoSigningKey,
-    issue,
-    key_document,
-    new_key,
     of_dataplanes,
-    user_claims,
     verify,
 )
-from mesh.view import View
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.waiting import eventually
 
@@ -34,64 +23,6 @@ ISSUER = {
 }
 SECRET = {"type": "Secret", "mesh": "default", "name": "s", "data": "dGVzdAo="}
 REMOTE = {"X-Forwarded-For": "10.0.0.1"}  # somebody is behind the proxy on this machine
-NOW = 1_700_000_000
-PEM = new_key()
-
-
-def secret(kind: str, name: str, data: bytes, mesh: str = "") -> dict[str, Any]:
-    document = {"type": kind, "name": name, "data": base64.b64encode(data).decode()}
-    return document | {"mesh": mesh} if mesh else document
-
-
-def view(*documents: dict[str, Any]) -> View:
-    return view_of(documents)
-
-
-def test_a_token_proves_its_claims_for_its_time() -> None:
-    reader = view(key_document(USER_KEYS, PEM))
-    token = issue(reader, USER_KEYS, user_claims("jane", ["ops"]), NOW, 60)
-    claims = verify(reader, USER_KEYS, token, NOW)
-    assert (claims["Name"], claims["Groups"], claims["nbf"], claims["exp"]) == (
-        "jane",
-        ["ops"],
-        NOW - 5,
-        NOW + 60,
-    )
-    assert verify(reader, USER_KEYS, token, NOW + 64)
-    with pytest.raises(InvalidToken, match="expired"):
-        verify(reader, USER_KEYS, token, NOW + 66)
-    with pytest.raises(InvalidToken, match="not valid yet"):
-        verify(reader, USER_KEYS, token, NOW - 11)
-
-
-def test_the_highest_serial_signs_and_each_one_verifies() -> None:
-    old = view(key_document(USER_KEYS, PEM, 2))
-    token = issue(old, USER_KEYS, user_claims("a", []), NOW, 60)
-    both = view(key_document(USER_KEYS, PEM, 2), key_document(USER_KEYS, new_key(), 10))
-    assert jwt.get_unverified_header(issue(both, USER_KEYS, user_claims("a", []), NOW, 60))["kid"] == "10"
-    assert verify(both, USER_KEYS, token, NOW)["Name"] == "a"
-    with pytest.raises(InvalidToken, match="no signing key with the key id '2'"):
-        verify(view(key_document(USER_KEYS, PEM, 3)), USER_KEYS, token, NOW)
-
-
-def test_what_proves_nothing() -> None:
-    reader = view(key_document(USER_KEYS, PEM))
-    token = issue(reader, USER_KEYS, user_claims("a", []), NOW, 60)
-    jti = verify(reader, USER_KEYS, token, NOW)["jti"]
-    revoked = view(
-        key_document(USER_KEYS, PEM),
-        secret("GlobalSecret", "user-token-revocations", f"x,{jti}".encode()),
-    )
-    forged = jwt.encode({"Name": "root", "exp": NOW + 60}, "k" * 64, algorithm="HS256", headers={"kid": "1"})
-    unsigned = jwt.encode({"Name": "root", "exp": NOW + 60}, None, algorithm="none", headers={"kid": "1"})
-    other = issue(view(key_document(USER_KEYS, new_key())), USER_KEYS, user_claims("a", []), NOW, 60)
-    for bad in (forged, unsigned, other, token[:-4] + "AAAA", "", "a.b.c", "x" * 20_000):
-        with pytest.raises(InvalidToken):
-            verify(reader, USER_KEYS, bad, NOW)
-    with pytest.raises(InvalidToken, match="revoked"):
-        verify(revoked, USER_KEYS, token, NOW)
-    with pytest.raises(NoSigningKey, match="in mesh 'm'"):
-        issue(reader, of_dataplanes("m"), {}, NOW, 60)
 
 
 async def test_issued_over_http(make_api: ApiFactory) -> None:

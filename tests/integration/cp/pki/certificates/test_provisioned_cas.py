@@ -4,18 +4,14 @@ from __future__ import annotations
 
 from cryptography import x509
 
-from cp.initialization.initial_resources import provided_by
 from cp.pki.certificates.ca_backends import backend_of
-from cp.pki.certificates.provisioned_cas import admin_bundle, admin_client
 from cp.pki.certificates.x509 import Ca, InvalidCa
-from cp.runtime.settings.loader import load
 from mesh.resource import ResourceKey
 from raftmesh.demo.scenario import until
 from tests.support.cp.worker import Api
-from tests.support.xds.envoy.worlds import MTLS, view_of
+from tests.support.xds.envoy.worlds import MTLS
 from xds.engine import Engine
 from xds.model.identity.admin_tls import ADMIN_CA, admin_tls
-from xds.model.inputs.secret_material import split_pem
 
 MESH = {"type": "Mesh", "name": "default", "skipCreatingInitialPolicies": ["*"], "mtls": MTLS}
 SECRETS = ("default.ca-builtin-cert-ca-1", "default.ca-builtin-key-ca-1")
@@ -74,14 +70,6 @@ async def test_half_an_authority_is_not_overwritten(api: Api) -> None:
     assert view.get("Secret", "default", SECRETS[1]) is None
 
 
-def test_a_federated_zone_makes_none() -> None:
-    """It has them from Global."""
-    view = view_of([MESH])
-    for environ, needs in (({}, 2), ({"RAFTMESH_MULTIZONE_ZONE_GLOBAL_ADDRESS": "grpcs://127.0.0.1:1"}, 0)):
-        absent = provided_by(load(None, environ).config)
-        assert len(list(absent(view, "default"))) == needs
-
-
 async def test_the_first_proxy_brings_the_admin_authority(api: Api) -> None:
     await api.mesh()
     networking = {"address": "10.0.0.1", "inbound": [{"port": 80, "tags": {"kuma.io/service": "a"}}]}
@@ -101,11 +89,3 @@ async def test_the_first_proxy_brings_the_admin_authority(api: Api) -> None:
     assert tls.key != other.key
     shown, ca = x509.load_pem_x509_certificate(tls.certificate), x509.load_pem_x509_certificate(tls.ca)
     shown.verify_directly_issued_by(ca)
-
-
-def test_the_control_plane_has_a_certificate_for_admin_interfaces() -> None:
-    bundle = admin_bundle(1_700_000_000.0)
-    client = x509.load_pem_x509_certificate(admin_client(bundle, 1_700_000_000.0).certificate)
-    client.verify_directly_issued_by(x509.load_pem_x509_certificate(split_pem(bundle).certificates[0]))
-    names = client.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    assert names.get_values_for_type(x509.DNSName) == ["kuma-cp"]

@@ -13,11 +13,9 @@ from cp.process.locked import run_workers
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.schema import Encryption
-from cp.runtime.settings.shared import shared_settings
-from mesh.formats.settings import SettingsError
 from raftmesh.cli import main
 from tests.support.cp.pki.encryption.workers import DATA, OLD, has_plain_text, secret
-from tests.support.cp.pki.external.servers import environ_with, needs_vault, real_vault
+from tests.support.cp.pki.external.servers import needs_vault, real_vault
 from tests.support.cp.worker import ENVIRON, ApiFactory
 from tests.support.waiting import eventually
 
@@ -35,13 +33,6 @@ async def test_a_new_key_is_the_preferred_one_and_the_others_stay(tmp_path: Path
     file.write_text("")
     with pytest.raises(KeyProblem, match="key 1 must be 32 bytes"):
         await master_keys(settings)
-
-
-def test_keys_are_neither_beside_the_data_nor_given_to_joining_replicas() -> None:
-    with pytest.raises(SettingsError, match=r"must not be in raft\.dataDir"):
-        load(None, {"RAFTMESH_ENCRYPTION_KEY_FILE": "/var/lib/raftmesh/key"})
-    environ = environ_with(corp={"command": ["/bin/true"]}) | {"RAFTMESH_ENCRYPTION_KEY": OLD}
-    assert shared_settings(load(None, environ).config) == {}
 
 
 @pytest.mark.slow

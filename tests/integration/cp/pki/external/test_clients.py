@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import time
 from pathlib import Path
-from typing import Any
 
 import pytest
 from prometheus_client import CollectorRegistry
@@ -50,23 +49,6 @@ async def test_a_mesh_only_chooses_among_the_settings(make_api: ApiFactory) -> N
         answer = await api.put(f"/meshes/{mesh['name']}", mesh)
         assert answer.status == 400 and message in answer.text, answer.text
     assert "pin-1234" not in (await api.get("/config")).text
-
-
-@pytest.mark.parametrize(
-    ("entry", "message"),
-    [
-        ({}, "exactly one of"),
-        (FALSE | {"meshes": []}, "meshes: must list"),
-        (FALSE | {"comand": 1}, "unknown field `comand`"),
-        ({"command": ["sign"]}, "absolute path"),
-        ({"vault": VAULT | {"address": "http://vault.test"}}, "must be https"),
-        ({"vault": VAULT | {"roleId": "x"}}, "either tokenFile"),
-        ({"acmpca": {"arn": "x"}}, "arn: must be"),
-    ],
-)
-def test_invalid_settings(entry: dict[str, Any], message: str) -> None:
-    with pytest.raises(SettingsError, match=message):
-        load(None, environ_with(corp=entry))
 
 
 def test_credentials_are_not_among_the_files_that_resources_may_name(tmp_path: Path) -> None:

@@ -7,115 +7,30 @@ import itertools
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import grpc
 import grpc.aio
-import pytest
 
 from chaos.fake_envoy import Connection as Client
 from chaos.fake_envoy import FakeEnvoy
 from chaos.memory.admission import admit_all
 from chaos.memory.store import MemoryStore
-from chaos.stored_resources import resource
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.server.balance import (
     REASON,
-    SENT_AWAY_S,
     SURPLUS_MIN,
     Balancer,
-    Shedding,
-    own_prefix,
-    serves,
-    streams_by_instance,
-    surplus,
 )
 from cp.runtime.settings.proxies import Streams
 from mesh.view import View
 from raftstore.errors import Unavailable
 from raftstore.port import Member, Status
+from tests.support.cp.proxies.server.balance import SETTLE_S, insight
 from tests.support.cp.proxies.world import node
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.xds.fixtures import StaticSource, cluster
 from tests.support.xds.server.ads_server import serving
 from xds.server.ads_server import AdsServer
-
-SETTLE_S = Streams().balance_settle
-
-
-def insight(name: str, instance: str, *, gone: bool = False, kind: str = "DataplaneInsight") -> Any:
-    subscription = {"id": name, "controlPlaneInstanceId": instance, "connectTime": "2026-01-01T00:00:00Z"}
-    if gone:
-        subscription["disconnectTime"] = "2026-01-01T00:00:01Z"
-    mesh = {"mesh": "default"} if kind == "DataplaneInsight" else {}
-    older = {"id": "old", "controlPlaneInstanceId": "h-cp-9-1", "connectTime": "2025-01-01T00:00:00Z"}
-    return resource({"type": kind, "name": name, "subscriptions": [older, subscription], **mesh})
-
-
-def test_only_the_newest_open_stream_of_a_proxy_counts() -> None:
-    view = View.of(
-        [
-            insight("a", "h-cp-1-10"),
-            insight("b", "h-cp-1-10"),
-            insight("c", "h-cp-2-20"),
-            insight("d", "h-cp-2-20", gone=True),
-            insight("egress", "h-cp-2-20", kind="ZoneEgressInsight"),
-        ]
-    )
-    assert streams_by_instance(view) == {"h-cp-1-10": 2, "h-cp-2-20": 2}
-
-
-@pytest.mark.parametrize(
-    ("mine", "siblings", "elsewhere", "replicas", "expected"),
-    [
-        (100, 0, 0, 1, 0),  # there is nobody else
-        (0, 0, 100, 2, 0),
-        (100, 0, 100, 2, 0),
-        (110, 0, 100, 2, 0),  # within the tolerance
-        (1500, 0, 1500, 3, 300),  # one of three came back empty: to 1.2 times the mean of 1000
-        (1800, 0, 1200, 3, 600),
-        (750, 750, 1500, 3, 150),  # two processes shed half each
-        (5, 0, 0, 2, 0),  # too little to matter
-        (20, 0, 0, 2, 8),
-    ],
-)
-def test_how_many_are_too_many(
-    mine: int, siblings: int, elsewhere: int, replicas: int, expected: int
-) -> None:
-    assert surplus(mine, siblings, elsewhere, replicas, 0.2) == expected
-    assert expected == 0 or expected >= SURPLUS_MIN
-
-
-def test_a_surplus_is_shed_slowly_and_only_after_the_replicas_settled() -> None:
-    shedding = Shedding(Streams(balance_per_second=2, balance_interval=1.0))
-    nodes = [f"default.{number}" for number in range(10)]
-    assert shedding.choose(["cp-1", "cp-2"], 10, nodes, 0.0) == []
-    assert shedding.choose(["cp-1", "cp-2"], 10, nodes, SETTLE_S - 1) == []
-    assert shedding.choose(["cp-2", "cp-1"], 10, nodes, SETTLE_S) == nodes[:2]
-    assert shedding.choose(["cp-1"], 10, nodes, SETTLE_S + 1) == []  # one is gone: wait again
-    assert shedding.choose(["cp-1"], 1, nodes, 2 * SETTLE_S + 1) == nodes[2:3]
-
-
-def test_who_came_back_is_left_alone() -> None:
-    shedding = Shedding(Streams(balance_per_second=5, balance_interval=1.0))
-    nodes = ["default.a", "default.b"]
-    shedding.choose(["cp-1"], 0, nodes, 0.0)
-    assert shedding.choose(["cp-1"], 9, nodes, SETTLE_S) == nodes
-    assert shedding.choose(["cp-1"], 9, nodes, SETTLE_S + 60) == []
-    assert shedding.choose(["cp-1"], 9, nodes, SETTLE_S + SENT_AWAY_S + 1) == nodes
-
-
-def test_names_of_processes() -> None:
-    assert own_prefix("host-a-cp-1-77", "cp-1") == "host-a-cp-1-"
-    assert own_prefix("given", "cp-1") == "given"
-
-
-def test_who_serves() -> None:
-    member = Member("cp-2", "", "follower", connected=True)
-    assert serves(member)
-    assert serves(replace(member, role="observer"))
-    assert not serves(replace(member, connected=False))
-    assert not serves(replace(member, wanted="removed"))
 
 
 class ThreeReplicas(MemoryStore):

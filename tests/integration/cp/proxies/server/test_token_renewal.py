@@ -8,15 +8,9 @@ from pathlib import Path
 import pytest
 
 from cp.auth.tokens import CLAIMS_BYTES_MAX, issue, new_key, sign
-from cp.proxies.lifecycle.presence import THIS_VERSION, belongs_to_proxy
-from cp.proxies.server.token_renewal import _with_expiry
 from dp.credentials.renewal import Outcome, Renewer
 from dp.options import Options
 from dp.ports import free_ports
-from mesh.documents.codec import decode_value
-from mesh.kinds.observability.insights import DataplaneInsight
-from mesh.resource import Resource
-from raftstore.types import Put
 from tests.support.cp.auth.endpoints import CLIENTS, started
 from tests.support.cp.worker import ApiFactory
 
@@ -46,15 +40,3 @@ async def test_a_token_is_renewed_although_a_control_plane_is_away(
         issue(worker.live.view, user_keys, user_claims, now_s - 400, 600),
     ):
         assert (await renewer.renew(invalid)).outcome is Outcome.REFUSED
-
-
-def test_a_renewal_right_after_the_registration_leaves_the_dataplane_to_its_proxy() -> None:
-    metadata = {"credential": {"id": "t", "expires": 100, "renewedFor": 60}}
-    spec = DataplaneInsight(metadata=metadata, registered_version=THIS_VERSION)
-    insight = Resource("DataplaneInsight", "default", "web-1", spec=spec, version=7)
-    txn = _with_expiry(insight, "t", 160)
-    assert txn is not None
-    (put,) = txn.writes
-    assert isinstance(put, Put)
-    renewed = decode_value(insight.key, put.value, 8, 0, 0)
-    assert belongs_to_proxy(Resource("Dataplane", "default", "web-1", version=7), renewed)

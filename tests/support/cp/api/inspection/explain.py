@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of explain share with others."""
+"""Writes a proxy and a MeshTimeout whose effect can be explained."""
 
 from __future__ import annotations
 

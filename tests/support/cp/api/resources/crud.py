@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of crud share with others."""
+"""A policy and a Dataplane to create, read, update and delete."""
 
 from __future__ import annotations
 

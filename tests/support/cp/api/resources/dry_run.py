@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of dry run share with others."""
+"""A policy and proxies for dry runs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of history share with others."""
+"""A settable clock for the revision history."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of watch share with others."""
+"""A client of the API's watch streams."""
 
 from __future__ import annotations
 

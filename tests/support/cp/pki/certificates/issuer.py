@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of issuer share with others."""
+"""Runs the certificate issuer in virtual time."""
 
 from __future__ import annotations
 

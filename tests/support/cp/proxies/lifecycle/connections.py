@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of connections share with others."""
+"""xDS streams and their events, for connection tracking."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of stream authorization share with others."""
+"""Signing keys and tokens for the admission of xDS streams."""
 
 from __future__ import annotations
 

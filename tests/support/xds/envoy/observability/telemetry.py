@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of telemetry share with others."""
+"""Reads the telemetry configuration that a sidecar receives."""
 
 from __future__ import annotations
 

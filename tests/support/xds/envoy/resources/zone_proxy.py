@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of zone proxy share with others."""
+"""Zone ingresses and egresses, with their identities and clients."""
 
 from __future__ import annotations
 

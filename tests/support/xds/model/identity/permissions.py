@@ -1,4 +1,4 @@
-"""Documents and rigs that the tests of permissions share with others."""
+"""Traffic permissions by tags and by SPIFFE ID, and their evaluation."""
 
 from __future__ import annotations
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from cp.net.relayed_address import client_of, socket_name
-from xds.server.addresses import network_of
 
 
 def as_told(name: bytes) -> str:
@@ -29,11 +28,6 @@ def test_the_address_comes_through(client: str, expected: str) -> None:
 @pytest.mark.parametrize("peer", ["", "unix:", "ipv4:10.0.0.7:5000", "unix-abstract:other|10.0.0.7|1|1"])
 def test_of_others_nothing_is_known(peer: str) -> None:
     assert client_of(peer) == ""
-
-
-def test_clients_that_share_a_limit() -> None:
-    assert network_of("::ffff:10.0.0.7") == network_of("10.0.0.7") != network_of("::ffff:10.0.0.8")
-    assert network_of("2001:db8::7") == network_of("2001:db8::8") != network_of("2001:db8:0:1::7")
 
 
 def test_no_two_connections_share_a_name() -> None:

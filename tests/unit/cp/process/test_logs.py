@@ -1,3 +1,5 @@
+"""Invalid HTTP requests are logged in one line, without their content."""
+
 import logging
 import sys
 

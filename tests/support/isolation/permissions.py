@@ -1,0 +1,20 @@
+"""A MeshTrafficPermission for the tests of quarantine."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tests.support.xds.envoy.worlds import policy
+
+Json = dict[str, Any]
+
+
+def permission(name: str, **actions: str) -> Json:
+    entries = [
+        {
+            "targetRef": {"kind": "MeshSubset", "tags": {"kuma.io/service": client}},
+            "default": {"action": action},
+        }
+        for client, action in actions.items()
+    ]
+    return policy("MeshTrafficPermission", name, from_=entries)

@@ -1,0 +1,17 @@
+"""Unit tests of raftmesh/cli/resources/export.py."""
+
+from __future__ import annotations
+
+from raftmesh.cli.resources.export import arrange_documents, choose
+from tests.support.cli.resources.export import MTLS
+
+
+def test_kinds_that_are_unknown_here_are_named() -> None:
+    served = {"resources": [{"name": "TrafficRoute"}, {"name": "Mesh", "includeInFederation": True}]}
+    chosen = choose(served, "federation", False)
+    assert ([kind.name for kind in chosen.kinds], chosen.unknown) == (["Mesh"], ["TrafficRoute"])
+
+
+def test_a_builtin_authority_without_its_secrets_stays() -> None:
+    mesh = {"type": "Mesh", "name": "m", "mtls": MTLS}
+    assert arrange_documents([mesh], "federation")[0]["mtls"] == MTLS

@@ -1,0 +1,23 @@
+"""Unit tests of cp/api/requests/cors.py."""
+
+from __future__ import annotations
+
+import pytest
+
+from cp.api.requests.cors import Cors
+
+
+@pytest.mark.parametrize(
+    ("entry", "origin", "allowed"),
+    [
+        ("https://mesh.example.com", "https://mesh.example.com", True),
+        ("https://mesh.example.com", "https://meshXexample.com", False),
+        (r"https://mesh\.example\.com", "https://mesh.example.com", True),
+        ("https://.*.example.com", "https://a.b.example.com", True),
+        ("https://.*.example.com", "https://evilXexample.com", False),
+        ("https://[a.b]+.example.com", "https://a.b.example.com", True),
+        (".*", "https://anything", True),
+    ],
+)
+def test_dots_of_allowed_origins_are_dots(entry: str, origin: str, allowed: bool) -> None:
+    assert Cors([entry]).allows(origin) == allowed

@@ -1,0 +1,18 @@
+"""Unit tests of cp/net/address_limit.py."""
+
+from __future__ import annotations
+
+from cp.net.address_limit import PerAddress
+
+
+def test_an_address_gets_back_what_it_closed() -> None:
+    connections = PerAddress(1, "a.setting")
+    assert [connections.open(address) for address in ("a", "a", "b")] == [True, False, True]
+    connections.close("a")
+    assert connections.open("a")
+
+
+def test_a_client_has_all_addresses_of_its_ipv6_network() -> None:
+    connections = PerAddress(1, "a.setting")
+    addresses = ("2001:db8::1", "2001:db8::ffff", "2001:db8:0:1::1", "::ffff:10.0.0.1", "10.0.0.1")
+    assert [connections.open(address) for address in addresses] == [True, False, True, True, False]

@@ -1,0 +1,22 @@
+"""Unit tests of cp/proxies/server/token_renewal.py."""
+
+from __future__ import annotations
+
+from cp.proxies.lifecycle.presence import THIS_VERSION, belongs_to_proxy
+from cp.proxies.server.token_renewal import _with_expiry
+from mesh.documents.codec import decode_value
+from mesh.kinds.observability.insights import DataplaneInsight
+from mesh.resource import Resource
+from raftstore.types import Put
+
+
+def test_a_renewal_right_after_the_registration_leaves_the_dataplane_to_its_proxy() -> None:
+    metadata = {"credential": {"id": "t", "expires": 100, "renewedFor": 60}}
+    spec = DataplaneInsight(metadata=metadata, registered_version=THIS_VERSION)
+    insight = Resource("DataplaneInsight", "default", "web-1", spec=spec, version=7)
+    txn = _with_expiry(insight, "t", 160)
+    assert txn is not None
+    (put,) = txn.writes
+    assert isinstance(put, Put)
+    renewed = decode_value(insight.key, put.value, 8, 0, 0)
+    assert belongs_to_proxy(Resource("Dataplane", "default", "web-1", version=7), renewed)

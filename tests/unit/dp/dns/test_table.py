@@ -1,0 +1,14 @@
+"""Unit tests of dp/dns/table.py."""
+
+from __future__ import annotations
+
+import pytest
+
+from dp.dns.table import read
+
+
+def test_invalid_tables() -> None:
+    assert len(read(b'{"records": [{"name": "a.mesh."}]}')) == 1
+    for record in ('{"name": "a..mesh"}', '{"name": "a", "ips": ["240.0.0.999"]}', '{"name": 1}'):
+        with pytest.raises(ValueError):
+            read(f'{{"records": [{record}]}}'.encode())

@@ -1,0 +1,29 @@
+"""Unit tests of dp/logs/pipe.py."""
+
+from __future__ import annotations
+
+import pytest
+
+from dp.logs.pipe import Entry, Lines, entry_of
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        (b'{"address":"10.0.0.9:5000","message":"text\\n"}', Entry("10.0.0.9:5000", b"text\n")),
+        (
+            b'{"address":"10.0.0.9:5000","message":{"b":"<a>","a":1}}',
+            Entry("10.0.0.9:5000", b'{"a":1,"b":"\\u003ca\\u003e"}\n'),
+        ),
+        (b"10.0.0.9:5000;old; form", Entry("10.0.0.9:5000", b"old; form\n")),
+        (b"neither", None),
+    ],
+)
+def test_entries_of_either_policy(line: bytes, expected: Entry | None) -> None:
+    assert entry_of(line) == expected
+
+
+def test_lines_may_come_in_parts() -> None:
+    lines = Lines()
+    assert list(lines.feed(b"one\ntw")) == [b"one"]
+    assert list(lines.feed(b"o\n\nthree\n")) == [b"two", b"three"]

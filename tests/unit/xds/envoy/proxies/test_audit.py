@@ -1,0 +1,44 @@
+"""Unit tests of xds/envoy/proxies/audit.py."""
+
+from __future__ import annotations
+
+from tests.support.xds.envoy.audit import API, changed, snapshot_of, world
+from tests.support.xds.envoy.worlds import (
+    mesh,
+    node,
+    view_of,
+)
+from xds.envoy.proxies.audit import Difference, audit, copy_held
+from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.types import CLUSTER
+
+
+def test_what_followed_every_event_equals_a_build_from_scratch() -> None:
+    view = world()
+    source = DerivedConfigSource(view)
+    stream = source.connect(node("web"), lambda deltas: None)
+    view, changes = changed(view)
+    source.advance(view, changes)
+    snapshot = stream.snapshot()
+    assert snapshot is not None
+    assert audit(view, node("web"), "", copy_held(snapshot)) == []
+
+
+def test_each_way_to_be_wrong_is_named() -> None:
+    view = world()
+    have = {type_url: dict(of_type) for type_url, of_type in snapshot_of(DerivedConfigSource(view)).items()}
+    clusters = have[CLUSTER]
+    stale = snapshot_of(DerivedConfigSource(changed(view)[0]))[CLUSTER][API]
+    clusters["ghost"] = stale._replace(name="ghost")
+    clusters[API] = stale
+    lost = next(name for name in clusters if name.startswith("localhost"))
+    del clusters[lost]
+    assert audit(view, node("web"), "", have) == [
+        Difference(CLUSTER, API, "stale"),
+        Difference(CLUSTER, "ghost", "left over"),
+        Difference(CLUSTER, lost, "missing"),
+    ]
+
+
+def test_a_proxy_whose_dataplane_is_gone_is_not_judged() -> None:
+    assert audit(view_of([mesh()]), node("web"), "", {}) is None
