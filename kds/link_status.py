@@ -12,7 +12,7 @@ from collections.abc import Iterable
 import msgspec
 
 from mesh.reader import Reader
-from mesh.records import CONFIRMATION, ZONE_HOLDER, ZONE_PERMISSIONS, ZONE_WITHOUT_TOKEN
+from mesh.records import CONFIRMATION, ZONE_HOLDER, ZONE_PERMISSIONS
 from mesh.records.links import KEY_CHARS_MAX, Allowed, Held, Holder, LinkStatus
 from mesh.records.permissions import Permissions
 from mesh.records.record import Record
@@ -75,10 +75,7 @@ def holder_of(reader: Reader, zone: str) -> Holder:
 
 def permissions_of(reader: Reader, zone: str) -> Permissions:
     """Return the permissions of a zone, which need not exist."""
-    permissions = ZONE_PERMISSIONS.get(reader, zone) or _DEFAULT_PERMISSIONS
-    if ZONE_WITHOUT_TOKEN.stored(reader, zone) is None:
-        return permissions
-    return msgspec.structs.replace(permissions, without_token=True)
+    return ZONE_PERMISSIONS.get(reader, zone) or _DEFAULT_PERMISSIONS
 
 
 def read_allowed(view: View, zone: str, record: Record[Allowed] = CONFIRMATION) -> Allowed:

@@ -15,7 +15,7 @@ After a restore of Global (ADR 69), more zones wait:
 
 | the zone | gets nothing until |
 |---|---|
-| runs Kuma or an earlier release | the operator confirms. Global takes the resources of a zone of Kuma meanwhile |
+| runs Kuma | the operator confirms. Global takes the resources of a zone of Kuma meanwhile |
 | reports that its permissions were changed after the backup | the operator confirms |
 | is new | Global has caught up with all other zones, or the operator confirms |
 """
@@ -26,8 +26,6 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import datetime
 from urllib.parse import unquote
-
-import msgspec
 
 from kds.kuma import messages
 from kds.kuma.kinds import FROM_ZONES
@@ -60,17 +58,6 @@ def takeover_of(reader: Reader, zone: str) -> Takeover | None:
     if (takeover := ZONE_TAKEOVER.get(reader, zone)) is not None:
         return takeover
     return CONFIRMED if ZONE_INSIGHT.get(reader, "", zone) is not None else None
-
-
-def is_of_earlier_release(reader: Reader, zone: str) -> bool:
-    """Return whether a zone was served before there were takeovers, when every zone got the private keys for tokens."""
-    takeover = takeover_of(reader, zone)
-    return takeover is not None and (takeover.earlier_release or ZONE_TAKEOVER.stored(reader, zone) is None)
-
-
-def confirm_takeover(reader: Reader, zone: str, *, restored: bool = False) -> Takeover:
-    """Return the record of a zone that is taken over."""
-    return Takeover("confirmed", restored=restored, earlier_release=is_of_earlier_release(reader, zone))
 
 
 def zones_ahead(view: View) -> list[str]:
@@ -222,8 +209,7 @@ class Takeovers:
                 or is_current(view, key)
             ):
                 return
-            takeover = confirm_takeover(view, zone, restored=bool(why) or not _was_served(view, zone))
-            takeover = msgspec.structs.replace(takeover, found=why)
+            takeover = Takeover("confirmed", why, restored=bool(why) or not _was_served(view, zone))
             put, precondition = put_of(ZONE_TAKEOVER.resource(takeover, zone)), require_unchanged(view, key)
             cause = f"zone {zone} connects to a restored Global"
             await submit_and_wait(

@@ -6,10 +6,9 @@ from raftstore.errors import WrongDataDir
 
 # The same as `version` in pyproject.toml.
 RELEASE = "0.2.0"
-# The newest cluster version that this build supports. It supports all older ones.
-VERSION = 2
-# The release that states neither its name nor its version, and the version that it supports.
-FIRST_RELEASE, FIRST_VERSION = "0.1.0", 1
+# The newest and the oldest cluster version that this build supports (ADR 177).
+VERSION = 3
+OLDEST_VERSION = 2
 
 
 class TooOld(WrongDataDir):
@@ -22,4 +21,14 @@ def check_supported(version: int, what: str) -> None:
         raise TooOld(
             f"{what} is at cluster version {version}, and raftmesh {RELEASE} supports versions up to {VERSION}: "
             "run a newer release; to go back, restore a backup from before `raftmesh cluster finish-upgrade`"
+        )
+
+
+def check_not_obsolete(version: int, what: str) -> None:
+    """Raise WrongDataDir if `what` has a cluster version that this build no longer supports."""
+    if version < OLDEST_VERSION:
+        raise WrongDataDir(
+            f"{what} is at cluster version {version}, and raftmesh {RELEASE} needs at least version "
+            f"{OLDEST_VERSION}: run that cluster with the build of commit d1564a98, run "
+            "`raftmesh cluster finish-upgrade`, and then upgrade to this release"
         )

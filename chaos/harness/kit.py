@@ -21,7 +21,7 @@ from chaos.processes.clocks import AHEAD_S, WallClock
 
 ROOT = Path(__file__).parents[2]
 DIRECTORY = Path(os.environ.get("OUTAGES_KIT", ROOT / "run" / "outages"))
-FORMER = "876d6bc1"  # the last commit before replicas agreed on a version
+FORMER = "d1564a98"  # the oldest build from which an upgrade is supported (ADR 177)
 FORMER_ENVOY = "1.39.3"
 
 

@@ -30,7 +30,6 @@ from cp.write.provisioning import Absent, Need
 from mesh.admission.defaults import default_access, default_mesh, hostname_generators
 from mesh.documents.codec import to_document
 from mesh.documents.ownership import SOURCE_KIND
-from mesh.features import Feature
 from mesh.kinds.mesh import MESH
 from mesh.kinds.security.accessrole import ACCESS_ROLE_BINDING
 from mesh.kinds.security.secrets import GLOBAL_SECRET
@@ -69,7 +68,7 @@ def provided_by(config: Config, external_roots: Absent = lambda reader, mesh: ()
             yield from external_roots(reader, mesh)
         if mesh and config.mode == "zone":
             yield from identity_cas(reader, mesh, config.multizone.zone.name)
-        if is_federated(config, reader) and Feature.LOCAL_SIGNING_KEYS.is_enabled(reader):
+        if is_federated(config, reader):
             yield from _local_key(config, reader, mesh)
 
     return absent

@@ -31,7 +31,6 @@ from kds.link_status import epoch_of
 from mesh.admission.admit import complete
 from mesh.admission.labels import ControlPlane
 from mesh.documents.codec import encode_value
-from mesh.features import Feature
 from mesh.hostnames import SELECTORS
 from mesh.kinds.common import EmptySpec
 from mesh.kinds.mesh import MESH
@@ -320,11 +319,6 @@ class Generators:
         if found.failed:
             self.failures[stored.key] = (
                 f"the services of the mesh {found.failed[0]} cannot be derived; the previous ones remain in effect"
-            )
-        elif found.left_out:
-            refusal = Feature.ZONE_SERVICES.refusal(self._view)
-            self.failures[stored.key] = (
-                f"availableServices: {found.left_out} services have no room; {refusal}"
             )
         kept = (each for each in stored.spec.available_services if each.mesh in found.failed)
         services = (*found.services, *kept)

@@ -17,7 +17,6 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from mesh.admission.labels import ZONE_INGRESS_LISTENER
-from mesh.features import Feature
 from mesh.kinds.mesh import MESH
 from mesh.kinds.observability.insights import ZONE_INGRESS_INSIGHT
 from mesh.kinds.proxies.dataplane import DATAPLANE
@@ -46,13 +45,11 @@ _ALWAYS = frozenset({SERVICE_TAG, PROTOCOL_TAG, ZONE_TAG})
 class Offers(NamedTuple):
     """services: those for a ZoneIngress. apart: the meshes that have ZoneServices, or are to get them.
 
-    left_out: how many sets of tags have no room, while the cluster version does not allow ZoneServices.
     failed: the meshes whose services cannot be derived; the stored ones stay.
     """
 
     services: tuple[AvailableService, ...]
     apart: tuple[str, ...]
-    left_out: int
     failed: tuple[str, ...]
 
 
@@ -98,7 +95,7 @@ def all_services(ctx: Context) -> Offers:
     inline = [each.services for each in by_mesh.values()]
     failed = tuple(mesh for mesh, each in by_mesh.items() if each.has_failed)
     services = fitting_offers(inline, OFFERS_BYTES_MAX)
-    return Offers(services, apart, 0 if apart else sum(map(len, inline)) - len(services), failed)
+    return Offers(services, apart, failed)
 
 
 @derivation
@@ -106,12 +103,11 @@ def _meshes_apart(ctx: Context) -> tuple[str, ...]:
     """The meshes that have ZoneServices, and the largest ones of the others if these exceed a ZoneIngress."""
     meshes = [mesh for mesh in _meshes(ctx) if _has_parts(ctx, mesh)]
     size = 0
-    if Feature.ZONE_SERVICES.is_enabled(ctx):
-        for own, mesh in sorted(
-            (_of_mesh(ctx, mesh).size, mesh) for mesh in _meshes(ctx) if mesh not in meshes
-        ):
-            size += own
-            meshes += [mesh] if size > INLINE_BYTES_MAX else []
+    inline = sorted((_of_mesh(ctx, mesh).size, mesh) for mesh in _meshes(ctx) if mesh not in meshes)
+    for mesh_size, mesh in inline:
+        size += mesh_size
+        if size > INLINE_BYTES_MAX:
+            meshes.append(mesh)
     return tuple(sorted(meshes))
 
 
@@ -218,7 +214,7 @@ def is_served(ctx: Context, kind: str, mesh: str, name: str) -> bool:
     Nothing is known about an address that no ingress has as its own, such as that of a load balancer.
     """
     resource = ctx.get(kind, mesh, name)
-    if resource is None or not Feature.SERVING_LABEL.is_enabled(ctx):
+    if resource is None:
         return True
     if kind == "ZoneIngress":
         networking = resource.spec.networking

@@ -41,7 +41,6 @@ from mesh.analysis.diagnostic import CODES
 from mesh.confinement.format_syntax import format_errors
 from mesh.documents.json_form import plain
 from mesh.errors import FieldError
-from mesh.features import Feature
 from mesh.kinds.security.meshopa import KIND as MESH_OPA
 from mesh.kinds.security.meshopa import is_sandboxed
 from mesh.kinds.security.revoked_instances import REVOKED_INSTANCES_MAX, parse_instances, revocation_list_name
@@ -53,8 +52,7 @@ from mesh.policy.proxyless import mesh_refusal
 from mesh.proxies.external_access import is_unreachable
 from mesh.reader import Reader
 from mesh.records import IDENTITY_ARRIVALS, ZONE_REMOVAL
-from mesh.records.loading import loading_of
-from mesh.registry import POLICY_KINDS, policies_with
+from mesh.registry import POLICY_KINDS
 from mesh.resource import PROXYLESS, Resource, is_proxyless
 from mesh.view import View
 from mesh.work import spend
@@ -95,23 +93,8 @@ def _format_errors(plan: WriteContext, update: RequestedUpdate) -> Iterable[Fiel
     return islice(format_errors(update.resource.kind, plain(update.resource.spec)), ERRORS_MAX)
 
 
-def _loading_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
-    """Find what an older replica would ignore."""
-    resource, refusal = update.resource, Feature.ON_DEMAND.refusal(plan.view)
-    if refusal and resource.kind == "Mesh" and resource.spec.loading == "OnDemand":
-        yield FieldError("networking.outbound.loading", refusal)
-    elif refusal and resource.kind == "Dataplane" and loading_of(resource, None) == "OnDemand":
-        yield FieldError("networking.transparentProxying.loading", refusal)
-
-
-def _new_policy_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
-    """Find a policy whose kind an older replica does not know."""
-    if refusal := Feature.REQUEST_POLICIES.refusal(plan.view):
-        yield FieldError("type", refusal)
-
-
 def _proxyless_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
-    """Find a label that an older replica would ignore, and a new proxyless workload in a mesh that admits none."""
+    """Find an invalid label, and a new proxyless workload in a mesh that admits none."""
     resource, field = update.resource, f'labels["{PROXYLESS}"]'
     if resource.labels.get(PROXYLESS, "false") == "false":
         return
@@ -119,17 +102,8 @@ def _proxyless_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[F
     is_new = update.previous is None or not is_proxyless(update.previous.labels)
     if not is_proxyless(resource.labels):
         yield FieldError(field, 'must be "true" or "false"')
-    elif (refusal := Feature.PROXYLESS.refusal(plan.view)) or (
-        resource.kind == "Dataplane" and is_new and (refusal := mesh_refusal(mesh))
-    ):
+    elif resource.kind == "Dataplane" and is_new and (refusal := mesh_refusal(mesh)):
         yield FieldError(field, refusal)
-
-
-def _role_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
-    """Find what an older replica could not read."""
-    for number, rule in enumerate(update.resource.spec.rules):
-        if "TAP" in rule.access and (refusal := Feature.TAP.refusal(plan.view)):
-            yield FieldError(f"rules[{number}].access", refusal)
 
 
 def _revocation_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
@@ -279,14 +253,11 @@ def with_warnings(results: Iterable[Result], after: View, *, is_single: bool = F
 VALIDATE: Hooks[Callable[[WriteContext, RequestedUpdate], Iterable[FieldError]]] = Hooks(
     ("Mesh", _mesh_errors),
     ("Mesh", _mode_errors),
-    (("Mesh", "Dataplane"), _loading_errors),
     (("Mesh", "Dataplane"), _proxyless_errors),
     ("MeshProxyPatch", _patch_errors),
     (POLICY_KINDS, _format_errors),
-    ("AccessRole", _role_errors),
     ("Secret", _revocation_errors),
     (("Mesh", *POLICY_KINDS), binding.label_errors),
-    (policies_with(lambda kind: not kind.in_kumactl), _new_policy_errors),
 )
 VALIDATE_DELETE: Hooks[Callable[[Resource, Reader], Iterable[FieldError]]] = Hooks(
     ("Secret", validate_delete)

@@ -30,7 +30,6 @@ from cp.zones.link_target import expiry_of
 from kds.events.renewal import NOT_RENEWABLE, Renewed
 from kds.link_status import permissions_of
 from kds.port import CallRefused
-from kds.takeover import is_of_earlier_release
 from mesh.records import LINK_POSITION
 from xds.config_source import AdmittedHeaders
 
@@ -104,13 +103,13 @@ class ZoneAdmission:
         """Return whether a zone that speaks Kuma's protocol gets the private keys for dataplane tokens.
 
         Any client can speak it. So unless the operator has decided, the zone must be known to run Kuma: it needs no
-        token or got the keys from an earlier release, and has never used the protocol of raftmesh.
+        token, and has never used the protocol of raftmesh.
         """
         view = self._live.view
         permissions = permissions_of(view, zone)
         if permissions.signing_keys is not None:
             return permissions.signing_keys
-        is_kuma = permissions.without_token or not self._is_required or is_of_earlier_release(view, zone)
+        is_kuma = permissions.without_token or not self._is_required
         return is_kuma and LINK_POSITION.stored(view, zone) is None
 
     def _check(self, zone: str, token: str, is_open: bool) -> None:

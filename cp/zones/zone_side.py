@@ -47,7 +47,6 @@ from kds.kuma.proxy_requests import QUERY_PREFIX, CannotInspect
 from kds.link_status import newly_held, urgent
 from kds.port import CallRefused
 from mesh.documents.codec import to_document
-from mesh.features import Feature
 from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.kinds.zone import ZoneInsight
 from mesh.records import CONFIRMATION, GLOBAL_LINK, LINK_STATUS
@@ -135,7 +134,7 @@ class ZoneSide:
         keys = (GLOBAL_LINK.key(), ("GlobalSecret", "", TOKEN))
         versions = tuple(found.version if (found := view.get(*key)) is not None else 0 for key in keys)
         needs_lists = self._session is not None and self._session.needs_lists
-        return versions, needs_lists, Feature.ZONE_IDENTITY.is_enabled(view)
+        return versions, needs_lists
 
     async def _lead(self, wanted: Hashable) -> None:
         """Connect, and report, for as long as the link is wanted in this form."""
@@ -163,7 +162,7 @@ class ZoneSide:
         backoff = Backoff(RETRY_S_MIN, RETRY_S_MAX)
         while True:
             view = self._live.view
-            if Feature.ZONE_IDENTITY.is_enabled(view) and GLOBAL_SECRET.get(view, "", CLUSTER_KEY) is None:
+            if GLOBAL_SECRET.get(view, "", CLUSTER_KEY) is None:
                 await self._keep_secret(CLUSTER_KEY, secrets.token_hex(32), "the zone connects to Global")
             try:
                 target = await asyncio.to_thread(link_target, self._config, self._live.view)

@@ -24,7 +24,7 @@ _FIRST_INDEX = 2
 
 
 def examine(path: Path) -> tuple[Holds, str]:
-    """Return what a directory holds, and for MEMBER the id of its cluster. Raises DiskFailed, TooOld."""
+    """Return what a directory holds, and for MEMBER the id of its cluster. Raises DiskFailed, WrongDataDir."""
     try:
         meta = read_meta(path)
         if meta is None and any(any((path / name).glob("*")) for name in ("wal", "snapshots")):

@@ -116,8 +116,6 @@ ZONE_HOLDER = Record("zone-link-holder.", Holder, deleted_with_zone=True)
 ZONE_TAKEOVER = Record("zone-link-takeover.", Takeover, deleted_with_zone=True)
 # By zone: written by `raftmesh zone allow` (mesh/records/permissions.py).
 ZONE_PERMISSIONS = Record("zone-link-permissions.", Permissions, cached=1024)
-# By zone: earlier releases wrote this instead. The zone needs no token, from any address.
-ZONE_WITHOUT_TOKEN = Record("zone-link-without-token.", bool)
 # By zone: the Zone was deleted, and what came from it is still to be removed (cp/zones/removal.py).
 ZONE_REMOVAL = Record("zone-removal.", str)
 # By node id: the port at which a replica serves zones.

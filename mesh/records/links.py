@@ -160,13 +160,12 @@ class Position(Struct, frozen=True, omit_defaults=True):
 class Takeover(Struct, frozen=True, omit_defaults=True):
     """state: "refused" lasts until the operator confirms; "unknown" until the zone tells. found: a clause.
 
-    restored: the zone waits because Global was restored. earlier_release: see kds.takeover.is_of_earlier_release.
+    restored: the zone waits because Global was restored.
     """
 
     state: Literal["confirmed", "refused", "unknown"]
     found: str = ""
     restored: bool = False
-    earlier_release: bool = False
 
 
 class GlobalLink(Struct, frozen=True, omit_defaults=True, rename="camel"):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 from typing import NamedTuple
 
-from mesh.features import Feature
 from mesh.kinds.common import Loading
 from mesh.kinds.mesh import MESH, Mesh
 from mesh.kinds.proxies.dataplane import Dataplane
@@ -51,10 +50,9 @@ def loading_of(dataplane: Resource[Dataplane], mesh: Resource[Mesh] | None) -> L
 
 
 def is_on_demand(reader: Reader, dataplane: Resource[Dataplane]) -> bool:
-    """Return whether a proxy is to load its destinations on demand. A copy from Global may say so before this cluster
-    has finished its upgrade."""
+    """Return whether a proxy is to load its destinations on demand."""
     loading = loading_of(dataplane, MESH.get(reader, "", dataplane.mesh))
-    return loading == "OnDemand" and Feature.ON_DEMAND.is_enabled(reader)
+    return loading == "OnDemand"
 
 
 def caller_of(dataplane: Resource[Dataplane]) -> Caller:

@@ -44,12 +44,6 @@ class Permissions(Struct, frozen=True, rename="camel"):
     max_resources: Annotated[int, Meta(ge=1, le=1 << 40)] = 100_000
     max_bytes: Annotated[int, Meta(ge=1, le=1 << 40)] = 256 << 20
 
-    def is_unknown_to_first_release(self, before: Permissions) -> bool:
-        """Whether release 0.1.0 would grant more than these permissions, or refuse a zone that they newly admit. It
-        grants whatever else they can allow."""
-        is_limited = bool(self.networks or self.meshes or self.own_secrets) or self.signing_keys is False
-        return is_limited or (self.without_token and not before.without_token)
-
     def allows_address(self, address: str) -> bool:
         """Return whether the zone may connect from an IP address; "" stands for an unknown one."""
         if not self.networks:

@@ -24,7 +24,7 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from raftstore.build import FIRST_VERSION, check_supported
+from raftstore.build import OLDEST_VERSION, check_not_obsolete, check_supported
 from raftstore.errors import Corrupt, DataDirInUse, WrongDataDir
 from raftstore.private_files import sync_dir
 
@@ -44,7 +44,7 @@ class Meta:
 
     cluster_id: str
     node_id: str
-    format: int = FIRST_VERSION
+    format: int = OLDEST_VERSION
     recovering: bool = False
 
 
@@ -65,6 +65,8 @@ class DataDir:
         Raises DataDirInUse, WrongDataDir, Corrupt (unreadable meta.json), OSError.
         """
         path = Path(path)
+        # Taking the lock writes to the directory, and one of an unsupported version must stay untouched.
+        read_meta(path)
         _make(path, 0o700)
         lock = _take_lock(path)
         try:
@@ -154,6 +156,7 @@ def read_meta(path: Path | str) -> Meta | None:
     try:
         data = json.loads(file.read_bytes())
         check_supported(data["format"], str(path))
+        check_not_obsolete(data["format"], str(path))
         return Meta(str(data["cluster_id"]), str(data["node_id"]), data["format"], bool(data["recovering"]))
     except FileNotFoundError:
         return None

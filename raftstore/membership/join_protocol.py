@@ -166,7 +166,7 @@ def check_request(request: Mapping[str, Any], grant: Grant | None, now_ms: int) 
 
 def check_version(request: Mapping[str, Any], cluster_version: int) -> None:
     """Raise Refused unless the build that sent a request supports the cluster version."""
-    newest = request.get("version", build.FIRST_VERSION)
+    newest = request.get("version")
     if type(newest) is not int or newest < cluster_version:
         raise Refused(
             f"the new replica supports cluster versions up to {newest!r:.20}, and the cluster is at version "

@@ -6,8 +6,7 @@ connects again, with back-off and jitter. Both sides begin with one hello frame:
     {"protocol": the cluster version, "cluster": id, "node": id of the sender, "to": id of the expected peer (client
      side only), "release": of the sender's build, "version": the newest cluster version that it supports}
 
-It also has "queries": true if the sender knows the frames of raftstore/replica/queries.py; older releases would
-disconnect at one.
+It also has "queries": true, without which a build of cluster version 2 sends no worker queries to the sender.
 
 The certificate identifies a replica (raftstore/net/certificates.py), and the hello must match it. A connection is
 refused, with one log line that names the reason, if the certificate is not issued by the cluster's CA, if the
@@ -35,7 +34,7 @@ from typing import Any, Protocol, cast
 
 from raftstore import build, limits
 from raftstore.driver.interface import Address as Address
-from raftstore.errors import StoreError
+from raftstore.errors import StoreError, WrongDataDir
 from raftstore.net.certificates import BadCertificate, peer_identity
 from raftstore.net.frames import FrameDecoder, FrameError, Value, encode
 from raftstore.net.slots import Slots
@@ -82,7 +81,6 @@ class Link(asyncio.Protocol):
         self.expected = expected  # the peer that this replica connects to
         self.peer: str | None = None  # set after a valid hello
         self.claimed: str | None = None  # the node id of the certificate
-        self.answers_queries = False
         self.build = ("", 0)  # the release of the peer, and the newest cluster version that it supports
         self.received_at = self.sent_at = 0.0
         self.closed = asyncio.Event()
@@ -166,7 +164,6 @@ class Link(asyncio.Protocol):
                 return False
             self._decoder.bytes_max = limits.PEER_FRAME_BYTES_MAX
             self.peer = self.claimed
-            self.answers_queries = isinstance(value, dict) and value.get("queries") is True
             self._owner.up(self)
         elif not self._owner.is_live(self):
             return False
@@ -193,7 +190,8 @@ class Transport:
         self._dialling: dict[str, asyncio.Task[None]] = {}
         self._socket: socket.socket | None = None
         self._slots: Slots[Link] = Slots(limits.HANDSHAKES_MAX, limits.HANDSHAKES_PER_ADDRESS_MAX)
-        self._version = build.FIRST_VERSION
+        self._version = build.OLDEST_VERSION
+        self.is_version_logged = False  # whether this replica has applied the record of the cluster version
         self._seen_at: dict[str, str] = {}  # peer to the host of its last connection
         self._throttled = ThrottledLog(log, self._loop.time)
 
@@ -252,10 +250,6 @@ class Transport:
 
     def connected(self, peer: str) -> bool:
         return peer in self._links
-
-    def answers_queries(self, peer: str) -> bool:
-        """Return whether `peer` is connected, and has announced that it does."""
-        return peer in self._links and self._links[peer].answers_queries
 
     def backlog_bytes(self, peer: str) -> int:
         """Bytes that are not sent yet because `peer` reads slowly; 0 if it is not connected."""
@@ -328,19 +322,22 @@ class Transport:
         return self._versions_error(value, link)
 
     def _versions_error(self, hello: Mapping[str, object], link: Link) -> str | None:
-        current, newest = hello["protocol"], hello.get("version", build.FIRST_VERSION)
-        if (
-            type(current) is not int
-            or type(newest) is not int
-            or not build.FIRST_VERSION <= current <= newest
-        ):
+        current, newest = hello["protocol"], hello.get("version")
+        if type(current) is not int or type(newest) is not int or not 0 < current <= newest:
             return f"it uses protocol {current!r:.20}, but supports cluster versions up to {newest!r:.20}"
-        link.build = f"{hello.get('release', build.FIRST_RELEASE)!s:.64}", newest
+        link.build = f"{hello.get('release', 'unknown')!s:.64}", newest
         try:
             build.check_supported(current, f"the cluster, according to {link.claimed},")
         except build.TooOld as error:
             self.owner.fail(error)
             return str(error)
+        # An older build also announces version 1 while its log is empty. Only a replica that knows the
+        # cluster's version can rule out that the peer would send it an obsolete log.
+        if not self.is_version_logged:
+            try:
+                build.check_not_obsolete(current, "its log")
+            except WrongDataDir as error:
+                return str(error)
         return self._too_old(link)
 
     def _too_old(self, link: Link) -> str | None:

@@ -84,9 +84,9 @@ class Queries:
         return await self._wait(peer, number, limits.QUERY_PEER_S)
 
     def _send(self, peer: str, frame: tuple[object, ...]) -> bool:
-        """Send, unless the peer would not understand it, or Raft needs the link's capacity."""
+        """Send, unless the peer is not connected, or Raft needs the link's capacity."""
         transport = self._transport
-        if transport is None or not transport.answers_queries(peer):
+        if transport is None or not transport.connected(peer):
             return False
         if transport.backlog_bytes(peer) > limits.QUERY_BACKLOG_BYTES_MAX:
             return False

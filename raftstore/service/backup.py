@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
 from raftstore import limits
+from raftstore.build import check_not_obsolete
 from raftstore.driver.asyncio_driver import paced
 from raftstore.errors import DiskFailed, WrongDataDir
 from raftstore.log.data_directory import DataDir
@@ -76,7 +77,10 @@ def read_backup(path: Path | str) -> Snapshot:
                 reader.feed(data)
     except OSError as error:
         raise DiskFailed(f"reading backup {path}: {error.strerror or error}") from error
-    return reader.finish()
+    snapshot = reader.finish()
+    # Only backups are checked. In a data directory, the log after an older snapshot raises the version.
+    check_not_obsolete(reader.cluster_version, str(path))
+    return snapshot
 
 
 def restore(

@@ -1,12 +1,12 @@
 """The cluster version: the oldest version that a replica must support to take part (ADR 71).
 
 One record of the log contains it. It is also the format of the data directory and of snapshots, and the protocol of
-the hello, because release 0.1.0 knows no cluster version but refuses other formats and protocols than 1.
+the hello, so that a build can refuse all of these before it reads a record.
 """
 
 from __future__ import annotations
 
-from raftstore.build import FIRST_VERSION
+from raftstore.build import OLDEST_VERSION
 from raftstore.state.membership_record import OWN_KIND
 from raftstore.state.records import State
 from raftstore.types import Key, Put
@@ -15,9 +15,9 @@ VERSION_KEY = Key(OWN_KIND, "", "version")
 
 
 def version_of(state: State) -> int:
-    """Return the cluster version of a state; 1 without a record."""
+    """Return the cluster version of a state; the oldest one until the first transaction sets it."""
     record = state.get(VERSION_KEY)
-    return FIRST_VERSION if record is None else int(record.value)
+    return OLDEST_VERSION if record is None else int(record.value)
 
 
 def put_version(version: int) -> Put:

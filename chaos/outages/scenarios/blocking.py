@@ -127,7 +127,7 @@ def _cpu_s(pid: int) -> float:
 
 async def _set_aside(replica: Replica) -> set[str] | None:
     """The names of the resources that a replica reports as set aside; None if it does not respond."""
-    answer = await replica.ask("GET", "/troubles")
+    answer = await replica.ask("GET", "/problems")
     if answer is None or answer.status != 200:
         return None
     return {each["name"] for each in answer.body["items"] if each["code"] == "set-aside"}

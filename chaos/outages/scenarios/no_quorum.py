@@ -130,7 +130,7 @@ async def no_quorum_with_short_certificates(rig: Rig) -> str:
     rig.check(not await _is_ready(survivor), "the survivor is ready")
     rig.check(reconnects <= 3, f"a proxy with one address reconnected {reconnects} times")
     rig.check("no quorum" in late.log(), "the runner of a new proxy does not say why it is not registered")
-    found = await cluster.call("GET", f"/troubles?mesh={MESH}")
+    found = await cluster.call("GET", f"/problems?mesh={MESH}")
     rig.check(not [each for each in found["items"] if "expir" in each["code"]], f"wrongly reported: {found}")
     await others[0].start()
     await traffic.served_by(server, late)

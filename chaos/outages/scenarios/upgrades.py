@@ -94,10 +94,10 @@ async def rolling_upgrade_and_back(rig: Rig) -> None:
         for replica in cluster.replicas:
             await _replace(rig, cluster, replica, program)
     await cluster.raftmesh("cluster", "finish-upgrade")
-    rig.check("Cluster version: 2" in await cluster.raftmesh("cluster", "status"), "the version did not rise")
-    await _is_refused(
-        rig, cluster, first, former, ("has format 2", "snapshot format 2", "it uses protocol 2")
-    )
+    status = await cluster.raftmesh("cluster", "status")
+    rig.check(f"Cluster version: {build.VERSION}" in status, "the version did not rise")
+    said = f"is at cluster version {build.VERSION}"
+    await _is_refused(rig, cluster, first, former, (said, said, "according to cp-"))
 
 
 @scenario(VersionsAgree)

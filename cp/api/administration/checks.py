@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import datetime
-import math
 import shutil
 import time
 from collections.abc import Iterable, Iterator, Mapping
@@ -43,15 +42,12 @@ from cp.write.denied_traffic import denies_everything, format_warning
 from kds.budget import EXCEEDED
 from kds.link_status import count_of, holder_of
 from kds.rules.sharing import list_withheld
-from kds.rules.token_keys import is_private
-from kds.takeover import is_of_earlier_release
 from mesh.admission import sizes
 from mesh.documents.codec import rfc3339
 from mesh.features import cluster_version
 from mesh.kinds.mesh import MESH
-from mesh.kinds.security.secrets import SECRET
 from mesh.reader import Reader
-from mesh.records import LINK_STATUS, ZONE_HOLDER, ZONE_WITHOUT_TOKEN
+from mesh.records import LINK_STATUS
 from mesh.records.links import LinkStatus
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
@@ -289,43 +285,25 @@ def _traffic(view: View) -> Iterable[Check]:
     ]
 
 
-def _admission_of_zones(config: Config, reader: Reader) -> Iterator[Check]:
+def _admission_of_zones(config: Config) -> Iterator[Check]:
     gets = "gets the keys and CAs of all meshes"
     if config.multizone.global_.kds.auth.type == "none":
         remedy = "remove the setting, and use `raftmesh zone token` or `raftmesh zone allow` for each zone"
         text = f"multizone.global.kds.auth.type is none: anyone who can reach the KDS port {gets}; {remedy}"
         yield Check("zones", "warning", text)
-    for zone in ZONE_WITHOUT_TOKEN.suffixes(reader):
-        address = holder_of(reader, zone).address
-        remedy = f"run `raftmesh zone allow {zone} --without-token --from CIDR`"
-        remedy += f"; it last connected from {address}" if address else ""
-        text = f"zone {zone} may connect without a token from any address: anyone who knows its name {gets}; {remedy}"
-        yield Check("zones", "warning", text)
 
 
 def _keys_of_zones(reader: Reader) -> Iterator[Check]:
-    """Private keys that a zone of Kuma lacks, and those that an earlier release has sent to zones of raftmesh."""
-    sent_until_ms = 0.0
+    """Report the Kuma zones that lack a private signing key."""
     for link in LINK_STATUS.values(reader):
         if reason := next((each.reason for each in link.problems if "--signing-keys" in each.reason), ""):
             yield Check("zones", "warning", f"zone {link.zone} lacks a signing key: {reason}")
-        if link.protocol == "events" and is_of_earlier_release(reader, link.zone):
-            first = ZONE_HOLDER.stored(reader, link.zone)  # since its first connection to this release
-            sent_until_ms = max(sent_until_ms, first.created_ms if first is not None else math.inf)
-    keys = [each for each in SECRET.list(reader) if is_private(each) and each.modified_ms < sent_until_ms]
-    if meshes := sorted({each.mesh for each in keys}):
-        text = (
-            f"an earlier release sent the private keys for dataplane tokens of the meshes {', '.join(meshes[:20])} to "
-            "all zones, each of which could sign tokens for the others; rotate these keys "
-            "(`raftmesh docs operations/zones`)"
-        )
-        yield Check("zones", "warning", text)
 
 
 def link_checks(config: Config, reader: View) -> Iterator[Check]:
     """Yield whether the links between zones and Global need attention."""
     if config.mode == "global":
-        yield from _admission_of_zones(config, reader)
+        yield from _admission_of_zones(config)
         yield from _keys_of_zones(reader)
     for link in known_links(config, reader):
         if refused := why_waiting(reader, link.zone) or (link.connected and link.notice):

@@ -20,7 +20,7 @@ from cp.api.schemas import DURATION, FLAG, TEXT, array, describe_media, obj, one
 from cp.auth.issued.records import record_of
 from cp.auth.proxy_binding import bound_claims, grants, services_of
 from cp.auth.proxy_claims import GATEWAY, IN_ZONE
-from cp.auth.ready_roles import group_errors, is_limited
+from cp.auth.ready_roles import group_errors
 from cp.auth.rights import Right, Scope
 from cp.auth.tokens import (
     CLAIMS_BYTES_MAX,
@@ -35,7 +35,7 @@ from cp.auth.tokens import (
     user_claims,
     zone_claims,
 )
-from cp.auth.users import AUTHENTICATED, User, own_meshes
+from cp.auth.users import AUTHENTICATED, User
 from cp.enrollment.join_tokens import (
     NAME_PREFIX,
     TOKEN_VALID_S,
@@ -52,7 +52,6 @@ from cp.net.request_body import read_object
 from cp.runtime.settings.federation import is_federated
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid
-from mesh.features import Feature
 from mesh.formats.durations import parse_lifetime_s
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR, ZONE_PROXY_TYPES
 from mesh.resource import Resource
@@ -132,7 +131,6 @@ async def issue_join_token(request: web.Request, context: Context) -> web.Respon
     user = user_of(request, context)
     if config.mode == "global":
         raise Problem(400, TITLE, "a zone counts the uses of a join token; generate it in the proxies' zone")
-    _require(Feature.JOIN_TOKENS, context)
     body = _Body(await read_object(request, INVALID))
     valid_s, token_valid_s = body.duration("validFor"), body.duration("tokenValidFor")
     uses, prefix = body.count("uses", USES_MAX), body.matching("namePrefix", NAME_PREFIX)
@@ -217,8 +215,6 @@ async def issue_user_token(request: web.Request, context: Context) -> web.Respon
     body.check()
     holder = User(name, (*(groups or ()), AUTHENTICATED))
     context.access.authorize_user_token(user, holder)
-    if is_limited(holder) or own_meshes(holder) is not None:
-        _require(Feature.READY_ROLES, context)
     return await _token_response(request, context, USER, user_claims(name, groups or ()), valid_s)
 
 
@@ -269,20 +265,7 @@ def requested_claims(body: _Body, user: User, context: Context) -> dict[str, Any
     context.access.authorize_token(
         user, "GENERATE_DATAPLANE_TOKEN", claims["Mesh"], grants(claims), claims["Name"]
     )
-    for feature, is_used in (
-        (Feature.BOUND_TOKENS, dataplane is not None),
-        (Feature.TOKENS_OF_ONE_ZONE, IN_ZONE in claims),
-        (Feature.GATEWAY_TOKENS, kind == GATEWAY),
-    ):
-        if is_used:
-            _require(feature, context)
     return claims
-
-
-def _require(feature: Feature, context: Context) -> None:
-    """Raise Problem (409) while a replica may lack a feature."""
-    if reason := feature.refusal(synced_view(context).view):
-        raise Problem(409, TITLE, reason)
 
 
 async def issued_token(context: Context, keys: Keys, claims: dict[str, Any], valid_s: float) -> str:
@@ -305,10 +288,6 @@ async def _wait_for_key(context: Context, keys: Keys) -> None:
     live, clock = synced_view(context), asyncio.get_running_loop().time
     if keys != USER and is_federated(context.config, live.view):
         if not keys.shared_serials(live.view):
-            return
-        if not Feature.LOCAL_SIGNING_KEYS.is_enabled(live.view):
-            if not keys.exist(live.view):  # Global is upgraded, and keeps its private keys
-                _require(Feature.LOCAL_SIGNING_KEYS, context)
             return
         keys = keys.local
     elif keys.mesh:

@@ -20,7 +20,7 @@ from cp.net.request_body import read_object
 from cp.net.responses import json_response
 from cp.runtime.settings.federation import is_federated
 from cp.runtime.settings.schema import Config
-from cp.write.operations import DeleteOp, Expect, Operation, PutOp
+from cp.write.operations import Expect, Operation, PutOp
 from cp.zones.admission import is_zone_name
 from cp.zones.claims import is_connected, waiting_rival
 from kds.events.limits import PROBLEMS_MAX
@@ -34,9 +34,8 @@ from kds.link_status import (
     read_allowed,
 )
 from kds.rules.sharing import list_withheld
-from kds.takeover import confirm_takeover, takeover_of, why_refused
+from kds.takeover import CONFIRMED, takeover_of, why_refused
 from mesh.errors import FieldError
-from mesh.features import Feature
 from mesh.kinds.zone import ZONE
 from mesh.reader import Reader
 from mesh.records import (
@@ -46,7 +45,6 @@ from mesh.records import (
     ZONE_HOLDER,
     ZONE_PERMISSIONS,
     ZONE_TAKEOVER,
-    ZONE_WITHOUT_TOKEN,
 )
 from mesh.records.links import Holder, LinkStatus
 from mesh.records.links import Problem as LinkProblem
@@ -77,13 +75,6 @@ async def get_zone_link(request: web.Request, context: Context, zone: str) -> Js
 
 
 @route("PUT /zone-links/{zone}/confirmation", right=Right.OPERATE, tag="zones", body=_CONFIRMATION)
-@route(
-    "PUT /zone-links/{zone}/allowed-deletions",
-    right=Right.OPERATE,
-    tag="zones",
-    summary="The former name of `confirmation`",
-    body=_CONFIRMATION,
-)
 async def confirm_differences(request: web.Request, context: Context, zone: str) -> web.Response:
     """Confirm the differences that are held; without `kinds`, all of them."""
     body = await read_object(request)
@@ -125,18 +116,11 @@ async def change_permissions(request: web.Request, context: Context) -> web.Resp
     zone, body = _zone_of_global(request, context), await read_object(request)
     view = await view_for(request, context)
     before, stored = permissions_of(view, zone), ZONE_PERMISSIONS.stored(view, zone)
-    refusal = Feature.ZONE_LIMITS.refusal(view)
-    after = _changed(before, body, needs_networks=not refusal)
+    after = _changed(before, body)
     operations: list[Operation] = []
     if after != before:
-        if refusal and after.is_unknown_to_first_release(before):
-            raise Problem(409, TITLE, refusal)
-        # Older replicas know only the former record, so it stays the one that admits without a token.
-        written = msgspec.structs.replace(after, without_token=False) if refusal else after
         expect = Expect(absent=True) if stored is None else Expect(version=stored.version)
-        operations.append(PutOp(ZONE_PERMISSIONS.document(written, zone), expect=expect))
-        if written == after and ZONE_WITHOUT_TOKEN.stored(view, zone) is not None:
-            operations.append(DeleteOp(ZONE_WITHOUT_TOKEN.key(zone)))
+        operations.append(PutOp(ZONE_PERMISSIONS.document(after, zone), expect=expect))
     return await _write(request, context, *operations, document=msgspec.to_builtins(after))
 
 
@@ -146,13 +130,10 @@ async def take_over(request: web.Request, context: Context) -> web.Response:
     zone = _zone_of_global(request, context)
     view = await view_for(request, context)
     operations: list[Operation] = []
-    wanted, is_stale = (
-        confirm_takeover(view, zone),
-        epoch_of(view.index) and not is_current(view, ZONE_TAKEOVER.key(zone)),
-    )
+    is_stale = epoch_of(view.index) and not is_current(view, ZONE_TAKEOVER.key(zone))
     known = takeover_of(view, zone)
     if known is None or known.state != "confirmed" or known.restored or is_stale:
-        operations.append(PutOp(ZONE_TAKEOVER.document(wanted, zone)))
+        operations.append(PutOp(ZONE_TAKEOVER.document(CONFIRMED, zone)))
     holder, stored = holder_of(view, zone), ZONE_HOLDER.stored(view, zone)
     if stored is not None and holder.key_hash and not is_connected(view, zone):
         successor = holder.rival or Holder(holder.address)  # without a rival, the next that connects
@@ -209,8 +190,8 @@ def why_waiting(view: View, zone: str) -> str:
     return why_refused(view, zone) or waiting_rival(view, zone)
 
 
-def _changed(before: Permissions, body: dict[str, Any], *, needs_networks: bool) -> Permissions:
-    """The permissions with the fields of a request. needs_networks: if it has no token. Raises Problem."""
+def _changed(before: Permissions, body: dict[str, Any]) -> Permissions:
+    """The permissions with the fields of a request. Raises Problem."""
     fields = msgspec.to_builtins(before)
     errors = [
         FieldError(name[:80], f"unknown field; known: {', '.join(fields)}")
@@ -234,7 +215,7 @@ def _changed(before: Permissions, body: dict[str, Any], *, needs_networks: bool)
         errors.append(
             FieldError("ownSecrets", f"must be at most {OWN_SECRETS_MAX} names of the form KIND/MESH/NAME")
         )
-    if needs_networks and after.without_token and not after.networks:
+    if after.without_token and not after.networks:
         reason = (
             "is required for a zone without a token: the networks that it connects from, such as 10.1.0.0/24"
         )

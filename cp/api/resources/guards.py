@@ -70,7 +70,6 @@ from cp.write.planner import plan
 from cp.write.writer import Amend, Origin
 from mesh.documents.codec import rfc3339
 from mesh.errors import FieldError
-from mesh.features import Feature
 from mesh.formats.durations import format_s
 from mesh.records import GUARD_PLAN
 from mesh.records.guards import PREPARING, STATES, Author, Call, Canary, Guard, GuardPlan
@@ -127,7 +126,7 @@ async def commit_guarded(request: web.Request, context: Context) -> web.Response
         raise bad_parameter("dryRun", "is not a parameter of this path; use POST /transactions")
     operations, origin = await read_operations(request, context), origin_of(request, context)
     allowed, zone = allowed_for(request, context), context.config.multizone.zone.name
-    await _expect_guards(context, TITLE)
+    _expect_guards(context, TITLE)
     trial = await context.resources.check_with_view(
         lambda view: plan(
             view, operations, context.config, allowed=allowed, expectations_as_preconditions=origin.retry
@@ -168,7 +167,7 @@ async def start_canary(request: web.Request, context: Context) -> web.Response:
     """Shift the traffic of a service to a new version in steps, and take it back if that version does worse."""
     asked, origin = await _read_canary(request), origin_of(request, context)
     require_mesh(user_of(request, context), asked.mesh)
-    await _expect_guards(context, CANARY_TITLE)
+    _expect_guards(context, CANARY_TITLE)
 
     def planned(view: View) -> tuple[View, GuardPlan, CanaryPlan]:
         control_plane = control_plane_of(context.config, view)
@@ -264,12 +263,9 @@ async def abort_guard(request: web.Request, context: Context, id: str) -> web.Re
     )
 
 
-async def _expect_guards(context: Context, title: str) -> None:
-    def check(view: View) -> None:
-        if refusal := Feature.GUARDS.refusal(view) or context.traffic.unavailable:
-            raise Problem(409, title, refusal)
-
-    await context.resources.check_with_view(check)
+def _expect_guards(context: Context, title: str) -> None:
+    if refusal := context.traffic.unavailable:
+        raise Problem(409, title, refusal)
 
 
 async def _read_canary(request: web.Request) -> _NewCanary:

@@ -185,7 +185,6 @@ def _changes_in(commits: Iterable[tuple[View, Entry]]) -> list[Noted]:
 
 @route(
     "GET /problems",
-    "GET /troubles",
     right=Right.READ,
     scope=Scope.MESH,
     tag="summaries",
@@ -200,7 +199,7 @@ def _changes_in(commits: Iterable[tuple[View, Entry]]) -> list[Noted]:
 async def list_problems(request: web.Request, context: Context) -> Diagnosis:
     """What is broken, why and since when; the most urgent first.
 
-    With `at`, the list only has what the log of that moment shows. `/troubles` is the former name.
+    With `at`, the list only has what the log of that moment shows.
     """
     mesh, service, caller, instance = (
         request.query.get(each, "") for each in ("mesh", "service", "caller", "instance")

@@ -34,7 +34,6 @@ from cp.observability.tap.messages import (
 )
 from cp.observability.traffic.names import NamesCache
 from cp.runtime.settings.schema import Config
-from mesh.features import Feature
 from mesh.view import View
 from raftstore.errors import StoreError
 from raftstore.port import Workers
@@ -93,7 +92,7 @@ class Taps:
 
     def refusal(self) -> str:
         """Return why the proxies of this zone cannot be tapped; "" if they can."""
-        return Feature.TAP.refusal(self._view()) if self._config.traffic.enabled else DISABLED
+        return "" if self._config.traffic.enabled else DISABLED
 
     # --- for readers ---------------------------------------------------------------------------
 

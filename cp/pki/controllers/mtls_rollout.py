@@ -16,7 +16,6 @@ from typing import Any
 from cp.proxies.lifecycle.presence import is_open, newest
 from cp.runtime.reconciliation.controller import Context, Controller
 from cp.runtime.reconciliation.reconciler import Result, Writes
-from mesh.features import FIRST, cluster_version
 from mesh.kinds.mesh import MESH
 from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
 from mesh.kinds.proxies.dataplane import DATAPLANE
@@ -78,8 +77,6 @@ def awaited_proxies(view: View, mesh: str) -> dict[str, str]:
                 reason = "held after a restore; see `raftmesh cluster held`"
             elif status is not None and status.rejections:
                 reason = "rejects its configuration; see `raftmesh inspect dataplane NAME --type status`"
-            elif cluster_version(view) == FIRST:
-                reason += ", or its replica is not upgraded yet"
             awaited[insight.name] = reason
     return awaited
 

@@ -133,9 +133,7 @@ def record_disconnect(
     """
     last = insight.subscriptions[-1]
     ended = last.disconnect_time or now
-    last = replace(
-        last, disconnect_time=ended, status=status or last.status, silent=silent, interrupted=silent
-    )
+    last = replace(last, disconnect_time=ended, status=status or last.status, silent=silent)
     return replace(insight, subscriptions=(*insight.subscriptions[:-1], last))
 
 

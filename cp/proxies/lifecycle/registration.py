@@ -42,7 +42,6 @@ from cp.write.writer import allow_everything
 from mesh.admission.admit import complete
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid
-from mesh.features import Feature
 from mesh.kinds.observability.insights import DiscoverySubscription
 from mesh.proxies.self_registration import FOR_PROXY
 from mesh.resource import SERVING, Resource
@@ -187,7 +186,7 @@ class Registrar:
             return None
         document = proxy.document
         is_starting = stored is None and proxy.kind == "ZoneIngress" and not proxy.may_listen
-        if is_starting and Feature.SERVING_LABEL.is_enabled(view):  # other zones must not see it without
+        if is_starting:  # other zones must not see it without
             document = {**document, "labels": {**(document.get("labels") or {}), SERVING: "false"}}
         operation = PutOp(document, kind=proxy.kind, mesh=proxy.mesh or None, name=proxy.name)
         write_plan = plan(view, [operation], self._config, allowed=allow_everything, own=True)

@@ -110,7 +110,7 @@ class Settings:
     hds: bool = True
     traffic: bool = False
     stats_interval_s: Callable[[], float] = lambda: 0.0
-    lean_stats: Callable[[], bool] = lambda: False
+    lean_stats: bool = False
     filter_discovery: Callable[[], bool] = lambda: False
     dp_token_required: bool = True
     zone_token_required: bool = True
@@ -169,7 +169,7 @@ class Bootstrap:
         addresses = self._addresses(request)
         interval_s = self._settings.stats_interval_s() if self._settings.traffic else 0.0
         counting = [name for name, since in _COUNTING_SINCE.items() if interval_s and request.envoy >= since]
-        is_lean = proxy_type == SIDECAR and request.envoy >= _LEAN_SINCE and self._settings.lean_stats()
+        is_lean = proxy_type == SIDECAR and request.envoy >= _LEAN_SINCE and self._settings.lean_stats
         discovery = self._discovery_features(request, resource)
         decided_here = (*_COUNTING_SINCE, *_DISCOVERY_SINCE, LEAN_FEATURE)
         announced = [name for name in request.features or () if name not in decided_here]

@@ -182,7 +182,7 @@ class Proxies:
             filter_discovery=lambda: (
                 params.filter_discovery and Feature.FILTER_DISCOVERY.is_enabled(self._live.view)
             ),
-            lean_stats=lambda: params.lean_stats and Feature.LEAN_STATS.is_enabled(self._live.view),
+            lean_stats=params.lean_stats,
             dp_token_required=server.authn.dp_proxy.type != "none",
             zone_token_required=server.authn.zone_proxy.type != "none",
             reloadable_tokens=server.authn.enable_reloadable_tokens,

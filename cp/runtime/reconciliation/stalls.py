@@ -10,7 +10,6 @@ from collections.abc import Callable
 
 from cp.runtime.reconciliation.controller import Environment
 from mesh.analysis.diagnostic import Diagnostic, diagnostic
-from mesh.features import Feature
 from mesh.reader import Reader
 from raftstore.errors import StoreError
 from raftstore.port import Workers
@@ -34,7 +33,7 @@ class Stalls:
         """Return a problem for a leader with stalled controllers. workers: None if this is the only one."""
         own = self.environment.config.raft.node_id if self.environment else ""
         responses = {own: [self._respond()]}
-        if workers is not None and Feature.STALLED_CONTROLLERS.is_enabled(reader):
+        if workers is not None:
             try:
                 responses = {name: list(each) for name, each in (await workers.query_workers(_QUERY)).items()}
             except StoreError:  # `doctor` reports a store that does not respond

@@ -116,7 +116,7 @@ class DiscoverySubscription(Model):
     """One connection of a proxy to one instance of the control plane.
 
     silent: the proxy did not reconnect in time, and it is unknown whether it still runs (mesh/proxies/silence.py).
-    interrupted: set with it, so that a replica of release 0.1.0 does not delete the proxy either.
+    interrupted: unused; builds of cluster version 2 set it together with `silent`.
     state: why the proxy takes no traffic; refusedPorts: those at which Envoy does not listen, because it rejected their
     configuration (mesh/proxies/serving.py). runId: identifies one Envoy process of `raftmesh dp run`. cacheError: why
     that runner cannot write its cache or token. redirectionError: why redirected traffic of its host fails.

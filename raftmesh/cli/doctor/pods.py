@@ -31,11 +31,9 @@ def of_pod(client: Client, text: str) -> list[CheckResult]:
 def of_cluster(client: Client, mesh: str) -> list[CheckResult]:
     """Return a row for each namespace and reason. mesh: "" for all. Raises CommandError."""
     try:
-        response = client.call("GET", "/pods-without-sidecar", missing_ok=True)
+        response = client.call("GET", "/pods-without-sidecar")
     except CommandError as error:
         return [CheckResult("pods", "sidecars", "unknown", str(error))]
-    if response.status == 404:  # a replica of an earlier release
-        return []
     groups: dict[tuple[str, str], list[Mapping[str, Any]]] = {}
     for pod in response.body["items"]:
         if mesh in ("", pod["mesh"]):

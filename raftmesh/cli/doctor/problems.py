@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Any
 from urllib.parse import quote
 
-from mesh.analysis.diagnostic import Change, Diagnosis, Diagnostic, Diagnostics, FailingCall
+from mesh.analysis.diagnostic import Change, Diagnosis, Diagnostic, FailingCall
 from mesh.analysis.status import hazards
 from mesh.errors import closest
 from mesh.policy.fallbacks import CIRCUIT_BREAKER
@@ -17,22 +17,12 @@ from raftmesh.client.client import Client
 
 Json = Mapping[str, Any]
 CALLS_SHOWN_MAX, PASSING_CALLS_SHOWN_MAX, INSTANCES_SHOWN_MAX = 5, 20, 10
-_TOO_OLD = Diagnostic(
-    "unknown", "traffic-unknown", "Replica", "", "", "", "is too old to diagnose calls", "", "upgrade it"
-)
 
 
 def fetch_problems(client: Client, **selection: str) -> Diagnosis:
     """Return the list of problems. selection: the parameters of `GET /problems`. Raises CommandError."""
     params = {name: value for name, value in selection.items() if value}
-    response = client.call("GET", "/problems", params=params, missing_ok=True)
-    if response.status != 404:
-        return decode_response(response.body, Diagnosis)
-    # During an upgrade, a replica of an earlier release has the problems of the state, and cannot select among them.
-    items = decode_response(client.call("GET", "/troubles", params=params).body, Diagnostics).items
-    name = params.get("instance") or params.get("service")
-    items = [*(each for each in items if name in (None, each.name)), _TOO_OLD]
-    return Diagnosis(len(items), items, "unknown", "")
+    return decode_response(client.call("GET", "/problems", params=params).body, Diagnosis)
 
 
 def headline(problem: Diagnostic) -> str:

@@ -37,28 +37,13 @@ def examine(client: Client) -> Replica:
         if error.status == 403:
             # The user may still see the problems of a mesh.
             return Replica(status.id, "unknown", status, None, [_log_check(client, status.id)])
-        if error.status != 404:
-            raise
-        return _without_checks(client, status)
+        raise
     where = response.id
     results = [CheckResult(where, each.name, each.status, each.message) for each in response.checks]
     results.append(clock_check(response, before_s, time.time()))
     if status.has_quorum:
         results.append(_log_check(client, where))
     return Replica(where, response.version, status, response.settings, results)
-
-
-def _without_checks(client: Client, status: ClusterStatus) -> Replica:
-    """What can be found out about a replica whose release has no checks of its own."""
-    where = status.id
-    results = [
-        CheckResult(where, "replicas", "warning", "its release is too old for most checks; upgrade it")
-    ]
-    if status.has_quorum:
-        results.append(_log_check(client, where))
-    else:
-        results.append(CheckResult(where, "replicas", "error", "there is no quorum; start more voters"))
-    return Replica(where, "an older release", status, None, results)
 
 
 def _log_check(client: Client, where: str) -> CheckResult:

@@ -11,14 +11,12 @@ import json
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
 import click
 import yaml
-from msgspec.structs import replace
 
 from mesh.formats.durations import format_s
 from raftmesh.api.cluster import ClusterMember, ClusterStatus
@@ -32,7 +30,6 @@ from raftmesh.cli.tables import table
 from raftmesh.client.client import Client
 from raftmesh.client.contexts import ControlPlane, address_of
 from raftmesh.client.errors import decode_response
-from raftstore.build import FIRST_RELEASE, FIRST_VERSION
 from raftstore.errors import StoreError
 from raftstore.membership import join_protocol
 from raftstore.net.certificate_parts import new_ec_key, private_pem
@@ -100,11 +97,7 @@ def versions(output: str, connection: Connection) -> None:
         show(output, body, *(member["id"] for member in body["members"]))
         return
     status = decode_response(body, ClusterStatus)
-    replicas, version = status.members, status.version or FIRST_VERSION
-    if not status.version:  # release 0.1.0, which runs only at the first version
-        own = partial(replace, release=FIRST_RELEASE, version=FIRST_VERSION)
-        replicas = [own(each) if each.id == status.id else each for each in replicas]
-        warn(f"{status.id} does not know the releases of others; ask an upgraded replica")
+    replicas, version = status.members, status.version
     rows = [
         (each.id, each.role, each.release or "unknown", str(each.version or "unknown")) for each in replicas
     ]
@@ -120,9 +113,6 @@ def versions(output: str, connection: Connection) -> None:
 def finish(output: str, connection: Connection) -> None:
     """Raise the cluster version; older releases are then refused."""
     client = connection.client()
-    status = decode_response(client.call("GET", "/cluster").body, ClusterStatus)
-    if not status.version:
-        raise CommandError(f"{status.id} runs raftmesh {FIRST_RELEASE}: upgrade all replicas first")
     response = client.call("POST", "/cluster/finish-upgrade").body
     if response["version"] == response["previousVersion"]:
         show(output, response, f"the cluster is already at version {response['version']}")

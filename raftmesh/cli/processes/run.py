@@ -16,6 +16,7 @@ import uvloop
 from cp.pki.certificates.server_tls import server_files
 from cp.process.garbage_collection import configure_worker_gc, pause_collection
 from cp.process.logs import configure
+from cp.process.store import unusable_store
 from cp.process.supervisor import supervise
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.ports import StoreUnusable, Unusable, check_free, listeners
@@ -23,7 +24,8 @@ from cp.runtime.settings.schema import Config
 from mesh.formats.settings import SettingsError
 from raftmesh.cli.command import group
 from raftmesh.cli.parameters import PATH
-from raftstore.errors import StoreError
+from raftstore.errors import Corrupt, StoreError
+from raftstore.log.data_directory import read_meta
 from raftstore.net.certificates import check_node
 from raftstore.replica.offline_recovery import prepare_rebuild
 
@@ -55,6 +57,7 @@ def run(config: Path | None, log_level: str | None, recover_from_peers: bool) ->
         configure(loaded.config.log, "cp")
         for warning in loaded.warnings:
             log.warning("%s", warning)
+        _check_cluster_version(loaded.config)
         if recover_from_peers:
             _prepare_rebuild(loaded.config)
         _run(loaded.config)
@@ -72,6 +75,13 @@ def run(config: Path | None, log_level: str | None, recover_from_peers: bool) ->
         log.exception("the control plane stopped on an internal error")
         return os.EX_SOFTWARE
     return 0
+
+
+def _check_cluster_version(config: Config) -> None:
+    """Refuse a data directory of an unsupported cluster version before anything is written to it."""
+    # The store reports other faults of the directory, and may be able to repair them.
+    with unusable_store(), contextlib.suppress(Corrupt, OSError):
+        read_meta(config.raft.data_dir)
 
 
 def _prepare_rebuild(config: Config) -> None:

@@ -244,7 +244,7 @@ async def test_a_zone_that_lost_its_store_loses_nothing_on_global(world: World) 
         return any(each["kind"] == "Dataplane" for each in link["held"])
 
     await until("the deletions are held", is_held, STEP_S)
-    await world.api.put(world.replica, "/zone-links/east/allowed-deletions", {})
+    await world.api.put(world.replica, "/zone-links/east/confirmation", {})
 
     async def has_deleted() -> bool:
         return await world.names(world.replica, "/meshes/default/dataplanes") == {"new"}

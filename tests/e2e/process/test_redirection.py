@@ -297,7 +297,7 @@ async def test_doctor_reports_a_name_server_that_the_rules_miss(site: Site) -> N
 
     async def reported() -> list[str]:
         async with Api() as api:
-            items = (await api.get(CONTROL_PLANE, "/troubles"))["items"]
+            items = (await api.get(CONTROL_PLANE, "/problems"))["items"]
         return [each["detail"] for each in items if each["code"] == "redirection-broken"]
 
     async def is_reported() -> bool:

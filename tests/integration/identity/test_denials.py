@@ -34,7 +34,7 @@ async def test_denials_hold_with_either_certificate(monkeypatch: pytest.MonkeyPa
             await answers(200)
             answer = await mesh.call("PUT", path, of_mesh(KIND, "tried", **document["spec"]))
             await answers(403)
-            troubles = await mesh.call("GET", "/troubles")
+            troubles = await mesh.call("GET", "/problems")
             await mesh.call("DELETE", path)
             return f"{[each['code'] for each in troubles['items']]} {answer}"
 

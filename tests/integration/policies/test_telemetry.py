@@ -47,7 +47,7 @@ async def test_policies_write_only_to_the_directory_of_the_runner(mesh: Services
     ):
 
         async def reported() -> bool:
-            found = (await mesh.call("GET", "/troubles"))["items"]
+            found = (await mesh.call("GET", "/problems"))["items"]
             kinds = {each["type"] for each in found if each["code"] == "log-not-written"}
             return inside.exists() and kinds == {"MeshAccessLog", "MeshHealthCheck"}
 

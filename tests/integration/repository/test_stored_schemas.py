@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import tomllib
 
-from mesh.features import FIRST, Feature
+from mesh.features import OLDEST, Feature
 from raftstore import build
 from tests.support.paths import FIXTURES
 from tests.support.stored_schemas import ROOT, stored_schema
@@ -33,7 +33,7 @@ def decisions() -> dict[str, str]:
 
 
 def test_each_change_of_a_stored_schema_has_a_decision() -> None:
-    first, now = set((SCHEMAS / "version-1.txt").read_text().splitlines()), stored_schema()
+    first, now = set((SCHEMAS / "version-2.txt").read_text().splitlines()), stored_schema()
     changes = {f"+ {line}" for line in now - first} | {f"- {line}" for line in first - now}
     undecided, obsolete = changes - decisions().keys(), decisions().keys() - changes
     assert not undecided, "\n".join((HELP, *sorted(undecided)))
@@ -47,10 +47,10 @@ def test_a_decision_names_a_feature_or_a_reason() -> None:
         assert kind == "feature" or not line.startswith("+ kind "), f"{line}: a new kind is never harmless"
 
 
-def test_the_schema_of_the_first_version_is_never_edited() -> None:
-    assert hashlib.sha256((SCHEMAS / "version-1.txt").read_bytes()).hexdigest().startswith("abe61d59f939d8f9")
+def test_the_schema_of_the_oldest_version_is_never_edited() -> None:
+    assert hashlib.sha256((SCHEMAS / "version-2.txt").read_bytes()).hexdigest().startswith("baaf03b331237c1e")
 
 
 def test_the_build_states_its_release_and_supports_all_features() -> None:
     assert tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"] == build.RELEASE
-    assert (FIRST, max(feature.version for feature in Feature)) == (build.FIRST_VERSION, build.VERSION)
+    assert (OLDEST, max(feature.version for feature in Feature)) == (build.OLDEST_VERSION, build.VERSION)

@@ -138,4 +138,4 @@ async def until_held(side: ControlPlane, kind: str) -> None:
 
 
 async def allow_deletions(side: ControlPlane) -> None:
-    await side.client.put(side.address, "/zone-links/east/allowed-deletions", {})
+    await side.client.put(side.address, "/zone-links/east/confirmation", {})

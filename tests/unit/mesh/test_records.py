@@ -46,7 +46,6 @@ ON_DISK = [
     "zone-link-retired.",
     "zone-link-status.",
     "zone-link-takeover.",
-    "zone-link-without-token.",
     "zone-removal.",
 ]
 
@@ -69,7 +68,6 @@ def test_only_the_identity_of_global_leaves_a_cluster() -> None:
     [
         (records.HOST_ADDRESS, "10.0.0.1", "10.0.0.1"),
         (records.REPLICA_PORT, 5685, "5685"),
-        (records.ZONE_WITHOUT_TOKEN, True, "true"),
         (records.JOIN_TOKEN_USES, JoinTokenUses(1.5, 2), '{"expires_s":1.5,"count":2}'),
     ],
 )

@@ -31,7 +31,6 @@ from cp.observability.traffic.edges import (
 from cp.observability.traffic.failures import Failure, Reason
 from cp.observability.traffic.names import Names, NamesCache, inbound_of, places_of, source_of, tagged_service
 from cp.runtime.settings.schema import Config
-from mesh.features import Feature
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.proxies.types import KIND_OF_TYPE, type_in
 from mesh.records.loading import Caller, Place, caller_of, is_on_demand
@@ -158,10 +157,8 @@ class Collector:
     # --- statistics ------------------------------------------------------------------------------
 
     def stats_interval_s(self) -> float:
-        """Return how often a proxy that starts now reports; 0 while a replica may not know statistics."""
+        """Return how often a proxy that starts now reports."""
         view = self._view()
-        if not Feature.TRAFFIC_STATS.is_enabled(view):
-            return 0.0
         return self._config.traffic.report_interval or default_interval_s(view.count("Dataplane"))
 
     def accepts(self, node: NodeInfo) -> bool:

@@ -61,11 +61,3 @@ async def test_inspect_says_what_a_proxy_loads_and_why(make_api: ApiFactory, cli
         "Loading: All, because networking.transparentProxying.loading of its Dataplane is not OnDemand."
     ]
     assert "not redirected" in (await inspected("plain"))[0]
-
-
-async def test_the_setting_is_refused_until_an_upgrade_is_finished(make_api: ApiFactory) -> None:
-    api = await with_resources(make_api, version_record(1), settings("All"))
-    for path, document in (("", settings()), ("/dataplanes/web-1", caller(loading="OnDemand"))):
-        response = await api.put(f"/meshes/default{path}", document)
-        assert response.status == 400
-        assert "finish-upgrade" in response.text

@@ -1,4 +1,4 @@
-"""The commands of an upgrade, on a single replica whose log release 0.1.0 began."""
+"""The commands of an upgrade, on a single replica whose log is at the oldest cluster version."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ async def test_status_and_doctor_remind_of_an_upgrade_until_it_is_finished(
         return ["cluster finish-upgrade" in each.out for each in ran]
 
     assert await reminders() == [True, True]
-    assert "is now at version 2" in (await cli("cluster", "finish-upgrade", api=api)).out
-    assert "is already at version 2" in (await cli("cluster", "finish-upgrade", api=api)).out
+    assert "is now at version 3" in (await cli("cluster", "finish-upgrade", api=api)).out
+    assert "is already at version 3" in (await cli("cluster", "finish-upgrade", api=api)).out
     assert await reminders() == [False, False]
     assert [line.split() for line in (await cli("cluster", "status", api=api)).out.splitlines()] == [
-        ["Cluster", "version:", "2"],
+        ["Cluster", "version:", "3"],
         ["Leader:", "cp-1"],
         ["ID", "ROLE", "RELEASE", "NEWEST", "VERSION"],
-        ["cp-1", "leader", RELEASE, "2"],
+        ["cp-1", "leader", RELEASE, "3"],
     ]
     assert (await cli("cluster", "discard-unreadable", api=api)).out == "all records can be read\n"

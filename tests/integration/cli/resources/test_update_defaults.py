@@ -14,7 +14,7 @@ UPDATE = ("mesh", "update-defaults")
 
 
 async def problem_codes(api: Api) -> set[str]:
-    return {problem["code"] for problem in (await api.get("/troubles")).json["items"]}
+    return {problem["code"] for problem in (await api.get("/problems")).json["items"]}
 
 
 async def test_the_update_ends_the_warnings_and_can_be_undone(api: Api, cli: Cli) -> None:

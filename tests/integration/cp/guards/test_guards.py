@@ -10,7 +10,6 @@ from cp.guards import limits
 from cp.guards.changes import guard_of, later_change
 from cp.pki.encryption.envelope import is_sensitive
 from cp.runtime.view.history import History
-from mesh.features import version_record
 from mesh.records import GUARD_PLAN
 from mesh.transactions import put_of
 from raftstore.types import Key, Txn
@@ -134,9 +133,6 @@ async def test_what_cannot_be_guarded_is_not_written(api: Api, monkeypatch: pyte
         assert (await api.call("POST", f"/guards?{query}", [new])).status == 400
     monkeypatch.setattr(limits, "RUNNING_PER_AUTHOR_MAX", 1)
     assert "guards run at once" in (await guarded(api, new)).text
-    outcome = await api.store.submit(Txn((put_of(version_record(1)),)))
-    await api.worker.live.wait_for(outcome.index, 60.0)
-    assert "finish-upgrade" in (await guarded(api, new)).text
     assert await seconds_of(api, "new") is None
 
 

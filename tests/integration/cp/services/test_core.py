@@ -20,7 +20,6 @@ from kds.rules.receiver import Receiver
 from kds.rules.sent import all_copies
 from mesh.admission.validation import validate
 from mesh.documents.codec import decode_value, to_document
-from mesh.features import version_record
 from mesh.proxies.serving import LABELLED_KINDS, is_serving
 from mesh.proxies.silence import LAST_RESORT, SILENT, STANDBY
 from mesh.resource import Resource, ResourceKey
@@ -576,8 +575,6 @@ def test_other_zones_are_told_which_ingresses_take_no_traffic() -> None:
             each.name for kind in LABELLED_KINDS for each in world.view.list(kind) if not is_serving(each)
         ]
 
-    assert labelled(state="goodbye") == [], "a replica of the former version would never remove the label"
-    world.move(version_record())
     assert labelled(state="goodbye") == ["in", "own"]
     assert labelled() == []
 
@@ -631,7 +628,6 @@ def test_a_mesh_with_too_many_services_moves_to_parts_and_delays_no_other(
     monkeypatch.setattr(ingresses, "INLINE_BYTES_MAX", 5_000)
     meshes = [{"type": "Mesh", "name": name} for name in ("default", "small")]
     world = World(*meshes, INGRESS, instances("d", lambda n: {"kuma.io/service": f"s{n}"}, 300))
-    world.move(version_record())
     assert len(settled_offers(world)) == 300
     before = {each.key: each.version for each in world.view.list("ZoneServices")}
     world.put(dataplane("new", 80), dataplane("other", 80) | {"mesh": "small"})

@@ -335,7 +335,7 @@ async def test_the_consent_to_deletions_is_used_once(api: Api) -> None:
         await eventually(lambda: zone.live.view.get("Mesh", "", "default"))
         await zone.put(DATAPLANE | {"name": "new"})
         await eventually(lambda: (link := LINK_STATUS.get(view(), "east")) is not None and link.held)
-        assert (await api.put("/zone-links/east/allowed-deletions", {})).status == 200
+        assert (await api.put("/zone-links/east/confirmation", {})).status == 200
         await eventually(lambda: len(view().list("Dataplane")) == 1)
         await eventually(lambda: not allowed_deletions(view(), "east"))
 

@@ -12,13 +12,12 @@ from chaos.stored_resources import resource, transaction_of
 from cp.auth.tokens import ZONE
 from cp.restore.lost_revocations import with_first_report
 from cp.zones import claims, zone_side
-from cp.zones.claims import is_connected, may_own, waiting_rival
+from cp.zones.claims import is_connected, waiting_rival
 from dp.ports import free_ports
 from kds.events import position
 from kds.takeover import why_refused
-from mesh.features import FIRST, version_record
 from mesh.records import LINK_STATUS
-from mesh.records.links import Held, Holder, LinkStatus
+from mesh.records.links import Held, LinkStatus
 from mesh.records.permissions import ZONE_REVOCATIONS
 from mesh.resource import Resource
 from mesh.view import View
@@ -195,20 +194,6 @@ def test_only_the_first_report_of_a_zone_of_the_backup_counts() -> None:
     assert not with_first_report(replace(report, zone="new"), None, known).revoked
     released = with_first_report(replace(report, held_by_peer=()), first, known)
     assert not with_first_report(report, released, known).revoked
-
-
-async def test_a_zone_can_go_back_to_the_former_release_until_its_upgrade_is_finished(
-    clusters: Clusters,
-) -> None:
-    """That release sends no secret, so it would be refused if the name were bound to one."""
-    top, upgraded = await clusters.global_(), MemoryStore()
-    await top.mesh()
-    await upgraded.submit(transaction_of(version_record(FIRST)))
-    east = await clusters.zone("east", upgraded)
-    await eventually(lambda: view(east).list("Mesh"))
-    assert may_own(view(top), "east", Holder("127.0.0.1"))
-    await upgraded.submit(transaction_of(version_record()))
-    await eventually(lambda: not may_own(view(top), "east", Holder("127.0.0.1")))
 
 
 def ingress(*services: str) -> Any:

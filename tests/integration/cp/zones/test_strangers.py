@@ -9,14 +9,12 @@ from typing import Any
 import grpc.aio
 import pytest
 
-from chaos.stored_resources import transaction_of
 from cp.net import listener, strangers
 from cp.zones import claims, global_side
 from cp.zones.connection import EVENTS, STREAM_FIELDS
 from kds.events.renewal import RENEW
 from kds.kuma import messages
 from kds.kuma.zone.client import CallEnded
-from mesh.records import ZONE_WITHOUT_TOKEN
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.cp.zones.kuma_client import Zone, allow, connected
 from tests.support.waiting import eventually
@@ -119,23 +117,6 @@ async def test_a_zone_without_a_token_is_admitted_only_from_its_networks(api: Ap
             assert (
                 await status_of(channel, method, b"", ("x-forwarded-for", "10.1.0.7")) == "PERMISSION_DENIED"
             )
-
-
-async def test_a_zone_that_an_earlier_release_allowed_connects_and_doctor_names_its_address(api: Api) -> None:
-    async def advice() -> list[str]:
-        checks = (await api.get("/cluster/checks")).json["checks"]
-        return [each["message"] for each in checks if "--from CIDR" in each["message"]]
-
-    earlier = ZONE_WITHOUT_TOKEN.document(True, "east")
-    outcome = await api.store.submit(transaction_of(earlier, {"type": "ZoneInsight", "name": "east"}))
-    await api.worker.live.wait_for(outcome.index, 5)
-    async with connected(zone := Zone(api, "east")) as connection:
-        await eventually(lambda: zone.live.view.get("Mesh", "", "default"))
-        assert "connected from 127.0.0.1" in (await advice())[0]
-        await allow(api, "east", **{"from": ["10.1.0.7"]})
-        with pytest.raises(CallEnded, match="may not connect from"):
-            await connection
-    assert not [each for each in await advice() if "any address" in each]
 
 
 async def test_a_second_connection_neither_displaces_a_zone_nor_acts_as_it(

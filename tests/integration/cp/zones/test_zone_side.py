@@ -143,7 +143,7 @@ async def test_a_global_that_lost_its_state_takes_nothing(make_api: ApiFactory) 
         view = zone.worker.live.view
         assert view.get("Mesh", "", "default").spec.enabled_ca is not None  # type: ignore[union-attr]
         assert view.get("Secret", "default", KEY).spec.data == "AA=="  # type: ignore[union-attr]
-        assert (await zone.put(f"/zone-links/{ZONE}/allowed-deletions", {})).status == 200
+        assert (await zone.put(f"/zone-links/{ZONE}/confirmation", {})).status == 200
         await has(zone, "new")
         status = await link(zone, connected=True, held=(), refused=0)
         assert not status.problems

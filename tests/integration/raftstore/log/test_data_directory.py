@@ -1,4 +1,4 @@
-"""Whose directory it is, who uses it, and that directories of every release open."""
+"""Whose directory it is, who uses it, and which cluster versions open."""
 
 from __future__ import annotations
 
@@ -11,9 +11,11 @@ from pathlib import Path
 
 import pytest
 
+from chaos.harness.machines import THIS_BUILD
 from raftstore.errors import Corrupt, DataDirInUse, WrongDataDir
 from raftstore.log import RealDisk, Wal, verify
 from raftstore.log.data_directory import DataDir, Meta, read_meta
+from raftstore.service.backup import restore
 from raftstore.state.machine import StateMachine
 from raftstore.state.snapshot import load_latest
 from raftstore.types import Key
@@ -101,10 +103,40 @@ def test_setting_aside_keeps_the_old_log_and_remembers_not_to_vote(tmp_path: Pat
         assert not directory.meta.recovering
 
 
-@pytest.mark.parametrize("version", [1, 2])
+def content_of(path: Path) -> dict[Path, bytes | None]:
+    return {entry: entry.read_bytes() if entry.is_file() else None for entry in path.rglob("*")}
+
+
+def test_a_directory_of_cluster_version_1_is_refused_and_left_untouched(tmp_path: Path) -> None:
+    path = shutil.copytree(FIXTURES / "datadir-v1", tmp_path / "data")
+    before = content_of(path)
+    with pytest.raises(WrongDataDir, match=r"cluster version 1\b.*d1564a98.*finish-upgrade"):
+        open_dir(path, "fixture", "n1")
+    assert content_of(path) == before
+
+
+@pytest.mark.slow
+@pytest.mark.process
+def test_a_control_plane_writes_nothing_to_a_directory_that_it_refuses(tmp_path: Path) -> None:
+    path = shutil.copytree(FIXTURES / "datadir-v1", tmp_path / "data")
+    before = content_of(path)
+    command = [*THIS_BUILD, "cp", "run"]
+    environ = {**os.environ, "RAFTMESH_RAFT_DATA_DIR": str(path)}
+    ended = subprocess.run(command, env=environ, capture_output=True, text=True, timeout=120, check=False)
+    assert ended.returncode != 0 and "`raftmesh cluster finish-upgrade`" in ended.stderr
+    assert content_of(path) == before
+
+
+def test_a_backup_of_cluster_version_1_is_refused(tmp_path: Path) -> None:
+    (file,) = (FIXTURES / "datadir-v1" / "snapshots").iterdir()
+    with pytest.raises(WrongDataDir, match=r"cluster version 1\b.*finish-upgrade"):
+        restore(file, tmp_path / "data", cluster_id="new", node_id="n1", voters=["n1"])
+    assert not (tmp_path / "data").exists()
+
+
+@pytest.mark.parametrize("version", [2])
 def test_a_data_directory_of_every_format_opens(tmp_path: Path, version: int) -> None:
-    """Each written once, by the release that brought it (tests/fixtures/make_datadir.py); it must open for
-    ever. 1: the first. 2: log segments that lie in files used before."""
+    """Each fixture was written once, by tests/fixtures/make_datadir.py: version 2 with commit d1564a98."""
     path = tmp_path / "data"
     shutil.copytree(FIXTURES / f"datadir-v{version}", path)
     report = verify(path / "wal")

@@ -40,21 +40,21 @@ async def test_directories_and_backups_have_the_format_of_the_cluster_version(
     leader = await replicas.leader()
     await leader.submit(put("a"))
     before = b"".join([chunk async for chunk in backup.stream(leader)])
-    assert (before[:7], format_of(tmp_path / leader.id)) == (b"RMSNAP\x01", 1), "release 0.1.0 reads these"
+    assert (before[:7], format_of(tmp_path / leader.id)) == (b"RMSNAP\x02", 2), "the former build reads these"
 
-    await leader.submit(Txn((put_version(2),)))
+    await leader.submit(Txn((put_version(3),)))
     await eventually(
-        lambda: all(format_of(tmp_path / each) == 2 for each in replicas.configs), "all have format 2"
+        lambda: all(format_of(tmp_path / each) == 3 for each in replicas.configs), "all have format 3"
     )
     file = tmp_path / "backup"
     file.write_bytes(b"".join([chunk async for chunk in backup.stream(leader)]))
     backup.restore(file, tmp_path / "restored", cluster_id="new", node_id="m", voters=["m"])
-    assert format_of(tmp_path / "restored") == 2
+    assert format_of(tmp_path / "restored") == 3
 
-    monkeypatch.setattr(build, "VERSION", 1)
-    with pytest.raises(build.TooOld, match="backup is at cluster version 2"):
+    monkeypatch.setattr(build, "VERSION", 2)
+    with pytest.raises(build.TooOld, match="backup is at cluster version 3"):
         backup.restore(file, tmp_path / "refused", cluster_id="new", node_id="m", voters=["m"])
-    with pytest.raises(build.TooOld, match="n1 is at cluster version 2"):
+    with pytest.raises(build.TooOld, match="n1 is at cluster version 3"):
         read_meta(tmp_path / "n1")
     assert not (tmp_path / "refused").exists()
 
@@ -97,12 +97,12 @@ async def test_an_older_build_cannot_join_and_does_not_use_up_the_token(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     leader = await replicas.leader()
-    await leader.submit(Txn((put_version(2),)))
+    await leader.submit(Txn((put_version(3),)))
     token = join_protocol.parse_token(await leader.admin.token(False, "", 60))
     with monkeypatch.context() as patched:
-        patched.setattr(build, "VERSION", 1)
+        patched.setattr(build, "VERSION", 2)
         older = join_protocol.make_request(token, "n4", "127.0.0.1:1", new_ec_key())
-    with pytest.raises(Refused, match="supports cluster versions up to 1, and the cluster is at version 2"):
+    with pytest.raises(Refused, match="supports cluster versions up to 2, and the cluster is at version 3"):
         await leader.admin.join(json.dumps(older))
     current = join_protocol.make_request(token, "n4", "127.0.0.1:1", new_ec_key())
     assert "certificate" in json.loads(await leader.admin.join(json.dumps(current)))

@@ -2,15 +2,10 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-from typing import Any, cast
-
 import msgspec
 
 from raftmesh.api.cluster import ClusterMember, ClusterStatus
-from raftmesh.cli.doctor.replicas import Replica, compare, examine
-from raftmesh.client.client import Client
-from raftmesh.client.errors import api_error
+from raftmesh.cli.doctor.replicas import Replica, compare
 
 
 def member(name: str, role: str = "follower", wanted: str = "") -> ClusterMember:
@@ -52,19 +47,3 @@ def test_the_number_of_voters() -> None:
     assert faults(*cluster(*VOTERS, member("d", "observer"))) == []
     assert faults(*cluster(*VOTERS, member("d"))) == ["4 voters tolerate no more failures than 3"]
     assert faults(*cluster(*VOTERS, member("d", "observer", "voter"))) == ["a change of d is pending"]
-
-
-def test_a_replica_without_checks_is_no_error() -> None:
-    a, b, _ = cluster(*VOTERS)
-
-    def call(method: str, path: str, **options: Any) -> SimpleNamespace:
-        if path == "/cluster/checks":
-            raise api_error(404, {"title": "Not Found"})
-        return SimpleNamespace(body=msgspec.to_builtins(b.status))
-
-    older = examine(cast(Client, SimpleNamespace(call=call)))
-    assert [each.status for each in older.results] == ["warning", "ok"]
-    assert faults(a._replace(settings={"mode": "global"}), older) == [
-        "a has 1.0, b has an older release",
-        "not checked: c",
-    ]

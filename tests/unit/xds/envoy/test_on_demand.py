@@ -9,7 +9,6 @@ import pytest
 from cp.proxies.loading.memory import DESTINATIONS_MAX
 from cp.proxies.loading.orphans import CONTROLLER as ORPHANS
 from cp.proxies.loading.orphans import outdated
-from mesh.features import version_record
 from mesh.records import CLUSTER_IP
 from mesh.resource import ResourceKey
 from tests.support.xds.envoy.worlds import dataplane, policy, resource
@@ -94,11 +93,11 @@ def test_a_dataplane_overrides_its_mesh() -> None:
     assert (Envoy(plane).loaded, Envoy(plane, "web-2").loaded) == (EVERYTHING, set())
 
 
-def test_a_proxy_loads_everything_without_delta_xds_or_before_an_upgrade_is_finished() -> None:
-    for envoy in (Envoy(Plane(), features=FEATURES[1:]), Envoy(Plane(10, version_record(1)))):
-        envoy.ask(A)
-        assert (envoy.loaded, envoy.answered) == (EVERYTHING, set())
-        assert WAY_BACK not in envoy.has[LISTENER]
+def test_a_proxy_loads_everything_without_delta_xds() -> None:
+    envoy = Envoy(Plane(), features=FEATURES[1:])
+    envoy.ask(A)
+    assert (envoy.loaded, envoy.answered) == (EVERYTHING, set())
+    assert WAY_BACK not in envoy.has[LISTENER]
 
 
 def test_a_proxy_whose_dataplane_arrives_after_it_is_never_sent_everything() -> None:

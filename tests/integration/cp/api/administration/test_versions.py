@@ -8,18 +8,12 @@ from typing import Any
 import pytest
 
 from chaos.memory.store import MemoryStore
-from chaos.minimal_settings import NO_KEYS
 from chaos.stored_resources import transaction_of
-from cp.auth import tokens
-from cp.initialization.initial_resources import provided_by
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.security_profile import is_strict
-from kds.link_status import permissions_of
-from mesh.documents.codec import decode
-from mesh.features import cluster_version, version_record
-from mesh.records import ZONE_WITHOUT_TOKEN
-from mesh.view import View
+from mesh.documents.codec import to_document
+from mesh.features import Feature, cluster_version, version_record
 from raftstore import build
 from raftstore.port import Member, Status
 from raftstore.state.cluster_version import version_of
@@ -27,19 +21,10 @@ from raftstore.types import Key, Put, Txn
 from tests.support.cp.worker import ENVIRON, Api, ApiFactory
 
 FINISH = "/cluster/finish-upgrade"
-KEY = tokens.new_key()
-GLOBAL = {"RAFTMESH_MODE": "global"}
-ISSUERS = dict.fromkeys(NO_KEYS, "true")
-DATAPLANE = {
-    "type": "Dataplane",
-    "mesh": "default",
-    "name": "web-1",
-    "networking": {"address": "10.0.0.1", "inbound": [{"port": 80, "tags": {"kuma.io/service": "web"}}]},
-}
 
 
 class Upgraded(MemoryStore):
-    """A log that release 0.1.0 began. others: further members."""
+    """A log at the oldest cluster version. others: further members."""
 
     others: tuple[Member, ...] = ()
 
@@ -87,69 +72,33 @@ async def test_finishing_is_refused_while_a_voter_or_observer_is_older_or_unknow
 ) -> None:
     api, store = await upgraded(make_api)
     older, away = (
-        Member("cp-2", "", "follower", True, None, "", "0.1.0", 1),
+        Member("cp-2", "", "follower", True, None, "", "former", 2),
         Member("cp-3", "", "observer", False),
     )
     store.others = (older, away)
     refused = await api.call("POST", FINISH)
     assert refused.status == 409
-    assert "cp-2 runs raftmesh 0.1.0" in refused.text and "cp-3 is not connected" in refused.text
+    assert "cp-2 runs raftmesh former" in refused.text and "cp-3 is not connected" in refused.text
     status = (await api.get("/cluster")).json
-    assert [status["version"], *(each["version"] for each in status["members"])] == [1, 2, 1, None]
+    assert [status["version"], *(each["version"] for each in status["members"])] == [2, 3, 2, None]
     ((level, reminder),) = await checks(api, "upgrade")
     assert level == "warning" and "cp-2 runs" in reminder and "cluster finish-upgrade" in reminder
 
     store.others = ()
-    assert (await api.call("POST", FINISH)).json == {"previousVersion": 1, "version": 2}
-    assert (version_of(store.state), await checks(api, "upgrade")) == (2, [])
+    assert (await api.call("POST", FINISH)).json == {"previousVersion": 2, "version": 3}
+    assert (version_of(store.state), await checks(api, "upgrade")) == (3, [])
     store.others = (away,)
-    assert (await api.call("POST", FINISH)).json == {"previousVersion": 2, "version": 2}
+    assert (await api.call("POST", FINISH)).json == {"previousVersion": 3, "version": 3}
 
 
-@pytest.mark.parametrize(
-    ("path", "body"),
-    [
-        ("dataplane", {"dataplane": DATAPLANE}),
-        ("dataplane", {"mesh": "default", "name": "web-1", "zone": "east"}),
-        ("dataplane", {"mesh": "default", "name": "edge-1", "type": "gateway"}),
-        ("join", {"dataplane": DATAPLANE}),
-        ("user", {"name": "ann", "groups": ["mesh-system:role:read-only"], "validFor": "1h"}),
-    ],
-)
-async def test_a_token_that_an_older_replica_would_misread_waits_for_the_end_of_the_upgrade(
-    make_api: ApiFactory, path: str, body: dict[str, Any]
+async def test_a_feature_that_the_former_build_lacks_waits_for_the_end_of_the_upgrade(
+    make_api: ApiFactory,
 ) -> None:
-    keys = [tokens.key_document(each, KEY) for each in (tokens.USER, tokens.of_dataplanes("default"))]
-    api, _ = await upgraded(make_api, {"type": "Mesh", "name": "default"}, *keys, **ISSUERS)
-    refused = await api.call("POST", f"/tokens/{path}", body)
-    assert refused.status == 409 and "then run `raftmesh cluster finish-upgrade`" in refused.text
-    assert (await api.call("POST", "/tokens/dataplane", {"mesh": "default", "name": "web-1"})).status == 200
+    api, _ = await upgraded(make_api, to_document(version_record(2)))
+    for feature in Feature:
+        assert "then run `raftmesh cluster finish-upgrade`" in feature.refusal(api.worker.live.view)
     await api.call("POST", FINISH)
-    assert (await api.call("POST", f"/tokens/{path}", body)).status == 200
-
-
-async def test_during_an_upgrade_a_zone_can_be_allowed_more_but_not_limited(make_api: ApiFactory) -> None:
-    earlier = ZONE_WITHOUT_TOKEN.document(True, "east")
-    api, _ = await upgraded(make_api, earlier, **GLOBAL)
-    path, limits = "/zone-links/east/permissions", {"from": ["10.0.0.0/8"], "meshes": ["a"]}
-    for name, value in limits.items():
-        assert (await api.put(path, {name: value})).status == 409
-    assert (await api.put(path, {"separateCalls": True})).status == 200
-    view = api.worker.live.view
-    assert view.get("Config", "", earlier["name"]) is not None, "older replicas still admit the zone"
-    assert permissions_of(view, "east").without_token and permissions_of(view, "east").separate_calls
-    await api.call("POST", FINISH)
-    assert (await api.put(path, limits)).status == 200
-
-
-def test_a_zone_signs_with_a_key_of_its_own_only_when_all_its_replicas_can_verify_it() -> None:
-    environ = ENVIRON | ISSUERS | {"RAFTMESH_MULTIZONE_ZONE_GLOBAL_ADDRESS": "grpcs://global:5685"}
-    absent = provided_by(load(None, environ | {"RAFTMESH_MULTIZONE_ZONE_NAME": "east"}).config)
-    of_global = tokens.key_document(tokens.of_dataplanes("default"), KEY)
-    resources = [decode({"type": "Mesh", "name": "default"}), decode(of_global)]
-    assert list(absent(View.of(resources), "default")) == []
-    (need,) = absent(View.of([*resources, version_record()]), "default")
-    assert need.name.endswith("-local")
+    assert all(feature.is_enabled(api.worker.live.view) for feature in Feature)
 
 
 async def test_a_record_that_no_replica_can_read_is_reported_and_can_be_discarded(api: Api) -> None:

@@ -46,7 +46,7 @@ async def test_global_lists_zones_that_never_connected(make_api: ApiFactory) -> 
 
 
 async def test_held_deletions_are_allowed_up_to_their_number(on_global: Api) -> None:
-    path = "/zone-links/east/allowed-deletions"
+    path = "/zone-links/east/confirmation"
     assert (await on_global.put(path, {})).status == 404
     await write_link(on_global)
     assert (await on_global.put(path, {})).status == 409

@@ -88,7 +88,7 @@ async def test_a_ca_in_a_file_that_no_proxy_uses(make_api: ApiFactory, tmp_path:
     assert (await api.put("/meshes/m", mesh)).status == 201
 
     async def is_announced() -> bool:
-        return "authority-expiring" in (await api.get("/troubles")).text
+        return "authority-expiring" in (await api.get("/problems")).text
 
     await until("the CA is announced", is_announced)
     name = 'certificate_authority_expiration_timestamp_seconds{backend="own",mesh="m"}'

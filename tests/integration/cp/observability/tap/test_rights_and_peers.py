@@ -12,11 +12,9 @@ import grpc
 import pytest
 from google.protobuf.wrappers_pb2 import BytesValue
 
-from chaos.stored_resources import transaction_of
 from cp.auth.ready_roles import PREFIX
 from cp.observability.tap.messages import Poll
 from cp.observability.tap.streams import LOGS_METHOD, RUNTIME_METHOD
-from mesh.features import FIRST, version_record
 from tests.support.cp.auth.access import SETTINGS, apply, binding, role, until_there, user
 from tests.support.cp.auth.rights_of_streams import DATAPLANE, token
 from tests.support.cp.auth.rights_of_streams import api as api
@@ -71,13 +69,6 @@ async def test_a_tap_ends_with_its_role(make_api: ApiFactory) -> None:
         await eventually(lambda: "no proxy of the service is connected" in str(tap.status))
         await api.delete("/access-role-bindings/b")
         assert 'cannot tap the service "web"' in await eventually(lambda: tap.end)
-
-
-async def test_nothing_of_tap_reaches_an_older_replica(api: Api) -> None:
-    outcome = await api.store.submit(transaction_of(version_record(FIRST)))
-    await api.worker.live.wait_for(outcome.index, 30.0)
-    for refused in (await api.get(TAP + "web"), await apply(api, role("r", {"access": ["TAP"]}))):
-        assert refused.status >= 400 and "finish-upgrade" in refused.text
 
 
 async def test_parameters_and_readers_are_limited(api: Api) -> None:

@@ -217,14 +217,6 @@ async def test_queries_leave_the_frames_of_forwarded_writes_alone(cluster: Clust
     assert (await follower.submit(put("a"), timeout_s=30)).index
 
 
-async def test_a_replica_of_an_older_release_is_not_asked(cluster: Cluster) -> None:
-    replicas, workers = cluster
-    transport = replicas.running["n1"].transport
-    assert transport is not None
-    transport._links["n2"].answers_queries = False
-    assert (await workers[0].summary(NOW)).warnings[0].startswith("replica n2 did not respond")
-
-
 async def test_calls_outlive_their_replica_and_downtime_is_not_observed(
     cluster: Cluster, tmp_path: Path
 ) -> None:

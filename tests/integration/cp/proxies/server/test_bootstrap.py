@@ -386,7 +386,7 @@ async def test_a_proxy_counts_its_traffic_if_its_envoy_and_the_cluster_can(
 async def test_a_proxy_has_lean_statistics_if_its_envoy_and_the_cluster_can(
     certificate: bytes, envoy: str, is_enabled: bool, is_lean: bool
 ) -> None:
-    lean = Settings(cert_pem=certificate, listen_port=5678, lean_stats=lambda: is_enabled)
+    lean = Settings(cert_pem=certificate, listen_port=5678, lean_stats=is_enabled)
     answer = await config(lean, version={"envoy": {"version": envoy}}, features=[LEAN_FEATURE])
     assert Client(frozenset(answer["node"]["metadata"]["features"])).lean_stats == is_lean
     assert ("statsMatcher" in answer["statsConfig"], "deferredStatOptions" in answer) == (is_lean, is_lean)

@@ -83,7 +83,7 @@ async def test_a_cache_that_cannot_be_written_is_reported(make_api: ApiFactory, 
 
     async def reported() -> list[str]:
         assert await asyncio.wait_for(rounds.get(), 60) == ""
-        items = (await api.get("/troubles")).json["items"]
+        items = (await api.get("/problems")).json["items"]
         return [each["detail"] for each in items if each["code"] == "cache-not-written"]
 
     try:
@@ -104,12 +104,12 @@ async def test_a_replica_that_is_cut_off_is_not_ready_and_blames_no_renewed_toke
     metadata = {"credential": {"id": "t", "expires": 100, "renewedFor": 60}}
     insight = {"type": "DataplaneInsight", "mesh": "default", "name": "web"}
     await store(api, insight | {"subscriptions": [stream], "metadata": metadata})
-    assert "token-expired" in [each["code"] for each in (await api.get("/troubles")).json["items"]]
+    assert "token-expired" in [each["code"] for each in (await api.get("/problems")).json["items"]]
     api.store.refuse = Unavailable("no quorum")
     async with asyncio.timeout(60):
         while (await api.get("/ready")).status == 200:
             await asyncio.sleep(0.05)
-    assert "token-expired" not in [each["code"] for each in (await api.get("/troubles")).json["items"]]
+    assert "token-expired" not in [each["code"] for each in (await api.get("/problems")).json["items"]]
     with pytest.raises(NotRecorded, match="no quorum"):
         await Reports(options)._report(goodbye=False)
     api.store.refuse = None
