@@ -35,7 +35,7 @@ log = logging.getLogger("raftmesh.dp")
 ADMIN_TIMEOUT_S: Final = 2.0
 # The kubelet also calls the hook before it restarts a single container. Then no drain begins, and the callers stay.
 UNANNOUNCED_S_MAX: Final = 10.0
-# Without a recorded goodbye, the control plane has probably seen the deletion of the pod after this time.
+# Without a recorded deregistration, the control plane has probably seen the deletion of the pod after this time.
 UNRECORDED_S: Final = 5.0
 CA_CHECK_S: Final = 2.0
 _TRAFFIC: Final = (

@@ -1,4 +1,4 @@
-"""What the runner tells the control planes itself: its goodbye (ADR 66), and problems of its host.
+"""What the runner tells the control planes itself: its deregistration (ADR 66), and problems of its host.
 
 The response says whether the proxy gets traffic. cp/proxies/server/runner_reports.py has the protocol.
 """
@@ -116,14 +116,14 @@ class Reports:
         self._context = tls_context(options)
         self._addresses = list(options.cp_addresses)
 
-    async def say_goodbye(self, timeout_s: float) -> bool:
+    async def deregister(self, timeout_s: float) -> bool:
         """Have the proxy taken out of the endpoints. Returns whether that was recorded; a failure is logged."""
         reason = f"no response within {timeout_s:g} s"
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 while True:
                     try:
-                        await self._report(goodbye=True)
+                        await self._report(deregisters=True)
                     except NotRecorded as error:
                         reason = str(error)
                         if not error.may_succeed:
@@ -156,7 +156,7 @@ class Reports:
                 )
                 if news != told or problem:
                     async with asyncio.timeout(ASK_S):
-                        recorded = await self._report(goodbye=False)
+                        recorded = await self._report(deregisters=False)
                     before, problem = problem, _problem(recorded) if news[0] else ""
                     if recorded.refused_ports and problem != before:
                         log.error("envoy: %s; `raftmesh doctor dataplane` shows why", problem)
@@ -182,13 +182,13 @@ class Reports:
             if clock() < ask_at:
                 continue
             try:
-                await self._report(goodbye=False)
+                await self._report(deregisters=False)
             except NotRecorded as error:
                 if logged != (logged := str(error)) and not logged.endswith(_NO_REPORTS):
                     log.warning("control plane: has not registered this proxy yet: %s", logged)
             ask_at = clock() + ASK_PAUSE_S_MAX
 
-    async def _report(self, *, goodbye: bool) -> Recorded:
+    async def _report(self, *, deregisters: bool) -> Recorded:
         """Ask one control plane after the other, without waiting long for any. Raises NotRecorded."""
         options = self._options
         try:
@@ -196,7 +196,11 @@ class Reports:
         except OSError:
             raise NotRecorded("its Envoy was started by an earlier release", may_succeed=False) from None
         body = {"proxyType": options.proxy_type, "mesh": options.mesh, "name": options.name, "secret": secret}
-        report = {**body, "goodbye": goodbye, "cacheError": re.sub("[^ -~]", "?", self._cache_error())[:200]}
+        report = {
+            **body,
+            "goodbye": deregisters,
+            "cacheError": re.sub("[^ -~]", "?", self._cache_error())[:200],
+        }
         report["redirectionError"] = re.sub("[^ -~]", "?", self._redirection_error())[:300]
         report["unknownName"] = re.sub("[^!-~]", "?", self._unknown_name())[:253]
         report["opaError"] = re.sub("[^ -~]", "?", self._opa_error())[:400]

@@ -1,7 +1,7 @@
 """`raftmesh dp run`: requests the bootstrap, starts Envoy, supervises and drains it.
 
 The control plane registers the Dataplane when Envoy's first xDS request arrives. The runner ensures that Envoy starts
-with the right bootstrap, says goodbye when it stops, and lets it finish its requests.
+with the right bootstrap, deregisters when it stops, and lets it finish its requests.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from dp.credentials.credential import Credential
 from dp.credentials.state import state_file
 from dp.envoy import log_file
 from dp.envoy.admin import Admin, admin_address, parse_bootstrap
-from dp.envoy.draining import GOODBYE_S, Goodbye, drain, drain_inbounds, no_goodbye
+from dp.envoy.draining import DEREGISTRATION_TIMEOUT_S, Deregister, drain, drain_inbounds, no_deregistration
 from dp.envoy.launcher import Launcher, Process
 from dp.envoy.process import forbid_core_dump
 from dp.envoy.refusal import watch_refusals
@@ -144,7 +144,7 @@ async def _serve(options: Options, signals: Signals) -> None:
             watching = asyncio.ensure_future(reports.watch(admin, partial(setattr, readiness, "problem")))
             stack.callback(watching.cancel)
             start = partial(launcher.start, config)
-            await _run_envoy(options, start, admin, refusal, signals, reports.say_goodbye)
+            await _run_envoy(options, start, admin, refusal, signals, reports.deregister)
             await launcher.handovers.wait(stopping.result())
 
 
@@ -154,34 +154,34 @@ async def _run_envoy(
     admin: Admin,
     refusal: Awaitable[str],
     signals: Signals,
-    goodbye: Goodbye,
+    deregister: Deregister,
 ) -> None:
     log_path, refused = options.work_dir / log_file.NAME, asyncio.ensure_future(refusal)
     refused.add_done_callback(lambda _: signals.stop_at_once())
     beside: list[asyncio.Future[Any]] = [
         refused,
         asyncio.ensure_future(log_file.bound(log_path)),
-        asyncio.ensure_future(_drain_when_told(admin, signals, goodbye)),
+        asyncio.ensure_future(_drain_when_told(admin, signals, deregister)),
     ]
     if options.in_pod:
         beside.append(asyncio.ensure_future(log_file.show(log_file.Tail(log_path))))
     try:
-        await supervise(start, admin, signals.stopping, options.access_log_bytes, goodbye)
+        await supervise(start, admin, signals.stopping, options.access_log_bytes, deregister)
         if refused.done():
             raise BootstrapRefused(f"{options.proxy_type} {options.name!r}: refused: {refused.result()}")
     except EnvoyFailed:
         log.error("%s ends with:\n%s", log_path, log_file.last_lines(log_path))
-        await goodbye(GOODBYE_S)
+        await deregister(DEREGISTRATION_TIMEOUT_S)
         raise
     finally:
         for task in beside:
             task.cancel()
 
 
-async def _drain_when_told(admin: Admin, signals: Signals, goodbye: Goodbye) -> None:
+async def _drain_when_told(admin: Admin, signals: Signals, deregister: Deregister) -> None:
     await signals.draining.wait()
     signals.departure.is_announced = True
-    _, is_recorded = await asyncio.gather(drain_inbounds(admin), goodbye(GOODBYE_S))
+    _, is_recorded = await asyncio.gather(drain_inbounds(admin), deregister(DEREGISTRATION_TIMEOUT_S))
     if is_recorded:
         signals.departure.recorded_s = time.monotonic()
 
@@ -206,7 +206,7 @@ async def supervise(
     admin: Admin,
     stopping: asyncio.Future[float],
     access_log_bytes: int = 0,
-    goodbye: Goodbye = no_goodbye,
+    deregister: Deregister = no_deregistration,
 ) -> None:
     """Keep one Envoy running until `stopping` is done; its result is the drain time in seconds.
 
@@ -225,7 +225,7 @@ async def supervise(
             await race(exited, stopping)
             if not exited.done():
                 forbid_core_dump(envoy.pid)
-                await drain(admin, exited, stopping.result(), goodbye)
+                await drain(admin, exited, stopping.result(), deregister)
                 return
             pause_s = policy.exited(time.monotonic())
             if pause_s is None:
@@ -240,7 +240,7 @@ async def supervise(
             await envoy.stop()
         await asyncio.wait({stopping}, timeout=pause_s)
         if stopping.done():
-            await goodbye(GOODBYE_S)
+            await deregister(DEREGISTRATION_TIMEOUT_S)
 
 
 async def announce_ready(admin: Admin) -> None:

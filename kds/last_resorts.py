@@ -1,10 +1,11 @@
-"""The silent instances that Kuma is not offered, because its callers have others (ADR 65).
+"""The unreachable instances that Kuma is not offered, because its callers have others (ADR 65).
 
-Kuma's proxies neither prefer other endpoints to silent ones nor check them, so they would go on calling a zone whose
-instances are dead. An offer is *silent* if all its instances are, or all ingresses of its zone. It is withdrawn while
-each caller that could use it has an instance that is not silent; the last endpoints of a caller always stay.
+Kuma's proxies neither prefer other endpoints to unreachable ones nor check them, so they would go on calling a zone
+whose instances are dead. An offer is *unreachable* if all its instances are, or all ingresses of its zone. It is
+withdrawn while each caller that could use it has an instance that is reachable; the last endpoints of a caller always
+stay.
 
-| silent | Kuma gets | if an instance that is not silent |
+| unreachable | Kuma gets | if an instance that is reachable |
 |---|---|---|
 | a set of tags of a ZoneIngress | no such entry | has its service, and the tags that routes and outbounds select |
 | a MeshService | the state Unavailable | is in each MeshMultiZoneService of which it is a member |
@@ -29,7 +30,7 @@ from mesh.kinds.services.others import MESH_ZONE_ADDRESS
 from mesh.kinds.zone import ZONE
 from mesh.proxies.identity import zone_of_proxy
 from mesh.proxies.serving import is_serving
-from mesh.proxies.silence import LAST_RESORT, SILENT, Pair
+from mesh.proxies.unreachable import LAST_RESORT, UNREACHABLE_LABEL, Pair
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Changes, View
@@ -45,7 +46,7 @@ Withdrawn = Mapping[ResourceKey, frozenset[tuple[str, Tags]]]
 
 
 class _Offers(NamedTuple):
-    """The offers of a ZoneIngress or ZoneServices with instances that are not silent, and those without."""
+    """The offers of a ZoneIngress or ZoneServices with instances that are reachable, and those without."""
 
     record: Resource
     served: dict[Service, list[Tags]]
@@ -99,7 +100,7 @@ class _Zones:
             if is_serving(ingress) and ingress.spec.is_advertised and self._is_enabled(zone):
                 self._ingresses[zone].append(ingress)
         heard = {
-            zone: [each for each in ingresses if SILENT not in each.labels]
+            zone: [each for each in ingresses if UNREACHABLE_LABEL not in each.labels]
             for zone, ingresses in self._ingresses.items()
         }
         self._heard = {zone for zone, ingresses in heard.items() if ingresses}
@@ -122,19 +123,19 @@ class _Zones:
     def entries(self) -> Iterator[tuple[ResourceKey, frozenset[tuple[str, Tags]]]]:
         """Each ZoneIngress with withdrawn entries, and those."""
         for zone, records in self.offers.items():
-            silent: dict[Service, set[Tags]] = defaultdict(set)
+            unreachable: dict[Service, set[Tags]] = defaultdict(set)
             for _, served, unserved in records if zone != self._receiver else ():
                 for service, offers in (*unserved.items(), *(() if zone in self._heard else served.items())):
-                    silent[service].update(offers)
+                    unreachable[service].update(offers)
             gone = frozenset(
                 (service[0], tags)
-                for service, offers in silent.items()
+                for service, offers in unreachable.items()
                 for tags in self._replaced(service, offers)
             )
             yield from ((each.key, gone) for each in self._ingresses[zone] if gone)
 
-    def _replaced(self, service: Service, silent: set[Tags]) -> Iterator[Tags]:
-        """The silent offers of a service whose callers all have other instances."""
+    def _replaced(self, service: Service, unreachable: set[Tags]) -> Iterator[Tags]:
+        """The unreachable offers of a service whose callers all have other instances."""
         others = [
             tags
             for zone in self._heard
@@ -146,7 +147,7 @@ class _Zones:
             if proxy is not None and proxy.zone == self._receiver:  # that zone may have no ingress
                 inbounds = proxy.spec.networking.inbound
                 others += [_tags(each) for each in inbounds if each.is_ready and each.service == service[1]]
-        for tags in silent if others else ():
+        for tags in unreachable if others else ():
             needed = {pair for pair in tags if self._is_selected(service[0], pair, tags)}
             if any(needed <= each for each in others):
                 yield tags
@@ -172,24 +173,26 @@ class _Zones:
         view = self._view
         if not view.count("MeshMultiZoneService"):
             return
-        silent = {
+        unreachable = {
             key
             for zone in self._ingresses.keys() - self._heard
             for key in view.lookup("by_zone", "MeshService", zone)
             if not self._is_reached(key.mesh, zone)
         }
         for mesh in MESH.list(view):
-            silent.update(view.lookup("by_label", "MeshService", mesh.name, SILENT, LAST_RESORT))
+            unreachable.update(
+                view.lookup("by_label", "MeshService", mesh.name, UNREACHABLE_LABEL, LAST_RESORT)
+            )
         replaced: set[ResourceKey] = set()
         needed: set[ResourceKey] = set()
-        for mesh_name in {key.mesh for key in silent}:
+        for mesh_name in {key.mesh for key in unreachable}:
             for whole in MESH_MULTI_ZONE_SERVICE.list(view, mesh_name):
                 wanted = (whole.spec.selector.mesh_service.match_labels or {}).items()
                 matches = [set(view.lookup("by_label", "MeshService", mesh_name, *pair)) for pair in wanted]
                 members = set.intersection(*matches) if matches else set()
-                if members & silent:
-                    has_other = any(map(self._is_usable, members - silent))
-                    (replaced if has_other else needed).update(members & silent)
+                if members & unreachable:
+                    has_other = any(map(self._is_usable, members - unreachable))
+                    (replaced if has_other else needed).update(members & unreachable)
         yield from replaced - needed
 
     def _is_usable(self, key: ResourceKey) -> bool:
@@ -198,7 +201,7 @@ class _Zones:
         return service is not None and is_available and self._is_reached(key.mesh, service.zone or self._own)
 
     def _is_reached(self, mesh: str, zone: str) -> bool:
-        """Whether the callers have a way to a zone that is not known to be silent."""
+        """Whether the callers have a way to a zone that is not known to be unreachable."""
         if zone == self._receiver or zone in self._heard:
             return True
         addresses = (

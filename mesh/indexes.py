@@ -96,8 +96,8 @@ def _by_headless_address(resource: Resource) -> Iterable[Parts]:
     return [(resource.mesh, each) for each in ("", *addresses)] if addresses else ()
 
 
-def _silent(insight: Resource) -> Iterable[Parts]:
-    if getattr(insight.spec, "is_silent", False):
+def _unreachable(insight: Resource) -> Iterable[Parts]:
+    if getattr(insight.spec, "is_unreachable", False):
         yield insight.kind, insight.mesh, insight.name
 
 
@@ -237,7 +237,7 @@ INDEXES: Mapping[str, Index] = MappingProxyType(
             Index(
                 "by_headless_address", ("mesh", "address"), _DATAPLANE | {"MeshService"}, _by_headless_address
             ),
-            Index("silent_insight", ("kind", "mesh", "name"), _INSIGHTS, _silent),
+            Index("unreachable_insight", ("kind", "mesh", "name"), _INSIGHTS, _unreachable),
             Index("by_label", ("kind", "mesh", "label", "value"), _LABELLED, _by_label),
             Index("by_display_name", ("kind", "mesh", "name"), _NAMED, _by_display_name),
             Index("policy_by_target", ("mesh", "key", "value"), _POLICIES, _by_target),

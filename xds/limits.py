@@ -62,7 +62,8 @@ ORDER_WAIT_S = 5.0
 # connection: an answer that comes before them closes it.
 ANSWER_WAIT_S = 14.0
 
-# How long a cluster keeps its endpoints while the version with, or without, checks of silent endpoints becomes warm:
+# How long a cluster keeps its endpoints while the version with, or without, checks of unreachable endpoints becomes
+# warm:
 # longer than the first check. A client that needs longer then gets updates again.
 SWITCH_WAIT_S = 3.0
 

@@ -21,7 +21,7 @@ RUNTIME = _PREFIX + "envoy.service.runtime.v3.Runtime"
 SEND_ORDER = (SECRET, CLUSTER, ENDPOINT, LISTENER, FILTER, ROUTE)
 
 CHECKED = "#checked"
-"""Ends the name of an assignment in which silent endpoints get traffic: only a cluster with health checks may use it.
+"""Ends the name of an assignment in which unreachable endpoints get traffic: only a health-checked cluster may use it.
 It takes the place of the assignment without this suffix (xds/envoy/messages/load_assignment.py)."""
 VARIANT_MARK = "+"
 """In the version of the cluster of such an assignment, it follows the version that the cluster has without checks."""

@@ -3,7 +3,7 @@
 from chaos.guarantees import Violation
 
 
-class SilenceIsNotDeath(Violation):
+class UnreachableIsNotDead(Violation):
     """A live instance was taken from its callers, or one that had left or died went on getting their requests."""
 
 

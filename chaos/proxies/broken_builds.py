@@ -13,7 +13,7 @@ from chaos.proxies.processes import BEGIN_S
 from chaos.proxies.schedule import Schedule, outcome
 from chaos.trials import Patches, returns
 from chaos.workloads.dimensions import Case
-from mesh.proxies.serving import said_goodbye
+from mesh.proxies.serving import has_deregistered
 
 SEEDS_MAX = 30
 
@@ -57,22 +57,22 @@ def _without_hold(hold: str) -> Patches:
             each._replace(hold=None) if each.hold == hold else each for each in original(*values)
         ]
 
-    return {"mesh.proxies.silence:silent_proxies": patch}
+    return {"mesh.proxies.unreachable:unreachable_proxies": patch}
 
 
-def _open_ports(*, after_goodbye: bool) -> Patches:
+def _open_ports(*, after_deregistration: bool) -> Patches:
     """A proxy is an endpoint although it stops; or although it has not started."""
     return {
         "mesh.proxies.serving:closed_ports_in": lambda original: (
-            lambda insight: original(None if said_goodbye(insight) == after_goodbye else insight)
+            lambda insight: original(None if has_deregistered(insight) == after_deregistration else insight)
         )
     }
 
 
 BROKEN = {
-    "silent-proxy-deleted-after-10-s": Build(validator.LiveInstanceTaken, 2, _delays(retention_s=5.0)),
+    "unreachable-proxy-deleted-after-10-s": Build(validator.LiveInstanceTaken, 2, _delays(retention_s=5.0)),
     "last-instance-deleted": Build(validator.ServiceTaken, 37, _without_hold("last")),
-    "silent-proxy-never-deleted": Build(
+    "unreachable-proxy-never-deleted": Build(
         validator.DeadInstanceKept, 1, {"cp.proxies.lifecycle.departures:Departures._expiry": returns(None)}
     ),
     "streams-of-former-process-stay-open": Build(
@@ -83,8 +83,12 @@ BROKEN = {
         1,
         {"xds.server.grpc_connection:GrpcConnection._keep_alive": returns(None)},
     ),
-    "goodbye-leaves-endpoint": Build(validator.GoodbyeIgnored, 4, _open_ports(after_goodbye=True)),
-    "starting-proxy-is-endpoint": Build(validator.DeadInstanceUsed, 1, _open_ports(after_goodbye=False)),
+    "deregistration-leaves-endpoint": Build(
+        validator.DeregistrationIgnored, 4, _open_ports(after_deregistration=True)
+    ),
+    "starting-proxy-is-endpoint": Build(
+        validator.DeadInstanceUsed, 1, _open_ports(after_deregistration=False)
+    ),
     "lonely-replica-keeps-proxies": Build(
         validator.ProxyStranded, 7, {"cp.proxies.server.balance:_can_leave": returns(False)}
     ),

@@ -47,7 +47,7 @@ def settings(node_id: str, workers: int, *, has_peers: bool) -> Config:
             "raft": {"nodeId": node_id, "tlsDir": "/nonexistent" if has_peers else ""},
             "defaults": {"skipMeshCreation": True},
             "xdsServer": {
-                "silentProxies": {"retention": f"{RETENTION_S}s"},
+                "unreachableProxies": {"retention": f"{RETENTION_S}s"},
                 "consistencyCheckInterval": "0s",
             },
             "runtime": {"universal": {"dataplaneCleanupAge": f"{CLEANUP_AGE_S}s"}},

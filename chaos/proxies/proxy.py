@@ -4,7 +4,7 @@
 connects to          one replica after the other            a load balancer
 pauses for up to     4 s                                    30 s
 finds a dead peer    by pings, within 8 s                   by TCP, within 40 s; a frozen one never
-says goodbye         by a request to any replica            by its health reports
+deregisters          by a request to any replica            by its health reports
 its token            is renewed, and may be a join token    lasts for years
 """
 
@@ -40,7 +40,7 @@ from mesh.proxies.types import PROXYLESS_FEATURE, SERVER_LISTENER
 from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
 from xds.proto import msg, serialize, struct
 
-GOODBYE_S, KUMA_DRAIN_S, HEALTH_REPORT_S = 5.0, 10.0, 5.0
+DEREGISTRATION_TIMEOUT_S, KUMA_DRAIN_S, HEALTH_REPORT_S = 5.0, 10.0, 5.0
 _ADS = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources"
 _HDS = "/envoy.service.health.v3.HealthDiscoveryService/StreamHealthCheck"
 _HEALTHY, _UNHEALTHY = 1, 2
@@ -126,7 +126,7 @@ class Proxy(Machine):
         listening_since: Infinite while it does not listen.
         end: The end of its last Envoy that listened.
         leaving_since: When it was told to stop.
-        goodbye_at: When a replica acknowledged its goodbye.
+        deregistered_at: When a replica acknowledged its deregistration.
         admitted_at: When this run got its first xDS response.
         routes: The routes of a caller, by service.
         given_token: The token from the operator or the kubelet.
@@ -158,7 +158,7 @@ class Proxy(Machine):
         self.admitted_at = math.inf
         self.process = Process(self)
         self.process.kill()
-        self.started_at = self.listening_since = self.leaving_since = self.goodbye_at = math.inf
+        self.started_at = self.listening_since = self.leaving_since = self.deregistered_at = math.inf
         self.killed_at = -math.inf
         self.end: End | None = None
         self.routes: dict[str, Route] = {}
@@ -204,7 +204,7 @@ class Proxy(Machine):
     def start(self) -> None:
         """Start a new run. It has no configuration, unless its runner has cached one."""
         self.process = Process(self)
-        self.started_at, self.leaving_since, self.goodbye_at = now(), math.inf, math.inf
+        self.started_at, self.leaving_since, self.deregistered_at = now(), math.inf, math.inf
         self._secret, self._pause_s = self._random.randbytes(32).hex(), 0.0
         self.admitted_at = math.inf
         self.client = self._new_client()
@@ -226,8 +226,10 @@ class Proxy(Machine):
 
         async def drain() -> None:
             if self.runner is OURS:
-                asking = [asyncio.create_task(self._say_goodbye(each)) for each in self._cluster.replicas]
-                await asyncio.wait(asking, timeout=GOODBYE_S, return_when=asyncio.FIRST_COMPLETED)
+                asking = [asyncio.create_task(self._deregister(each)) for each in self._cluster.replicas]
+                await asyncio.wait(
+                    asking, timeout=DEREGISTRATION_TIMEOUT_S, return_when=asyncio.FIRST_COMPLETED
+                )
             await asyncio.sleep(1.5 if self.runner is OURS else KUMA_DRAIN_S)
             self.kill()
 
@@ -407,17 +409,17 @@ class Proxy(Machine):
         identity = {"proxyType": "dataplane", "mesh": MESH, "name": self.name, "secret": self._secret}
         return identity | {"cacheError": self.disk.error}
 
-    async def _say_goodbye(self, replica: Replica) -> None:
-        """Ask one replica until it has recorded the goodbye."""
+    async def _deregister(self, replica: Replica) -> None:
+        """Ask one replica until it has recorded the deregistration."""
         replicas = self._cluster.replicas
         await asyncio.sleep(0.3 * ((replicas.index(replica) - self._turn) % len(replicas)))
-        while self.goodbye_at == math.inf:
+        while self.deregistered_at == math.inf:
             response = await self._post(
                 replica, "/runner/report", self._report() | {"goodbye": True}, self._random
             )
-            if response is not None and self.goodbye_at == math.inf:
-                self.goodbye_at = now()
-                self.on_event(self, "said goodbye")
+            if response is not None and self.deregistered_at == math.inf:
+                self.deregistered_at = now()
+                self.on_event(self, "deregistered")
                 return
             await asyncio.sleep(0.25)
 

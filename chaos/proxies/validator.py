@@ -14,7 +14,7 @@ from typing import Any
 from cryptography import x509
 
 from chaos.guarantees import Violation
-from chaos.outages.promises import NeverBackwards, SilenceIsNotDeath
+from chaos.outages.promises import NeverBackwards, UnreachableIsNotDead
 from chaos.proxies.cluster import CLEANUP_AGE_S, RETENTION_S, Cluster
 from chaos.proxies.processes import now, true_time
 from chaos.proxies.proxy import KUMA_DP, Proxy
@@ -37,31 +37,31 @@ RECONNECT_S, UNRETURNED_S = 35.0, 90.0
 HEARD_S = 2.0
 
 
-class LiveInstanceTaken(SilenceIsNotDeath):
+class LiveInstanceTaken(UnreachableIsNotDead):
     """A running instance was taken from a caller."""
 
 
-class ServiceTaken(SilenceIsNotDeath):
-    """Silence took the last endpoints of a service, or a caller's listener."""
+class ServiceTaken(UnreachableIsNotDead):
+    """Losing contact took the last endpoints of a service, or a caller's listener."""
 
 
-class LiveInstanceUnused(SilenceIsNotDeath):
+class LiveInstanceUnused(UnreachableIsNotDead):
     """An instance that is in touch with the control plane does not start, or gets no requests."""
 
 
-class DeadInstanceUsed(SilenceIsNotDeath):
+class DeadInstanceUsed(UnreachableIsNotDead):
     """An instance gets requests before it listens, or for too long after its end."""
 
 
-class DeadInstanceKept(SilenceIsNotDeath):
+class DeadInstanceKept(UnreachableIsNotDead):
     """A dead instance stays among the endpoints for too long."""
 
 
-class GoodbyeIgnored(SilenceIsNotDeath):
-    """An instance that said goodbye stays among the endpoints."""
+class DeregistrationIgnored(UnreachableIsNotDead):
+    """An instance that deregistered stays among the endpoints."""
 
 
-class ProxyStranded(SilenceIsNotDeath):
+class ProxyStranded(UnreachableIsNotDead):
     """A replica without a quorum keeps its proxies."""
 
 
@@ -69,7 +69,7 @@ class OlderEndpoints(NeverBackwards):
     """After a restore, a caller got endpoints that it had already left behind, or lost one that is newer."""
 
 
-class InstanceDisplaced(SilenceIsNotDeath):
+class InstanceDisplaced(UnreachableIsNotDead):
     """A copy of a machine became an endpoint while the original was in touch with the control plane."""
 
 
@@ -131,7 +131,7 @@ class Validator:
 
     def route_changed(self, caller: Proxy, service: str, before: Route) -> None:
         after = caller.routes[service]
-        self._counts["caller checks silent instances"] += after.is_checked and not before.is_checked
+        self._counts["caller checks unreachable instances"] += after.is_checked and not before.is_checked
         self._counts["caller keeps a last resort"] += bool((after.listed - after.first) & before.first)
         if self._is_contested(service):
             return
@@ -151,7 +151,7 @@ class Validator:
         if instance.listening_since == math.inf:
             self._counts["dead instance deleted"] += instance.leaving_since == math.inf
             return
-        # A caller that was away may get the news of an earlier Envoy at this address, or of an earlier silence.
+        # A caller that was away may get the news of an earlier Envoy at this address, or of an earlier loss of contact.
         if instance.leaving_since < math.inf or instance.listening_since > now() - NEWS_S:
             return
         # The same holds for an Envoy that has started from its cache, until the control plane has heard of it.
@@ -172,7 +172,7 @@ class Validator:
         self._counts["running instance deleted after the retention time"] += 1
 
     def _is_one_of_many(self, instance: Proxy) -> bool:
-        """Whether more than half of a service fell silent with an instance, and none has come or gone since."""
+        """Whether more than half of a service became unreachable with an instance, and none has come or gone since."""
         heard_at, peers = self._heard_at[instance], self._instances(instance.service)
         peers = [each for each in peers if self._heard_at[each] > heard_at - HEARD_S]
         together = [each for each in peers if self._heard_at[each] < heard_at + HEARD_S]
@@ -187,7 +187,7 @@ class Validator:
             return
         instances = self._instances(service)
         since = min((self._heard_at[self._at(each)] for each in before.listed), default=-math.inf)
-        # Not for silence alone: the last instance said goodbye, or its successor is starting.
+        # Not for a loss of contact alone: the last instance deregistered, or its successor is starting.
         if any(since - DRAIN_SEEN_S - 5 < each.leaving_since < math.inf for each in instances):
             return
         if not any(each.started_at > since and not each.process.is_dead for each in instances):
@@ -214,7 +214,9 @@ class Validator:
         for proxy in self._proxies:
             self._observe(proxy)
         absent = [
-            each for each in self._proxies if self._heard_at[each] < now() - 1 and each.goodbye_at == math.inf
+            each
+            for each in self._proxies
+            if self._heard_at[each] < now() - 1 and each.deregistered_at == math.inf
         ]
         only = absent[0] if len(absent) == 1 else None
         self._only_absent = self._only_absent if only is self._only_absent[0] else (only, now())
@@ -257,9 +259,11 @@ class Validator:
 
     def _check_instance(self, caller: Proxy, instance: Proxy, route: Route) -> None:
         steady, address, end = self._cluster.steady_since, instance.address, instance.end
-        left_at = min(instance.goodbye_at, self._drain_seen_at.get(instance, math.inf))
+        left_at = min(instance.deregistered_at, self._drain_seen_at.get(instance, math.inf))
         if self.restored_at < left_at < now() - NEWS_S and address in route.listed:
-            raise GoodbyeIgnored(f"{caller.name} still has {_named(instance)}, which left at {left_at:.1f}")
+            raise DeregistrationIgnored(
+                f"{caller.name} still has {_named(instance)}, which left at {left_at:.1f}"
+            )
         if instance.listening_since < math.inf:
             since = max(instance.listening_since, instance.in_touch_since, steady)
             if since < now() - 5 and instance.leaving_since == math.inf and address not in route.first:
@@ -291,11 +295,11 @@ class Validator:
             return math.inf  # Kubernetes decides when a pod is deleted
         peers = [each for each in self._instances(instance.service) if each.leaving_since == math.inf]
         served = min((max(each.in_touch_since, each.listening_since) for each in peers), default=math.inf)
-        silent_at = max(self._unused_at(instance), self._cluster.steady_since)
+        unreachable_at = max(self._unused_at(instance), self._cluster.steady_since)
         only, only_since = self._only_absent
-        due = silent_at + CLEANUP_AGE_S
+        due = unreachable_at + CLEANUP_AGE_S
         if only is instance:
-            due = min(due, max(silent_at + RETENTION_S, only_since + RECHECK_S))
+            due = min(due, max(unreachable_at + RETENTION_S, only_since + RECHECK_S))
         return max(due, served + RECHECK_S) + 5
 
     def unsettled(self) -> str:

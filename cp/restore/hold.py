@@ -8,7 +8,7 @@
     waits (it has no configuration)  nothing                                  the running proxies agree with the log
 
 Endpoints are *witnessed* if proxies have had the time to reconnect, and requests would only go to those that did.
-It also counts as a difference of endpoints if a cluster begins or ceases to check silent ones (ADR 65).
+It also counts as a difference of endpoints if a cluster begins or ceases to check unreachable ones (ADR 65).
 """
 
 from __future__ import annotations

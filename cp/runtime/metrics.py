@@ -36,9 +36,9 @@ _LINKS = (
     ("zone_link_changes_held", "Differences that either side holds until an operator confirms."),
     ("zone_link_resources_not_copied", "Resources that the other side cannot use."),
 )
-_SILENCE = (
-    ("proxies_silent", "Proxies that lost their stream without a goodbye; no mesh: zone proxies."),
-    ("proxy_removals_held", "Silent proxies that are kept because they are many, or the last."),
+_UNREACHABLE = (
+    ("proxies_unreachable", "Proxies that lost their stream without deregistering; no mesh: zone proxies."),
+    ("proxy_removals_held", "Unreachable proxies that are kept because they are many, or the last."),
 )
 
 
@@ -102,7 +102,7 @@ class Metrics:
         self.unreadable_records = Gauge(
             "view_unreadable_records", "Records of the log that no replica can read.", registry=self.registry
         )
-        self._silence = [Gauge(*each, ["mesh"], registry=self.registry) for each in _SILENCE]
+        self._unreachable = [Gauge(*each, ["mesh"], registry=self.registry) for each in _UNREACHABLE]
         self.feed_reconnects = Counter(
             "feed_reconnects", "Reconnects of this worker to the feed of events.", registry=self.registry
         )
@@ -155,9 +155,9 @@ class Metrics:
         """Add a gauge whose value is read when the metrics are."""
         Gauge(name, text, registry=self.registry).set_function(read)
 
-    def observe_silence(self, counts: Mapping[str, tuple[int, int]]) -> None:
-        """Update the numbers of (silent, held) proxies by mesh. Meshes without any disappear."""
-        for position, gauge in enumerate(self._silence):
+    def observe_unreachable(self, counts: Mapping[str, tuple[int, int]]) -> None:
+        """Update the numbers of (unreachable, held) proxies by mesh. Meshes without any disappear."""
+        for position, gauge in enumerate(self._unreachable):
             gauge.clear()
             for mesh, numbers in counts.items():
                 gauge.labels(mesh).set(numbers[position])

@@ -39,7 +39,7 @@ from mesh.kinds.proxies import pods
 from mesh.kinds.proxies.zoneproxy import ZoneServices
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.proxies.serving import LABELLED_KINDS, is_serving, serving_labels
-from mesh.proxies.silence import LAST_RESORT, silence_labels
+from mesh.proxies.unreachable import LAST_RESORT, with_unreachable_label
 from mesh.resource import (
     DISPLAY_NAME,
     ENV,
@@ -301,7 +301,8 @@ class Generators:
             resource = replace(resource, spec=observe_service(resource.spec, status.proxies))
         if key.kind == "MeshService" and is_local:
             resource = replace(
-                resource, labels=silence_labels(resource, LAST_RESORT if status.proxies.silent else "")
+                resource,
+                labels=with_unreachable_label(resource, LAST_RESORT if status.proxies.unreachable else ""),
             )
         return replace(resource, status=status_of(stored, status, address, local=is_local))
 
@@ -309,8 +310,8 @@ class Generators:
         if self._is_of_backup(stored.name):
             return stored
         engine = self._of(stored.mesh).engine
-        silence = engine.get(ingresses.silence_of, stored.name)
-        stored = replace(stored, labels=silence_labels(stored, silence))
+        label = engine.get(ingresses.unreachable_label_of, stored.name)
+        stored = replace(stored, labels=with_unreachable_label(stored, label))
         found = engine.get(ingresses.services_behind, stored.name)
         if found is None:
             return stored
@@ -401,7 +402,11 @@ def _pause_s(stored: Resource | None, wanted: Resource) -> float:
 def _queries_of(key: ResourceKey) -> tuple[Query, ...]:
     kind, mesh, name = key
     if kind == "ZoneIngress":
-        return ingresses.services_behind.query(name), ingresses.silence_of.query(name), is_served.query(*key)
+        return (
+            ingresses.services_behind.query(name),
+            ingresses.unreachable_label_of.query(name),
+            is_served.query(*key),
+        )
     if kind == "MeshZoneAddress":
         return (is_served.query(*key),)
     if kind == "ZoneServices":
@@ -421,6 +426,6 @@ def _key_of(query: Query) -> ResourceKey:
         return ResourceKey("Workload", *args)
     if query.derivation is ingresses.services_of_part:
         return ResourceKey("ZoneServices", *args)
-    if query.derivation in (ingresses.services_behind, ingresses.silence_of):
+    if query.derivation in (ingresses.services_behind, ingresses.unreachable_label_of):
         return ResourceKey("ZoneIngress", "", *args)
     return ResourceKey(*args)

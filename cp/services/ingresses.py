@@ -22,8 +22,8 @@ from mesh.kinds.observability.insights import ZONE_INGRESS_INSIGHT
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.dataplane_networking import Inbound
 from mesh.kinds.proxies.zoneproxy import OFFERS_BYTES_MAX, AvailableService, fitting_offers, offers_bytes
-from mesh.proxies.serving import is_serving, said_goodbye, takes_traffic
-from mesh.proxies.silence import LAST_RESORT, STANDBY, is_silent
+from mesh.proxies.serving import has_deregistered, is_serving, takes_traffic
+from mesh.proxies.unreachable import LAST_RESORT, STANDBY, is_unreachable
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG
 from xds.engine import Context, DerivationFailed, derivation
 from xds.envoy.plans.zone_ingress import route_subsets
@@ -64,7 +64,7 @@ class _OfMesh(NamedTuple):
 @derivation
 def services_behind(ctx: Context, ingress: str) -> Offers | None:
     """Return the services behind an ingress of the local zone: each set of tags with its number of instances.
-    Silent ones are not counted, so 0 means that the zone is a last resort for these tags.
+    Unreachable ones are not counted, so 0 means that the zone is a last resort for these tags.
 
     None if its proxy has ended: the record must not change then, because it is removed after a time without changes.
     """
@@ -72,12 +72,12 @@ def services_behind(ctx: Context, ingress: str) -> Offers | None:
 
 
 @derivation
-def silence_of(ctx: Context, ingress: str) -> str:
-    """The value of the label by which other zones know that an ingress of the local zone is silent; "" if it is not."""
-    if not is_silent(ctx, "ZoneIngress", "", ingress):
+def unreachable_label_of(ctx: Context, ingress: str) -> str:
+    """Return the label value that tells other zones that a local ingress is unreachable; "" if it is reachable."""
+    if not is_unreachable(ctx, "ZoneIngress", "", ingress):
         return ""
-    others = (each for each in ZONE_INGRESS_INSIGHT.list(ctx, "") if not said_goodbye(each))
-    return LAST_RESORT if all(each.spec.is_silent for each in others) else STANDBY
+    others = (each for each in ZONE_INGRESS_INSIGHT.list(ctx, "") if not has_deregistered(each))
+    return LAST_RESORT if all(each.spec.is_unreachable for each in others) else STANDBY
 
 
 @derivation
@@ -180,7 +180,7 @@ def _merged(
 def _of_service(ctx: Context, mesh: str, service: str) -> tuple[AvailableService, ...]:
     counts: Counter[tuple[tuple[str, str], ...]] = Counter()
     for key in ctx.lookup("dataplane_by_service", mesh, service):
-        instances = int(not is_silent(ctx, *key))
+        instances = int(not is_unreachable(ctx, *key))
         for tags in _of_dataplane(ctx, mesh, key.name, service):
             counts[tags] += instances
     return tuple(

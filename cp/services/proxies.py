@@ -13,7 +13,7 @@ from mesh.kinds.services.others import WorkloadProxies, WorkloadStatus
 from mesh.proxies.coverage import has_mesh_ca
 from mesh.proxies.identity import services_of
 from mesh.proxies.serving import takes_traffic
-from mesh.proxies.silence import is_silent
+from mesh.proxies.unreachable import is_unreachable
 from mesh.resource import SERVICE_TAG, Resource
 from mesh.work import spend
 from xds.engine import Context, derivation
@@ -36,13 +36,13 @@ class Count(NamedTuple):
 
 class Behind(NamedTuple):
     """available: at least one proxy has a ready inbound for each port. services, spiffe_ids: how they identify
-    themselves to clients. silent: it is available only because of silent proxies."""
+    themselves to clients. unreachable: it is available only because of unreachable proxies."""
 
     counts: Count = Count()
     available: bool = False
     services: tuple[str, ...] = ()
     spiffe_ids: tuple[str, ...] = ()
-    silent: bool = False
+    unreachable: bool = False
 
 
 @derivation
@@ -56,7 +56,7 @@ def proxies_behind(ctx: Context, mesh: str, selector: Selector, ports: Ports = (
         any(each.available for each in proxies),
         tuple(sorted({name for each in proxies for name in each.services})),
         tuple(sorted({name for each in proxies for name in each.spiffe_ids})),
-        {each.silent for each in proxies if each.available} == {True},
+        {each.unreachable for each in proxies if each.available} == {True},
     )
 
 
@@ -84,7 +84,7 @@ def one_behind(ctx: Context, mesh: str, name: str, selector: Selector, ports: Po
         ready,
         tuple(services),
         spiffe_ids,
-        ready and is_silent(ctx, *dataplane.key),
+        ready and is_unreachable(ctx, *dataplane.key),
     )
 
 

@@ -2,7 +2,8 @@
 label `kuma.io/workload`.
 
 All Dataplanes of a service should agree on its ports; if they differ, the first by name that is not
-silent decides, and a silent one before it keeps its other ports. A MeshService that a user created is not changed.
+unreachable decides, and an unreachable one before it keeps its other ports. A MeshService that a user created is not
+changed.
 One that selects a workload goes on doing so until it is
 deleted, or all Dataplanes of that workload name it in their tags: tags of other proxies do not displace its owner.
 """
@@ -21,7 +22,7 @@ from mesh.kinds.proxies.dataplane_networking import Inbound
 from mesh.kinds.services.meshservice import MESH_SERVICE, Identity, MeshService, Port, Selector
 from mesh.proxies.coverage import has_mesh_ca
 from mesh.proxies.serving import takes_traffic
-from mesh.proxies.silence import is_silent
+from mesh.proxies.unreachable import is_unreachable
 from mesh.resource import ENV, SERVICE_TAG, WORKLOAD, Resource
 from mesh.work import spend
 from xds.engine import Context, derivation
@@ -38,7 +39,7 @@ class Offer:
     ports: tuple[Port, ...]
     ready: bool
     spiffe_ids: tuple[str, ...] = ()
-    silent: bool = False
+    unreachable: bool = False
 
 
 @derivation
@@ -75,8 +76,8 @@ def without_pods(service: MeshService) -> MeshService:
 
 
 def _ports_of(offers: list[Offer]) -> tuple[Port, ...]:
-    """The ports of a service. A silent proxy keeps its ports, but its successor decides the protocols and names."""
-    heard = next((each.ports for each in offers if not each.silent), offers[0].ports)
+    """A service's ports. An unreachable proxy keeps its ports, but its successor decides the protocols and names."""
+    heard = next((each.ports for each in offers if not each.unreachable), offers[0].ports)
     if heard is offers[0].ports:
         return heard
     names = {port.name for port in heard}
@@ -123,7 +124,7 @@ def offer(ctx: Context, name: str, mesh: str, service: str) -> Offer | None:
     spiffe_ids = spiffe_ids_of(ctx, mesh, name, dataplane.zone)
     closed = closed_ports(ctx, *dataplane.key)
     ready = any(takes_traffic(each, closed) for each in inbounds)
-    return Offer(tuple(ports.values()), ready, spiffe_ids, is_silent(ctx, *dataplane.key))
+    return Offer(tuple(ports.values()), ready, spiffe_ids, is_unreachable(ctx, *dataplane.key))
 
 
 def _inbounds(dataplane: Resource[Dataplane], service: str) -> list[Inbound]:

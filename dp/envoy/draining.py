@@ -20,9 +20,9 @@ DRAIN_POLL_S: Final = 0.2
 # After this time Envoy's check of itself has a new result; and the proxies that use it know the result after this time.
 CHECKED_S: Final = 1.5
 TOLD_S: Final = 0.5
-# For the goodbye, if half of the drain time is less: longer than an election.
-GOODBYE_S: Final = 3.0
-# After the goodbye, Envoy serves until nothing has arrived for this long.
+# For the deregistration, if half of the drain time is less: longer than an election.
+DEREGISTRATION_TIMEOUT_S: Final = 3.0
+# After the deregistration, Envoy serves until nothing has arrived for this long.
 QUIET_S: Final = 1.5
 NOTICE_S_MAX: Final = 3.0
 # After its deadline, a replaced Envoy has this long to complete the HTTP requests in progress.
@@ -37,17 +37,19 @@ _OWN: Final = re.compile(r"listener\.(admin|_?kuma|.*\.sock|system_)")
 _OWN_CLUSTER: Final = re.compile(r"cluster\.(ads_cluster|access_log_sink|_?kuma|system_)")
 
 
-Goodbye = Callable[[float], Awaitable[bool]]
+Deregister = Callable[[float], Awaitable[bool]]
 """Tells the control planes that the proxy stops, within this many seconds. Returns whether they recorded it."""
 
 
-async def no_goodbye(timeout_s: float) -> bool:
-    """Return the Goodbye of an Envoy without a control plane."""
+async def no_deregistration(timeout_s: float) -> bool:
+    """Do nothing: an Envoy without a control plane cannot deregister."""
     return False
 
 
-async def drain(admin: Admin, exited: asyncio.Future[int], drain_time_s: float, goodbye: Goodbye) -> None:
-    """Say goodbye, serve until no more connections arrive, then close the listeners and wait for the open connections.
+async def drain(
+    admin: Admin, exited: asyncio.Future[int], drain_time_s: float, deregister: Deregister
+) -> None:
+    """Deregister, serve until no more connections arrive, then close the listeners and wait for the open connections.
 
     Callers get half of the drain time to stop connecting, and at least NOTICE_S_MAX. If nobody tells them, Envoy
     accepts connections until the end.
@@ -55,22 +57,24 @@ async def drain(admin: Admin, exited: asyncio.Future[int], drain_time_s: float, 
     if drain_time_s:
         log.info("envoy: draining for up to %.0f s", drain_time_s)
     with contextlib.suppress(Failed, TimeoutError):
-        async with asyncio.timeout(max(drain_time_s, GOODBYE_S + NOTICE_S_MAX) + DRAIN_POLL_S):
-            await _drained(admin, exited, drain_time_s, goodbye)
+        async with asyncio.timeout(max(drain_time_s, DEREGISTRATION_TIMEOUT_S + NOTICE_S_MAX) + DRAIN_POLL_S):
+            await _drained(admin, exited, drain_time_s, deregister)
         await admin.request("POST", "/quitquitquit")
         await asyncio.wait({exited}, timeout=DRAIN_POLL_S)
 
 
-async def _drained(admin: Admin, exited: asyncio.Future[int], drain_time_s: float, goodbye: Goodbye) -> None:
+async def _drained(
+    admin: Admin, exited: asyncio.Future[int], drain_time_s: float, deregister: Deregister
+) -> None:
     half_way, deadline = time.monotonic() + drain_time_s / 2, time.monotonic() + drain_time_s
     # First, and whatever Envoy answers: one that hangs has to leave the endpoints most of all.
-    saying = asyncio.ensure_future(goodbye(max(drain_time_s / 2, GOODBYE_S)))
+    deregistering = asyncio.ensure_future(deregister(max(drain_time_s / 2, DEREGISTRATION_TIMEOUT_S)))
     try:
         with contextlib.suppress(Failed):
             await admin.request("POST", "/healthcheck/fail")
-        others_know = await saying
+        others_know = await deregistering
     finally:
-        saying.cancel()
+        deregistering.cancel()
     if others_know:
         await _until(_callers_have_left(admin), exited, max(half_way, time.monotonic() + NOTICE_S_MAX))
     else:

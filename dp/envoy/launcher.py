@@ -187,7 +187,7 @@ class Launcher:
         forbid_core_dump(envoy.pid)
         exited = asyncio.ensure_future(envoy.wait())
         try:
-            await drain(self._admin_of(running), exited, drain_time_s, Reports(self._options).say_goodbye)
+            await drain(self._admin_of(running), exited, drain_time_s, Reports(self._options).deregister)
         finally:
             await envoy.stop()
 

@@ -1,4 +1,4 @@
-"""Changes a bootstrap so that Envoy reconnects before a control plane takes it for silent. Pure.
+"""Changes a bootstrap so that Envoy reconnects before a control plane marks it as unreachable. Pure.
 
 Envoy's pauses between attempts grow to 30 s, and start anew only when it receives a response. A stream on which nothing
 has changed has none, so the pause after one outage would also follow the next restart of a replica, or a key rotation.

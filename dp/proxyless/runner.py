@@ -18,7 +18,7 @@ from dp.control_plane import RENEWAL_FEATURE, Bootstrap, fetch_bootstrap
 from dp.credentials.credential import Credential
 from dp.credentials.state import state_file
 from dp.envoy.admin import parse_bootstrap
-from dp.envoy.draining import GOODBYE_S
+from dp.envoy.draining import DEREGISTRATION_TIMEOUT_S
 from dp.errors import BadInput, BootstrapRefused
 from dp.http.messages import Request, ServerResponse
 from dp.http.server import serve_http
@@ -43,20 +43,20 @@ async def run(options: Options) -> None:
     """Serve until SIGTERM or SIGINT. SIGUSR2 takes the workload out of the endpoints. Raises RunnerError."""
     signals = Signals(options)
 
-    async def goodbye_when_told() -> None:
+    async def deregister_when_told() -> None:
         await signals.draining.wait()
-        await Reports(options).say_goodbye(GOODBYE_S)
+        await Reports(options).deregister(DEREGISTRATION_TIMEOUT_S)
         await asyncio.Event().wait()
 
     async def serve() -> None:
         async with serving(options):
-            await race(goodbye_when_told(), signals.stopping)
-            await Reports(options).say_goodbye(GOODBYE_S)
+            await race(deregister_when_told(), signals.stopping)
+            await Reports(options).deregister(DEREGISTRATION_TIMEOUT_S)
 
     async def stopped() -> None:
         """Also ends a start that still waits for a control plane."""
         await asyncio.shield(signals.stopping)
-        await race(signals.ending.wait(), timeout_s=GOODBYE_S + 1)
+        await race(signals.ending.wait(), timeout_s=DEREGISTRATION_TIMEOUT_S + 1)
 
     await race(serve(), stopped())
 

@@ -29,7 +29,7 @@ from mesh.kinds.zone import ZONE as ZONE_KIND
 from mesh.kinds.zone import Zone
 from mesh.naming import copy_name, hashed_name
 from mesh.proxies.serving import LABELLED_KINDS, is_serving
-from mesh.proxies.silence import SILENT, STANDBY
+from mesh.proxies.unreachable import STANDBY, UNREACHABLE_LABEL
 from mesh.reader import Reader
 from mesh.records import RECORDS
 from mesh.records.record import RECORD_KIND
@@ -192,8 +192,12 @@ class ToGlobal:
 
 
 def _is_spared(resource: Resource, receiver: Receiver) -> bool:
-    """Whether it is a silent ingress that Kuma would use, as it does not know the label, although there are others."""
-    return receiver.is_kuma and resource.kind == "ZoneIngress" and resource.labels.get(SILENT) == STANDBY
+    """Whether Kuma, which ignores the label, would use this unreachable ingress although its zone has others."""
+    return (
+        receiver.is_kuma
+        and resource.kind == "ZoneIngress"
+        and resource.labels.get(UNREACHABLE_LABEL) == STANDBY
+    )
 
 
 # --- copies ---------------------------------------------------------------------------------

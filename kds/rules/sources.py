@@ -8,7 +8,7 @@ Zones of Kuma 2.14 get ServiceInsights (`service_insights`). For Kuma 3.0, some 
 | a Mesh | `<name> (in part)` | the fields that do not exist there; always withheld, so that they are reported |
 
 Kuma does not have the kind ZoneServices, so each ZoneIngress gets these services of its zone, as many as fit. It
-does not get silent instances for which its callers have others (kds/last_resorts.py).
+does not get unreachable instances for which its callers have others (kds/last_resorts.py).
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ from kube.source.copies import with_computed_fields
 from kube.source.translation import Inputs, Patch, Translation, Translator
 from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
 from mesh.kinds.services.meshservice import MESH_SERVICE
-from mesh.proxies.silence import SILENT
+from mesh.proxies.unreachable import UNREACHABLE_LABEL
 from mesh.resource import Resource, ResourceKey
 
 # The labels that are most likely to tell the Services of a namespace apart.
@@ -83,8 +83,8 @@ def merged(new: Resource, stored: Resource | None) -> Resource:
     """Return a derived resource with what the generators (cp/services) have written into the stored one."""
     if stored is None:
         return new
-    if SILENT in stored.labels:
-        new = replace(new, labels={**new.labels, SILENT: stored.labels[SILENT]})
+    if UNREACHABLE_LABEL in stored.labels:
+        new = replace(new, labels={**new.labels, UNREACHABLE_LABEL: stored.labels[UNREACHABLE_LABEL]})
     result = with_computed_fields(new, stored)
     if not MESH_SERVICE.owns(new) or new.status is None:
         return result

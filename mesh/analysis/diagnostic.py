@@ -396,7 +396,7 @@ CODES: dict[str, tuple[Severity, str]] = {
     ),
     "removal-held": (
         "warning",
-        "restore its connection to the control plane; if it is gone, delete it, or all silent ones with "
+        "restore its connection to the control plane; if it is gone, delete it, or all unreachable ones with "
         "raftmesh delete TYPE --silent",
     ),
     "port-conflict": (

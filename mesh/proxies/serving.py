@@ -45,7 +45,7 @@ def closed_ports_in(insight: Resource | None) -> ClosedPorts:
     return ClosedPorts(ports=last.refused_ports) if last.refused_ports else NONE_CLOSED
 
 
-def said_goodbye(insight: Resource | None) -> bool:
+def has_deregistered(insight: Resource | None) -> bool:
     """Return whether a proxy is known to stop, or to have stopped, on purpose."""
     newest = insight.spec.subscriptions[-1:] if insight is not None else ()
     return any(each.state in ("draining", "goodbye") for each in newest)

@@ -13,9 +13,9 @@ from dataclasses import dataclass
 
 from chaos.commands import run
 from chaos.guarantees import Violation
-from chaos.outages.promises import CredentialsAreKept, NeverBackwards, SilenceIsNotDeath
+from chaos.outages.promises import CredentialsAreKept, NeverBackwards, UnreachableIsNotDead
 from chaos.outages.scenarios.restores import held, is_released, watch_until
-from chaos.outages.scenarios.silence import fall_silent
+from chaos.outages.scenarios.unreachable import make_unreachable
 from chaos.workloads.dimensions import Credential
 from tests.fault_matrix.scene import DAY_S, Scene, state_disk
 
@@ -52,7 +52,7 @@ def fault(
 # --- silence -------------------------------------------------------------------------------------
 
 
-@fault(SilenceIsNotDeath, replicas=3)
+@fault(UnreachableIsNotDead, replicas=3)
 async def replicas_die(scene: Scene) -> None:
     """The leader loses power, then the other two replicas do, one after the other. Then all return."""
     async with scene.open_stream():
@@ -63,20 +63,20 @@ async def replicas_die(scene: Scene) -> None:
         await scene.rig.watch(15)
 
 
-@fault(SilenceIsNotDeath)
+@fault(UnreachableIsNotDead)
 async def instance_is_cut_off(scene: Scene) -> None:
-    """A second instance starts, and loses the control plane until it counts as silent."""
+    """A second instance starts, and loses the control plane until it counts as unreachable."""
     async with scene.open_stream():
         second = await scene.add_proxy("backend-2")
         await scene.boot(second)
         await scene.traffic.served_by(second)
         async with scene.rig.cut([second], scene.cluster.replicas):
-            await fall_silent(scene.rig, scene.cluster, [second])
+            await make_unreachable(scene.rig, scene.cluster, [second])
             await scene.rig.watch(10)
         await scene.traffic.served_by(second)
 
 
-@fault(SilenceIsNotDeath)
+@fault(UnreachableIsNotDead)
 async def runner_is_killed(scene: Scene) -> None:
     """The runner of the only server is killed twice, and returns. Its Envoy or gRPC server keeps running."""
     # gRPC returns to its runner after a random back-off, so one absence may end just in time.
@@ -87,7 +87,7 @@ async def runner_is_killed(scene: Scene) -> None:
         await scene.rig.watch(20)
 
 
-@fault(SilenceIsNotDeath)
+@fault(UnreachableIsNotDead)
 async def machine_is_duplicated(scene: Scene) -> None:
     """A copy of the server's disk starts at another address, which the caller cannot reach, and is killed later."""
     clone = await scene.add_proxy("backend-clone", copy_of=scene.server)

@@ -27,7 +27,7 @@ pytestmark = [pytest.mark.long, pytest.mark.last]
 MESH = "faults"
 URL = f"http://backend:{APP_PORT}/"
 SIDECAR = "kuma-sidecar"
-# The load sends at most 50 requests a second, so these take longer than a proxy needs to count as silent.
+# The load sends at most 50 requests a second, so these take longer than a proxy needs to count as unreachable.
 LONG_ENOUGH = 2500
 
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any
 
-from chaos.outages.scenarios.coming_and_going import NO_GOODBYE
+from chaos.outages.scenarios.coming_and_going import NO_DEREGISTRATION
 from chaos.trials import Patches, apply, returns
 
 
@@ -61,7 +61,7 @@ BROKEN = {
         "proxy=REDIRECTED,destination=MESH_SERVICE",
         "is reached on this path",
     ),
-    "zone-proxies-leave-silently": Broken(NO_GOODBYE["no-goodbye"], "", "calls failed when"),
+    "zone-proxies-leave-silently": Broken(NO_DEREGISTRATION["no-deregistration"], "", "calls failed when"),
     "server-names-lack-namespaces": Broken(
         {"mesh.naming:hashed_sni": _without_namespace},
         "destination=OTHER_ZONE,written=PRODUCER,path=INGRESS",

@@ -93,7 +93,7 @@ def no_endpoints(ctx: Context, name: str) -> Encoded:
 def client_assignment(ctx: Context, of_sidecar: Query) -> Encoded:
     """Return the endpoints of a sidecar's assignment, in localities that all have a weight, at priorities without gaps.
 
-    gRPC only uses endpoints to which it is connected, which is what a sidecar checks silent endpoints for.
+    gRPC only uses endpoints to which it is connected, which is what a sidecar checks unreachable endpoints for.
     """
     encoded: Encoded = ctx.derive(of_sidecar)
     spend(len(encoded.body) // 64)

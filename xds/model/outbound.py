@@ -22,7 +22,7 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
     http2: None if it does not carry requests. configs: of the kinds that configure clusters. tls_config: MeshTLS of
     the client, which determines versions and ciphers for both directions. client_tags: tags of the client that health
     checks contain. remote: whether other zones may have endpoints.
-    log_dirs: in which health checks may write logs. checked: whether silent endpoints get traffic.
+    log_dirs: in which health checks may write logs. checked: whether unreachable endpoints get traffic.
     fallbacks: the kinds whose fallback policy is active in `configs`.
     """
 

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from mesh.kinds.proxies.pods import workload_name
 from mesh.kinds.traffic.meshglobalratelimit import KIND
-from mesh.proxies.silence import is_silent
+from mesh.proxies.unreachable import is_unreachable
 from xds.engine import Context, derivation
 from xds.model.inputs.dataplanes import DataplaneFacts, InboundFacts, closed_ports, dataplane_facts
 from xds.model.inputs.facts import is_http
@@ -99,6 +99,6 @@ def _gateways(ctx: Context, mesh: str, service: str, port: int) -> int:
 
 
 def _serves(ctx: Context, mesh: str, name: str, port: int) -> bool:
-    return port not in closed_ports(ctx, "Dataplane", mesh, name) and not is_silent(
+    return port not in closed_ports(ctx, "Dataplane", mesh, name) and not is_unreachable(
         ctx, "Dataplane", mesh, name
     )

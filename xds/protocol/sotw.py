@@ -173,7 +173,7 @@ class SotwSession(Session):
 def state_version(resources: Mapping[str, Encoded]) -> str:
     """Return the version of a whole state: equal names and versions, equal hash.
 
-    Like that of one cluster, it begins with the version that the state has without the checks of silent endpoints.
+    Like that of one cluster, it begins with the version that the state has without the checks of unreachable endpoints.
     """
     text = "\n".join(f"{name} {resource.version}" for name, resource in sorted(resources.items()))
     if not any(VARIANT_MARK in resource.version for resource in resources.values()):

@@ -34,12 +34,12 @@ from xds.types import CHECKED, CLUSTER, ENDPOINT, FILTER, SECRET, VARIANT_MARK, 
 # In `has`: the client rejected a response with it, and may have the version before or that one.
 UNKNOWN = "?"
 _NONE: frozenset[str] = frozenset()
-# "switched": a cluster is the same, except that the checks of silent endpoints begin or end.
+# "switched": a cluster is the same, except that the checks of unreachable endpoints begin or end.
 Change = Literal["added", "replaced", "switched", "removed"]
 
 
 def without_variant(version: str) -> str:
-    """Return the version that a cluster has without the checks of silent endpoints."""
+    """Return the version that a cluster has without the checks of unreachable endpoints."""
     return version.partition(VARIANT_MARK)[0]
 
 
@@ -49,7 +49,7 @@ def change_of(before: str, after: str) -> Change:
 
 
 def counterpart(assignment: str) -> str:
-    """Return the name that an assignment gets when the checks of silent endpoints begin or end."""
+    """Return the name that an assignment gets when the checks of unreachable endpoints begin or end."""
     return assignment.removesuffix(CHECKED) if assignment.endswith(CHECKED) else assignment + CHECKED
 
 

@@ -7,7 +7,7 @@ import copy
 
 from chaos.harness.clusters import Cluster, Replica
 from chaos.harness.proxies import Proxy
-from chaos.outages.promises import SilenceIsNotDeath
+from chaos.outages.promises import UnreachableIsNotDead
 from chaos.outages.rig import Rig
 from chaos.outages.scenarios.restores import watch_until
 from chaos.outages.trial import scenario
@@ -27,7 +27,7 @@ async def _clone(rig: Rig, cluster: Cluster, original: Proxy, name: str, via: Re
     return clone
 
 
-@scenario(SilenceIsNotDeath, broken={"newest-stream-wins": NEWEST_WINS})
+@scenario(UnreachableIsNotDead, broken={"newest-stream-wins": NEWEST_WINS})
 async def machine_is_cloned(rig: Rig) -> None:
     """Clones of the only instance start where callers cannot reach them: one at another replica, and one with the
     original's address in its Dataplane. The original's replica restarts. One clone is stopped, and one killed."""
@@ -62,7 +62,7 @@ async def machine_is_cloned(rig: Rig) -> None:
         await rig.watch(20)
 
 
-@scenario(SilenceIsNotDeath)
+@scenario(UnreachableIsNotDead)
 async def original_restarts_beside_a_clone(rig: Rig) -> None:
     """The only instance is stopped for longer than the deregistration delay, while a refused clone keeps trying."""
     cluster = await rig.cluster(size=1)
@@ -86,7 +86,7 @@ async def original_restarts_beside_a_clone(rig: Rig) -> None:
         await rig.watch(10)
 
 
-@scenario(SilenceIsNotDeath)
+@scenario(UnreachableIsNotDead)
 async def machine_moves(rig: Rig) -> None:
     """The only instance loses power, and starts on another machine. Then it is stopped, and moves back."""
     cluster = await rig.cluster(size=1)

@@ -15,7 +15,7 @@ from chaos.harness.kit import Unavailable
 from chaos.harness.mesh import MESH
 from chaos.harness.proxies import BORDER_PORT, INBOUND_PORTS, READINESS_PORT, Proxy, get
 from chaos.harness.traffic import Traffic
-from chaos.outages.promises import SilenceIsNotDeath
+from chaos.outages.promises import UnreachableIsNotDead
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
 from chaos.trials import until
@@ -34,14 +34,14 @@ BAD_LOG = {
 }
 
 
-def _never_says_goodbye(original: object) -> Callable[..., Awaitable[bool]]:
-    async def say_goodbye(*arguments: object) -> bool:
+def _never_deregisters(original: object) -> Callable[..., Awaitable[bool]]:
+    async def deregister(*arguments: object) -> bool:
         return False
 
-    return say_goodbye
+    return deregister
 
 
-NO_GOODBYE = {"no-goodbye": {"dp.reports:Reports.say_goodbye": _never_says_goodbye}}
+NO_DEREGISTRATION = {"no-deregistration": {"dp.reports:Reports.deregister": _never_deregisters}}
 REFUSALS_IGNORED = {
     "refusals-ignored": {"xds.protocol.session:Session.lacking": lambda original: lambda *arguments: ((), ())}
 }
@@ -71,7 +71,7 @@ async def _two_backends(rig: Rig, settings: dict[str, Any]) -> tuple[Cluster, Pr
     return cluster, web, first, second
 
 
-@scenario(SilenceIsNotDeath, broken=NO_GOODBYE, quick=True)
+@scenario(UnreachableIsNotDead, broken=NO_DEREGISTRATION, quick=True)
 async def sidecar_stops(rig: Rig) -> None:
     """Without health discovery, one of two sidecars starts, is stopped at once, starts again, and gets Ctrl-C."""
     _, web, first, second = await _two_backends(rig, NO_HDS)
@@ -84,7 +84,7 @@ async def sidecar_stops(rig: Rig) -> None:
     await rig.watch(5)
 
 
-@scenario(SilenceIsNotDeath)
+@scenario(UnreachableIsNotDead)
 async def sidecar_stops_after_a_failover(rig: Rig) -> None:
     """A sidecar whose Dataplane an operator wrote is restarted after 10 s, and again just after its replica died."""
     cluster = await rig.cluster()
@@ -110,7 +110,7 @@ async def sidecar_stops_after_a_failover(rig: Rig) -> None:
     await _restart(rig, second, traffic, second)
 
 
-@scenario(SilenceIsNotDeath)
+@scenario(UnreachableIsNotDead)
 async def zone_proxies_stop(rig: Rig) -> None:
     """One of two ingresses, then one of two egresses, is restarted; then the caller's last local instance stops."""
     global_ = await rig.cluster("global", 1, {"mode": "global"})
@@ -147,7 +147,7 @@ async def gets_connections(rig: Rig, proxy: Proxy) -> None:
     await rig.watch(1)
 
 
-@scenario(SilenceIsNotDeath)
+@scenario(UnreachableIsNotDead)
 async def kuma_dp_stops(rig: Rig) -> None:
     """A sidecar and an ingress under kuma-dp start, are stopped at once with a drain time of 8 s, and start again."""
     global_ = await rig.cluster("global", 1, {"mode": "global"})
@@ -188,7 +188,7 @@ async def _start_refused(rig: Rig, proxy: Proxy) -> None:
     await rig.watch(3)
 
 
-@scenario(SilenceIsNotDeath, broken=REFUSALS_IGNORED)
+@scenario(UnreachableIsNotDead, broken=REFUSALS_IGNORED)
 async def inbound_is_refused(rig: Rig) -> None:
     """A sidecar starts with its port in use, then with a policy that Envoy rejects; the control plane restarts."""
     cluster, web, first, second = await _two_backends(rig, {"defaults": {"accessLogDirs": ["/tmp"]}})
@@ -211,7 +211,7 @@ async def inbound_is_refused(rig: Rig) -> None:
     await traffic.served_by(first, second)
 
 
-@scenario(SilenceIsNotDeath)
+@scenario(UnreachableIsNotDead)
 async def kuma_dp_refuses_an_inbound(rig: Rig) -> None:
     """Under kuma-dp, one sidecar rejects an update and one starts without its inbound; the control plane restarts."""
     cluster, web, first, second = await _two_backends(rig, {"defaults": {"accessLogDirs": ["/tmp"]}})

@@ -12,7 +12,7 @@ from typing import Any
 from chaos.harness.clusters import Cluster, Replica
 from chaos.harness.mesh import MESH, STRICT_MTLS
 from chaos.harness.proxies import Proxy
-from chaos.outages.promises import SilenceIsNotDeath
+from chaos.outages.promises import UnreachableIsNotDead
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
 from chaos.trials import Patches, until
@@ -85,7 +85,7 @@ async def _lonely_follower(rig: Rig, fault: Fault) -> str:
     return f"its proxies had left after {left_s:.0f} s"
 
 
-@scenario(SilenceIsNotDeath, broken=KEEPS_PROXIES)
+@scenario(UnreachableIsNotDead, broken=KEEPS_PROXIES)
 async def follower_is_cut_off(rig: Rig) -> str:
     """A follower is cut from its peers, not from its proxies. Meanwhile the only instance of a service is replaced."""
     return await _lonely_follower(
@@ -93,7 +93,7 @@ async def follower_is_cut_off(rig: Rig) -> str:
     )
 
 
-@scenario(SilenceIsNotDeath)
+@scenario(UnreachableIsNotDead)
 async def store_is_frozen(rig: Rig) -> str:
     """The same, but the follower's store process is frozen, while its worker runs."""
 
@@ -106,7 +106,7 @@ async def store_is_frozen(rig: Rig) -> str:
     return await _lonely_follower(rig, frozen)
 
 
-@scenario(SilenceIsNotDeath, broken=NO_CERTIFICATES)
+@scenario(UnreachableIsNotDead, broken=NO_CERTIFICATES)
 async def no_quorum_with_short_certificates(rig: Rig) -> str:
     """Two of three replicas are killed for 75 s, one of them with a proxy; certificates last 30 s."""
     cluster = await rig.cluster()

@@ -1,4 +1,4 @@
-"""Goodbyes and silence with gateways, zone listeners, redirected callers and a MeshIdentity."""
+"""Deregistered and unreachable proxies with gateways, zone listeners, redirected callers and a MeshIdentity."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from chaos.commands import run
 from chaos.harness.clusters import Cluster
 from chaos.harness.mesh import HIDING_KINDS, MESH
 from chaos.harness.proxies import BORDER_PORT, FIRST_OUTBOUND_PORT, INBOUND_PORTS, TCP, Proxy
-from chaos.outages.promises import SilenceIsNotDeath
+from chaos.outages.promises import UnreachableIsNotDead
 from chaos.outages.rig import Rig
 from chaos.outages.scenarios.coming_and_going import gets_connections
-from chaos.outages.scenarios.silence import DATAPLANES, KILLED_S, all_serve, cost_of, fall_silent
+from chaos.outages.scenarios.unreachable import DATAPLANES, KILLED_S, all_serve, cost_of, make_unreachable
 from chaos.outages.trial import scenario
 from chaos.trials import RigFailed, until
 
@@ -107,7 +107,7 @@ async def put_gateway(cluster: Cluster, listener: Json) -> None:
     )
 
 
-@scenario(SilenceIsNotDeath)
+@scenario(UnreachableIsNotDead)
 async def gateways_stop(rig: Rig) -> None:
     """One of two builtin gateways that another mesh calls is started and stopped, twice. Then a delegated one stops."""
     cluster = await rig.cluster(size=1)
@@ -147,7 +147,7 @@ async def _with_listener(rig: Rig, zone: Cluster, name: str, kind: str) -> Proxy
     return proxy
 
 
-@scenario(SilenceIsNotDeath)
+@scenario(UnreachableIsNotDead)
 async def zone_listeners_stop(rig: Rig) -> None:
     """With a MeshIdentity, one of two Dataplanes with a ZoneIngress listener is started and stopped, twice; then one of
     two with a ZoneEgress listener."""
@@ -211,11 +211,11 @@ async def _redirect(rig: Rig, cluster: Cluster, caller: Proxy, service: str) -> 
         await run(*rig.network.inside(caller.number, ["sh", "-ec", commands]))
 
 
-@scenario(SilenceIsNotDeath)
-async def redirected_caller_and_silent_servers(rig: Rig) -> str:
+@scenario(UnreachableIsNotDead)
+async def redirected_caller_and_unreachable_servers(rig: Rig) -> str:
     """With a MeshIdentity, a caller without declared outbounds uses virtual IPs. Of three instances, one is killed; the
-    others lose their load balancer for longer than silent proxies are retained, and keep their requests."""
-    cluster = await rig.cluster(size=1, settings={"xdsServer": {"silentProxies": {"retention": "5s"}}})
+    others lose their load balancer for longer than unreachable proxies are retained, and keep their requests."""
+    cluster = await rig.cluster(size=1, settings={"xdsServer": {"unreachableProxies": {"retention": "5s"}}})
     await _mesh_with_identity(cluster)
     balancer = await rig.load_balancer(cluster)
     web = await _prepared(rig, cluster, "web-1", {"transparentProxying": REDIRECTION})
@@ -225,7 +225,7 @@ async def redirected_caller_and_silent_servers(rig: Rig) -> str:
     traffic = await rig.traffic(web, "backend", dead, *living, ports=INBOUND_PORTS)
     cost = await cost_of(rig, traffic, dead.kill, KILLED_S)
     await balancer.close()
-    await fall_silent(rig, cluster, living)
+    await make_unreachable(rig, cluster, living)
     await all_serve(rig, traffic, living, 20)
     await balancer.open()
     await all_serve(rig, traffic, living, 16)

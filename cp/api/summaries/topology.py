@@ -136,7 +136,7 @@ def diagnose_state(
 ) -> list[Diagnostic]:
     """Return the problems that follow from the state in the log, the most urgent first. It may run in a thread."""
     now_s, config, zone = time_ms / 1000, context.config, own_zone(context)
-    holds = bool(zone) and config.xds_server.silent_proxies.hold_removals
+    holds = bool(zone) and config.xds_server.unreachable_proxies.hold_removals
     # Certificates are renewed without a quorum too, but that cannot be recorded.
     unrecorded = ("certificate-expired", "certificate-expiring") if context.live.stale_reason else ()
     return by_urgency(

@@ -29,14 +29,14 @@ from mesh.analysis.diagnostic import Diagnostic, diagnostic
 from mesh.analysis.proxies import ProxySummary
 from mesh.analysis.services import service_name
 from mesh.kinds.proxies.pods import name_in_zone
-from mesh.proxies.serving import said_goodbye
+from mesh.proxies.serving import has_deregistered
 from mesh.registry import POLICY_KINDS
 from mesh.resource import CANARY, DISPLAY_NAME, LEAVING, ResourceKey, is_proxyless
 
 # A new proxy has no users yet, and gets this long for its first report; in a large zone, until that is overdue.
 FIRST_REPORT_S = 30.0
 START_S = 60.0  # for an Envoy to accept its listeners
-# For so long after its stream has ended, with a goodbye and without, a proxy is a problem only if calls fail.
+# For so long after its stream has ended, with a deregistration and without, a proxy is a problem only if calls fail.
 STOPPED_S, MOVE_S = 30.0, 3.0
 REJECTION_S = 120.0  # from a change until the log shows that Envoy rejects it
 _DOWN = ("proxy-offline", "inbound-not-ready")
@@ -50,7 +50,7 @@ _ERRORS = (
     "slow-application",
 )
 _GENERAL = ("ingress-down", "egress-down", "zone-not-trusted", "zone-unreachable")
-_HELD = "its proxies are silent, and their removal is held"
+_HELD = "its proxies are unreachable, and their removal is held"
 # Retries and vague reports come with any cause of failures.
 _SIDE_EFFECTS = ("calls-failing", "circuit-breaker-open", "no-response")
 _ABOUT_REFERENCES = ("unresolved-reference", "selects-no-proxy", "mesh-services-disabled")
@@ -246,11 +246,11 @@ def _has_just_left(evidence: Evidence, proxy: ProxySummary) -> bool:
     if proxy.role != "sidecar" or insight is None:
         return False
     if proxy.status != "offline":
-        return said_goodbye(insight)  # it drains
+        return has_deregistered(insight)  # it drains
     if any(each.silent for each in insight.spec.subscriptions[-1:]):
         return False
     age_s = evidence.traffic.now - _since_s(proxy)
-    return abs(age_s) < (STOPPED_S if said_goodbye(insight) else MOVE_S)
+    return abs(age_s) < (STOPPED_S if has_deregistered(insight) else MOVE_S)
 
 
 def _since_s(proxy: ProxySummary) -> float:
@@ -474,7 +474,7 @@ def silence(evidence: Evidence) -> Iterator[Diagnostic]:
 
 
 def _is_new(evidence: Evidence, key: ResourceKey) -> bool:
-    """Whether a proxy was created, or started again after a goodbye, a moment ago, and has not reported since."""
+    """Whether a proxy has just been created or gracefully restarted, and has not reported since."""
     resource, insight = evidence.topology.sources[key]
     started_s, known = resource.created_ms / 1000, evidence.traffic.reporting.get(key)
     before = insight.spec.subscriptions[-2:-1] if insight is not None else ()

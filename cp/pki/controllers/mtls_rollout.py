@@ -1,7 +1,7 @@
 """Moves the proxies of a mesh step by step when mTLS is switched on or off (mesh/proxies/mtls_rollout.py).
 
 A step ends when every proxy has its token in its insight, whichever replica serves it
-(cp/proxies/lifecycle/applied_steps.py), and never because time has passed. A silent proxy may still be serving,
+(cp/proxies/lifecycle/applied_steps.py), and never because time has passed. An unreachable proxy may still be serving,
 so it is waited for until it returns, is deleted, or an operator skips it. Meanwhile servers accept plain text.
 """
 
@@ -20,7 +20,7 @@ from mesh.kinds.mesh import MESH
 from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.proxies.mtls_rollout import next_step, recorded_step, token_of
-from mesh.proxies.serving import said_goodbye
+from mesh.proxies.serving import has_deregistered
 from mesh.records import MTLS_SKIPPED, MTLS_STEP
 from mesh.records.record import RECORD_KIND
 from mesh.resource import ResourceKey
@@ -69,7 +69,7 @@ def awaited_proxies(view: View, mesh: str) -> dict[str, str]:
             continue
         status = stream.status
         if not is_open(stream):
-            if not said_goodbye(insight):
+            if not has_deregistered(insight):
                 awaited[insight.name] = "not connected, but perhaps still serving"
         elif status is None or token not in status.applied_steps:
             reason = "has not acknowledged the step, or has no certificate yet"

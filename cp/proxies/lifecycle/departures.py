@@ -1,22 +1,24 @@
-"""Decides which proxies are silent, and which are deleted; pure: time, members and changes are arguments (ADR 65).
+"""Decides which proxies are unreachable, and which are deleted; pure: time, members and changes are arguments (ADR 65).
 
 One worker of each replica checks all insights. The decisions follow from the log, so nothing is left behind if a
 replica stops between the end of a proxy and its removal: the other replicas, and its next process, see the same log.
 
 | state in the log | action |
 |---|---|
-| a stream is open at a replica that the leader has lost | it is closed as silent, after the time to reconnect |
-| the last stream has ended without a goodbye | it is marked as silent after half of the deregistration delay |
-| the stream has ended after a goodbye, or its token is revoked | it is deleted after the deregistration delay |
-| the proxy is silent | the leader deletes it after the retention time, unless it is held (mesh/proxies/silence.py) |
-| the instance is revoked | a goodbye is recorded for it, which takes it out of all endpoints |
+| a stream is open at a replica that the leader has lost | it is closed as unreachable, after the time to reconnect |
+| the last stream has ended without deregistering | it is marked as unreachable after half of the deregistration delay |
+| the stream has ended after a graceful deregistration, or its token is revoked | it is deleted after the deregistration
+delay |
+| the proxy is unreachable | the leader deletes it after the retention time, unless it is held
+(mesh/proxies/unreachable.py) |
+| the instance is revoked | a deregistration is recorded for it, which takes it out of all endpoints |
 | there is an insight without a Dataplane | the insight is deleted |
 
 What a user wrote is deleted only after the clean-up age. That age also ends the hold of many, never that of the last.
 The proxy of a pod is deleted only with its pod.
 
-Marking a running proxy as silent is harmless, so it needs no proof: callers still use it if they need it, and a worker
-whose open stream is closed in the log opens it there again (cp/proxies/lifecycle/served_proxies.py).
+Marking a running proxy as unreachable is harmless, so it needs no proof: callers still use it if they need it, and a
+worker whose open stream is closed in the log opens it there again (cp/proxies/lifecycle/served_proxies.py).
 
 A deletion is conditional on the versions of what it deletes. So a Dataplane that a user has written meanwhile is kept,
 and so is an insight with a newer status. Delays are measured with a monotonic clock from when a version was first seen,
@@ -52,9 +54,9 @@ from cp.runtime.reconciliation.reconciler import Result, Writes
 from mesh.kinds.proxies.pods import is_pod
 from mesh.kinds.security.revoked_instances import instance_of, revoked_instances
 from mesh.proxies.credential import credential_in
-from mesh.proxies.serving import said_goodbye
-from mesh.proxies.silence import TOGETHER_MS, Hold, silent_proxies
+from mesh.proxies.serving import has_deregistered
 from mesh.proxies.types import INSIGHT_OF_KIND
+from mesh.proxies.unreachable import TOGETHER_MS, Hold, unreachable_proxies
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.types import Absent, Delete, Key, VersionIs
@@ -63,8 +65,8 @@ from raftstore.types import Absent, Delete, Key, VersionIs
 ORPHAN_S = 30.0
 # The replica that served a proxy acts first; the others do so this much later if it has not.
 OTHERS_S = 3.0
-# A new leader deletes no silent proxy for this long, and a held one is checked again after it. After an outage of all
-# replicas, running proxies are back within this time, and the others are known to be silent.
+# A new leader deletes no unreachable proxy for this long, and a held one is checked again after it. After an outage of
+# all replicas, running proxies are back within this time, and the others are known to be unreachable.
 RECHECK_S = 60.0
 # The holds of a mesh are computed from all its proxies, so one result serves the decisions of this time.
 HOLDS_VALID_S = 1.0
@@ -74,7 +76,7 @@ HOLDS_VALID_S = 1.0
 class Delays:
     """Delays in seconds. returning_per_s: rate at which a replica admits reconnecting proxies; 0: no limit.
 
-    holds: whether silent proxies are kept while they are the last ones, or many.
+    holds: whether unreachable proxies are kept while they are the last ones, or many.
     """
 
     deregistration_s: float
@@ -91,11 +93,11 @@ class _Seen(NamedTuple):
     versions: tuple[int, int]
     since: float
     before_s: float
-    is_silent: bool
+    is_unreachable: bool
 
     @property
     def period(self) -> int:
-        """Proxies that fell silent together have the same or adjacent periods."""
+        """Proxies that became unreachable together have the same or adjacent periods."""
         return int((self.since - self.before_s) * 1000 // TOGETHER_MS)
 
 
@@ -124,7 +126,7 @@ class Departures:
         self._seen: dict[ResourceKey, _Seen] = {}  # the proxies without a stream
         self._holds: dict[str, dict[ResourceKey, Hold | None]] = {}  # by mesh
         self._holds_until = -math.inf
-        # By (mesh, period): when a proxy that fell silent then has last returned.
+        # By (mesh, period): when a proxy that became unreachable then has last returned.
         self._returned_at: dict[tuple[str, int], float] = {}
 
     # --- events ---------------------------------------------------------------------------
@@ -160,8 +162,8 @@ class Departures:
 
     # --- state ----------------------------------------------------------------------------
 
-    def silent(self, view: View, now: float) -> dict[str, Mapping[ResourceKey, Hold | None]]:
-        """The silent proxies with their holds, by mesh; "" for zone proxies. Call it regularly."""
+    def unreachable(self, view: View, now: float) -> dict[str, Mapping[ResourceKey, Hold | None]]:
+        """The unreachable proxies with their holds, by mesh; "" for zone proxies. Call it regularly."""
         self._returned_at = {each: at for each, at in self._returned_at.items() if now < at + RECHECK_S}
         found = {mesh: self._holds_of(mesh, view, now) for mesh in {key.mesh for key in self._seen}}
         return {mesh: holds for mesh, holds in found.items() if holds}
@@ -170,8 +172,8 @@ class Departures:
         if now >= self._holds_until:
             self._holds, self._holds_until = {}, now + HOLDS_VALID_S
         if mesh not in self._holds:
-            silent = silent_proxies(view, mesh, self._zone)
-            self._holds[mesh] = {each.key: each.hold if self._delays.holds else None for each in silent}
+            unreachable = unreachable_proxies(view, mesh, self._zone)
+            self._holds[mesh] = {each.key: each.hold if self._delays.holds else None for each in unreachable}
         return self._holds[mesh]
 
     # --- decisions ------------------------------------------------------------------------
@@ -195,7 +197,7 @@ class Departures:
             return Writes((write,), (precondition,), "instances were revoked")
         node_id = slot_of(last)[0] if last is not None else ""
         if proxy is not None and is_open(last):
-            if (away := self._seen.pop(key, None)) and away.is_silent and self._delays.holds:
+            if (away := self._seen.pop(key, None)) and away.is_unreachable and self._delays.holds:
                 self._returned_at[key.mesh, away.period] = now
             self._open_at[key] = node_id
             self._open[node_id] += 1
@@ -204,10 +206,10 @@ class Departures:
         since = seen.since + (0.0 if node_id == self._node_id else OTHERS_S)
         if proxy is None:
             at = since + ORPHAN_S
-        elif last is not None and not said_goodbye(insight) and not _is_revoked(proxy, insight, view):
+        elif last is not None and not has_deregistered(insight) and not _is_revoked(proxy, insight, view):
             if last.silent:
                 return None if is_pod(proxy) else self._expiry(proxy, insight, seen, view, now)
-            return self._silence(key, insight, since + self._delays.deregistration_s / 2, now)
+            return self._mark_unreachable(key, insight, since + self._delays.deregistration_s / 2, now)
         elif is_pod(proxy):
             return None
         elif belongs_to_proxy(proxy, insight):
@@ -229,16 +231,16 @@ class Departures:
             return None
         lost_at = max(self._lost_at.get(node_id, -math.inf), self._leading_since)
         at = lost_at + reconnect_s(self._open[node_id], self._delays.returning_per_s)
-        return self._silence(key, insight, at, now)
+        return self._mark_unreachable(key, insight, at, now)
 
-    def _silence(self, key: ResourceKey, insight: Resource, at: float, now: float) -> Writes | float:
-        """Mark a proxy as silent at a time."""
+    def _mark_unreachable(self, key: ResourceKey, insight: Resource, at: float, now: float) -> Writes | float:
+        """Mark a proxy as unreachable at a time."""
         return at if now < at else disconnect_writes(key, insight, self._wall_time(), is_late=True)
 
     def _expiry(
         self, proxy: Resource, insight: Resource, seen: _Seen, view: View, now: float
     ) -> Writes | float:
-        """What to do about a silent proxy."""
+        """What to do about an unreachable proxy."""
         key, began = proxy.key, seen.since - seen.before_s
         age_s = self._age_s(key)
         kept_s = min(self._delays.retention_s, age_s) if belongs_to_proxy(proxy, insight) else age_s
@@ -256,7 +258,7 @@ class Departures:
         returned_at = max(self._returned_at.get((key.mesh, seen.period + n), -math.inf) for n in (-1, 0, 1))
         if now < (at := min(returned_at + recheck_s, began + age_s)):
             return at
-        return _removal(key, proxy, insight, "proxies stayed silent")
+        return _removal(key, proxy, insight, "proxies stayed unreachable")
 
     def _age_s(self, key: ResourceKey) -> float:
         return self._delays.dataplane_age_s if key.kind == "Dataplane" else self._delays.zone_proxy_age_s
@@ -267,7 +269,7 @@ class Departures:
         seen = self._seen.get(key)
         if seen is None or seen.versions != versions:
             seen = self._seen[key] = _Seen(
-                versions, now, self._before_s(proxy, insight), insight.spec.is_silent
+                versions, now, self._before_s(proxy, insight), insight.spec.is_unreachable
             )
         return seen
 

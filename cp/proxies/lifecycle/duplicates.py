@@ -20,7 +20,7 @@ from cp.proxies.lifecycle.presence import belongs_to_proxy, insight_key, is_open
 from mesh.kinds.observability.insights import DUPLICATE_VALID_S, DisplacedRun
 from mesh.kinds.proxies.addresses import is_loopback
 from mesh.kinds.proxies.pods import is_pod
-from mesh.proxies.serving import said_goodbye
+from mesh.proxies.serving import has_deregistered
 from mesh.resource import Resource
 from mesh.view import View
 from xds.config_source import StreamRefused
@@ -68,7 +68,7 @@ def next_step(proxy: NodeIdentity, insight: Resource, wall_time: str) -> Step:
     last = insight.spec.subscriptions[-1]
     if was_displaced(proxy, insight):
         return Step.ADMIT
-    if last.silent or said_goodbye(insight):
+    if last.silent or has_deregistered(insight):
         # The record is not refreshed any more, so the reservation ends by itself.
         return Step.REFUSE if reserved_s(insight, wall_time) else Step.ADMIT
     now_s = datetime.fromisoformat(wall_time).timestamp()
@@ -98,7 +98,7 @@ def displaced_by(proxy: NodeIdentity, view: View) -> DisplacedRun | None:
     # A run that takes its place back leaves no claim to the other one, or they would take turns for ever.
     if stored is None or last is None or was_displaced(proxy, insight):
         return None
-    if said_goodbye(insight) or not duplicate_address(proxy, view):
+    if has_deregistered(insight) or not duplicate_address(proxy, view):
         return last.displaced
     return DisplacedRun(registered_address(stored), last.run_id)
 

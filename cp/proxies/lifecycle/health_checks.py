@@ -106,7 +106,7 @@ class _Checked:
         self.on_change = on_change
         self._owner = owner
         self._client = client_of(node)
-        self._says_goodbye = bool(run_id_in(node))
+        self._can_deregister = bool(run_id_in(node))
         self._made_of: Any = None
         self._specifier: bytes | None = None
 
@@ -123,7 +123,7 @@ class _Checked:
         if dataplane is None:
             return self._specifier
         if self.key.kind != "Dataplane":
-            return self._specifier or (None if self._says_goodbye else self._specify(None))
+            return self._specifier or (None if self._can_deregister else self._specify(None))
         networking = at_ips(view, dataplane.spec.networking)  # Envoy connects to IP addresses only
         if networking is None:
             self._owner.without_address.add(self)
@@ -133,7 +133,7 @@ class _Checked:
 
     def _specify(self, networking: Networking | None) -> bytes:
         """Begin the checks of a Dataplane with this networking; None: of a zone proxy."""
-        defaults, client, finds_drain = self._owner.defaults, self._client, not self._says_goodbye
+        defaults, client, finds_drain = self._owner.defaults, self._client, not self._can_deregister
         self._made_of = networking
         self._specifier = serialize(
             health_check_specifier(networking, client, defaults, finds_drain=finds_drain)

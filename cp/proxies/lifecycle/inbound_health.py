@@ -12,7 +12,7 @@ Envoy reports an endpoint as unhealthy while its first check is still running. E
 another replica, or started, its services would lose their traffic for some seconds. So a bad result counts only after
 a good one on the same stream, or once the first check must have ended.
 
-kuma-dp does not say goodbye, but makes Envoy report that it drains. A check of its own finds that, and the result is
+kuma-dp does not deregister, but makes Envoy report that it drains. A check of its own finds that, and the result is
 written to the insight (mesh/proxies/serving.py).
 """
 

@@ -107,7 +107,7 @@ def is_proxyless_node(node: NodeInfo) -> bool:
 
 
 def run_id_in(node: NodeInfo) -> str:
-    """Return what identifies the Envoy process of a node, if its runner can say goodbye; otherwise ""."""
+    """Return what identifies the Envoy process of a node, if its runner can deregister; otherwise ""."""
     run_id = node.metadata.get(RUN_ID)
     return run_id if isinstance(run_id, str) and re.fullmatch("[0-9a-f]{32}", run_id) else ""
 

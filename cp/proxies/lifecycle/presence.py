@@ -48,7 +48,7 @@ SUBSCRIPTIONS_KEPT = 2  # Kuma's metrics.dataplane.subscriptionLimit
 # Written with the Dataplane, in one transaction: its version is that of the insight.
 THIS_VERSION = 0
 # Envoy under our runner detects a failed replica within 8 s by its pings, and pauses for up to 4 s between attempts.
-# A proxy that needs longer is silent until it is back, which costs its callers nothing.
+# A proxy that needs longer is unreachable until it is back, which costs its callers nothing.
 RECONNECT_S = 10.0
 
 
@@ -125,15 +125,15 @@ def record_disconnect(
     now: str,
     status: DiscoverySubscriptionStatus | None = None,
     *,
-    silent: bool = False,
+    unreachable: bool = False,
 ) -> Insight:
     """Return the insight after the end of its newest stream.
 
-    status: the final status of the stream, if known. silent: whether the proxy had time to reconnect.
+    status: the final status of the stream, if known. unreachable: whether the proxy had time to reconnect.
     """
     last = insight.subscriptions[-1]
     ended = last.disconnect_time or now
-    last = replace(last, disconnect_time=ended, status=status or last.status, silent=silent)
+    last = replace(last, disconnect_time=ended, status=status or last.status, silent=unreachable)
     return replace(insight, subscriptions=(*insight.subscriptions[:-1], last))
 
 

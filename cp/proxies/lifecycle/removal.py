@@ -1,4 +1,4 @@
-"""Marks proxies as silent, and removes those that have gone: the controller of departures.py."""
+"""Marks proxies as unreachable, and removes those that have gone: the controller of departures.py."""
 
 from __future__ import annotations
 
@@ -15,23 +15,23 @@ from mesh.view import Changes, View
 
 log = logging.getLogger(__name__)
 
-# Seconds between two counts of the silent proxies.
+# Seconds between two counts of the unreachable proxies.
 COUNT_S = 10.0
 
 
 class Removal:
-    """Passes the view and the members of the cluster to Departures. The key None counts the silent proxies."""
+    """Passes the view and the members of the cluster to Departures. The key None counts the unreachable proxies."""
 
     def __init__(self, context: Context) -> None:
         config, live = context.config, context.live
         ages = config.runtime.universal
         delays = Delays(
             config.xds_server.dataplane_deregistration_delay,
-            config.xds_server.silent_proxies.retention,
+            config.xds_server.unreachable_proxies.retention,
             ages.dataplane_cleanup_age,
             ages.zone_resource_cleanup_age,
             config.xds_server.streams.admission_per_second,
-            config.xds_server.silent_proxies.hold_removals,
+            config.xds_server.unreachable_proxies.hold_removals,
         )
         self._context = context
         self._held: dict[str, int] = {}  # removals, by mesh
@@ -51,7 +51,7 @@ class Removal:
         return ()
 
     def reconcile(self, key: ResourceKey | None, view: View, now: float) -> Result:
-        """Reconcile one proxy, or count the silent ones."""
+        """Reconcile one proxy, or count the unreachable ones."""
         if key is not None:
             return self._departures.reconcile(key, view, now)
         self._count(view, now)
@@ -59,18 +59,22 @@ class Removal:
 
     def _count(self, view: View, now: float) -> None:
         """Update the metrics, and log where removals have stopped or resumed."""
-        silent = self._departures.silent(view, now)
-        counts = {mesh: sum(hold is not None for hold in holds.values()) for mesh, holds in silent.items()}
+        unreachable = self._departures.unreachable(view, now)
+        counts = {
+            mesh: sum(hold is not None for hold in holds.values()) for mesh, holds in unreachable.items()
+        }
         before, self._held = self._held, {mesh: count for mesh, count in counts.items() if count}
         if (metrics := self._context.live.metrics) is not None:
-            metrics.observe_silence({mesh: (len(silent[mesh]), count) for mesh, count in counts.items()})
+            metrics.observe_unreachable(
+                {mesh: (len(unreachable[mesh]), count) for mesh, count in counts.items()}
+            )
         for mesh in sorted(self._held.keys() | before.keys()):
             where = f"mesh {mesh!r}" if mesh else "zone proxies"
             if mesh not in self._held:
-                log.info("%s: removals of silent proxies are no longer held", where)
+                log.info("%s: removals of unreachable proxies are no longer held", where)
             elif self._held[mesh] > before.get(mesh, 0):
                 log.warning(
-                    "%s: the removal of %d silent proxies is held, because there are many of them or they are the "
+                    "%s: the removal of %d unreachable proxies is held, because there are many of them or they are the "
                     "last of their service; `raftmesh doctor` lists them",
                     where,
                     self._held[mesh],

@@ -16,7 +16,7 @@ end. So if a proxy moves or reconnects, the worker that serves it now is respons
 A stream from a second machine is recorded only if the first does not answer (cp/proxies/lifecycle/duplicates.py).
 
 It also closes the *stale* streams, which an earlier process of this slot left open, once their proxies had time to
-reconnect. Those proxies are silent from then on.
+reconnect. Those proxies are unreachable from then on.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ from mesh.kinds.observability.insights import (
 from mesh.kinds.security.meshidentity import MESH_TRUST
 from mesh.naming import kri_of
 from mesh.proxies.identity import identity_for, is_in_use
-from mesh.proxies.serving import said_goodbye
+from mesh.proxies.serving import has_deregistered
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
@@ -507,12 +507,14 @@ def disconnect_writes(
 ) -> Writes:
     """Return the write that records the end of a proxy's newest stream.
 
-    is_late: the proxy had time to reconnect, so it is silent, unless it said goodbye.
+    is_late: the proxy had time to reconnect, so it is unreachable, unless it deregistered.
     """
-    silent = is_late and not said_goodbye(insight)
+    unreachable = is_late and not has_deregistered(insight)
     spec = replace(insight.spec, registered_version=registered_version(insight))
-    write = Put(Key(*insight.key), _encoded(key, record_disconnect(spec, now, status, silent=silent)))
-    cause = "proxies fell silent" if silent else "proxies disconnected"
+    write = Put(
+        Key(*insight.key), _encoded(key, record_disconnect(spec, now, status, unreachable=unreachable))
+    )
+    cause = "proxies became unreachable" if unreachable else "proxies disconnected"
     return Writes((write,), (_unchanged(key, insight), Exists(Key(*key))), cause)
 
 

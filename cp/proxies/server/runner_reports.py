@@ -1,4 +1,4 @@
-"""`POST /runner/report` on the port for proxies: a runner says goodbye, and learns whether its proxy gets traffic.
+"""`POST /runner/report` on the port for proxies: a runner deregisters, and learns whether its proxy gets traffic.
 
 The proxy's token is in the header `Authorization`, and the body is a `Report`. Its `secret` is the value whose SHA-256
 is the `runId` in the metadata of the runner's Envoy. So a report only counts for the Envoy of the newest stream, and
@@ -36,7 +36,7 @@ from xds.config_source import Authenticator, NodeInfo, StreamRefused
 from xds.server.addresses import plain_address
 
 TIMEOUT_S = 5.0
-# Writes of errors per second and worker. A goodbye needs no limit: an Envoy has only one.
+# Writes of errors per second and worker. A deregistration needs no limit: an Envoy has only one.
 CACHE_WRITES_PER_S = 10
 
 
@@ -52,7 +52,7 @@ class Report(msgspec.Struct, frozen=True, rename="camel"):
     mesh: Annotated[str, msgspec.Meta(max_length=253)]
     name: Annotated[str, msgspec.Meta(max_length=253)]
     secret: Annotated[str, msgspec.Meta(min_length=32, max_length=256)]
-    goodbye: bool = False
+    deregisters: bool = msgspec.field(default=False, name="goodbye")
     cache_error: Annotated[str, msgspec.Meta(max_length=200, pattern=r"\A[ -~]*\Z")] = ""
     redirection_error: Annotated[str, msgspec.Meta(max_length=300, pattern=r"\A[ -~]*\Z")] = ""
     unknown_name: Annotated[str, msgspec.Meta(max_length=253, pattern=r"\A[!-~]*\Z")] = ""
@@ -105,7 +105,7 @@ class RunnerReports:
             last = newest(insight)
             if insight is None or last is None or last.run_id != run_id_of(report.secret):
                 raise BootstrapError(409, _conflict(last))
-            state = "goodbye" if report.goodbye else last.state
+            state = "goodbye" if report.deregisters else last.state
             wanted = replace(
                 last,
                 state=state,
@@ -118,7 +118,7 @@ class RunnerReports:
                 return last
             if state == last.state and not self._cache_writes.take(time.monotonic()):
                 raise BootstrapError(503, "too many runners are reporting errors; retry")
-            cause = "proxy reported on its host" if state == last.state else "proxy said goodbye"
+            cause = "proxy reported on its host" if state == last.state else "proxy deregistered"
             write, precondition = newest_replaced(insight, wanted)
             index = (
                 await self._store.submit(Txn((write,), (precondition,), ACTOR, request_id(), cause))

@@ -180,10 +180,10 @@ class Streams(Section, frozen=True):
     per_token: Annotated[int, Meta(ge=0)] = 10_000
 
 
-class SilentProxies(Section, frozen=True):
-    """retention: how long a Dataplane that its proxy registered is kept after the proxy has fallen silent.
-    hold_removals: keep silent proxies beyond that while they are the last of their service, or many fell silent at
-    once."""
+class UnreachableProxies(Section, frozen=True):
+    """retention: how long a Dataplane that its proxy registered is kept after the proxy has become unreachable.
+    hold_removals: keep unreachable proxies beyond that while they are the last of their service, or many became
+    unreachable at once."""
 
     retention: Duration = 3600.0
     hold_removals: bool = True
@@ -199,8 +199,9 @@ class OnDemand(Section, frozen=True):
 
 
 class XdsServer(Section, frozen=True):
-    """dataplane_deregistration_delay: how long a Dataplane that its proxy registered is kept after a goodbye. A
-    proxy that disconnects without one is silent after half of this time.
+    """dataplane_deregistration_delay: how long a Dataplane that its proxy registered is kept after a graceful
+    deregistration. A
+    proxy that disconnects without deregistering is unreachable after half of this time.
     dataplane_status_flush_interval: how often the counters in insights may be written. consistency_check_interval:
     how often the configuration of one proxy is derived again and compared; 0 for never."""
 
@@ -208,7 +209,7 @@ class XdsServer(Section, frozen=True):
     dataplane_status_flush_interval: Duration = 10.0
     consistency_check_interval: Duration = 0.0
     streams: Streams = Streams()
-    silent_proxies: SilentProxies = SilentProxies()
+    unreachable_proxies: UnreachableProxies = UnreachableProxies()
     on_demand: OnDemand = OnDemand()
 
 

@@ -20,7 +20,7 @@ from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.proxies.coverage import gap_of, has_issuing_identity
 from mesh.proxies.credential import Credential, credential_in
 from mesh.proxies.external_access import is_unreachable
-from mesh.proxies.silence import silent_proxies
+from mesh.proxies.unreachable import unreachable_proxies
 from mesh.quarantine.failures import failures
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -29,7 +29,7 @@ from mesh.resource import Resource
 # renews with 0.5 left, a zone of Kuma with 0.2. A fixed time would not fit lifetimes from minutes to months.
 LIFETIME_LEFT_MIN = 0.15
 
-_HOLDS = {"last": "no connected proxy can take its place", "many": "many proxies went silent at once"}
+_HOLDS = {"last": "no connected proxy can take its place", "many": "many proxies became unreachable at once"}
 
 
 def diagnose_topology(topology: Topology, now_s: float) -> Iterator[Diagnostic]:
@@ -51,12 +51,12 @@ def missing_identities(reader: Reader, topology: Topology, *, on_global: bool) -
 
 
 def held_removals(reader: Reader, topology: Topology, zone: str) -> Iterator[Diagnostic]:
-    """Yield the silent proxies of a zone that are kept beyond the retention time."""
+    """Yield the unreachable proxies of a zone that are kept beyond the retention time."""
     for mesh in sorted({key.mesh for key, proxy in topology.proxies.items() if proxy.status == "offline"}):
-        for key, _, hold in silent_proxies(reader, mesh, zone):
+        for key, _, hold in unreachable_proxies(reader, mesh, zone):
             if hold is not None:
                 yield diagnostic(
-                    "removal-held", (*key, zone), f"is silent, and its removal is held: {_HOLDS[hold]}"
+                    "removal-held", (*key, zone), f"is unreachable, and its removal is held: {_HOLDS[hold]}"
                 )
 
 

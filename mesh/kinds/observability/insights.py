@@ -115,7 +115,7 @@ class DisplacedRun(Model):
 class DiscoverySubscription(Model):
     """One connection of a proxy to one instance of the control plane.
 
-    silent: the proxy did not reconnect in time, and it is unknown whether it still runs (mesh/proxies/silence.py).
+    silent: the proxy is unreachable. It did not reconnect in time, but may still run (mesh/proxies/unreachable.py).
     interrupted: unused; builds of cluster version 2 set it together with `silent`.
     state: why the proxy takes no traffic; refusedPorts: those at which Envoy does not listen, because it rejected their
     configuration (mesh/proxies/serving.py). runId: identifies one Envoy process of `raftmesh dp run`. cacheError: why
@@ -180,8 +180,8 @@ class DataplaneInsight(Model):
         return any(s.state or port in s.refused_ports for s in self.subscriptions[-1:])
 
     @property
-    def is_silent(self) -> bool:
-        """Whether the newest subscription is marked as silent."""
+    def is_unreachable(self) -> bool:
+        """Whether the newest subscription is marked as unreachable."""
         return bool(self.subscriptions) and self.subscriptions[-1].silent
 
 
@@ -197,8 +197,8 @@ class ZoneProxyInsight(Model):
         return any(s.connect_time and not s.disconnect_time for s in self.subscriptions)
 
     @property
-    def is_silent(self) -> bool:
-        """Whether the newest subscription is marked as silent."""
+    def is_unreachable(self) -> bool:
+        """Whether the newest subscription is marked as unreachable."""
         return bool(self.subscriptions) and self.subscriptions[-1].silent
 
 

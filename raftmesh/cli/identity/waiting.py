@@ -15,7 +15,7 @@ from mesh.kinds.security.rollout import Rollout
 from mesh.naming import domain_prefix, kri_of
 from mesh.proxies.coverage import intended_identity, needs_identity
 from mesh.proxies.identity import valid_id
-from mesh.proxies.serving import said_goodbye
+from mesh.proxies.serving import has_deregistered
 from mesh.resource import Resource
 from mesh.wording import some_of
 from raftmesh.cli.identity.steps import MeshState, zone_trusts
@@ -66,7 +66,7 @@ def _insights(state: MeshState, rollout: Rollout) -> Iterator[Resource]:
 
 def _lateness(state: MeshState, rollout: Rollout, insight: Resource) -> str:
     stream = newest(insight)
-    if stream is None or (said_goodbye(insight) and not is_open(stream)):
+    if stream is None or (has_deregistered(insight) and not is_open(stream)):
         return ""
     status = stream.status
     if status is None or rollout.token not in status.applied_steps:

@@ -212,6 +212,6 @@ class _Deleter:
         operations = [
             Delete(kind.name, mesh, each.name)
             for each in insights
-            if each.spec.is_silent and each.name in stored
+            if each.spec.is_unreachable and each.name in stored
         ]
         return tuple(result for batch in batches(operations) for result in self.delete_all(batch))

@@ -65,11 +65,11 @@ async def test_an_envoy_that_is_stopped_can_write_no_core_dump(tmp_path: Path) -
     async def start() -> Envoy:
         return envoy
 
-    async def goodbye(timeout_s: float) -> bool:
+    async def deregister(timeout_s: float) -> bool:
         limits.append(resource.prlimit(envoy.pid, resource.RLIMIT_CORE))
         return False
 
-    running = asyncio.create_task(supervise(start, admin, stopping, goodbye=goodbye))
+    running = asyncio.create_task(supervise(start, admin, stopping, deregister=deregister))
     async with asyncio.timeout(60):
         while not await admin.is_live():
             await asyncio.sleep(0)

@@ -26,12 +26,12 @@ PROXIES = 150
 
 @pytest.fixture
 async def quick(mesh: LocalMesh, api: Api) -> LocalMesh:
-    """Three replicas that let proxies in without tokens, and delete them a second after they fell silent."""
+    """Three replicas that let proxies in without tokens, and delete them a second after they became unreachable."""
     for replica in mesh.replicas:
         config = yaml.safe_load(replica.config_path.read_text())
         config["xdsServer"] = {
             "dataplaneDeregistrationDelay": "1s",
-            "silentProxies": {"retention": "1s", "holdRemovals": False},
+            "unreachableProxies": {"retention": "1s", "holdRemovals": False},
         }
         config["dpServer"]["authn"] = {"dpProxy": {"type": "none"}}
         replica.config_path.write_text(yaml.safe_dump(config))

@@ -12,7 +12,7 @@ import pytest_asyncio
 from aiohttp import web
 
 from dp.ports import free_ports
-from mesh.proxies.silence import SILENT
+from mesh.proxies.unreachable import UNREACHABLE_LABEL
 from raftmesh.demo.scenario import until
 from tests.support.policies.fixtures import show_logs
 from tests.support.policies.harness import DEADLINE_S, HOST, MESH, Seen
@@ -183,7 +183,7 @@ async def test_an_external_service_that_only_another_zone_may_reach(zones: TwoZo
 
 
 async def test_an_ingress_that_dies_gets_no_traffic(zones: TwoZones) -> None:
-    """Other zones soon know that it is silent, and until then other ingresses answer what it does not."""
+    """Other zones soon know that it is unreachable, and until then other ingresses answer what it does not."""
     west, east = zones.zones["west"], zones.zones["east"]
     (port,) = free_ports(1)
     networking = {"port": port, "advertisedAddress": HOST, "advertisedPort": port}
@@ -192,13 +192,13 @@ async def test_an_ingress_that_dies_gets_no_traffic(zones: TwoZones) -> None:
     async def is_used() -> bool:
         return await second.stat("cluster.*backend.*upstream_cx_total") > 0
 
-    async def is_silent() -> bool:
-        return any(SILENT in each.labels for each in west.worker.live.view.list("ZoneIngress"))
+    async def is_unreachable() -> bool:
+        return any(UNREACHABLE_LABEL in each.labels for each in west.worker.live.view.list("ZoneIngress"))
 
     async with west.load(west.ports.elsewhere) as found:
         await until("the second ingress has traffic", is_used, DEADLINE_S)
         await east.kill("second")
-        await until("the other zone knows that the ingress is silent", is_silent, DEADLINE_S)
+        await until("the other zone knows that the ingress is unreachable", is_unreachable, DEADLINE_S)
     assert found.keys() == {"east"}, found
     del east.proxies["second"]
     await east.call("DELETE", "/zoneingresses/second")

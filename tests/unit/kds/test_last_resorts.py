@@ -1,4 +1,4 @@
-"""Kuma is not offered silent instances while its callers have others, and always if they have none."""
+"""Kuma is not offered unreachable instances while its callers have others, and always if they have none."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from chaos.stored_resources import unvalidated
 from kds.rules.outgoing import OutgoingRules, ToGlobal, ToZone
 from kds.rules.receiver import Receiver
 from kds.rules.sent import all_copies, changed_copies
-from mesh.proxies.silence import LAST_RESORT, SILENT
+from mesh.proxies.unreachable import LAST_RESORT, UNREACHABLE_LABEL
 from mesh.resource import SERVICE_TAG, Resource
 from mesh.view import View
 from tests.support.kds.rules.clusters import kuma_2_14
 
 Json = dict[str, Any]
 MESH = {"type": "Mesh", "name": "default"}
-IS_SILENT = {SILENT: LAST_RESORT}
+IS_UNREACHABLE = {UNREACHABLE_LABEL: LAST_RESORT}
 
 
 def of(zone: str, kind: str, name: str, labels: Json | None = None, /, **fields: Any) -> Json:
@@ -81,29 +81,32 @@ def of_west(kind: str, *documents: Json, rules: OutgoingRules | None = None) -> 
     return next(each for each in copies if each.zone == "west")
 
 
-SILENT_V2 = ingress("west", 0, version="v2")
+UNREACHABLE_V2 = ingress("west", 0, version="v2")
 
 
 @pytest.mark.parametrize(
     ("documents", "is_offered"),
     [
-        ([SILENT_V2], True),
-        ([SILENT_V2, ingress("north", 1)], False),
-        ([SILENT_V2, proxy("east", "api")], False),
-        ([ingress("west", 1, IS_SILENT), ingress("north", 1)], False),
+        ([UNREACHABLE_V2], True),
+        ([UNREACHABLE_V2, ingress("north", 1)], False),
+        ([UNREACHABLE_V2, proxy("east", "api")], False),
+        ([ingress("west", 1, IS_UNREACHABLE), ingress("north", 1)], False),
         ([ingress("west", 1), ingress("north", 1)], True),
         # Others that the callers cannot use.
-        ([SILENT_V2, proxy("north", "api")], True),
-        ([SILENT_V2, ingress("north", 0)], True),
-        ([SILENT_V2, ingress("north", 1, IS_SILENT)], True),
-        ([SILENT_V2, ingress("north", 1, {"raftmesh.io/serving": "false"})], True),
-        ([SILENT_V2, ingress("north", 1), {"type": "Zone", "name": "north", "enabled": False}], True),
+        ([UNREACHABLE_V2, proxy("north", "api")], True),
+        ([UNREACHABLE_V2, ingress("north", 0)], True),
+        ([UNREACHABLE_V2, ingress("north", 1, IS_UNREACHABLE)], True),
+        ([UNREACHABLE_V2, ingress("north", 1, {"raftmesh.io/serving": "false"})], True),
+        ([UNREACHABLE_V2, ingress("north", 1), {"type": "Zone", "name": "north", "enabled": False}], True),
         # The last of a subset.
-        ([SILENT_V2, ingress("north", 1), route(version="v2")], True),
-        ([SILENT_V2, ingress("north", 1, version="v2"), route(version="v2")], False),
-        ([SILENT_V2, ingress("north", 1), proxy("east", "web", **{"kuma.io/zone": "west"})], True),
-        ([SILENT_V2, ingress("north", 1), proxy("north", "web", version="v2")], False),
-        ([SILENT_V2, ingress("north", 1), proxy("east", "web", version="v2", **{SERVICE_TAG: "db"})], False),
+        ([UNREACHABLE_V2, ingress("north", 1), route(version="v2")], True),
+        ([UNREACHABLE_V2, ingress("north", 1, version="v2"), route(version="v2")], False),
+        ([UNREACHABLE_V2, ingress("north", 1), proxy("east", "web", **{"kuma.io/zone": "west"})], True),
+        ([UNREACHABLE_V2, ingress("north", 1), proxy("north", "web", version="v2")], False),
+        (
+            [UNREACHABLE_V2, ingress("north", 1), proxy("east", "web", version="v2", **{SERVICE_TAG: "db"})],
+            False,
+        ),
     ],
 )
 def test_by_tags(documents: list[Json], is_offered: bool) -> None:
@@ -120,14 +123,19 @@ def test_offers_that_are_kept_apart() -> None:
 @pytest.mark.parametrize(
     ("documents", "state"),
     [
-        ([service("west", IS_SILENT), whole()], "Available"),
-        ([service("west", IS_SILENT), whole(), service("east")], "Unavailable"),
-        ([service("west", IS_SILENT), whole(), service("north"), ingress("north", 1)], "Unavailable"),
-        ([service("west"), ingress("west", 1, IS_SILENT), whole(), service("east")], "Unavailable"),
-        ([service("west", IS_SILENT), whole(), service("north")], "Available"),
-        ([service("west", IS_SILENT), whole(), service("east", state="Unavailable")], "Available"),
+        ([service("west", IS_UNREACHABLE), whole()], "Available"),
+        ([service("west", IS_UNREACHABLE), whole(), service("east")], "Unavailable"),
+        ([service("west", IS_UNREACHABLE), whole(), service("north"), ingress("north", 1)], "Unavailable"),
+        ([service("west"), ingress("west", 1, IS_UNREACHABLE), whole(), service("east")], "Unavailable"),
+        ([service("west", IS_UNREACHABLE), whole(), service("north")], "Available"),
+        ([service("west", IS_UNREACHABLE), whole(), service("east", state="Unavailable")], "Available"),
         (
-            [service("west", IS_SILENT), whole(), whole("far", **{"kuma.io/zone": "west"}), service("east")],
+            [
+                service("west", IS_UNREACHABLE),
+                whole(),
+                whole("far", **{"kuma.io/zone": "west"}),
+                service("east"),
+            ],
             "Available",
         ),
     ],
@@ -138,7 +146,7 @@ def test_by_multi_zone_services(documents: list[Json], state: str) -> None:
 
 def test_only_kuma_is_spared_also_as_global() -> None:
     documents = (
-        SILENT_V2,
+        UNREACHABLE_V2,
         ingress("north", 1) | {"labels": {"kuma.io/origin": "global", "kuma.io/zone": "north"}},
     )
     for rules, is_offered in (
@@ -150,7 +158,7 @@ def test_only_kuma_is_spared_also_as_global() -> None:
 
 
 def test_the_offer_returns_when_the_other_instance_goes() -> None:
-    rules, before = ToZone(kuma_2_14("east")), view_of(SILENT_V2, other := proxy("east", "api"))
+    rules, before = ToZone(kuma_2_14("east")), view_of(UNREACHABLE_V2, other := proxy("east", "api"))
     after, changes = before.with_changes(1, [(unvalidated(other).key, None)])
     (copy,) = (
         each for each in changed_copies(rules, before, after, changes).copies if each.kind == "ZoneIngress"

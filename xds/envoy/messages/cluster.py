@@ -33,7 +33,7 @@ CONNECT_TIMEOUT_S = 5
 UNLIMITED = 2**31 - 1
 GRPC_IDLE_NS = 7200 * 1_000_000_000
 """After how long an unused connection to a gRPC application is closed."""
-# A client finds a silent endpoint dead within the timeout, and one that dies later within two checks: 8 s.
+# A client finds an unreachable endpoint dead within the timeout, and one that dies later within two checks: 8 s.
 CHECK_INTERVAL_S, CHECK_TIMEOUT_S, CHECKS_FAILED, IDLE_CHECK_INTERVAL_S = 2, 2, 2, 15
 # In panic mode, dead endpoints get traffic. At Envoy's 50%, one more that has not passed a check yet can cause it.
 CHECKED_PANIC_PERCENT = 1
@@ -65,7 +65,7 @@ def eds(name: str, tls: UpstreamTls | None, *, http2: bool | None = True) -> Dra
 
 
 def with_checks(plain: Encoded, fallbacks: tuple[str, ...] = ()) -> Encoded:
-    """The cluster with the assignment in which silent endpoints get traffic, and a check of which of them answer.
+    """The cluster with the assignment in which unreachable endpoints get traffic, and a check of which of them answer.
 
     Its version begins with that of `plain`. A cluster that a patch has given other endpoints stays as it is.
 

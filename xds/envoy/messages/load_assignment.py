@@ -1,6 +1,6 @@
 """The ClusterLoadAssignment of a cluster.
 
-Silent endpoints (ADR 65) come after all others, and so get no traffic. If they are more than half of the first
+Unreachable endpoints (ADR 65) come after all others, and so get no traffic. If they are more than half of the first
 priority, the others may not be enough: then they keep their places, and the assignment gets the suffix CHECKED. Its
 cluster has health checks, by which each client finds out which of them still run.
 """
@@ -27,18 +27,19 @@ def locality_assignment(cluster: str, endpoints: Iterable[Endpoint], place: Clie
     """The assignment of a cluster for clients at `place`. Its name is that of the cluster, with or without CHECKED."""
     endpoints = merge_addresses(endpoints)
     factor = overprovisioning(place)
-    localities = localities_of((each for each in endpoints if not each.silent), place)
-    silent = localities_of((each for each in endpoints if each.silent), place)
-    if not silent:
+    localities = localities_of((each for each in endpoints if not each.unreachable), place)
+    unreachable = localities_of((each for each in endpoints if each.unreachable), place)
+    if not unreachable:
         return encode_assignment(cluster, localities, _policy(factor))
-    heard, total = _sizes(localities), _sizes([*localities, *silent])
-    last_resort = _at_priority(max(heard) + 1, silent) if heard else silent
+    heard, total = _sizes(localities), _sizes([*localities, *unreachable])
+    last_resort = _at_priority(max(heard) + 1, unreachable) if heard else unreachable
     if heard and place.ejects_by_default:
         last_resort = []  # each ejection would move traffic to these endpoints, which are probably dead
     unchecked = encode_assignment(cluster, [*localities, *last_resort], _policy(factor))
     if not _needs_checks(heard, total, place):
         return unchecked
-    # Silent endpoints that fail their checks must not cause a failover or panic mode, as they would not if deleted.
+    # Unreachable endpoints that fail their checks must not cause a failover or panic mode, as they would not if
+    # deleted.
     ratio = max(count / max(heard[priority], 1) for priority, count in total.items())
     factor = min(math.ceil((factor or OVERPROVISIONING) * ratio), OVERPROVISIONING_MAX)
     checked = encode_assignment(cluster + CHECKED, localities_of(endpoints, place), _policy(factor))
@@ -46,7 +47,12 @@ def locality_assignment(cluster: str, endpoints: Iterable[Endpoint], place: Clie
 
 
 def _needs_checks(heard: Counter[int], total: Counter[int], place: ClientLocality) -> bool:
-    """Whether silent endpoints may get traffic. heard, total: the endpoints of each priority without and with them."""
+    """Whether unreachable endpoints may get traffic.
+
+    Args:
+        heard: The number of reachable endpoints, by priority.
+        total: The number of all endpoints, by priority.
+    """
     first = min(total)
     return place.ejects or 2 * heard[first] < total[first]
 

@@ -40,7 +40,7 @@ def health_check_specifier(
 ) -> Any:
     """Return the HealthCheckSpecifier for the networking of a Dataplane; None for that of a zone proxy.
 
-    finds_drain: for a proxy whose runner does not say goodbye.
+    finds_drain: for a proxy whose runner does not deregister.
     """
     checks = []
     if networking is not None:

@@ -133,7 +133,7 @@ def unpatched(group: Query) -> Query:
 def patched_resource(ctx: Context, query: Query, type_url: str, origin: str, patch: str) -> Encoded | None:
     """Return a resource after the patch; None if the patch removes it.
 
-    The checks of silent endpoints are added afterwards: a patch is written for the cluster without them.
+    The checks of unreachable endpoints are added afterwards: a patch is written for the cluster without them.
     """
     value: Any = query.args[0] if query.derivation is outbound.backend_cluster else None
     is_checked = value is not None and value.checked

@@ -20,7 +20,7 @@ from mesh.policy.matching.destination import may_be_tag, resolve_backend
 from mesh.policy.metadata import Meta, with_section
 from mesh.proxies.coverage import has_issuing_identity
 from mesh.proxies.external_access import is_open_to_all
-from mesh.proxies.silence import is_silent
+from mesh.proxies.unreachable import is_unreachable
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, Query, derivation
@@ -438,10 +438,10 @@ def locality_of(profile: Profile, policies: KindConfigs) -> ClientLocality:
 def service_protocol(ctx: Context, mesh: str, service: str) -> str:
     """Return the protocol that all inbounds of a service support, here and in other zones; tcp if there is no inbound.
 
-    Silent proxies only count if there are no others: a dead one would decide it until its deletion.
+    Unreachable proxies only count if there are no others: a dead one would decide it until its deletion.
     """
     offered = list(_protocols(ctx, mesh, service))
-    heard = [protocol for protocol, silent in offered if not silent]
+    heard = [protocol for protocol, unreachable in offered if not unreachable]
     stacks = [_STACKS[each] for each in heard or (protocol for protocol, _ in offered)]
     return (
         next((found for found in stacks[0] if all(found in stack for stack in stacks)), "tcp")
@@ -468,7 +468,7 @@ _STACKS: Mapping[str, tuple[str, ...]] = {
 
 
 def _protocols(ctx: Context, mesh: str, service: str) -> Iterator[tuple[str, bool]]:
-    """(protocol, whether its proxy is silent)"""
+    """(protocol, whether its proxy is unreachable)"""
     for key in ctx.lookup("dataplane_by_service", mesh, service):
         yield from _protocols_at(ctx, mesh, key.name, service)
     yield from remote_protocols(ctx, mesh, service)
@@ -479,5 +479,7 @@ def _protocols_at(ctx: Context, mesh: str, name: str, service: str) -> tuple[tup
     """The protocols of a service at one Dataplane. A derivation of its own, so that other changes do not propagate."""
     facts = dataplane_facts(ctx, mesh, name)
     inbounds = facts.inbounds if facts is not None else ()
-    silent = is_silent(ctx, "Dataplane", mesh, name)
-    return tuple({(inbound.protocol, silent): None for inbound in inbounds if inbound.service == service})
+    unreachable = is_unreachable(ctx, "Dataplane", mesh, name)
+    return tuple(
+        {(inbound.protocol, unreachable): None for inbound in inbounds if inbound.service == service}
+    )

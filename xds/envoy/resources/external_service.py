@@ -35,7 +35,7 @@ from xds.model.identity.spiffe import spiffe_ids_of
 from xds.model.inputs.dataplanes import dataplane_facts
 from xds.model.inputs.endpoints import Endpoint
 from xds.model.inputs.facts import Pairs, destination, is_http, mesh_facts
-from xds.model.inputs.other_zones import ingress_endpoints, open_egresses, silent_egresses, zone_egresses
+from xds.model.inputs.other_zones import ingress_endpoints, open_egresses, unreachable_egresses, zone_egresses
 from xds.model.inputs.secret_material import secret_value, without_private_keys
 from xds.types import CLUSTER, Encoded
 
@@ -100,9 +100,10 @@ def external_endpoints(
     exits = open_egresses(ctx, "Dataplane", mesh, own) or zone_egresses(ctx, zone)
     if not exits and facts.zone not in ("", zone):
         return ingress_endpoints(ctx, mesh, facts.zone)
-    silent = silent_egresses(ctx, mesh, zone)
+    unreachable = unreachable_egresses(ctx, mesh, zone)
     return tuple(
-        Endpoint(place, socket_endpoint_frame(*at, rest), facts.labels, *at, at in silent) for at in exits
+        Endpoint(place, socket_endpoint_frame(*at, rest), facts.labels, *at, at in unreachable)
+        for at in exits
     )
 
 

@@ -21,7 +21,7 @@ from mesh.kinds.security.secrets import SECRET
 from mesh.policy.matching.proxy import gateway_for, item_of
 from mesh.proxies.host_addresses import ip_of
 from mesh.proxies.identity import zone_of_proxy
-from mesh.proxies.silence import is_silent
+from mesh.proxies.unreachable import is_unreachable
 from mesh.reader import Reader
 from mesh.resource import SERVICE_TAG, Resource
 from xds.encode import endpoint_rest, socket_endpoint_frame
@@ -95,8 +95,8 @@ def cross_mesh_endpoints(ctx: Context, listener: CrossMeshListener, zone: str) -
         if not address or listener.port in closed_ports(ctx, *key):
             continue
         frame = socket_endpoint_frame(address, listener.port, endpoint_rest((), ()))
-        silent = is_silent(ctx, *key)
-        endpoints.append(Endpoint(tagged_zone, frame, pairs(tags), address, listener.port, silent))
+        unreachable = is_unreachable(ctx, *key)
+        endpoints.append(Endpoint(tagged_zone, frame, pairs(tags), address, listener.port, unreachable))
     return tuple(endpoints)
 
 

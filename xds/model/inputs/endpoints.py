@@ -16,7 +16,7 @@ from mesh.kinds.proxies.pods import POD_UID
 from mesh.kinds.services.meshservice import MESH_MULTI_ZONE_SERVICE, MESH_SERVICE
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.proxies.identity import services_of
-from mesh.proxies.silence import is_silent
+from mesh.proxies.unreachable import is_unreachable
 from mesh.reader import Reader
 from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, SERVICE_TAG, ZONE_TAG
 from mesh.work import spend
@@ -54,7 +54,7 @@ class Selector:
 class Endpoint(NamedTuple):
     """One endpoint: its address, and its frame in an assignment. tags: for load balancing by locality.
 
-    silent: the control plane does not know whether it still runs (mesh/proxies/silence.py).
+    unreachable: the control plane does not know whether it still runs (mesh/proxies/unreachable.py).
     """
 
     zone: str
@@ -62,7 +62,7 @@ class Endpoint(NamedTuple):
     tags: Pairs
     address: str = ""
     port: int = 0
-    silent: bool = False
+    unreachable: bool = False
 
 
 @derivation
@@ -72,8 +72,8 @@ def dataplane_endpoints(ctx: Context, mesh: str, name: str, selector: Selector) 
     if facts is None or not _has_labels(selector.labels, facts.labels):
         return ()
     labels = tuple((key, value) for key, value in facts.labels if key not in (DISPLAY_NAME, POD_UID))
-    silent = is_silent(ctx, "Dataplane", mesh, name)
-    taken = _taken_ports(ctx, mesh, name) if silent else ()
+    unreachable = is_unreachable(ctx, "Dataplane", mesh, name)
+    taken = _taken_ports(ctx, mesh, name) if unreachable else ()
     endpoints: list[Endpoint] = []
     spend(len(facts.inbounds))
     for inbound in facts.inbounds:
@@ -85,28 +85,28 @@ def dataplane_endpoints(ctx: Context, mesh: str, name: str, selector: Selector) 
             if facts.is_pod and any(each.port == port for each in endpoints):
                 continue  # two Services have this port, which does not double its share of requests
             frame = socket_endpoint_frame(address, port, endpoint_rest(tags, labels, selector.weight))
-            endpoints.append(Endpoint(dict(tags).get(ZONE_TAG, ""), frame, tags, address, port, silent))
+            endpoints.append(Endpoint(dict(tags).get(ZONE_TAG, ""), frame, tags, address, port, unreachable))
     return tuple(endpoints)
 
 
 def _taken_ports(ctx: Reader, mesh: str, name: str) -> set[int]:
-    """The ports of a silent proxy at whose address another proxy has registered since, whether that takes traffic
-    or not: it would pass the checks of the silent one, also after its goodbye.
+    """The ports of an unreachable proxy at whose address another proxy has registered since, whether that takes traffic
+    or not: it would pass the checks of the unreachable one, also after its deregistration.
 
     With mTLS, callers verify who answers; there, the claim of an address must not displace another service.
     """
-    silent = DATAPLANE.get(ctx, mesh, name)
-    if silent is None:
+    unreachable = DATAPLANE.get(ctx, mesh, name)
+    if unreachable is None:
         return set()
     is_verified, services = (
         has_mesh_ca(ctx, mesh) or has_issuing_identity(ctx, mesh),
-        set(services_of(silent)),
+        set(services_of(unreachable)),
     )
     return {
         int(parts[-1])
-        for parts in inbound_addresses(silent)
+        for parts in inbound_addresses(unreachable)
         for key in ctx.lookup("dataplane_by_address", *parts)
-        if (other := ctx.get(*key)) is not None and other.version > silent.version
+        if (other := ctx.get(*key)) is not None and other.version > unreachable.version
         if not is_verified or (services and services.issubset(services_of(other)))
     }
 
@@ -116,7 +116,7 @@ def _has_labels(wanted: Pairs, labels: Pairs) -> bool:
 
 
 def merge_addresses(endpoints: Iterable[Endpoint]) -> list[Endpoint]:
-    """Return the endpoints, each address once, with the sum of its weights. A silent one gives way to one that is not.
+    """Return the endpoints, each address once, with the sum of its weights. Reachable endpoints take precedence.
 
     Envoy 1.40 uses the first of several endpoints of an EDS assignment with equal addresses, and ignores the others
     with their weights (findings/envoy-drops-repeated-endpoints-of-eds.sh).
@@ -126,10 +126,10 @@ def merge_addresses(endpoints: Iterable[Endpoint]) -> list[Endpoint]:
     for endpoint in endpoints:
         address = endpoint.address, endpoint.port
         first = merged.setdefault(address, endpoint)
-        if first.silent and not endpoint.silent:
+        if first.unreachable and not endpoint.unreachable:
             merged[address] = endpoint
             repeated.pop(address, None)
-        elif first is not endpoint and first.silent == endpoint.silent:
+        elif first is not endpoint and first.unreachable == endpoint.unreachable:
             repeated.setdefault(address, [merged[address].frame]).append(endpoint.frame)
     for address, frames in repeated.items():
         merged[address] = merged[address]._replace(frame=merged_frame(frames))

@@ -15,7 +15,7 @@ from mesh.kinds.services.meshexternalservice import MESH_EXTERNAL_SERVICE
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.naming import Kri, identifier_of, short_name
 from mesh.proxies import mtls_rollout
-from mesh.proxies.silence import silence_labels
+from mesh.proxies.unreachable import with_unreachable_label
 from mesh.resource import Resource, is_proxyless
 from xds.engine import Context, derivation
 from xds.model.inputs.client import Client
@@ -171,7 +171,7 @@ def destination(ctx: Context, kind: str, mesh: str, name: str) -> Destination | 
         zone=identifier.zone,
         namespace=identifier.namespace,
         kri=str(identifier),
-        labels=pairs(silence_labels(resource, "")),
+        labels=pairs(with_unreachable_label(resource, "")),
         ports=tuple(_ports(resource)),
         vips=vips_of(resource),
         hostnames=_hostnames(resource),

@@ -24,7 +24,7 @@ from mesh.kinds.zone import ZONE
 from mesh.proxies.host_addresses import ip_of
 from mesh.proxies.identity import zone_of_proxy
 from mesh.proxies.serving import is_serving
-from mesh.proxies.silence import SILENT, is_silent
+from mesh.proxies.unreachable import UNREACHABLE_LABEL, is_unreachable
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG
 from xds.encode import endpoint_rest, socket_endpoint_frame
 from xds.engine import Context, derivation
@@ -122,30 +122,32 @@ def ingresses(
 
 
 @derivation
-def _silent_ingresses(ctx: Context, zone: str) -> frozenset[tuple[str, int]]:
-    """The (address, port) pairs of a zone's ZoneIngresses behind which all are silent."""
+def _unreachable_ingresses(ctx: Context, zone: str) -> frozenset[tuple[str, int]]:
+    """The (address, port) pairs of a zone's ZoneIngresses behind which all are unreachable."""
     stored = ((each[:2], ZONE_INGRESS.get(ctx, "", each[2])) for each in ingresses(ctx, zone))
-    return _all_silent((at, SILENT in each.labels) for at, each in stored if each and is_serving(each))
+    return _all_unreachable(
+        (at, UNREACHABLE_LABEL in each.labels) for at, each in stored if each and is_serving(each)
+    )
 
 
 @derivation
-def silent_egresses(ctx: Context, mesh: str, zone: str) -> frozenset[tuple[str, int]]:
-    """Return the (address, port) pairs of the egresses of a mesh, and of its zone, behind which all are silent."""
-    silent = []
+def unreachable_egresses(ctx: Context, mesh: str, zone: str) -> frozenset[tuple[str, int]]:
+    """Return the (address, port) pairs of the egresses of a mesh, and of its zone, behind which all are unreachable."""
+    unreachable = []
     for resource in ZONE_EGRESS.list(ctx, ""):
         networking = resource.spec.networking
         if zone_of_proxy(resource) in ("", zone) and networking is not None:
             address = ip_of(ctx, networking.address) or networking.address
-            silent.append(((address, networking.port), is_silent(ctx, *resource.key)))
+            unreachable.append(((address, networking.port), is_unreachable(ctx, *resource.key)))
     for key in ctx.lookup("by_label", "Dataplane", mesh, ZONE_EGRESS_LISTENER, "enabled"):
         facts = dataplane_facts(ctx, mesh, key.name)
         for listener in facts.listeners if facts is not None else ():
-            silent.append(((listener.address, listener.port), is_silent(ctx, *key)))
-    return _all_silent(silent)
+            unreachable.append(((listener.address, listener.port), is_unreachable(ctx, *key)))
+    return _all_unreachable(unreachable)
 
 
-def _all_silent(proxies: Iterable[tuple[T, bool]]) -> frozenset[T]:
-    """The places at which everything is silent. proxies: (place, whether it is silent)."""
+def _all_unreachable(proxies: Iterable[tuple[T, bool]]) -> frozenset[T]:
+    """The places at which everything is unreachable. proxies: (place, whether it is unreachable)."""
     remaining = set(proxies)
     return frozenset(at for at, _ in remaining if (at, False) not in remaining)
 
@@ -160,7 +162,7 @@ def other_zones(ctx: Context, own: str) -> tuple[str, ...]:
 class RemoteEndpoint(NamedTuple):
     """An address that forwards to endpoints of another zone. tags: of those endpoints; weight: their number.
 
-    silent: the proxy at this address is, or all those endpoints are.
+    unreachable: the proxy at this address is, or all those endpoints are.
     """
 
     zone: str
@@ -168,11 +170,11 @@ class RemoteEndpoint(NamedTuple):
     port: int
     tags: Pairs
     weight: int = 1
-    silent: bool = False
+    unreachable: bool = False
 
     def endpoint(self) -> Endpoint:
         frame = socket_endpoint_frame(self.address, self.port, endpoint_rest(self.tags, (), self.weight))
-        return Endpoint(self.zone, frame, self.tags, self.address, self.port, self.silent)
+        return Endpoint(self.zone, frame, self.tags, self.address, self.port, self.unreachable)
 
 
 @derivation
@@ -180,18 +182,22 @@ def ingress_endpoints(ctx: Context, mesh: str, zone: str) -> tuple[Endpoint, ...
     """Return the endpoints through which the external services that are assigned to another zone are reached. Only a
     ZoneIngress forwards such calls; one may also be behind a MeshZoneAddress."""
     shared = _open_addresses(ctx, zone) if zone_enabled(ctx, zone) else ()
-    silent = _silent_ingresses(ctx, zone)
+    unreachable = _unreachable_ingresses(ctx, zone)
     return tuple(
-        RemoteEndpoint(zone, *at, ((ZONE_TAG, zone),), silent=at in silent).endpoint()
+        RemoteEndpoint(zone, *at, ((ZONE_TAG, zone),), unreachable=at in unreachable).endpoint()
         for at in shared or zone_ingresses(ctx, mesh, zone)
     )
 
 
-def _at_ingresses(ctx: Context, mesh: str, zone: str, *, silent: bool = False) -> Iterator[RemoteEndpoint]:
-    """The ingresses of a mesh in another zone. silent: whether the endpoints behind them are."""
+def _at_ingresses(
+    ctx: Context, mesh: str, zone: str, *, unreachable: bool = False
+) -> Iterator[RemoteEndpoint]:
+    """The ingresses of a mesh in another zone. unreachable: whether the endpoints behind them are."""
     tags = ((ZONE_TAG, zone),)
     for at in zone_ingresses(ctx, mesh, zone):
-        yield RemoteEndpoint(zone, *at, tags, silent=silent or at in _silent_ingresses(ctx, zone))
+        yield RemoteEndpoint(
+            zone, *at, tags, unreachable=unreachable or at in _unreachable_ingresses(ctx, zone)
+        )
 
 
 @derivation
@@ -233,13 +239,15 @@ def _through_egresses(
         return remote
     weights: dict[tuple[str, Pairs], int] = {}
     remote = list(remote)
-    silent = _all_silent(((each.zone, each.tags), each.silent) for each in remote)
-    silent_exits = silent_egresses(ctx, mesh, zone)
+    unreachable = _all_unreachable(((each.zone, each.tags), each.unreachable) for each in remote)
+    unreachable_exits = unreachable_egresses(ctx, mesh, zone)
     for offer in remote:
         group = (offer.zone, offer.tags)
         weights[group] = max(weights.get(group, 0), offer.weight)
     return [
-        RemoteEndpoint(remote_zone, *at, tags, weight, (remote_zone, tags) in silent or at in silent_exits)
+        RemoteEndpoint(
+            remote_zone, *at, tags, weight, (remote_zone, tags) in unreachable or at in unreachable_exits
+        )
         for (remote_zone, tags), weight in weights.items()
         for at in egresses
     ]
@@ -270,11 +278,11 @@ def endpoints_for_zone(
 
 
 def _distinct(endpoints: Iterable[Endpoint]) -> tuple[Endpoint, ...]:
-    """Each address of a zone once: its last endpoint, unless only that one is silent."""
+    """Each address of a zone once: its last endpoint, unless only that one is unreachable."""
     by_address: dict[tuple[str, str, int], Endpoint] = {}
     for endpoint in endpoints:
         at = endpoint.zone, endpoint.address, endpoint.port
-        if not endpoint.silent or by_address.get(at, endpoint).silent:
+        if not endpoint.unreachable or by_address.get(at, endpoint).unreachable:
             by_address[at] = endpoint
     return tuple(by_address.values())
 
@@ -301,20 +309,20 @@ def _members(ctx: Context, kind: str, mesh: str, name: str) -> tuple[str, ...]:
 
 def _remote(ctx: Context, kind: str, mesh: str, name: str, port: int, zone: str) -> Iterator[RemoteEndpoint]:
     members = _remote_members(ctx, kind, mesh, name, port, zone) if kind == "MeshMultiZoneService" else ()
-    silent = _all_silent(
-        (other, _is_silent_service(ctx, mesh, each))
+    unreachable = _all_unreachable(
+        (other, _is_unreachable_service(ctx, mesh, each))
         for other, each in members
         if _is_available(ctx, mesh, each)
     )
     for other in serving_zones(ctx, kind, mesh, name, port, zone):
-        yield from _at_ingresses(ctx, mesh, other, silent=other in silent)
+        yield from _at_ingresses(ctx, mesh, other, unreachable=other in unreachable)
 
 
 @derivation
-def _is_silent_service(ctx: Context, mesh: str, name: str) -> bool:
-    """Whether only silent proxies serve a MeshService, as its own zone says."""
+def _is_unreachable_service(ctx: Context, mesh: str, name: str) -> bool:
+    """Whether only unreachable proxies serve a MeshService, as its own zone says."""
     resource = MESH_SERVICE.get(ctx, mesh, name)
-    return resource is not None and SILENT in resource.labels
+    return resource is not None and UNREACHABLE_LABEL in resource.labels
 
 
 @derivation
@@ -400,7 +408,7 @@ def is_in_other_zones(ctx: Context, mesh: str, service: str, own: str) -> bool:
 
 @derivation
 def remote_protocols(ctx: Context, mesh: str, service: str) -> tuple[tuple[str, bool], ...]:
-    """(protocol, whether only silent proxies have it) of a service, as the ingresses of all zones report them."""
+    """(protocol, whether only unreachable proxies have it) of a service, as the ingresses of all zones report them."""
     protocols = {
         (protocol_of(dict(tags).get(PROTOCOL_TAG, "tcp")), not instances)
         for *_, tags, instances in _offers_of(ctx, mesh, "", service)
@@ -419,8 +427,8 @@ def _remote_service(ctx: Context, mesh: str, tags: Pairs, own: str) -> Iterator[
             continue
         seen.add((zone, address, port, offered))
         rest = tuple(pair for pair in offered if pair[0] != SERVICE_TAG)
-        silent = not instances or (address, port) in _silent_ingresses(ctx, zone)
-        yield RemoteEndpoint(zone, address, port, rest, max(instances, 1), silent)
+        unreachable = not instances or (address, port) in _unreachable_ingresses(ctx, zone)
+        yield RemoteEndpoint(zone, address, port, rest, max(instances, 1), unreachable)
 
 
 _Offer = tuple[str, str, int, Pairs, int]

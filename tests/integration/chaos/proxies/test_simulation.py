@@ -22,11 +22,11 @@ from chaos.workloads.dimensions import Workload
 from chaos.workloads.features import POLICIES
 
 
-def test_a_dead_stream_does_not_undo_the_goodbye_of_its_successor() -> None:
+def test_a_dead_stream_does_not_undo_the_deregistration_of_its_successor() -> None:
     schedule = Schedule(4, case=plain())
     assert schedule.violation() is None
     assert all(
-        schedule.counts[each] for each in ("proxy lost power", "proxy restarted", "proxy said goodbye")
+        schedule.counts[each] for each in ("proxy lost power", "proxy restarted", "proxy deregistered")
     )
 
 

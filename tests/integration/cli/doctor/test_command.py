@@ -138,7 +138,7 @@ async def test_a_held_removal_is_reported_and_an_operator_ends_it(api: Api, cli:
     insight = {"type": "DataplaneInsight", "mesh": "default", "name": "web-1", "subscriptions": [stream]}
     await api.store.submit(transaction_of(insight))
     found = await checks(cli, api, status=1)
-    assert "its proxies are silent, and their removal is held" in found["no-healthy-endpoint", "error"]
+    assert "its proxies are unreachable, and their removal is held" in found["no-healthy-endpoint", "error"]
     assert (await cli("delete", "dataplanes", "--silent", api=api)).out == 'deleted Dataplane "web-1"\n'
     assert (await cli("delete", "dataplanes", "--silent", api=api)).out == "no Dataplane is silent\n"
     for wrong in (["dataplanes"], ["meshes", "--silent"], ["dataplanes", "web-2", "--silent"]):

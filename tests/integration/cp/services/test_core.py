@@ -21,7 +21,7 @@ from kds.rules.sent import all_copies
 from mesh.admission.validation import validate
 from mesh.documents.codec import decode_value, to_document
 from mesh.proxies.serving import LABELLED_KINDS, is_serving
-from mesh.proxies.silence import LAST_RESORT, SILENT, STANDBY
+from mesh.proxies.unreachable import LAST_RESORT, STANDBY, UNREACHABLE_LABEL
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.types import Absent, Delete, Key, Put, VersionIs
@@ -473,13 +473,15 @@ def test_an_ingress_whose_proxy_has_ended_does_not_change() -> None:
     assert services() == 1
 
 
-def silent(name: str, kind: str = "DataplaneInsight") -> Any:
+def unreachable(name: str, kind: str = "DataplaneInsight") -> Any:
     found = insight(name, False) | {"type": kind}
     found["subscriptions"][0]["silent"] = True
     return found
 
 
-def test_a_service_of_silent_proxies_stays_available_and_other_zones_learn_that_it_is_a_last_resort() -> None:
+def test_a_service_of_unreachable_proxies_stays_available_and_other_zones_learn_that_it_is_a_last_resort() -> (
+    None
+):
     ingresses = [
         {"type": "ZoneIngress", "name": name, "networking": {"address": "10.0.0.1", "port": 1}}
         for name in "ij"
@@ -494,26 +496,26 @@ def test_a_service_of_silent_proxies_stays_available_and_other_zones_learn_that_
         return world.document("MeshService", "web"), world.view.get("ZoneIngress", "", "i")
 
     before, _ = after()
-    service, ingress = after(silent("web-1"))
+    service, ingress = after(unreachable("web-1"))
     assert (service["spec"], service["status"]["vips"]) == (before["spec"], before["status"]["vips"])
-    assert service["labels"][SILENT] == LAST_RESORT
+    assert service["labels"][UNREACHABLE_LABEL] == LAST_RESORT
     assert [(each.service, each.instances) for each in ingress.spec.available_services] == [("web", 0)]
 
     service, _ = after(dataplane("web-2", 81))
-    assert SILENT not in service["labels"]
+    assert UNREACHABLE_LABEL not in service["labels"]
     assert [port["port"] for port in service["spec"]["ports"]] == [80, 81]
 
     online = insight("j", True) | {"type": "ZoneIngressInsight"}
-    assert after(silent("i", "ZoneIngressInsight"), online)[1].labels[SILENT] == STANDBY
-    assert after(silent("j", "ZoneIngressInsight"))[1].labels[SILENT] == LAST_RESORT
-    assert SILENT not in after(online | {"name": "i"})[1].labels
+    assert after(unreachable("i", "ZoneIngressInsight"), online)[1].labels[UNREACHABLE_LABEL] == STANDBY
+    assert after(unreachable("j", "ZoneIngressInsight"))[1].labels[UNREACHABLE_LABEL] == LAST_RESORT
+    assert UNREACHABLE_LABEL not in after(online | {"name": "i"})[1].labels
 
 
-def test_the_successor_of_a_silent_proxy_decides_protocols_and_names_but_takes_no_port_away() -> None:
+def test_the_successor_of_an_unreachable_proxy_decides_protocols_and_names_but_takes_no_port_away() -> None:
     old, new = dataplane("web-1", 80, 81), dataplane("web-2", 80, 82)
     old["networking"]["inbound"][1]["name"] = new["networking"]["inbound"][1]["name"] = "admin"
     new["networking"]["inbound"][0]["tags"] = {"kuma.io/service": "web", "kuma.io/protocol": "grpc"}
-    world = World(MESH, old, new, silent("web-1"))
+    world = World(MESH, old, new, unreachable("web-1"))
     world.settle()
     ports = world.document("MeshService", "web")["spec"]["ports"]
     assert [(port["port"], port["name"], port["appProtocol"]) for port in ports] == [

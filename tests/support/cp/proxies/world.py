@@ -29,7 +29,7 @@ from cp.proxies.lifecycle.registration import Registrar
 from cp.proxies.lifecycle.served_proxies import Report
 from cp.runtime.metrics import Metrics
 from cp.runtime.provenance import ACTOR
-from cp.runtime.settings.proxies import SilentProxies, Universal
+from cp.runtime.settings.proxies import Universal, UnreachableProxies
 from cp.runtime.settings.schema import Config, Raft
 from cp.runtime.view.live import LiveView
 from cp.write.operations import DeleteOp, PutOp
@@ -51,8 +51,8 @@ _one_key = cache(tokens.new_key)  # generating one takes longer than most storie
 
 OPERATOR = "operator"
 LATENCY_S = 0.002
-# Silent proxies are deleted about as soon as those that said goodbye, so that deletions meet other events.
-FORGETTING = SilentProxies(retention=5.0, hold_removals=False)
+# Unreachable proxies are deleted about as soon as those that deregistered, so that deletions meet other events.
+FORGETTING = UnreachableProxies(retention=5.0, hold_removals=False)
 Fault = Literal["refused", "answer lost", "late", "lost"]
 
 
@@ -248,14 +248,16 @@ class Errors(logging.Handler):
 class World:
     """`size` replicas over one log; and an observer, who is told of every event."""
 
-    def __init__(self, size: int = 1, delay_s: float = 10.0, silent: SilentProxies = FORGETTING) -> None:
+    def __init__(
+        self, size: int = 1, delay_s: float = 10.0, unreachable: UnreachableProxies = FORGETTING
+    ) -> None:
         self.log = MemoryStore(clock_ms=lambda: int(1.8e12 + asyncio.get_running_loop().time() * 1000))
         base = Config()
         universal = Universal(dataplane_cleanup_age=72 * 3600.0, zone_resource_cleanup_age=72 * 3600.0)
         self.config = replace(
             base,
             xds_server=replace(
-                base.xds_server, dataplane_deregistration_delay=delay_s, silent_proxies=silent
+                base.xds_server, dataplane_deregistration_delay=delay_s, unreachable_proxies=unreachable
             ),
             runtime=replace(base.runtime, universal=universal),
         )

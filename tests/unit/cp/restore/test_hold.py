@@ -21,7 +21,7 @@ from mesh.resource import PROXYLESS, ResourceKey
 from mesh.view import View
 from raftstore.limits import RESTORE_EPOCH_GAP
 from tests.support.xds.envoy.worlds import MTLS, Json, dataplane, mesh, mesh_service, node, policy, view_of
-from tests.support.xds.model.silent_endpoints import silent
+from tests.support.xds.model.unreachable_endpoints import unreachable
 from xds.encode import encode
 from xds.envoy.messages.secrets import ca_secret, certificate_secret
 from xds.envoy.proxies.derived_config import DerivedConfigSource
@@ -154,18 +154,18 @@ def test_a_held_proxy_needs_no_step_of_a_switch_that_it_has_made() -> None:
 
 
 def gone(*numbers: int) -> list[Any]:
-    return [each for number in numbers for each in (backend(number), silent(f"backend-{number}"))]
+    return [each for number in numbers for each in (backend(number), unreachable(f"backend-{number}"))]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("patches", [[], [PATCH]])
 @pytest.mark.parametrize("is_early", [False, True])
-def test_the_checks_of_the_silent_instances_of_a_backup_need_no_operator(
+def test_the_checks_of_the_unreachable_instances_of_a_backup_need_no_operator(
     is_early: bool, patches: list[Json]
 ) -> None:
     base = [*BASE, *patches]
     proxy = Reconnected([*base, backend(3)])
-    if is_early:  # before they have fallen silent
+    if is_early:  # before they have become unreachable
         assert proxy.meets([*base, backend(1), backend(2)], has_waited=False)
     held = proxy.meets([*base, *gone(1, 2)])
     assert held is not None and held.reason == "endpoints" and not proxy.envoy.received

@@ -1,4 +1,4 @@
-"""Envoy returns to a control plane before it is taken for silent."""
+"""Envoy returns to a control plane before it is marked as unreachable."""
 
 from __future__ import annotations
 

@@ -51,7 +51,7 @@ def test_a_proxy_with_much_of_its_own_does_not_hold_up_the_loop_when_it_connects
     world.settle()
     before = world.source.engine.ran
     stream = world.source.connect(node("web-1"), world.told.extend)
-    # Its plan names the assignment of each destination, which depends on whether the endpoints are silent.
+    # Its plan names the assignment of each destination, which depends on whether the endpoints are unreachable.
     assert world.source.engine.ran - before <= SLICE + 8 * SERVICES
     assert stream.snapshot() is None, "nothing is said before all is there"
     assert world.settle() <= SLICE_RUNS_MAX

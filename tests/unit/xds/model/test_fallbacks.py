@@ -11,7 +11,7 @@ from mesh.admission.defaults import default_documents
 from tests.support.xds.envoy.policies.sidecar import HTTP_CLUSTER, TCP_CLUSTER, Sidecar, to
 from tests.support.xds.envoy.worlds import MTLS, TRANSPARENT, Json, dataplane, mesh, node, rendered, view_of
 from tests.support.xds.model.other_zones import everywhere, far_service, ingress
-from tests.support.xds.model.silent_endpoints import silent
+from tests.support.xds.model.unreachable_endpoints import unreachable
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import CLUSTER, ENDPOINT
 
@@ -81,12 +81,12 @@ def test_remote_and_external_services_are_unchanged() -> None:
     assert ejects == [False] * 3
 
 
-def test_an_ejection_moves_no_traffic_to_a_silent_instance() -> None:
-    degraded = config(*INSTANCES, silent("api-3"), *FALLBACKS)
+def test_an_ejection_moves_no_traffic_to_an_unreachable_instance() -> None:
+    degraded = config(*INSTANCES, unreachable("api-3"), *FALLBACKS)
     assert [len(locality["lbEndpoints"]) for locality in degraded[ENDPOINT]["api"]["endpoints"]] == [2]
     assert degraded[CLUSTER]["api"] == config(*INSTANCES, *FALLBACKS)[CLUSTER]["api"]
 
 
-def test_both_policies_yield_to_the_checks_of_a_silent_majority() -> None:
-    documents = [*INSTANCES, silent("api-2"), silent("api-3")]
+def test_both_policies_yield_to_the_checks_of_an_unreachable_majority() -> None:
+    documents = [*INSTANCES, unreachable("api-2"), unreachable("api-3")]
     assert config(*documents, *FALLBACKS)[CLUSTER]["api"] == config(*documents)[CLUSTER]["api"]

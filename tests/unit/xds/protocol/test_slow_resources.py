@@ -49,7 +49,7 @@ DAY = 24 * HOUR
 
 
 @pytest.mark.parametrize("rejects", [False, True])
-def test_a_client_that_cannot_begin_to_check_silent_endpoints_goes_on_getting_endpoints(
+def test_a_client_that_cannot_begin_to_check_unreachable_endpoints_goes_on_getting_endpoints(
     rejects: bool,
 ) -> None:
     playbook = (

@@ -48,14 +48,14 @@ def test_a_step_ends_when_every_proxy_has_acknowledged_it() -> None:
     assert isinstance(step.writes[0], Put) and str(SENDS_TLS) in step.writes[0].value.decode()
 
 
-def test_a_silent_proxy_is_waited_for_until_an_operator_skips_it() -> None:
-    view = switching(SENDS_TLS, web="applied", silent=ENDED, stopped=ENDED | {"state": "goodbye"})
+def test_an_unreachable_proxy_is_waited_for_until_an_operator_skips_it() -> None:
+    view = switching(SENDS_TLS, web="applied", unreachable=ENDED, stopped=ENDED | {"state": "goodbye"})
     assert not list(due(view))
     message = waiting_message(view, "default")
-    assert "waits for silent (not connected" in message and "skip-proxies" in message
-    skipped = skip_document(view, "default", ["silent"])
-    assert not list(due(switching(SENDS_TLS, MTLS, skipped, web={}, silent=ENDED)))
-    (step,) = due(switching(SENDS_TLS, MTLS, skipped, web="applied", silent=ENDED))
+    assert "waits for unreachable (not connected" in message and "skip-proxies" in message
+    skipped = skip_document(view, "default", ["unreachable"])
+    assert not list(due(switching(SENDS_TLS, MTLS, skipped, web={}, unreachable=ENDED)))
+    (step,) = due(switching(SENDS_TLS, MTLS, skipped, web="applied", unreachable=ENDED))
     assert Delete(Key("Config", "", skipped["name"])) in step.writes, "the next switch waits for it again"
 
 
@@ -71,7 +71,7 @@ def test_the_record_of_a_deleted_mesh_is_deleted() -> None:
 
 
 async def awaited_proxy(api: Any) -> None:
-    """Create the Dataplane of a silent proxy, which keeps each step from ending."""
+    """Create the Dataplane of an unreachable proxy, which keeps each step from ending."""
     await api.put("/meshes/default/dataplanes/web", dataplane("web", 8080))
     insight = {
         "type": "DataplaneInsight",

@@ -15,7 +15,7 @@ from dp.http.client import Address
 from dp.options import Options
 from dp.ports import free_ports
 from dp.reports import RUN_ID, NotRecorded, Reports, with_new_run_id
-from mesh.proxies.serving import said_goodbye
+from mesh.proxies.serving import has_deregistered
 from raftstore.errors import Unavailable
 from tests.support.cp.auth.endpoints import CLIENTS, MESH, started, store
 from tests.support.cp.worker import Api, ApiFactory
@@ -45,15 +45,15 @@ async def connected(make_api: ApiFactory, directory: Path, client: str) -> tuple
 
 
 @pytest.mark.parametrize("client", INSIGHTS)
-async def test_a_goodbye_is_recorded_by_any_replica(
+async def test_a_deregistration_is_recorded_by_any_replica(
     make_api: ApiFactory, tmp_path: Path, client: str
 ) -> None:
     api, options = await connected(make_api, tmp_path, client)
-    assert await Reports(options).say_goodbye(30)
-    assert said_goodbye(api.worker.live.view.get(*INSIGHTS[client]))
+    assert await Reports(options).deregister(30)
+    assert has_deregistered(api.worker.live.view.get(*INSIGHTS[client]))
 
 
-async def test_nobody_says_goodbye_for_another_proxy(
+async def test_nobody_deregisters_for_another_proxy(
     make_api: ApiFactory, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     api, options = await connected(make_api, tmp_path, "sidecar")
@@ -62,11 +62,11 @@ async def test_nobody_says_goodbye_for_another_proxy(
     )
     for token in ("", other):
         caplog.clear()
-        assert not await Reports(replace(options, token=token)).say_goodbye(30)
+        assert not await Reports(replace(options, token=token)).deregister(30)
         assert "authentication failed" in caplog.text
     with_new_run_id({}, tmp_path)  # the right token, but another Envoy
-    assert not await Reports(options).say_goodbye(0.6)
-    assert not said_goodbye(api.worker.live.view.get(*INSIGHTS["sidecar"]))
+    assert not await Reports(options).deregister(0.6)
+    assert not has_deregistered(api.worker.live.view.get(*INSIGHTS["sidecar"]))
 
 
 class LiveEnvoy(Admin):
@@ -111,5 +111,5 @@ async def test_a_replica_that_is_cut_off_is_not_ready_and_blames_no_renewed_toke
             await asyncio.sleep(0.05)
     assert "token-expired" not in [each["code"] for each in (await api.get("/problems")).json["items"]]
     with pytest.raises(NotRecorded, match="no quorum"):
-        await Reports(options)._report(goodbye=False)
+        await Reports(options)._report(deregisters=False)
     api.store.refuse = None

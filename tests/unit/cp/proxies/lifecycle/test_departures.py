@@ -41,16 +41,16 @@ def insight(
     node_id: str = "cp-0",
     ended_ms: int | None = None,
     registered: int | None = None,
-    goodbye: bool = True,
-    silent: bool = False,
+    deregisters: bool = True,
+    unreachable: bool = False,
     modified_ms: int = NOON_MS,
 ) -> Resource:
     stream = DiscoverySubscription(
-        id=f"{node_id}/0/a", connect_time="then", state="goodbye" if goodbye and not silent else None
+        id=f"{node_id}/0/a", connect_time="then", state="goodbye" if deregisters and not unreachable else None
     )
     spec = record_connect(DataplaneInsight(registered_version=registered), stream, "")
     if ended_ms is not None:
-        spec = record_disconnect(spec, rfc3339(ended_ms), silent=silent)
+        spec = record_disconnect(spec, rfc3339(ended_ms), unreachable=unreachable)
     return Resource("DataplaneInsight", "default", "web", spec=spec, version=version, modified_ms=modified_ms)
 
 
@@ -86,7 +86,9 @@ def deleted(attempt: Attempt | None) -> set[str]:
 
 
 @pytest.mark.parametrize(("node_id", "later_s"), [("cp-0", 0.0), ("cp-1", OTHERS_S)])
-def test_what_a_proxy_registered_goes_after_its_goodbye_and_the_delay(node_id: str, later_s: float) -> None:
+def test_what_a_proxy_registered_goes_after_its_deregistration_and_the_delay(
+    node_id: str, later_s: float
+) -> None:
     rig = Rig(proxy(), insight(node_id=node_id, registered=5, ended_ms=NOON_MS))
     at, attempt = rig.next()
     assert at == DELAYS.deregistration_s + later_s
@@ -146,44 +148,46 @@ def test_nothing_of_another_zone_is_touched() -> None:
 # --- silence -------------------------------------------------------------------------------
 
 
-def is_marked_silent(attempt: Attempt | None) -> bool:
+def is_marked_unreachable(attempt: Attempt | None) -> bool:
     assert attempt is not None
     (write,) = attempt.txn.writes
     return isinstance(write, Put) and b'"silent":true' in write.value
 
 
 @pytest.mark.parametrize("registered", [None, 5])
-def test_a_proxy_that_left_without_a_goodbye_is_marked_not_deleted(registered: int | None) -> None:
-    at, attempt = Rig(proxy(), insight(registered=registered, ended_ms=NOON_MS, goodbye=False)).next()
+def test_a_proxy_that_left_without_a_deregistration_is_marked_not_deleted(registered: int | None) -> None:
+    at, attempt = Rig(proxy(), insight(registered=registered, ended_ms=NOON_MS, deregisters=False)).next()
     assert at == DELAYS.deregistration_s / 2
-    assert is_marked_silent(attempt)
+    assert is_marked_unreachable(attempt)
 
 
-@pytest.mark.parametrize("goodbye", [False, True])
+@pytest.mark.parametrize("deregisters", [False, True])
 @pytest.mark.parametrize("was_reached", [False, True])
-def test_the_leader_closes_the_streams_of_a_lost_replica(was_reached: bool, goodbye: bool) -> None:
-    rig = Rig(proxy(), insight(node_id="cp-1", registered=5, goodbye=goodbye))
+def test_the_leader_closes_the_streams_of_a_lost_replica(was_reached: bool, deregisters: bool) -> None:
+    rig = Rig(proxy(), insight(node_id="cp-1", registered=5, deregisters=deregisters))
     rig.core.members({"cp-0": True, "cp-1": was_reached}, 100.0, leads=True)
     rig.core.members({"cp-0": True, "cp-1": False}, 105.0, leads=True)
     at, attempt = rig.next(105.0)
     assert at == (105.0 if was_reached else 100.0) + RECONNECT_S
-    assert is_marked_silent(attempt) != goodbye
+    assert is_marked_unreachable(attempt) != deregisters
 
 
 def test_only_a_leader_judges_other_replicas() -> None:
-    rig = Rig(proxy(), insight(node_id="cp-1", registered=5, goodbye=False))
+    rig = Rig(proxy(), insight(node_id="cp-1", registered=5, deregisters=False))
     rig.core.members({"cp-0": True, "cp-1": True}, 0.0, leads=False)
     rig.core.members({"cp-0": True, "cp-1": False}, 1.0, leads=False)
     assert rig.next(1.0)[1] is None
 
 
-def silent_among(peers: int, silent: int = 1, registered: int | None = 5, delays: Delays = DELAYS) -> Rig:
-    """A leader with so many connected and silent instances of one service."""
+def unreachable_among(
+    peers: int, unreachable: int = 1, registered: int | None = 5, delays: Delays = DELAYS
+) -> Rig:
+    """A leader with so many connected and unreachable instances of one service."""
     resources = []
-    for number in range(peers + silent):
-        state = insight(goodbye=False)
+    for number in range(peers + unreachable):
+        state = insight(deregisters=False)
         if number >= peers:
-            state = insight(registered=registered, ended_ms=NOON_MS, silent=True)
+            state = insight(registered=registered, ended_ms=NOON_MS, unreachable=True)
         resources += [proxy(name=f"web-{number}"), replace(state, name=f"web-{number}")]
     rig = Rig(*resources, delays=delays)
     rig.core.members({"cp-0": True}, 0.0, leads=True)
@@ -191,8 +195,10 @@ def silent_among(peers: int, silent: int = 1, registered: int | None = 5, delays
 
 
 @pytest.mark.parametrize(("registered", "kept_s"), [(5, HOUR_S), (None, 72 * HOUR_S)])
-def test_a_silent_proxy_with_a_stand_in_is_deleted_much_later(registered: int | None, kept_s: float) -> None:
-    at, attempt = silent_among(1, registered=registered).next()
+def test_an_unreachable_proxy_with_a_stand_in_is_deleted_much_later(
+    registered: int | None, kept_s: float
+) -> None:
+    at, attempt = unreachable_among(1, registered=registered).next()
     assert at == kept_s
     assert deleted(attempt) == {"Dataplane", "DataplaneInsight"}
 
@@ -200,20 +206,20 @@ def test_a_silent_proxy_with_a_stand_in_is_deleted_much_later(registered: int | 
 @pytest.mark.slow
 @pytest.mark.parametrize("registered", [None, 5])
 def test_the_last_instance_outlives_the_clean_up_age(registered: int | None) -> None:
-    rig = silent_among(0, registered=registered)
+    rig = unreachable_among(0, registered=registered)
     assert rig.next(until=80 * HOUR_S)[1] is None
-    assert rig.core.silent(rig.view, 81 * HOUR_S) == {"default": {proxy(name="web-0").key: "last"}}
+    assert rig.core.unreachable(rig.view, 81 * HOUR_S) == {"default": {proxy(name="web-0").key: "last"}}
 
 
 @pytest.mark.slow
-def test_many_silent_proxies_are_held_until_the_clean_up_age() -> None:
-    assert silent_among(1, 9).next()[0] == DELAYS.dataplane_age_s
+def test_many_unreachable_proxies_are_held_until_the_clean_up_age() -> None:
+    assert unreachable_among(1, 9).next()[0] == DELAYS.dataplane_age_s
 
 
 def test_those_that_return_first_leave_the_last_one_time_to_follow() -> None:
-    rig = silent_among(0, 3)
+    rig = unreachable_among(0, 3)
     now, _ = rig.next(until=2 * HOUR_S)
-    returned = [replace(insight(version=11, goodbye=False), name=f"web-{number}") for number in range(2)]
+    returned = [replace(insight(version=11, deregisters=False), name=f"web-{number}") for number in range(2)]
     rest = [
         *rig.view.list("Dataplane"),
         *(each for each in rig.view.list("DataplaneInsight") if each.name == "web-2"),
@@ -226,11 +232,11 @@ def test_those_that_return_first_leave_the_last_one_time_to_follow() -> None:
 
 
 def test_holds_can_be_switched_off() -> None:
-    assert silent_among(0, 3, delays=replace(DELAYS, holds=False)).next()[0] == DELAYS.retention_s
+    assert unreachable_among(0, 3, delays=replace(DELAYS, holds=False)).next()[0] == DELAYS.retention_s
 
 
 def test_a_new_leader_lets_proxies_return_before_it_deletes_any() -> None:
-    rig = silent_among(1)
+    rig = unreachable_among(1)
     rig.core.members({"cp-0": True}, 1.0, leads=False)
     now, attempt = rig.next(until=2 * HOUR_S)
     assert attempt is None
@@ -241,8 +247,8 @@ def test_a_new_leader_lets_proxies_return_before_it_deletes_any() -> None:
 @pytest.mark.parametrize(
     ("entry", "is_revoked"), [("t-1", True), ("name:web:101", True), ("name:web:99", False), ("t-2", False)]
 )
-def test_a_silent_proxy_whose_token_is_revoked_is_no_last_resort(entry: str, is_revoked: bool) -> None:
-    state = insight(registered=5, ended_ms=NOON_MS, silent=True)
+def test_an_unreachable_proxy_whose_token_is_revoked_is_no_last_resort(entry: str, is_revoked: bool) -> None:
+    state = insight(registered=5, ended_ms=NOON_MS, unreachable=True)
     token = {"credential": {"id": "t-1", "name": "web", "issued": 100}}
     resources = proxy(), replace(state, spec=structs.replace(state.spec, metadata=token))
     rig = Rig(*resources)

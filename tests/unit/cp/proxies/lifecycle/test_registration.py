@@ -15,7 +15,7 @@ from cp.auth.tokens import dataplane_claims, key_document, new_key, of_dataplane
 from cp.proxies.lifecycle.presence import RECONNECT_S, belongs_to_proxy
 from cp.proxies.lifecycle.registration import Registrar
 from cp.proxies.server.stream_authorization import TokenAdmission
-from cp.runtime.settings.proxies import SilentProxies
+from cp.runtime.settings.proxies import UnreachableProxies
 from mesh.documents.codec import to_document
 from mesh.proxies.self_registration import FOR_PROXY
 from raftstore.types import Op
@@ -314,19 +314,19 @@ def test_proxies_have_time_to_come_back_from_when_there_is_a_quorum() -> None:
             world.connect()
             await asyncio.sleep(300.0)
             assert world.is_online()
-            assert not [event for event in world.events if event.cause == "proxies fell silent"]
+            assert not [event for event in world.events if event.cause == "proxies became unreachable"]
 
     run(story())
 
 
-def silent_names(world: World) -> set[str]:
-    return {each.name for each in world.live.view.list("DataplaneInsight") if each.spec.is_silent}
+def unreachable_names(world: World) -> set[str]:
+    return {each.name for each in world.live.view.list("DataplaneInsight") if each.spec.is_unreachable}
 
 
 @pytest.mark.slow
-def test_a_proxy_that_died_during_the_restart_of_a_single_replica_is_silent_and_then_deleted() -> None:
+def test_a_proxy_that_died_during_the_restart_of_a_single_replica_is_unreachable_and_then_deleted() -> None:
     async def story() -> None:
-        async with World(silent=SilentProxies()) as world:
+        async with World(unreachable=UnreachableProxies()) as world:
             names = [f"web-{number}" for number in range(5)]
             for name in names:
                 world.connect(name)
@@ -336,8 +336,8 @@ def test_a_proxy_that_died_during_the_restart_of_a_single_replica_is_silent_and_
             for name in names[1:]:
                 world.connect(name)
             await asyncio.sleep(RECONNECT_S + 1)
-            assert silent_names(world) == {"web-0"}
-            await asyncio.sleep(SilentProxies().retention)
+            assert unreachable_names(world) == {"web-0"}
+            await asyncio.sleep(UnreachableProxies().retention)
             world.check()
 
     run(story())
@@ -346,24 +346,24 @@ def test_a_proxy_that_died_during_the_restart_of_a_single_replica_is_silent_and_
 @pytest.mark.slow
 def test_no_proxy_is_deleted_while_all_are_out_of_touch(caplog: pytest.LogCaptureFixture) -> None:
     async def story() -> None:
-        async with World(silent=SilentProxies(retention=60.0)) as world:
+        async with World(unreachable=UnreachableProxies(retention=60.0)) as world:
             names = {f"web-{number}" for number in range(5)}
             clients = [world.connect(name) for name in names]
             await asyncio.sleep(1.0)
             for client in clients:
                 client.cut()
             await asyncio.sleep(300.0)
-            assert silent_names(world) == names
+            assert unreachable_names(world) == names
             world.connect("web-0")
             await asyncio.sleep(300.0)
-            assert silent_names(world) == names - {"web-0"}
+            assert unreachable_names(world) == names - {"web-0"}
             for name in names - {"web-0", "web-4"}:
                 world.connect(name)
             await asyncio.sleep(70.0)
             assert {event.key.name for event in world.events if event.op is Op.DELETE} == {"web-4"}
 
     run(story())
-    assert "mesh 'default': the removal of 5 silent proxies is held" in caplog.text
+    assert "mesh 'default': the removal of 5 unreachable proxies is held" in caplog.text
 
 
 @pytest.mark.slow

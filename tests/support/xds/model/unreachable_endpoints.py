@@ -8,5 +8,5 @@ from mesh.resource import Resource
 STREAMS = (DiscoverySubscription(connect_time="t", disconnect_time="t", silent=True),)
 
 
-def silent(name: str) -> Resource:
+def unreachable(name: str) -> Resource:
     return Resource("DataplaneInsight", "default", name, spec=DataplaneInsight(subscriptions=STREAMS))

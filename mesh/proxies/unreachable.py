@@ -1,13 +1,13 @@
-"""Silent proxies, and which of them must not be deleted (ADR 65).
+"""Unreachable proxies, and which of them must not be deleted (ADR 65).
 
-A proxy is *silent* if it has lost its stream without a goodbye, and did not reconnect in time. It may be dead, or only
-out of touch with the control plane. Its insight records this; other zones do not get insights, so they read the label
-SILENT instead.
+A proxy is *unreachable* if it has lost its stream without deregistering, and did not reconnect in time. It may be dead,
+or only out of touch with the control plane. Its insight records this; other zones do not get insights, so they read the
+label UNREACHABLE_LABEL instead.
 
 | hold | the proxy is kept | until |
 |---|---|---|
 | `last` | no connected proxy serves its service, or a subset or port of it that something selects | one does |
-| `many` | it fell silent together with more than a third of its service or mesh | enough are back or replaced |
+| `many` | it became unreachable together with more than a third of its service or mesh | enough are back or replaced |
 """
 
 from __future__ import annotations
@@ -26,12 +26,14 @@ from mesh.reader import Reader
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import DISPLAY_NAME, SERVICE_TAG, Resource, ResourceKey
 
-SILENT = "raftmesh.io/silent"
-"""The control plane sets it on a silent ZoneIngress, and on a MeshService that only silent proxies serve."""
+# The key is stored, and read by other zones, so it keeps the former term.
+UNREACHABLE_LABEL = "raftmesh.io/silent"
+"""The control plane sets it on an unreachable ZoneIngress, and on a MeshService that only unreachable proxies serve."""
 LAST_RESORT, STANDBY = "last-resort", "standby"
-"""The values of SILENT. STANDBY: the zone has another ingress that is not silent."""
+"""The values of UNREACHABLE_LABEL. STANDBY: the zone has another ingress that is reachable."""
 
-# Proxies fell silent together if no more than this lies between one and the next: lost streams are detected within it.
+# Proxies became unreachable together if no more than this lies between one and the next: lost streams are detected
+# within it.
 TOGETHER_MS = 60_000
 MANY_MIN = 2
 _ROUTING_KINDS = ROUTE_KINDS | {"MeshService", "MeshGateway"}
@@ -40,7 +42,7 @@ Hold = Literal["last", "many"]
 Pair = tuple[str, str]
 
 
-class SilentProxy(NamedTuple):
+class UnreachableProxy(NamedTuple):
     """since_ms: Unix milliseconds by the leader's clock. hold: why it is not deleted, if there is a reason."""
 
     key: ResourceKey
@@ -48,38 +50,38 @@ class SilentProxy(NamedTuple):
     hold: Hold | None
 
 
-def is_silent(reader: Reader, kind: str, mesh: str, name: str) -> bool:
-    """Return whether a proxy is silent. A derivation that asks does not depend on other changes of the insight."""
-    return bool(reader.lookup("silent_insight", INSIGHT_OF_KIND[kind], mesh, name))
+def is_unreachable(reader: Reader, kind: str, mesh: str, name: str) -> bool:
+    """Return whether a proxy is unreachable. A derivation that asks does not depend on other changes of the insight."""
+    return bool(reader.lookup("unreachable_insight", INSIGHT_OF_KIND[kind], mesh, name))
 
 
-def silence_labels(resource: Resource, value: str) -> dict[str, str]:
-    """Return the labels of a resource with this value of SILENT; "" for none."""
-    others = {key: each for key, each in resource.labels.items() if key != SILENT}
-    return {**others, SILENT: value} if value else others
+def with_unreachable_label(resource: Resource, value: str) -> dict[str, str]:
+    """Return the labels of a resource with this value of UNREACHABLE_LABEL; "" for none."""
+    others = {key: each for key, each in resource.labels.items() if key != UNREACHABLE_LABEL}
+    return {**others, UNREACHABLE_LABEL: value} if value else others
 
 
-def silent_proxies(reader: Reader, mesh: str, zone: str) -> list[SilentProxy]:
-    """The silent proxies of a mesh in a zone, in the order in which they fell silent. mesh: "" for zone proxies."""
+def unreachable_proxies(reader: Reader, mesh: str, zone: str) -> list[UnreachableProxy]:
+    """Return a mesh's unreachable proxies in a zone, the longest absent first. The mesh "" selects zone proxies."""
     connected: list[Resource] = []
-    silent: list[tuple[int, Resource]] = []
+    unreachable: list[tuple[int, Resource]] = []
     for kind in ("Dataplane",) if mesh else ("ZoneIngress", "ZoneEgress"):
         for insight in reader.list(INSIGHT_OF_KIND[kind], mesh):
             proxy = reader.get(kind, mesh, insight.name)
             if proxy is None or proxy.zone not in ("", zone):
                 continue
-            if insight.spec.is_silent:
-                silent.append((insight.modified_ms, proxy))
+            if insight.spec.is_unreachable:
+                unreachable.append((insight.modified_ms, proxy))
             elif insight.spec.is_online and closed_ports_in(insight) == NONE_CLOSED:
                 connected.append(proxy)
-    silent.sort(key=lambda each: each[0])
-    many = set(_many(silent, connected))
+    unreachable.sort(key=lambda each: each[0])
+    many = set(_many(unreachable, connected))
     by_group: dict[str, list[tuple[int, Resource]]] = defaultdict(list)
-    for since_ms, proxy in silent:
+    for since_ms, proxy in unreachable:
         for group in _groups(proxy):
             by_group[group].append((since_ms, proxy))
     peers: dict[str, list[Resource]] = defaultdict(list)
-    for proxy in connected if silent else ():
+    for proxy in connected if unreachable else ():
         for group in _groups(proxy):
             peers[group].append(proxy)
     last: set[ResourceKey] = set()
@@ -87,10 +89,10 @@ def silent_proxies(reader: Reader, mesh: str, zone: str) -> list[SilentProxy]:
         many.update(_many(members, peers[group]))
         last.update(_last(reader, group, (proxy for _, proxy in members), peers[group]))
     return [
-        SilentProxy(
+        UnreachableProxy(
             proxy.key, since_ms, "last" if proxy.key in last else "many" if proxy.key in many else None
         )
-        for since_ms, proxy in silent
+        for since_ms, proxy in unreachable
     ]
 
 
@@ -110,21 +112,23 @@ def _group(proxy: Resource, service: str | None) -> str:
 # --- many at once --------------------------------------------------------------------------
 
 
-def _many(silent: Sequence[tuple[int, Resource]], connected: Sequence[Resource]) -> Iterator[ResourceKey]:
-    """The proxies that fell silent together with many others. A proxy that was created later replaces one of them."""
+def _many(
+    unreachable: Sequence[tuple[int, Resource]], connected: Sequence[Resource]
+) -> Iterator[ResourceKey]:
+    """The proxies that became unreachable together with many others. Each newer proxy replaces one of them."""
     created_ms = sorted(proxy.created_ms for proxy in connected)
-    for began_ms, burst in _bursts(silent):
+    for began_ms, burst in _bursts(unreachable):
         stayed = bisect.bisect_right(created_ms, began_ms)
         missing = len(burst) - (len(connected) - stayed)
         if missing >= MANY_MIN and 3 * missing > len(burst) + stayed:
             yield from burst
 
 
-def _bursts(silent: Iterable[tuple[int, Resource]]) -> list[tuple[int, list[ResourceKey]]]:
-    """(begin, members) of the sets of proxies that ran at the same time, and fell silent together."""
+def _bursts(unreachable: Iterable[tuple[int, Resource]]) -> list[tuple[int, list[ResourceKey]]]:
+    """(begin, members) of the sets of proxies that ran at the same time, and became unreachable together."""
     bursts: list[tuple[int, list[ResourceKey]]] = []
     latest_ms = 0
-    for since_ms, proxy in silent:
+    for since_ms, proxy in unreachable:
         if not bursts or since_ms > latest_ms + TOGETHER_MS:
             bursts.append((since_ms, []))
         began_ms, members = bursts[-1]
@@ -138,11 +142,11 @@ def _bursts(silent: Iterable[tuple[int, Resource]]) -> list[tuple[int, list[Reso
 
 
 def _last(
-    reader: Reader, group: str, silent: Iterable[Resource], connected: Sequence[Resource]
+    reader: Reader, group: str, unreachable: Iterable[Resource], connected: Sequence[Resource]
 ) -> Iterator[ResourceKey]:
-    """The silent proxies of a group that serve something that no connected one does."""
+    """The unreachable proxies of a group that serve something that no connected one does."""
     is_served: dict[frozenset[Pair], bool] = {}
-    for proxy in silent:
+    for proxy in unreachable:
         for offer in _offers(proxy, group, only_ready=False):
             needed = frozenset(pair for pair in offer if _is_selected(reader, proxy.mesh, group, pair))
             if needed not in is_served:

@@ -1,4 +1,4 @@
-"""Which silent proxies are held: those that are the last of something, and those that fell silent with many."""
+"""Which unreachable proxies are held: the last ones of a service, and many that were lost together."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 from chaos.stored_resources import resource
 from mesh.kinds.observability.insights import DataplaneInsight, DiscoverySubscription
-from mesh.proxies.silence import TOGETHER_MS, silent_proxies
+from mesh.proxies.unreachable import TOGETHER_MS, unreachable_proxies
 from mesh.resource import Resource
 from mesh.view import View
 
@@ -17,24 +17,26 @@ NOON_MS = 1_800_000_000_000
 
 
 def instance(
-    name: str, silent_ms: int | None = None, *, created_ms: int = 0, port: int = 80, **tags: str
+    name: str, unreachable_ms: int | None = None, *, created_ms: int = 0, port: int = 80, **tags: str
 ) -> list[Resource]:
     """An instance of the service before the hyphen, with its insight. Times are relative to noon."""
     inbound = {"port": port, "tags": {"kuma.io/service": name.partition("-")[0], **tags}}
     networking = {"address": "10.0.0.1", "inbound": [inbound]}
     dataplane = resource({"type": "Dataplane", "mesh": "default", "name": name, "networking": networking})
-    is_silent = silent_ms is not None
+    is_unreachable = unreachable_ms is not None
     stream = DiscoverySubscription(
-        connect_time="t", disconnect_time="t" if is_silent else None, silent=is_silent
+        connect_time="t", disconnect_time="t" if is_unreachable else None, silent=is_unreachable
     )
     spec = DataplaneInsight(subscriptions=(stream,))
-    insight = Resource("DataplaneInsight", "default", name, spec=spec, modified_ms=NOON_MS + (silent_ms or 0))
+    insight = Resource(
+        "DataplaneInsight", "default", name, spec=spec, modified_ms=NOON_MS + (unreachable_ms or 0)
+    )
     return [replace(dataplane, created_ms=NOON_MS + created_ms), insight]
 
 
 def holds(*groups: list[Resource]) -> dict[str, str | None]:
     view = View.of([each for group in groups for each in group], 1)
-    return {each.key.name: each.hold for each in silent_proxies(view, "default", "")}
+    return {each.key.name: each.hold for each in unreachable_proxies(view, "default", "")}
 
 
 def in_mesh(kind: str, name: str, **fields: Any) -> list[Resource]:
@@ -72,11 +74,13 @@ def test_the_last_of_a_subset_is_held_if_something_selects_it(
 
 
 @pytest.mark.parametrize(
-    ("silent", "connected", "hold"), [(1, 1, None), (2, 4, None), (2, 3, "many"), (9, 1, "many")]
+    ("unreachable", "connected", "hold"), [(1, 1, None), (2, 4, None), (2, 3, "many"), (9, 1, "many")]
 )
-def test_more_than_a_third_of_a_service_is_many(silent: int, connected: int, hold: str | None) -> None:
+def test_more_than_a_third_of_a_service_is_many(unreachable: int, connected: int, hold: str | None) -> None:
     others = [instance(f"b-{n}") for n in range(50)]
-    members = [instance(f"a-{n}", 1000 * n if n < silent else None) for n in range(silent + connected)]
+    members = [
+        instance(f"a-{n}", 1000 * n if n < unreachable else None) for n in range(unreachable + connected)
+    ]
     assert set(holds(*members, *others).values()) == {hold}
 
 

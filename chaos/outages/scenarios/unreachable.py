@@ -11,7 +11,7 @@ from typing import Any
 from chaos.harness.clusters import Cluster
 from chaos.harness.proxies import Proxy
 from chaos.harness.traffic import TIMEOUT_S, Traffic
-from chaos.outages.promises import SilenceIsNotDeath
+from chaos.outages.promises import UnreachableIsNotDead
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
 from chaos.trials import Patches, until
@@ -58,21 +58,21 @@ STAYS_FROZEN: Patches = {
 }
 
 
-async def _silent(cluster: Cluster) -> set[str]:
-    """The names of the Dataplanes that are silent."""
+async def _unreachable(cluster: Cluster) -> set[str]:
+    """The names of the Dataplanes that are unreachable."""
     items = (await cluster.call("GET", "/meshes/default/dataplane-insights"))["items"]
     return {each["name"] for each in items if each["subscriptions"][-1].get("silent")}
 
 
-async def fall_silent(rig: Rig, cluster: Cluster, proxies: Sequence[Proxy]) -> None:
+async def make_unreachable(rig: Rig, cluster: Cluster, proxies: Sequence[Proxy]) -> None:
     """Wait until the control plane has given up on these proxies, one way or the other."""
 
     async def given_up() -> bool:
         await rig.watch(0.25)
-        heard = await cluster.names(DATAPLANES) - await _silent(cluster)
+        heard = await cluster.names(DATAPLANES) - await _unreachable(cluster)
         return heard.isdisjoint(each.name for each in proxies)
 
-    await until("the proxies are silent", given_up, 2 * UNANSWERED_S)
+    await until("the proxies are unreachable", given_up, 2 * UNANSWERED_S)
 
 
 async def all_serve(rig: Rig, traffic: Traffic, instances: Sequence[Proxy], seconds: float = 8.0) -> None:
@@ -101,8 +101,8 @@ async def _backends(rig: Rig, cluster: Cluster, *via: Any) -> list[Proxy]:
     return await asyncio.gather(*starts)
 
 
-@scenario(SilenceIsNotDeath, broken={"silence-deletes": DELETES}, quick=True)
-async def most_servers_fall_silent(rig: Rig) -> None:
+@scenario(UnreachableIsNotDead, broken={"unreachable-proxies-deleted": DELETES}, quick=True)
+async def most_servers_become_unreachable(rig: Rig) -> None:
     """One of four instances has died. Then two more lose their load balancer: they keep their shares of the requests,
     and the dead one gets none."""
     cluster = await rig.cluster(size=1)
@@ -114,16 +114,16 @@ async def most_servers_fall_silent(rig: Rig) -> None:
     )
     await dead.kill()
     await dead.die()
-    await fall_silent(rig, cluster, [dead])
+    await make_unreachable(rig, cluster, [dead])
     traffic = await rig.traffic(web, "backend", *living)
     await balancer.close()
-    await fall_silent(rig, cluster, living[1:])
+    await make_unreachable(rig, cluster, living[1:])
     await all_serve(rig, traffic, living)
     await balancer.open()
     await all_serve(rig, traffic, living)
 
 
-@scenario(SilenceIsNotDeath, broken={"silence-deletes": DELETES})
+@scenario(UnreachableIsNotDead, broken={"unreachable-proxies-deleted": DELETES})
 async def load_balancer_away(rig: Rig) -> None:
     """The load balancer before the control plane is away for 40 s. No Dataplane is deleted."""
     cluster = await rig.cluster()
@@ -141,24 +141,24 @@ async def load_balancer_away(rig: Rig) -> None:
     await all_serve(rig, traffic, backends, 20)
 
 
-@scenario(SilenceIsNotDeath, broken={"silence-deletes": DELETES})
+@scenario(UnreachableIsNotDead, broken={"unreachable-proxies-deleted": DELETES})
 async def servers_cut_from_control_plane(rig: Rig) -> None:
-    """All instances of a service are cut from the control plane, for longer than silent proxies are retained."""
-    cluster = await rig.cluster(size=1, settings={"xdsServer": {"silentProxies": {"retention": "5s"}}})
+    """All instances of a service are cut from the control plane, for longer than unreachable proxies are retained."""
+    cluster = await rig.cluster(size=1, settings={"xdsServer": {"unreachableProxies": {"retention": "5s"}}})
     await rig.mesh(cluster)
     web, backends = await asyncio.gather(
         rig.proxy(cluster, "web-1", calls=["backend"]), _backends(rig, cluster, *cluster.replicas * 2)
     )
     traffic = await rig.traffic(web, "backend", *backends)
     async with rig.cut(backends, cluster.replicas):
-        await fall_silent(rig, cluster, backends)
+        await make_unreachable(rig, cluster, backends)
         await all_serve(rig, traffic, backends, 20)
         report = await cluster.raftmesh("doctor", check=False)
         rig.check("removal is held" in report, f"doctor does not report the hold: {report}")
     await all_serve(rig, traffic, backends, 20)
 
 
-@scenario(SilenceIsNotDeath, broken={"stale-streams-stay": KEEPS_STALE})
+@scenario(UnreachableIsNotDead, broken={"stale-streams-stay": KEEPS_STALE})
 async def proxy_dies_during_restart(rig: Rig) -> str:
     """One of three instances dies while the only replica restarts."""
     cluster = await rig.cluster(size=1)
@@ -177,7 +177,7 @@ async def proxy_dies_during_restart(rig: Rig) -> str:
     )
 
 
-@scenario(SilenceIsNotDeath, broken={"frozen-worker-stays": STAYS_FROZEN})
+@scenario(UnreachableIsNotDead, broken={"frozen-worker-stays": STAYS_FROZEN})
 async def worker_freezes(rig: Rig) -> str:
     """The leader's worker is frozen while its store runs, and one of its two instances is killed."""
     cluster = await rig.cluster()
@@ -195,7 +195,7 @@ async def worker_freezes(rig: Rig) -> str:
     return cost
 
 
-@scenario(SilenceIsNotDeath)
+@scenario(UnreachableIsNotDead)
 async def machines_die(rig: Rig) -> str:
     """Of four instances, one is killed; then a machine with another one and its replica loses power."""
     cluster = await rig.cluster()
@@ -213,10 +213,10 @@ async def machines_die(rig: Rig) -> str:
     return f"kill -9: {killed}; loss of power: {died}"
 
 
-@scenario(SilenceIsNotDeath, broken={"silent-endpoints-unchecked": UNCHECKED})
+@scenario(UnreachableIsNotDead, broken={"unreachable-endpoints-unchecked": UNCHECKED})
 async def rack_dies(rig: Rig) -> str:
     """Three of four instances lose power at once. Their removal is held, and they get no requests all the same."""
-    cluster = await rig.cluster(size=1, settings={"xdsServer": {"silentProxies": {"retention": "5s"}}})
+    cluster = await rig.cluster(size=1, settings={"xdsServer": {"unreachableProxies": {"retention": "5s"}}})
     await rig.mesh(cluster)
     web, backends = await asyncio.gather(
         rig.proxy(cluster, "web-1", calls=["backend"]), _backends(rig, cluster, *cluster.replicas * 4)
@@ -229,7 +229,7 @@ async def rack_dies(rig: Rig) -> str:
     return cost
 
 
-@scenario(SilenceIsNotDeath)
+@scenario(UnreachableIsNotDead)
 async def dead_machines_return(rig: Rig) -> None:
     """Two of three instances are dead, and the caller has outlier detection. One machine returns with its proxy, the
     other with a proxy of another name. Both are stopped."""
@@ -242,7 +242,7 @@ async def dead_machines_return(rig: Rig) -> None:
     for each in (same, renamed):
         await each.kill()
         await each.die()
-    await fall_silent(rig, cluster, [same, renamed])
+    await make_unreachable(rig, cluster, [same, renamed])
     traffic = await rig.traffic(web, "backend", living)
     renamed.document["name"] = "backend-4"
     renamed.token = await rig.token_for(cluster, renamed.document)
@@ -254,7 +254,7 @@ async def dead_machines_return(rig: Rig) -> None:
         await rig.watch(3)
 
 
-@scenario(SilenceIsNotDeath, broken={"switching-for-ever": SWITCHES_FOR_EVER})
+@scenario(UnreachableIsNotDead, broken={"switching-for-ever": SWITCHES_FOR_EVER})
 async def caller_rejects_the_checks(rig: Rig) -> str:
     """The caller rejects every version of its clusters, because of a patch. Two of three instances are killed, and the
     third is replaced."""
@@ -279,8 +279,8 @@ async def caller_rejects_the_checks(rig: Rig) -> str:
     return cost
 
 
-@scenario(SilenceIsNotDeath)
-async def zone_falls_silent(rig: Rig) -> str:
+@scenario(UnreachableIsNotDead)
+async def zone_becomes_unreachable(rig: Rig) -> str:
     """The ingress and the only instance of a service in another zone lose their control plane, and stay in use. Then
     the last instance there of a service that also runs in the caller's zone is killed."""
     global_ = await rig.cluster("global", 1, {"mode": "global"})
@@ -299,7 +299,7 @@ async def zone_falls_silent(rig: Rig) -> str:
         await rig.traffic(web, "stock", stock),
     )
     await balancer.close()
-    await fall_silent(rig, west, [stock])
+    await make_unreachable(rig, west, [stock])
     await all_serve(rig, to_stock, [stock], 16)
     await balancer.open()
     await all_serve(rig, to_backend, [near, far], 16)

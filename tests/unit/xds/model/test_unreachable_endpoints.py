@@ -1,4 +1,4 @@
-"""Silent endpoints are a last resort: when they get traffic, and what protects a client from the dead ones."""
+"""Unreachable endpoints are a last resort: when they get traffic, and what protects a client from the dead ones."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from mesh.kinds.observability.insights import DataplaneInsight, DiscoverySubscription, ZoneProxyInsight
-from mesh.proxies.silence import LAST_RESORT, SILENT
+from mesh.proxies.unreachable import LAST_RESORT, UNREACHABLE_LABEL
 from mesh.resource import Resource
 from tests.support.xds.envoy.worlds import (
     MTLS,
@@ -25,7 +25,7 @@ from tests.support.xds.envoy.worlds import (
     view_of,
 )
 from tests.support.xds.model.other_zones import everywhere, far_service, ingress
-from tests.support.xds.model.silent_endpoints import STREAMS, silent
+from tests.support.xds.model.unreachable_endpoints import STREAMS, unreachable
 from xds.engine import Engine
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.envoy.resources.backends import service_protocol
@@ -33,12 +33,12 @@ from xds.types import CHECKED, CLUSTER, ENDPOINT
 
 
 def instances(heard: int, unheard: int) -> list[Any]:
-    """Instances of `api` at 10.0.0.1 and so on, the silent ones last."""
+    """Instances of `api` at 10.0.0.1 and so on, the unreachable ones last."""
     numbers = range(1, heard + unheard + 1)
     proxies = [
         dataplane(f"api-{n}", service="api", address=f"10.0.0.{n}", tags={"node": f"n{n}"}) for n in numbers
     ]
-    return [*proxies, *(silent(f"api-{n}") for n in numbers[heard:])]
+    return [*proxies, *(unreachable(f"api-{n}") for n in numbers[heard:])]
 
 
 def backend(*documents: Any, name: str = "api", **settings: Any) -> tuple[Json, Json]:
@@ -71,14 +71,16 @@ def for_all(kind: str, **default: Any) -> Json:
     return policy(kind, "p", to=[{"targetRef": {"kind": "Mesh"}, "default": default}])
 
 
-def test_silent_endpoints_come_last_while_half_are_heard_and_the_cluster_stays_as_it_is() -> None:
+def test_unreachable_endpoints_come_last_while_half_are_heard_and_the_cluster_stays_as_it_is() -> None:
     cluster, assignment = backend(*instances(2, 2))
     assert priorities(assignment) == [[1, 2], [3, 4]]
     assert cluster == backend(*instances(4, 0))[0]
 
 
 @pytest.mark.parametrize(("heard", "unheard", "factor"), [(1, 9, 1400), (0, 1, 140), (0, 3, 420)])
-def test_a_silent_majority_keeps_its_place_and_is_checked(heard: int, unheard: int, factor: int) -> None:
+def test_an_unreachable_majority_keeps_its_place_and_is_checked(
+    heard: int, unheard: int, factor: int
+) -> None:
     cluster, assignment = backend(*instances(heard, unheard))
     assert priorities(assignment) == [list(range(1, heard + unheard + 1))]
     assert cluster["healthChecks"][0]["tcpHealthCheck"] == {}
@@ -86,7 +88,7 @@ def test_a_silent_majority_keeps_its_place_and_is_checked(heard: int, unheard: i
 
 
 @pytest.mark.parametrize(("heard", "expected"), [(1, [[1], [2, 3]]), (0, [[1, 2]])])
-def test_a_client_that_cannot_check_gets_a_silent_majority_last(
+def test_a_client_that_cannot_check_gets_an_unreachable_majority_last(
     heard: int, expected: list[list[int]]
 ) -> None:
     client = dataplane(
@@ -151,13 +153,13 @@ def test_an_instance_replaced_at_the_same_address_counts_once() -> None:
     ] == [1]
 
 
-def test_a_successor_that_says_goodbye_gets_no_traffic_in_place_of_the_silent_one() -> None:
+def test_a_successor_that_deregisters_gets_no_traffic_in_place_of_the_unreachable_one() -> None:
     new = dataclasses.replace(
         resource(dataplane("new", service="api", address="10.0.0.1"), "near"), version=9
     )
     stream = DiscoverySubscription(connect_time="t", state="goodbye")
-    goodbye = Resource("DataplaneInsight", "default", "new", spec=DataplaneInsight(subscriptions=(stream,)))
-    assert priorities(backend(*instances(0, 2), new, goodbye)[1]) == [[2]]
+    stopped = Resource("DataplaneInsight", "default", "new", spec=DataplaneInsight(subscriptions=(stream,)))
+    assert priorities(backend(*instances(0, 2), new, stopped)[1]) == [[2]]
 
 
 @pytest.mark.parametrize(("mtls", "left"), [(None, []), (MTLS, [[1]])])
@@ -168,15 +170,15 @@ def test_another_service_at_the_address_displaces_it_only_where_clients_cannot_v
     assert priorities(backend(*instances(0, 1), other, mtls=mtls)[1]) == left
 
 
-def test_a_zone_with_only_silent_instances_or_ingresses_is_a_last_resort() -> None:
+def test_a_zone_with_only_unreachable_instances_or_ingresses_is_a_last_resort() -> None:
     assert priorities(backend(*instances(1, 0), ingress("i", instances=0))[1]) == [[1], [2]]
-    labelled = ingress("i") | {"labels": {SILENT: LAST_RESORT, "kuma.io/zone": "far"}}
+    labelled = ingress("i") | {"labels": {UNREACHABLE_LABEL: LAST_RESORT, "kuma.io/zone": "far"}}
     assert priorities(backend(*instances(1, 0), labelled)[1]) == [[1], [2]]
     assert priorities(backend(*instances(1, 0), labelled, ingress("same-address"))[1]) == [[1, 2]]
     assert backend(labelled)[1]["clusterName"] == "api" + CHECKED
 
 
-def test_a_silent_egress_is_a_last_resort() -> None:
+def test_an_unreachable_egress_is_a_last_resort() -> None:
     egresses = [
         {"type": "ZoneEgress", "name": f"e{n}", "networking": {"address": f"10.0.1.{n}", "port": 1}}
         for n in (1, 2)
@@ -194,17 +196,19 @@ def test_a_multi_zone_service_checks_its_last_local_instance_before_another_zone
     cluster, assignment = backend(everywhere(), near, far, ingress("i"), *instances(0, 1), name=name)
     assert priorities(assignment) == [[1], [2]]
     assert "healthChecks" in cluster
-    far["labels"] |= {SILENT: LAST_RESORT}
+    far["labels"] |= {UNREACHABLE_LABEL: LAST_RESORT}
     assert "healthChecks" in backend(everywhere(), far, ingress("i"), name=name)[0]
 
 
 @pytest.mark.parametrize(
-    ("silent_names", "protocol"), [((), "tcp"), (("old",), "http"), (("old", "new"), "tcp")]
+    ("unreachable_names", "protocol"), [((), "tcp"), (("old",), "http"), (("old", "new"), "tcp")]
 )
-def test_a_silent_instance_does_not_decide_the_protocol(silent_names: tuple[str, ...], protocol: str) -> None:
+def test_an_unreachable_instance_does_not_decide_the_protocol(
+    unreachable_names: tuple[str, ...], protocol: str
+) -> None:
     proxies = [
         dataplane("old", service="api"),
         dataplane("new", service="api", tags={"kuma.io/protocol": "http"}),
     ]
-    view = view_of([mesh(), *proxies, *map(silent, silent_names)])
+    view = view_of([mesh(), *proxies, *map(unreachable, unreachable_names)])
     assert Engine(view).get(service_protocol, "default", "api") == protocol
