@@ -24,7 +24,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
-from xds.questions import Question
+from xds.demand_requests import OnDemandRequest
 from xds.types import Delta, Snapshot
 
 
@@ -38,7 +38,7 @@ class NodeInfo:
     version: Envoy's version, "1.40.0", or "" if the client does not send it.
     address: IP address that the stream came from, as the connection shows it; "" if unknown.
     resumed: the client has resources from an earlier stream.
-    questions: those that it has asked on earlier streams.
+    on_demand_requests: those that it has sent on earlier streams.
     is_on_demand: whether it has only the destinations that it uses; None if that is unknown.
     """
 
@@ -48,7 +48,7 @@ class NodeInfo:
     version: str = ""
     address: str = field(default="", compare=False)
     resumed: bool = field(default=False, compare=False)
-    questions: Sequence[Question] = field(default=(), compare=False)
+    on_demand_requests: Sequence[OnDemandRequest] = field(default=(), compare=False)
     is_on_demand: bool | None = field(default=None, compare=False)
 
 
@@ -64,7 +64,7 @@ class ProxyHandle(Protocol):
     def pending_secrets(self) -> Collection[str]:
         """Return the names of the secrets that are being issued and not yet in the snapshot."""
 
-    def ask(self, questions: Sequence[Question]) -> None:
+    def ask(self, requests: Sequence[OnDemandRequest]) -> None:
         """The proxy asks for destinations. Those that it may reach are added to the snapshot."""
 
     def close(self) -> None:

@@ -58,8 +58,8 @@ TYPES_PER_STREAM_MAX = 32
 # change (say, an authorisation rule) must not be delayed for longer than this.
 ORDER_WAIT_S = 5.0
 
-# How long the answer to a question waits for the listeners of its destination, almost as long as a proxy holds a
-# connection: an answer that comes before them closes it.
+# How long the answer to an on-demand request waits for the listeners of its destination, almost as long as a proxy
+# holds a connection: an answer that comes before them closes it.
 ANSWER_WAIT_S = 14.0
 
 # How long a cluster keeps its endpoints while the version with, or without, checks of unreachable endpoints becomes

@@ -24,7 +24,7 @@ from bench.peers.race import Race
 from bench.zones.control_planes import ControlPlane, a_durable_zone, kuma
 from chaos.commands import cli_module
 from tests.support.peers.documents import MESH, Json, settings
-from xds.questions import MINUTE, RANGE, Question
+from xds.demand_requests import MINUTE, RANGE, OnDemandRequest
 from xds.types import CLUSTER, ENDPOINT, SECRET
 
 SIZES, QUICK = "100,1000,5000", "12"
@@ -121,11 +121,13 @@ class _Side:
         (number,) = await self._callers(1, documents.ON_DEMAND)
         services = (call("GET", f"/meshes/{MESH}/meshservices/s{n}") for n in range(documents.CALLED))
         minute = time.strftime(MINUTE, time.gmtime())
-        questions = [Question(RANGE, minute, each["status"]["vips"][0]["ip"]).cluster for each in services]
+        requests = [
+            OnDemandRequest(RANGE, minute, each["status"]["vips"][0]["ip"]).cluster for each in services
+        ]
         with contextlib.closing(fleet):
             await fleet.connect(number)
             await self._race.until(lambda: fleet.have(SECRET, 2))
-            fleet.subscribe(number, CLUSTER, questions)
+            fleet.subscribe(number, CLUSTER, requests)
             path = f"/meshes/{MESH}/dataplanes/dp-{number}/_loading"
             await self._race.until(lambda: len(call("GET", path)["destinations"]) == documents.CALLED)
 

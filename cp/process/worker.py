@@ -52,7 +52,7 @@ from cp.process.telemetry.export import Telemetry
 from cp.process.telemetry.problems import ProblemMetrics
 from cp.proxies.lifecycle.applied_steps import Progress
 from cp.proxies.lifecycle.connections import Connections
-from cp.proxies.loading.memory import Memories
+from cp.proxies.loading.learned_destinations import DestinationLearner
 from cp.proxies.server.server import Proxies
 from cp.runtime.metrics import Metrics
 from cp.runtime.provenance import ACTOR
@@ -81,7 +81,7 @@ from mesh.tasks.concurrency import race
 from mesh.view import View
 from raftstore.port import Store, Workers
 from xds.engine.turns import Breakers
-from xds.envoy.proxies.demand import Pace
+from xds.envoy.proxies.demand import LoadingTimes
 from xds.envoy.proxies.demands import Demands
 from xds.envoy.proxies.mesh_sources import MeshSources
 from xds.model.identity.provider import IdentityProvider
@@ -445,13 +445,13 @@ class Worker:
         self._stops.append(stop)
 
     def _demands(self) -> Demands:
-        """Connect the questions and the reports of proxies to the memories of their workloads."""
+        """Connect the on-demand requests and the reports of proxies to the learned destinations of their workloads."""
         settings, now = self.config.xds_server.on_demand, self.live.clock.now
-        memories = Memories(settings.unload_after, now)
-        self.environment.services.append(memories)
-        self.traffic.collector.on_calls = partial(memories.note, is_report=True)
-        pace = Pace(settings.switch_step, settings.unload_after)
-        return Demands(pace, now, asyncio.get_running_loop().call_later, memories.note)
+        learner = DestinationLearner(settings.unload_after, now)
+        self.environment.services.append(learner)
+        self.traffic.collector.on_calls = partial(learner.note, is_report=True)
+        times = LoadingTimes(settings.switch_step, settings.unload_after)
+        return Demands(times, now, asyncio.get_running_loop().call_later, learner.note)
 
     async def _serve_prometheus(self) -> None:
         """Serve the addresses of metrics to Prometheus."""

@@ -16,7 +16,7 @@ from cp.restore.witnesses import Address
 from mesh.kinds.observability.insights import HeldChanges
 from mesh.naming import admin_name
 from mesh.proxies.types import SERVER_LISTENER
-from xds import questions
+from xds import demand_requests
 from xds.ecds.split import listener_of
 from xds.envoy.observability.admin import ADMIN_SECRET
 from xds.envoy.resources import dynamic_config
@@ -85,7 +85,7 @@ def differences(
 def _is_learned(difference: Difference, session: Session, snapshot: Snapshot, unloaded: Set[str]) -> bool:
     """Return whether a difference only follows from the calls and look-ups of the workload."""
     type_url, name, change = difference
-    if type_url == CLUSTER and name.startswith(questions.PREFIX):
+    if type_url == CLUSTER and name.startswith(demand_requests.PREFIX):
         return True
     if change == "added":
         return name in unloaded or listener_of(name) in unloaded or _is_newly_dialed(difference, session)

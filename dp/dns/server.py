@@ -46,7 +46,7 @@ _ANCILLARY_BYTES: Final = 64
 
 
 class DnsServer:
-    """table: replaced as a whole when the names change. ask: see Questions.ask."""
+    """table: replaced as a whole when the names change. ask: see NameRequests.ask."""
 
     def __init__(self, upstream: Upstream, table: Table | None = None) -> None:
         self.table = table or Table()

@@ -12,8 +12,8 @@ from typing import Final
 
 from dp.dns.kept_sockets import KeptSockets
 from dp.dns.message import text
+from dp.dns.name_requests import NameRequests
 from dp.dns.name_servers import NameServers
-from dp.dns.questions import Questions
 from dp.dns.server import DnsServer
 from dp.dns.table import read
 from dp.dns.upstream import Upstream
@@ -35,10 +35,10 @@ class NameService:
     def __init__(self, directory: Path) -> None:
         self._name_servers = NameServers()
         self.server = DnsServer(Upstream(self._name_servers))
-        self._questions = Questions(
+        self._name_requests = NameRequests(
             socket_in(directory, SOCKET_STEM), lambda: self.server.table, self.receive
         )
-        self.server.ask = self._questions.ask
+        self.server.ask = self._name_requests.ask
         self._path = directory / NAMES_FILE
         self._started_s = time.monotonic()
         self._has_received = False
@@ -82,7 +82,7 @@ class NameService:
 
     def close(self) -> None:
         """Stop serving."""
-        self._questions.close()
+        self._name_requests.close()
         self.server.close()
         self._sockets.close()
 

@@ -29,7 +29,7 @@ class Place(NamedTuple):
 
 
 class Caller(NamedTuple):
-    """The proxies that share one memory. by: what they have in common: "pod", "service", "workload" or "name"."""
+    """The proxies that share learned destinations. They are grouped `by` "pod", "service", "workload" or "name"."""
 
     mesh: str
     by: str
@@ -56,7 +56,7 @@ def is_on_demand(reader: Reader, dataplane: Resource[Dataplane]) -> bool:
 
 
 def caller_of(dataplane: Resource[Dataplane]) -> Caller:
-    """Return whose memory a proxy has: by what its credentials vouch for, so that it cannot write to another's."""
+    """Return a proxy's workload as its credentials attest it, so that it cannot add destinations to another one."""
     workload = workload_name(dataplane.labels)
     if workload and is_pod(dataplane):
         return Caller(dataplane.mesh, "pod", workload)
@@ -66,7 +66,7 @@ def caller_of(dataplane: Resource[Dataplane]) -> Caller:
 
 
 def has_proxies(reader: Reader, caller: Caller) -> bool:
-    """Return whether any Dataplane may have this memory."""
+    """Return whether any Dataplane may belong to this workload."""
     if caller.by == "name":
         return reader.get("Dataplane", caller.mesh, caller.name) is not None
     index = "dataplane_by_service" if caller.by == "service" else "dataplane_by_workload"
@@ -79,5 +79,5 @@ def called_by(reader: Reader, caller: Caller) -> Called:
 
 
 def places_in(called: Called) -> dict[Place, int]:
-    """Return the destinations of a memory, each with a time at which it was called, in Unix seconds."""
+    """Return the learned destinations in a record, each with a time at which it was called, in Unix seconds."""
     return {Place(*text.partition("/")[::2]): at for text, at in called.destinations.items()}

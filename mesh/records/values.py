@@ -33,7 +33,8 @@ class Called(msgspec.Struct, frozen=True):
     """What a workload has called (mesh/records/loading.py).
 
     caller: the fields of its Caller. destinations: by KIND/NAME, a time at which it was called, in Unix seconds; later
-    calls only renew it from time to time. is_observed: reports of traffic have contributed, not only questions.
+    calls only renew it from time to time. is_observed: reports of traffic have contributed, not only on-demand
+    requests.
     """
 
     caller: tuple[str, ...]

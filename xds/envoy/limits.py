@@ -61,27 +61,27 @@ OVERRIDES_CHECKED_MAX = 20
 # How long a proxy holds a connection while it asks for the destination: longer than it takes to find another replica.
 HOLD_S = 15
 
-# Questions for virtual addresses in the life of one Envoy, which keeps each of them for ever. One that asks more often
+# Requests for virtual addresses in the life of one Envoy, which keeps each of them for ever. One that asks more often
 # is scanning, or keeps calling what does not exist: it gets a list of the addresses for which it may ask.
 RANGE_ASKED_MAX = 512
 
-# All questions in the life of one Envoy. It presents them on each new stream, whose names are limited.
+# All on-demand requests in the life of one Envoy. It presents them on each new stream, whose names are limited.
 # Beyond this, it gets all destinations and holds no connection any more.
-QUESTIONS_MAX = 20_000
+ON_DEMAND_REQUESTS_MAX = 20_000
 
-# Questions for host names; beyond it, the proxy gets all names.
+# Requests for host names; beyond it, the proxy gets all names.
 NAMES_ASKED_MAX = 512
 
-# Questions for addresses that are in effect for one proxy. Each further one derives its plan again, at a cost that
+# Requests for addresses that are in effect for one proxy. Each further one derives its plan again, at a cost that
 # grows with their number, so beyond this it gets all destinations, which it shares with other proxies.
 ADDRESSES_ASKED_MAX = 1_500
 
-# Connections wait for the questions of this minute and of the last one, at each of the two holding chains.
-QUESTIONS_PER_ADDRESS_MAX = 3
+# Connections wait for the on-demand requests of this minute and of the last one, at each of the two holding chains.
+REQUESTS_PER_ADDRESS_MAX = 3
 
 # A timer keeps a proxy in memory after it has gone, so none is set for longer.
 WAKE_S_MAX = 300.0
 
-# A proxy earns a plan for new questions in this time, and some more for each question in effect: far more than
+# A proxy earns a plan for new requests in this time, and some more for each request in effect: far more than
 # that takes. It may be ahead by the burst, which is enough for 200 first calls one after the other.
-REPLANNING_S, REPLANNING_S_PER_QUESTION, REPLANNING_BURST_S = 0.05, 0.001, 30.0
+REPLANNING_S, REPLANNING_S_PER_REQUEST, REPLANNING_BURST_S = 0.05, 0.001, 30.0

@@ -111,7 +111,7 @@ def on_demand_caller(ctx: Context, mesh: str, name: str) -> Caller | None:
     return caller_of(dataplane) if dataplane is not None and is_on_demand(ctx, dataplane) else None
 
 
-class Memory(NamedTuple):
+class LearnedDestinations(NamedTuple):
     """What a workload has called. is_observed: reports of its traffic have contributed to that."""
 
     places: frozenset[Place] = frozenset()
@@ -119,7 +119,7 @@ class Memory(NamedTuple):
 
 
 @derivation
-def memory_of(ctx: Context, caller: Caller) -> Memory:
-    """Return the memory of a workload without its times, which change nothing for proxies."""
+def learned_destinations_of(ctx: Context, caller: Caller) -> LearnedDestinations:
+    """Return the learned destinations of a workload without their times, which change nothing for proxies."""
     called = called_by(ctx, caller)
-    return Memory(frozenset(places_in(called)), called.is_observed)
+    return LearnedDestinations(frozenset(places_in(called)), called.is_observed)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import Any
 
+from xds.demand_requests import LISTENERS_METADATA
 from xds.proto import msg
-from xds.questions import LISTENERS_METADATA
 
 
 @lru_cache(maxsize=4096)
@@ -29,6 +29,6 @@ def is_warm_with_endpoints(cluster: bytes) -> bool:
 
 @lru_cache(maxsize=1024)
 def listeners_needed_by(answer: bytes) -> tuple[str, ...]:
-    """Return the listeners to which the cluster that answers a question hands its connections."""
+    """Return the listeners to which the cluster that answers an on-demand request hands its connections."""
     message: Any = msg("envoy.config.cluster.v3.Cluster").FromString(answer)
     return tuple(message.metadata.filter_metadata[LISTENERS_METADATA].fields)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from xds.demand_requests import PREFIX, parse_on_demand_request
 from xds.ecds.stream import AUTHORIZING, FilterDiscovery, discovery_features
 from xds.encode import delta_response, with_version
 from xds.limits import NAMES_PER_TYPE_MAX
@@ -17,7 +18,6 @@ from xds.proto import msg, parse
 from xds.protocol.effects import Effect
 from xds.protocol.session import EPOCH_CHARS_MAX, EPOCH_MARK, WILDCARD, WILDCARD_TYPES, ProtocolError, Session
 from xds.protocol.subscription import ResponseContent, Subscription
-from xds.questions import PREFIX, question_in
 from xds.types import CLUSTER
 
 
@@ -60,7 +60,7 @@ class DeltaSession(Session):
         known = self._resources(subscription.type_url)
         subscribed = request.resource_names_subscribe
         if subscription.type_url == CLUSTER:
-            subscribed = self._without_questions(subscribed)
+            subscribed = self._without_on_demand_requests(subscribed)
         # The strings of the resources, which all streams share.
         names = {found.name if (found := known.get(name)) else name for name in subscribed}
         dropped = set(request.resource_names_unsubscribe)
@@ -84,10 +84,10 @@ class DeltaSession(Session):
                 self._note_split_changes()
             self._discovery.unsubscribed(dropped)
 
-    def _without_questions(self, names: Sequence[str]) -> list[str]:
-        """The names of clusters, without the questions, which are recorded. Their answers come with the wildcard; to
+    def _without_on_demand_requests(self, names: Sequence[str]) -> list[str]:
+        """Record the on-demand requests, and return the other names. Their answers come with the wildcard; to
         say that there is none yet would close the connections that wait for one."""
-        self.questions += filter(None, map(question_in, names))
+        self.on_demand_requests += filter(None, map(parse_on_demand_request, names))
         return [name for name in names if not name.startswith(PREFIX)]
 
     def _unmarked(self, versions: Mapping[str, str]) -> dict[str, str]:

@@ -10,7 +10,8 @@ Clusters and listeners whose certificate is still being issued are not sent at a
 secret, then it replaces the working version by one without a certificate. They are sent if the client has an earlier
 certificate of that name, e.g. from another replica: a CA's outage must not keep policies from it.
 
-The cluster that answers a question (xds/questions.py) comes last, because it releases connections to a listener.
+The cluster that answers an on-demand request (xds/demand_requests.py) comes last, because it releases connections to a
+listener.
 
 Removals go the other way: a listener, then its routes, then their clusters. A cluster's endpoints
 come last: when the cluster is gone the client unsubscribes by itself. What an old version refers to stays as long as
@@ -27,10 +28,10 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Mapping
 
+from xds.demand_requests import PREFIX
 from xds.limits import ORDER_WAIT_S, RESUME_WAIT_S
 from xds.protocol.clusters import endpoints_of, is_warm_with_endpoints
 from xds.protocol.subscription import Subscription
-from xds.questions import PREFIX
 from xds.types import CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE, SECRET, SEND_ORDER, Encoded, Snapshot
 
 # Resources of these types refer to clusters.

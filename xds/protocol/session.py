@@ -35,6 +35,7 @@ from typing import Any
 
 from mesh.naming import CA_SECRETS, IDENTITY_SECRETS
 from mesh.redaction import without_keys
+from xds.demand_requests import OnDemandRequest
 from xds.ecds.retries import as_new_attempt
 from xds.ecds.stream import AUTHORIZING, FilterDiscovery
 from xds.limits import (
@@ -50,7 +51,6 @@ from xds.protocol.rejections import sharing_unopened_file
 from xds.protocol.status import StreamStatus
 from xds.protocol.subscription import UNKNOWN, Change, InFlight, ResponseContent, Subscription
 from xds.protocol.waits import Waits
-from xds.questions import Question
 from xds.types import CLUSTER, ENDPOINT, FILTER, LISTENER, SECRET, Delta, Encoded, Snapshot
 
 # A first request without names means "everything" for these types only (xDS protocol).
@@ -95,7 +95,7 @@ class Session(ABC):
         self.is_resumed = False  # the client has resources from an earlier stream
         # The epochs in the versions that the client presented, each with a cluster that has it.
         self.presented_epochs: dict[str, str] = {}
-        self.questions: list[Question] = []  # for destinations on demand; the caller takes them
+        self.on_demand_requests: list[OnDemandRequest] = []  # the caller takes them
         self._epoch = ""
         self._marked = ""  # the cluster whose version has the epoch
         self._is_withheld: IsWithheld | None = None

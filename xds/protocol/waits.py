@@ -9,13 +9,13 @@ import math
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 
+from xds.demand_requests import PREFIX
 from xds.ecds.stream import AUTHORIZING, has_generation
 from xds.limits import ANSWER_WAIT_S, FIRST_SECRET_WAIT_S, ORDER_WAIT_S, SWITCH_WAIT_S
 from xds.protocol.blocking import NOTHING_BLOCKED, Blocked
 from xds.protocol.clusters import listeners_needed_by
 from xds.protocol.ordering import ROUTING, SECURED, is_serving, removal_wait, unusable_clusters
 from xds.protocol.subscription import Subscription
-from xds.questions import PREFIX
 from xds.types import CHECKED, CLUSTER, ENDPOINT, FILTER, LISTENER, SECRET, Encoded, Snapshot
 
 _NOTHING: Mapping[str, Encoded] = {}
@@ -121,7 +121,7 @@ class Waits:
         return Blocked(until) if until else NOTHING_BLOCKED
 
     def _answer_waits_until(self, now: float, cluster: Encoded) -> float | None:
-        """Until when the answer to a question waits for its listeners; None if it does not, or is no answer."""
+        """Return until when an on-demand cluster waits for its listeners; None for any cluster that does not wait."""
         if not cluster.name.startswith(PREFIX):
             return None
         needed = listeners_needed_by(cluster.body)

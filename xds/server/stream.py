@@ -15,11 +15,11 @@ from dataclasses import dataclass, field, replace
 from typing import Protocol
 
 from xds.config_source import ConfigSource, NodeInfo, ProxyHandle, StreamRefused
+from xds.demand_requests import MARKER, OnDemandRequest
 from xds.limits import FIRST_REQUEST_CHECKS, FIRST_REQUEST_TIMEOUT_S, NAMES_PER_TYPE_MAX
 from xds.protocol.effects import Effect, Opened, Refuse, Send
 from xds.protocol.session import Session
 from xds.protocol.status import StreamStatus
-from xds.questions import MARKER, Question
 from xds.server.pacing import Pacer
 from xds.server.stream_admission import STAGES, Admission, Peer
 from xds.server.unconfirmed import UnconfirmedResources
@@ -125,14 +125,14 @@ class Stream:
         now, effects = self._loop.time(), []
         for data in requests:
             effects += self.session.record(data, now)
-        if self.session.questions and self._handle is not None:
-            self._handle.ask(self._take_questions())
-        del self.session.questions[NAMES_PER_TYPE_MAX:]  # of a stream that waits for admission
+        if self.session.on_demand_requests and self._handle is not None:
+            self._handle.ask(self._take_on_demand_requests())
+        del self.session.on_demand_requests[NAMES_PER_TYPE_MAX:]  # of a stream that waits for admission
         self._do(effects + self.session.tick(now))
 
-    def _take_questions(self) -> list[Question]:
-        questions, self.session.questions = self.session.questions, []
-        return questions
+    def _take_on_demand_requests(self) -> list[OnDemandRequest]:
+        requests, self.session.on_demand_requests = self.session.on_demand_requests, []
+        return requests
 
     def on_close(self) -> None:
         """Release everything; called when either side has ended the stream. Idempotent."""
@@ -184,7 +184,9 @@ class Stream:
                     return
             self.session.only_certificates = peer.only_certificates
             earlier = replace(
-                node, questions=self._take_questions(), is_on_demand=self.session.has(CLUSTER, MARKER)
+                node,
+                on_demand_requests=self._take_on_demand_requests(),
+                is_on_demand=self.session.has(CLUSTER, MARKER),
             )
             self._handle = self._context.source.connect(earlier, self._on_change)
             self.session.doubt(self._context.unconfirmed.take(node.id))

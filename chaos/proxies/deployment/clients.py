@@ -9,7 +9,7 @@ from typing import Any
 from chaos.fake_envoy import FakeEnvoy, references, walk
 from dp.proxyless.cache import Cache, Client
 from dp.proxyless.messages import DeltaResponse, Request
-from xds import questions
+from xds import demand_requests
 from xds.proto import msg_of_url
 from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET
 
@@ -38,8 +38,8 @@ class Envoy(FakeEnvoy):
         if address in self._requested:
             return []
         self._requested.add(address)
-        minute = time.strftime(questions.MINUTE, time.gmtime(time.time()))
-        cluster = questions.Question(questions.RANGE, minute, address).cluster
+        minute = time.strftime(demand_requests.MINUTE, time.gmtime(time.time()))
+        cluster = demand_requests.OnDemandRequest(demand_requests.RANGE, minute, address).cluster
         self.subscribed.setdefault(CLUSTER, {"*"}).add(cluster)
         return [self._request(CLUSTER, [cluster])]
 

@@ -43,8 +43,8 @@ class LoadedDestination(msgspec.Struct, rename="camel"):
 
 
 class ProxyLoading(msgspec.Struct, rename="camel"):
-    """reason: why the proxy loads destinations in this way. workload: whose memory it has. destinations: those in that
-    memory, which it has as far as it may reach them; none if it loads all."""
+    """reason: why the proxy loads destinations in this way. workload: whose learned destinations it has.
+    destinations: those learned destinations, as far as it may reach them; none if it loads all."""
 
     loading: Loading
     reason: str

@@ -1,1 +1,1 @@
-"""What the mesh remembers of workloads whose proxies load destinations on demand."""
+"""The learned destinations of workloads whose proxies load destinations on demand."""

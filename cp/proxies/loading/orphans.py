@@ -1,4 +1,4 @@
-"""Deletes the memories of workloads that have had no Dataplane for long, or whose Mesh was deleted."""
+"""Delete the learned destinations of workloads that have had no Dataplane for long, or whose Mesh was deleted."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from mesh.transactions import require_unchanged
 from mesh.view import View
 from raftstore.types import Delete, Key
 
-# Memories without a Dataplane that are kept for jobs that come back. A proxy may register under ever new names.
+# Records without a Dataplane that are kept for jobs that come back. A proxy may register under ever new names.
 ORPHANS_MAX = 1_000
 DELETED_AT_ONCE = 100
 LOOK_S = 600.0

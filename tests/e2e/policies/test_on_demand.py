@@ -69,9 +69,9 @@ async def test_first_calls_at_once_take_their_routes_with_the_address_of_the_cli
             return path.read_text().splitlines() == [f"{CLIENT} 200"] * 8
 
         await until("each call is logged once", are_logged)
-    asked = await lazy.questions()
+    asked = await lazy.on_demand_requests()
     assert await lazy.fetch(addresses[0]) == "backend"
-    assert await lazy.questions() == asked
+    assert await lazy.on_demand_requests() == asked
 
 
 async def test_the_first_call_needs_a_permission(lazy: Lazy) -> None:
@@ -117,11 +117,11 @@ async def test_a_first_connection_outlasts_new_addresses_and_only_those_are_aske
             return f'"{await address() or "none yet"}"' in dump
 
         await until("the listener has the address", is_listed)
-        asked = await lazy.questions()
+        asked = await lazy.on_demand_requests()
         assert await lazy.fetch(OUTSIDE, lazy.outside.port) == "outside"
-        assert await lazy.questions() == asked
+        assert await lazy.on_demand_requests() == asked
         assert await lazy.fetch(await address()) == "outside"
-        assert await lazy.questions() == asked + 1
+        assert await lazy.on_demand_requests() == asked + 1
 
         async def has_drained() -> bool:
             return await lazy.proxies["web"].stat("listener_manager.total_.*_draining$") == 0
@@ -141,12 +141,12 @@ async def test_a_call_waits_for_a_service_that_comes_back(lazy: Lazy) -> None:
         return f":{address}::" not in clusters
 
     await until("the answer is removed", is_gone)
-    asked = await lazy.questions()
+    asked = await lazy.on_demand_requests()
     async with lazy.connection(address, HTTP) as (reader, writer):
         writer.write(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n")
 
         async def waits() -> bool:
-            return await lazy.questions() > asked
+            return await lazy.on_demand_requests() > asked
 
         await until("the connection is held", waits)
         await lazy.service(name)
@@ -211,10 +211,10 @@ async def test_a_new_instance_has_what_its_workload_has_called(lazy: Lazy) -> No
     await lazy.caller("web-2", SECOND_CLIENT)
     assert f"{other}:" not in await lazy.listeners("web-2")
     assert await lazy.fetch(called, source=SECOND_CLIENT) == "backend"
-    assert await lazy.questions("web-2") == 0
+    assert await lazy.on_demand_requests("web-2") == 0
 
 
-async def test_a_scan_ends_the_questions_for_unknown_addresses(lazy: Lazy) -> None:
+async def test_a_scan_ends_the_requests_for_unknown_addresses(lazy: Lazy) -> None:
     _, address = await lazy.service()
     if "web-2" not in lazy.proxies:
         await lazy.caller("web-2", SECOND_CLIENT)
@@ -236,10 +236,10 @@ async def test_a_scan_ends_the_questions_for_unknown_addresses(lazy: Lazy) -> No
     assert (
         await lazy.fetch(OUTSIDE, lazy.outside.port, SECOND_CLIENT) == "outside"
     )  # so its worker has it, too
-    asked = await lazy.questions("web-2")
+    asked = await lazy.on_demand_requests("web-2")
     await asyncio.to_thread(list, scan(range(1000, 1020)))
     assert await lazy.fetch(address, source=SECOND_CLIENT) == "backend"
-    assert await lazy.questions("web-2") == asked + 1
+    assert await lazy.on_demand_requests("web-2") == asked + 1
 
 
 @pytest.mark.long

@@ -77,7 +77,7 @@ async def test_an_outage_only_affects_what_was_never_called(lazy: Lazy) -> None:
         assert await lazy.fetch(known) == "backend"
         return f"{unknown}:" in await lazy.listeners()
 
-    await until("the question is answered on the next stream", is_served)
+    await until("the request is answered on the next stream", is_served)
     assert await lazy.fetch(unknown) == "backend"
 
 

@@ -22,7 +22,7 @@ class UnderKumaDp(Lazy):
 async def test_the_first_call_loads_its_destination(namespace: None, directory: Path) -> None:
     async with running(UnderKumaDp(directory)) as lazy:
         (_, called), (_, other) = await lazy.service(), await lazy.service()
-        asked = await lazy.questions()
+        asked = await lazy.on_demand_requests()
         assert await lazy.fetch(called) == "backend"
-        assert await lazy.questions() == asked + 1
+        assert await lazy.on_demand_requests() == asked + 1
         assert f"{other}:" not in await lazy.listeners()

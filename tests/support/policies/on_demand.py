@@ -162,7 +162,7 @@ class Lazy(World):
     async def listeners(self, proxy: str = "web") -> str:
         return (await self.proxies[proxy].admin.request("GET", "/listeners"))[1]
 
-    async def questions(self, proxy: str = "web") -> int:
+    async def on_demand_requests(self, proxy: str = "web") -> int:
         """How many connections have waited for an answer."""
         return await self.proxies[proxy].stat("on_demand_cluster_attempt$")
 

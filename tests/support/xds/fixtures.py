@@ -28,7 +28,7 @@ class Handle:
     def pending_secrets(self) -> Collection[str]:
         return self.source.pending_secrets
 
-    def ask(self, questions: object) -> None:
+    def ask(self, requests: object) -> None:
         return
 
     def close(self) -> None:

@@ -10,7 +10,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
-from cp.proxies.loading.memory import Memories
+from cp.proxies.loading.learned_destinations import DestinationLearner
 from cp.runtime.reconciliation.reconciler import Writes
 from mesh.documents.codec import decode_value
 from mesh.features import version_record
@@ -18,9 +18,9 @@ from mesh.records.loading import Place, called_by, caller_of, places_in
 from mesh.resource import Resource, ResourceKey
 from raftstore.types import Put
 from tests.support.xds.envoy.worlds import TRANSPARENT, dataplane, mesh, mesh_service, node, resource, view_of
-from xds import questions
+from xds import demand_requests
 from xds.envoy.proxies.audit import audit, copy_held
-from xds.envoy.proxies.demand import Pace
+from xds.envoy.proxies.demand import LoadingTimes
 from xds.envoy.proxies.demands import Demands
 from xds.envoy.proxies.derived_config import DerivedConfigSource, ProxyStream
 from xds.proto import msg, serialize
@@ -30,7 +30,7 @@ from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE, Delta
 
 Json = dict[str, Any]
 FEATURES = ["feature-delta-grpc", "feature-dynamic-routes", "feature-embedded-dns", "feature-names-on-demand"]
-PACE = Pace()
+LOADING_TIMES = LoadingTimes()
 DAY_S = 86_400
 
 
@@ -54,7 +54,7 @@ def caller(name: str = "web-1", service: str = "web", **proxying: Any) -> Json:
 
 
 class Plane:
-    """One replica with `services` MeshServices and the proxy web-1. has_quorum: whether memories are written."""
+    """One replica with `services` MeshServices and the proxy web-1. has_quorum: whether the log can be written."""
 
     def __init__(self, services: int = 10, *more: Json | Resource) -> None:
         given = (version_record(), settings(), caller(), *map(service, range(services)), *more)
@@ -69,8 +69,8 @@ class Plane:
         self._turns: deque[Callable[[], None]] = deque()
         self._timers: list[tuple[float, int, Callable[[], None]]] = []
         self._numbers = itertools.count()
-        self.memories = Memories(PACE.unload_s, lambda: self.now)
-        demands = Demands(PACE, lambda: self.now, self._after, self.memories.note)
+        self.learner = DestinationLearner(LOADING_TIMES.unload_s, lambda: self.now)
+        demands = Demands(LOADING_TIMES, lambda: self.now, self._after, self.learner.note)
         self.source = DerivedConfigSource(
             self.view, later=self._turns.append, linger=lambda call: self._after(30, call), demands=demands
         )
@@ -93,8 +93,8 @@ class Plane:
             self._turns.popleft()()
             for envoy in self.envoys:
                 envoy.exchange()
-        for each in list(self.memories.notes) if self.has_quorum else ():
-            if isinstance(missing := self.memories.reconcile(each, self.view, 0), Writes):
+        for each in list(self.learner.notes) if self.has_quorum else ():
+            if isinstance(missing := self.learner.reconcile(each, self.view, 0), Writes):
                 (put,) = missing.writes
                 assert isinstance(put, Put)
                 self.writes += 1
@@ -111,7 +111,7 @@ class Plane:
     def report(self, *numbers: int, proxy: str = "web-1") -> None:
         """Take a report of traffic in which a proxy has called these services."""
         calls = {Place("MeshService", f"s{number}"): self.now for number in numbers}
-        self.memories.note(caller_of(self._dataplane(proxy)), calls, is_report=True)
+        self.learner.note(caller_of(self._dataplane(proxy)), calls, is_report=True)
         self.settle()
 
     def remembered(self, proxy: str = "web-1") -> set[str]:
@@ -152,8 +152,8 @@ class Envoy:
         presented = replace(
             self.node,
             resumed=self._session.is_resumed,
-            questions=self._take_questions(),
-            is_on_demand=self._session.has(CLUSTER, questions.MARKER),
+            on_demand_requests=self._take_on_demand_requests(),
+            is_on_demand=self._session.has(CLUSTER, demand_requests.MARKER),
         )
         self.stream: ProxyStream = self.plane.source.connect(presented, self._on_change)
         self.plane.envoys.append(self)
@@ -165,22 +165,22 @@ class Envoy:
         self.stream.close()
         self.plane.envoys.remove(self)
 
-    def ask(self, *subjects: str, kind: str = questions.RANGE) -> None:
+    def ask(self, *subjects: str, kind: str = demand_requests.RANGE) -> None:
         minute = (
             ""
-            if kind == questions.NAME
-            else f"{datetime.fromtimestamp(self.plane.now, UTC):{questions.MINUTE}}"
+            if kind == demand_requests.NAME
+            else f"{datetime.fromtimestamp(self.plane.now, UTC):{demand_requests.MINUTE}}"
         )
-        self.subscribe(*(questions.Question(kind, minute, each).cluster for each in subjects))
+        self.subscribe(*(demand_requests.OnDemandRequest(kind, minute, each).cluster for each in subjects))
 
     def subscribe(self, *names: str) -> None:
         self.asked += names
         self._request(CLUSTER, resource_names_subscribe=names)
-        self.stream.ask(self._take_questions())
+        self.stream.ask(self._take_on_demand_requests())
         self.plane.settle()
 
-    def _take_questions(self) -> list[questions.Question]:
-        taken, self._session.questions = self._session.questions, []
+    def _take_on_demand_requests(self) -> list[demand_requests.OnDemandRequest]:
+        taken, self._session.on_demand_requests = self._session.on_demand_requests, []
         return taken
 
     def _request(self, type_url: str, **fields: Any) -> None:
@@ -226,7 +226,9 @@ class Envoy:
 
     @property
     def answered(self) -> set[str]:
-        return {name.split(":", 2)[2] for name in self.has[CLUSTER] if name.startswith(questions.PREFIX)}
+        return {
+            name.split(":", 2)[2] for name in self.has[CLUSTER] if name.startswith(demand_requests.PREFIX)
+        }
 
     def mentions(self, listener: str, text: str) -> bool:
         return text.encode() in self.has[LISTENER][listener].resource.value

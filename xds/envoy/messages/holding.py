@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from xds import questions
+from xds import demand_requests
 from xds.envoy.draft import ADS, Draft, named_extension, seconds, wrap_value
 from xds.envoy.limits import HOLD_S
 from xds.envoy.messages import hcm
@@ -19,7 +19,7 @@ _INPUTS = "envoy.extensions.matching.common_inputs.network.v3"
 _ADDRESS = named_extension("address", f"{_INPUTS}.DestinationIPInput")
 _PASSTHROUGH = "passthrough"
 SOURCE: Draft = ADS | {"initial_fetch_timeout": seconds(0)}
-"""For questions. One without a response stays open without a warning, because its destination may still appear."""
+"""For on-demand requests. An unanswered one stays open without a warning, as its destination may still appear."""
 
 
 def hold_connections(listener: Draft, listed: Sequence[str], *, in_range: bool) -> None:
@@ -33,10 +33,10 @@ def hold_connections(listener: Draft, listed: Sequence[str], *, in_range: bool) 
     rules = []
     if listed:
         hosts = ((each, 128 if ":" in each else 32) for each in listed)
-        rules.append(_rule(questions.LISTED, [_in(hosts), _is_first_pass()]))
+        rules.append(_rule(demand_requests.LISTED, [_in(hosts), _is_first_pass()]))
     if in_range:
         virtual = (str(VIRTUAL_RANGE.network_address), VIRTUAL_RANGE.prefixlen)
-        rules.append(_rule(questions.RANGE, [_in([virtual]), _is_first_pass()]))
+        rules.append(_rule(demand_requests.RANGE, [_in([virtual]), _is_first_pass()]))
     matcher: Draft = {}
     for chain in sorted(chains, key=_precedence):
         name = chain.setdefault("name", _PASSTHROUGH)
@@ -45,7 +45,7 @@ def hold_connections(listener: Draft, listed: Sequence[str], *, in_range: bool) 
         else:
             matcher["on_no_match"] = _select(name)
     listener["filter_chain_matcher"] = matcher | ({"matcher_list": {"matchers": rules}} if rules else {})
-    chains += [_holding_chain(questions.LISTED), _holding_chain(questions.RANGE)]
+    chains += [_holding_chain(demand_requests.LISTED), _holding_chain(demand_requests.RANGE)]
 
 
 def _is_first_pass() -> Draft:
@@ -54,18 +54,18 @@ def _is_first_pass() -> Draft:
 
 
 def _holding_chain(kind: str) -> Draft:
-    question = questions.Question(
-        kind, f"%START_TIME({questions.MINUTE})%", "%DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT%"
+    request = demand_requests.OnDemandRequest(
+        kind, f"%START_TIME({demand_requests.MINUTE})%", "%DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT%"
     )
     state = {
         "object_key": "envoy.tcp_proxy.cluster",
-        "format_string": {"text_format_source": {"inline_string": question.cluster}},
+        "format_string": {"text_format_source": {"inline_string": request.cluster}},
     }
     naming = named_extension(
         "envoy.filters.network.set_filter_state", _SET_STATE, {"on_new_connection": [state]}
     )
     proxy = hcm.tcp_proxy(
-        questions.STATS, questions.PREFIX, idle_s=0
+        demand_requests.STATS, demand_requests.PREFIX, idle_s=0
     )  # the destination's listener has the timeouts
     proxy["typed_config"]["on_demand"] = {"odcds_config": SOURCE, "timeout": seconds(HOLD_S)}
     return {"name": kind, "filters": [naming, proxy]}
@@ -114,7 +114,7 @@ def _is(source: str, **match: str) -> Draft:
 
 def _in(networks: Iterable[tuple[str, int]]) -> Draft:
     ranges = [{"address_prefix": address, "prefix_len": wrap_value(bits)} for address, bits in networks]
-    fields = {"cidr_ranges": ranges, "stat_prefix": questions.STATS}
+    fields = {"cidr_ranges": ranges, "stat_prefix": demand_requests.STATS}
     match = named_extension("ip", "envoy.extensions.matching.input_matchers.ip.v3.Ip", fields)
     return {"single_predicate": {"input": _ADDRESS, "custom_match": match}}
 

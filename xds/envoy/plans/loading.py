@@ -6,7 +6,7 @@ import zlib
 from typing import NamedTuple
 
 from mesh.records.loading import Caller, Place
-from xds import questions
+from xds import demand_requests
 from xds.engine import Context, Query
 from xds.envoy.resources import on_demand
 from xds.envoy.resources.backends import Item, Profile
@@ -14,21 +14,29 @@ from xds.model.inputs.client import Client, Stage
 from xds.model.inputs.dataplanes import DataplaneFacts
 from xds.model.inputs.kubernetes import Reach
 from xds.model.inputs.names import NOTHING, Asking
-from xds.model.loading import Memory, addresses_of, memory_of, on_demand_caller, places_at
+from xds.model.loading import (
+    LearnedDestinations,
+    addresses_of,
+    learned_destinations_of,
+    on_demand_caller,
+    places_at,
+)
 from xds.model.transparent_proxy import Holding
 from xds.types import CLUSTER, LISTENER
 
 
-class Wish(NamedTuple):
-    """What a plan tells its source about a proxy that is to load its destinations on demand.
+class DesiredMode(NamedTuple):
+    """States that a proxy is configured to load destinations on demand.
 
-    is_observed: the memory of the workload includes what its proxies report. asked: for each answered question, the
-    destinations at its address.
+    Attributes:
+        caller: The workload whose learned destinations the proxy shares.
+        is_observed: Whether traffic reports have contributed to those learned destinations.
+        asked: The answered on-demand requests, each with a destination at its address.
     """
 
     caller: Caller
     is_observed: bool
-    asked: tuple[tuple[questions.Question, Place], ...] = ()
+    asked: tuple[tuple[demand_requests.OnDemandRequest, Place], ...] = ()
 
 
 class Loaded(NamedTuple):
@@ -38,7 +46,7 @@ class Loaded(NamedTuple):
     its listeners for redirected traffic and for its runner.
     """
 
-    wish: Wish | None = None
+    desired_mode: DesiredMode | None = None
     stage: Stage = Stage.ALL
     items: tuple[Item, ...] = ()
     group: Query | None = None
@@ -57,31 +65,31 @@ def loaded_of(ctx: Context, facts: DataplaneFacts, client: Client, profile: Prof
     if facts.transparent is None or reach == NOTHING or not client.can_ask:
         return Loaded()
     caller = on_demand_caller(ctx, facts.mesh, facts.name)
-    memory = Memory() if caller is None else memory_of(ctx, caller)
+    learned = LearnedDestinations() if caller is None else learned_destinations_of(ctx, caller)
     demand, mesh, zone = client.demand, profile.mesh, profile.zone
     if demand.stage == Stage.ALL:
-        return Loaded(caller and Wish(caller, memory.is_observed))
+        return Loaded(caller and DesiredMode(caller, learned.is_observed))
     scope = (profile, reach, facts.transparent.ipv6)
     socket = client.socket(f"on-demand-{zlib.crc32(f'{mesh}.{facts.name}'.encode()):08x}")
     items = [Item(LISTENER, on_demand.WAY_BACK, on_demand.way_back.query(socket))]
     asked = []
-    for question in demand.addresses:
-        places = places_at(ctx, mesh, zone, question.subject)
+    for request in demand.addresses:
+        places = places_at(ctx, mesh, zone, request.subject)
         listeners = {place: on_demand.listeners_of(ctx, *scope, place) for place in places}
         if names := tuple(name for each in listeners.values() for name in each):
-            asked += [(question, place) for place in places if listeners[place]]
+            asked += [(request, place) for place in places if listeners[place]]
             items.append(
-                Item(CLUSTER, question.cluster, on_demand.answer.query(question.cluster, socket, names))
+                Item(CLUSTER, request.cluster, on_demand.answer.query(request.cluster, socket, names))
             )
-    wish = caller and Wish(caller, memory.is_observed, tuple(asked))
+    desired_mode = caller and DesiredMode(caller, learned.is_observed, tuple(asked))
     holding = Holding(mesh, zone, reach, demand.lists_all)
     if demand.stage == Stage.HOLDING or caller is None:
-        return Loaded(wish, demand.stage, tuple(items), None, holding)
-    items.append(Item(CLUSTER, questions.MARKER, on_demand.marker.query()))
-    loaded = tuple(sorted(memory.places.union(place for _, place in asked)))
+        return Loaded(desired_mode, demand.stage, tuple(items), None, holding)
+    items.append(Item(CLUSTER, demand_requests.MARKER, on_demand.marker.query()))
+    loaded = tuple(sorted(learned.places.union(place for _, place in asked)))
     asking = None
     if client.asks_for_names and demand.names is not None:
         addresses = tuple(each for place in loaded for each in addresses_of(ctx, mesh, zone, place))
         asking = Asking(addresses, demand.names)
     group = on_demand.loaded_destinations.query(*scope, loaded)
-    return Loaded(wish, demand.stage, tuple(items), group, holding, asking)
+    return Loaded(desired_mode, demand.stage, tuple(items), group, holding, asking)

@@ -20,7 +20,7 @@ from xds.envoy.observability import admin, metrics, otel_pipes, probes, telemetr
 from xds.envoy.observability.mesh_metrics import mesh_metric_items
 from xds.envoy.plans.identities import identities, identity_items
 from xds.envoy.plans.inbounds import inbound_items
-from xds.envoy.plans.loading import Wish, loaded_of
+from xds.envoy.plans.loading import DesiredMode, loaded_of
 from xds.envoy.plans.outbounds import outbound_groups, profile_of, reach_of
 from xds.envoy.plans.patched import patch_of, patched_group, patched_items
 from xds.envoy.plans.proxy_policies import ProxyPolicies, proxy_policies
@@ -51,13 +51,13 @@ from xds.types import CLUSTER, LISTENER, SECRET
 
 
 class ProxyPlan(NamedTuple):
-    """items: the proxy's own resources. groups: derivations of the resources that it shares. wish: None unless it is to
-    load its destinations on demand."""
+    """items: the proxy's own resources. groups: derivations of the resources that it shares.
+    desired_mode: None unless it is to load its destinations on demand."""
 
     items: tuple[Item, ...]
     groups: tuple[Query, ...]
     identities: tuple[Identity, ...] = ()
-    wish: Wish | None = None
+    desired_mode: DesiredMode | None = None
 
 
 class _Outline(NamedTuple):
@@ -134,7 +134,7 @@ def _outline(ctx: Context, mesh: str, name: str, client: Client) -> _Outline | N
             binds=client.binds_outbounds,
         )
     )
-    plan = ProxyPlan(tuple(items), groups, identities(facts, client, security, spiffe), loaded.wish)
+    plan = ProxyPlan(tuple(items), groups, identities(facts, client, security, spiffe), loaded.desired_mode)
     return _Outline(plan, inbounds, sets.endpoints[: len(inbounds)], patch_of(policies.proxy))
 
 

@@ -8,7 +8,7 @@ from typing import Any, cast
 
 from xds.engine import Query
 from xds.envoy.plans.sidecar import ProxyPlan
-from xds.envoy.proxies.demand import Asker
+from xds.envoy.proxies.demand import SubscriptionState
 from xds.envoy.proxies.resource_layers import Layer, snapshot_of
 from xds.model.identity.provider import Identity, IdentityHandle
 from xds.model.inputs.client import Client, Demand
@@ -21,8 +21,8 @@ class ConnectedProxy:
     def __init__(self, plan: Query) -> None:
         self.identity = plan  # as `query`, without the client's `demand`
         self.query = plan
-        self.asker: Asker | None = None
-        self.wakes_at = math.inf  # of the timer for its asker
+        self.subscription: SubscriptionState | None = None
+        self.wakes_at = math.inf  # of the timer for its subscription state
         self.is_awaited = False  # the snapshot is that of an earlier Envoy, which had asked for other things
         self.plan: ProxyPlan | None = None
         self.watched: Query | None = (

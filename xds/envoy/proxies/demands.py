@@ -1,4 +1,4 @@
-"""Connects the Asker of each proxy (demand.py) to the clock, to its plan, and to the memory of its workload."""
+"""Connect each proxy's subscription state (demand.py) to the clock, its plan, and its learned destinations."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from dataclasses import dataclass, field
 
 from mesh.records.loading import Caller, Place
 from xds.config_source import NodeInfo
-from xds.envoy.limits import QUESTIONS_MAX, WAKE_S_MAX
-from xds.envoy.plans.loading import Wish
+from xds.demand_requests import OnDemandRequest
+from xds.envoy.limits import ON_DEMAND_REQUESTS_MAX, WAKE_S_MAX
+from xds.envoy.plans.loading import DesiredMode
 from xds.envoy.proxies.connected_proxy import ConnectedProxy
-from xds.envoy.proxies.demand import Asker, Pace
+from xds.envoy.proxies.demand import LoadingTimes, Origin, SubscriptionState
 from xds.model.inputs.client import Demand, Stage
-from xds.questions import Question
 
 
 @dataclass(frozen=True)
@@ -24,50 +24,60 @@ class Demands:
     Attributes:
         now: Returns Unix seconds.
         after: Calls a function after some seconds.
-        remember: Is told of the destinations that a proxy has asked for and may reach, with the times of its questions.
+        remember: Is told of the destinations that a proxy has asked for and may reach, with the times of its requests.
     """
 
-    pace: Pace = field(default_factory=Pace)
+    times: LoadingTimes = field(default_factory=LoadingTimes)
     now: Callable[[], float] = time.time
     after: Callable[[float, Callable[[], None]], object] = lambda delay_s, call: None
     remember: Callable[[Caller, Mapping[Place, float]], object] = lambda caller, places: None
 
-    def begin(self, proxy: ConnectedProxy, node: NodeInfo, *, is_wished: bool) -> Demand:
-        """Take over from what the first stream of an Envoy presents. is_wished: what its plan will probably say."""
-        is_wished = is_wished and len(node.questions) <= QUESTIONS_MAX
+    def begin(self, proxy: ConnectedProxy, node: NodeInfo, *, wants_on_demand: bool) -> Demand:
+        """Rebuild a proxy's subscription state from the resources that its first stream presents.
+
+        Args:
+            wants_on_demand: Whether the proxy is expected to be configured for on-demand loading.
+        """
+        wants_on_demand = wants_on_demand and len(node.on_demand_requests) <= ON_DEMAND_REQUESTS_MAX
         if not node.resumed or node.is_on_demand is None:
-            stage = Stage.ON_DEMAND if is_wished else Stage.ALL
+            stage = Stage.ON_DEMAND if wants_on_demand else Stage.ALL
         elif node.is_on_demand:
             stage = Stage.ON_DEMAND
         else:
-            stage = Stage.HOLDING if is_wished else Stage.ALL
-        proxy.asker = Asker(stage, self.pace, self.now(), is_new=not node.resumed)
-        self.ask(proxy, node.questions, earlier=True)
-        return proxy.asker.demand()
+            stage = Stage.HOLDING if wants_on_demand else Stage.ALL
+        proxy.subscription = SubscriptionState(stage, self.times, self.now(), is_new=not node.resumed)
+        self.ask(proxy, node.on_demand_requests, origin=Origin.EARLIER_STREAMS)
+        return proxy.subscription.demand()
 
     def ask(
         self,
         proxy: ConnectedProxy,
-        questions: Sequence[Question],
+        requests: Sequence[OnDemandRequest],
         known: Container[str] = (),
         *,
-        earlier: bool = False,
+        origin: Origin = Origin.CURRENT_STREAM,
     ) -> None:
-        """Record the questions of a proxy. known: the addresses of destinations."""
-        if proxy.asker is not None:
-            proxy.asker.ask(questions, self.now(), known, earlier=earlier)
+        """Record the on-demand requests of a proxy. known: the addresses of destinations."""
+        if proxy.subscription is not None:
+            proxy.subscription.record(requests, self.now(), known, origin=origin)
 
-    def follow(self, proxy: ConnectedProxy, wish: Wish | None, again: Callable[[], None]) -> Demand:
+    def follow(
+        self, proxy: ConnectedProxy, desired_mode: DesiredMode | None, again: Callable[[], None]
+    ) -> Demand:
         """Return what a proxy's plan must be derived for now. again: is called when time may have changed that."""
-        asker, now = proxy.asker, self.now()
-        assert asker is not None
-        if wish is not None:
-            asked = {place: asker.asked[each] for each, place in wish.asked if each in asker.asked}
+        subscription, now = proxy.subscription, self.now()
+        assert subscription is not None
+        if desired_mode is not None:
+            asked = {
+                place: subscription.active[request]
+                for request, place in desired_mode.asked
+                if request in subscription.active
+            }
             if asked:
-                self.remember(wish.caller, asked)
-        at = asker.advance(wish, now)
-        demand = asker.demand()
-        if demand != proxy.demand and not asker.is_new and (wait_s := asker.spend(now)):
+                self.remember(desired_mode.caller, asked)
+        at = subscription.advance(desired_mode, now)
+        demand = subscription.demand()
+        if demand != proxy.demand and not subscription.is_new and (wait_s := subscription.throttle(now)):
             at, demand = now + wait_s, proxy.demand
         if math.isfinite(at) and min(at, now + WAKE_S_MAX) < proxy.wakes_at:
             proxy.wakes_at = at = min(at, now + WAKE_S_MAX)
@@ -87,18 +97,20 @@ class Assumed:
 
     demand: Demand | None = None
 
-    def begin(self, proxy: ConnectedProxy, node: NodeInfo, *, is_wished: bool) -> Demand:
-        return self.demand or Demand(Stage.HOLDING if is_wished else Stage.ALL)
+    def begin(self, proxy: ConnectedProxy, node: NodeInfo, *, wants_on_demand: bool) -> Demand:
+        return self.demand or Demand(Stage.HOLDING if wants_on_demand else Stage.ALL)
 
     def ask(
         self,
         proxy: ConnectedProxy,
-        questions: Sequence[Question],
+        requests: Sequence[OnDemandRequest],
         known: Container[str] = (),
         *,
-        earlier: bool = False,
+        origin: Origin = Origin.CURRENT_STREAM,
     ) -> None:
         return
 
-    def follow(self, proxy: ConnectedProxy, wish: Wish | None, again: Callable[[], None]) -> Demand:
-        return self.demand or Demand(Stage.ALL if wish is None else Stage.HOLDING)
+    def follow(
+        self, proxy: ConnectedProxy, desired_mode: DesiredMode | None, again: Callable[[], None]
+    ) -> Demand:
+        return self.demand or Demand(Stage.ALL if desired_mode is None else Stage.HOLDING)

@@ -26,6 +26,7 @@ from typing import Any
 from mesh.reader import Reader
 from mesh.records.loading import is_on_demand
 from xds.config_source import NodeInfo, OnChange, StreamRefused
+from xds.demand_requests import OnDemandRequest
 from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.derivation import Key
 from xds.engine.pending_views import Changes
@@ -36,6 +37,7 @@ from xds.envoy.limits import PROXIES_MAX
 from xds.envoy.plans.fallback import current_permissions, with_permissions
 from xds.envoy.plans.sidecar import ProxyPlan, sidecar_plan
 from xds.envoy.proxies.connected_proxy import ConnectedProxy
+from xds.envoy.proxies.demand import Origin
 from xds.envoy.proxies.demands import Assumed, Demands
 from xds.envoy.proxies.derived_layers import DerivedLayers
 from xds.envoy.proxies.node_metadata import client_of
@@ -47,7 +49,6 @@ from xds.envoy.proxies.scheduler import Later, Scheduler, Work
 from xds.model.identity.provider import IdentityProvider, NoIdentities
 from xds.model.inputs.client import Client, Demand
 from xds.model.loading import directory
-from xds.questions import Question
 from xds.types import SECRET, Delta, Snapshot
 
 log = logging.getLogger(__name__)
@@ -66,10 +67,10 @@ class ProxyStream:
         """All resources that the proxy should have now; None while its Dataplane is unknown to this worker."""
         return None if self.proxy.is_awaited else self.proxy.snapshot
 
-    def ask(self, questions: Sequence[Question]) -> None:
+    def ask(self, requests: Sequence[OnDemandRequest]) -> None:
         """Add the destinations that the proxy asks for."""
         if self.open:
-            self._source.ask(self.proxy, questions)
+            self._source.ask(self.proxy, requests)
 
     def pending_secrets(self) -> Collection[str]:
         """Return the names of the secrets that are being issued."""
@@ -176,7 +177,7 @@ class DerivedConfigSource:
                 self._layers.pending.pop(proxy, None)
             self._scheduler.schedule()
         elif proxy.streams:
-            self.ask(proxy, node.questions, earlier=True)
+            self.ask(proxy, node.on_demand_requests, origin=Origin.EARLIER_STREAMS)
         else:
             self._reconnect(proxy, self._first_demand(proxy, node, client))
         self._lingering.pop(proxy, None)
@@ -234,26 +235,32 @@ class DerivedConfigSource:
     def _first_demand(self, proxy: ConnectedProxy, node: NodeInfo, client: Client) -> Demand:
         view = self.engine.view
         dataplane = view.get(*key_of(proxy.identity)) if proxy.identity.derivation is sidecar_plan else None
-        is_wished = client.can_ask and dataplane is not None and is_on_demand(view, dataplane)
-        return self._demands.begin(proxy, node, is_wished=is_wished)
+        wants_on_demand = client.can_ask and dataplane is not None and is_on_demand(view, dataplane)
+        return self._demands.begin(proxy, node, wants_on_demand=wants_on_demand)
 
     def _reconnect(self, proxy: ConnectedProxy, demand: Demand) -> None:
         """Serve a proxy that has lingered. Its Envoy may be another one, or have been at another replica."""
         if demand != proxy.demand:
             proxy.is_awaited = True
             self._set_demand(proxy, demand)
-        elif proxy.plan is not None and proxy.asker is not None and not proxy.is_awaited:
-            proxy.asker.is_new = False
+        elif proxy.plan is not None and proxy.subscription is not None and not proxy.is_awaited:
+            proxy.subscription.is_new = False
             self._follow_demand(proxy)
         self._scheduler.schedule()
 
-    def ask(self, proxy: ConnectedProxy, questions: Sequence[Question], *, earlier: bool = False) -> None:
-        """Answer the questions of a proxy. Those that arrive while its plan is derived share the next one."""
+    def ask(
+        self,
+        proxy: ConnectedProxy,
+        requests: Sequence[OnDemandRequest],
+        *,
+        origin: Origin = Origin.CURRENT_STREAM,
+    ) -> None:
+        """Answer the on-demand requests of a proxy. Those that arrive while its plan is derived share the next one."""
         known: Collection[str] = ()
-        if proxy.asker is not None and proxy.asker.may_be_scanning(len(questions)):
+        if proxy.subscription is not None and proxy.subscription.may_be_scanning(len(requests)):
             with suppress(DerivationFailed):
                 known = self.engine.get(directory, key_of(proxy.identity)[1], self._zone).places
-        self._demands.ask(proxy, questions, known, earlier=earlier)
+        self._demands.ask(proxy, requests, known, origin=origin)
         self._wake(proxy)
 
     def _wake(self, proxy: ConnectedProxy) -> None:
@@ -263,7 +270,9 @@ class DerivedConfigSource:
 
     def _follow_demand(self, proxy: ConnectedProxy) -> None:
         if proxy.plan is not None and not self._scheduler.has_priority(proxy.query):
-            self._set_demand(proxy, self._demands.follow(proxy, proxy.plan.wish, partial(self._wake, proxy)))
+            self._set_demand(
+                proxy, self._demands.follow(proxy, proxy.plan.desired_mode, partial(self._wake, proxy))
+            )
 
     def _set_demand(self, proxy: ConnectedProxy, demand: Demand) -> bool:
         """Queue the plan for a demand, unless the proxy has that one. Returns whether it did."""
@@ -280,9 +289,11 @@ class DerivedConfigSource:
 
     def _begins_otherwise(self, proxy: ConnectedProxy, plan: ProxyPlan | None) -> bool:
         """Queue another first plan for a new Envoy, if this one was derived for the wrong way of loading."""
-        if plan is None or proxy.asker is None or not proxy.asker.is_new:
+        if plan is None or proxy.subscription is None or not proxy.subscription.is_new:
             return False
-        return self._set_demand(proxy, self._demands.follow(proxy, plan.wish, partial(self._wake, proxy)))
+        return self._set_demand(
+            proxy, self._demands.follow(proxy, plan.desired_mode, partial(self._wake, proxy))
+        )
 
     # --- inspection ------------------------------------------------------------------------------
 
@@ -400,8 +411,8 @@ class DerivedConfigSource:
         if proxy.is_awaited:
             proxy.is_awaited = False
             self._layers.pending.setdefault(proxy, [])
-        if proxy.asker is not None and proxy.plan is not None:
-            proxy.asker.is_new = False
+        if proxy.subscription is not None and proxy.plan is not None:
+            proxy.subscription.is_new = False
         self._follow_demand(proxy)
 
     def _dequeue(self, query: Query) -> None:

@@ -25,13 +25,13 @@ def relearn(engine: Engine, demands: Demands, proxy: ConnectedProxy, listeners: 
     group = next(
         (query for query in map(unpatched, proxy.groups) if query.derivation is loaded_destinations), None
     )
-    if group is None or proxy.plan is None or proxy.plan.wish is None or proxy.snapshot is None:
+    if group is None or proxy.plan is None or proxy.plan.desired_mode is None or proxy.snapshot is None:
         return frozenset()
     profile, reach, ipv6, planned = cast(tuple[Any, ...], group.args)
     if unplanned := [name for name in listeners if name not in proxy.snapshot[LISTENER]]:
         known = engine.get(_places_by_listener, profile.mesh, profile.zone)
         if lost := {place for name in unplanned for place in known.get(_without_port(name), ())}:
-            demands.remember(proxy.plan.wish.caller, dict.fromkeys(lost, demands.now()))
+            demands.remember(proxy.plan.desired_mode.caller, dict.fromkeys(lost, demands.now()))
     unloaded: set[str] = set()
     for place in planned:
         items = engine.get(place_items, profile, reach, ipv6, place)

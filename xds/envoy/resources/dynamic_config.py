@@ -17,7 +17,7 @@ from mesh.formats import regexes
 from mesh.formats.durations import canonical
 from mesh.kinds.observability import meshmetric
 from mesh.resource import K8S_NAMESPACE, WORKLOAD, ZONE
-from xds import questions
+from xds import demand_requests
 from xds.encode import encode, version_of, with_version
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, duration_ns, named_extension, serialized, wrap_value
@@ -38,7 +38,7 @@ _NOT_IN_LABELS = re.compile(r"[^a-zA-Z0-9_]")
 _REFRESH = "1m0s"
 _ON_DEMAND = "envoy.extensions.filters.http.on_demand.v3.OnDemand"
 _VERSION_MARK = "^"
-_QUESTION = "x-question"
+_NAME_REQUEST_HEADER = "x-question"
 _LABELS_OF_NAMES = {"kuma_workload": WORKLOAD, "k8s_kuma_io_namespace": K8S_NAMESPACE, "kuma_io_zone": ZONE}
 
 
@@ -84,7 +84,7 @@ def dynamic_listener(ctx: Context, value: Dynamic) -> Encoded:
     if value.opa:
         serve_document(manager["typed_config"])
     if value.names is not None and value.asking is not None:
-        _add_questions(manager["typed_config"])
+        _add_name_request_route(manager["typed_config"])
     draft: Draft = {
         "name": value.name,
         "address": {"pipe": {"path": value.socket}},
@@ -114,14 +114,17 @@ def has_same_settings(before: str, after: str, *, loads_more: bool) -> bool:
     )
 
 
-def _add_questions(manager: Draft) -> None:
+def _add_name_request_route(manager: Draft) -> None:
     """Let the runner ask for a name: Envoy subscribes to the cluster in a header. The answer is a new `/dns`."""
     source = {"odcds": {"source": holding.SOURCE, "timeout": duration_ns(1_000_000)}}
     hcm.insert_http_filter(manager, named_extension("envoy.filters.http.on_demand", _ON_DEMAND, source))
-    is_question = {"name": _QUESTION, "string_match": {"prefix": f"{questions.PREFIX}{questions.NAME}:"}}
+    is_name_request = {
+        "name": _NAME_REQUEST_HEADER,
+        "string_match": {"prefix": f"{demand_requests.PREFIX}{demand_requests.NAME}:"},
+    }
     route = {
-        "match": {"path": "/dns/question", "headers": [is_question]},
-        "route": {"cluster_header": _QUESTION},
+        "match": {"path": "/dns/question", "headers": [is_name_request]},
+        "route": {"cluster_header": _NAME_REQUEST_HEADER},
     }
     manager["route_config"]["virtual_hosts"][0]["routes"].append(route)
 

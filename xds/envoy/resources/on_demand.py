@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 from mesh.records.loading import Place
 from mesh.resource import SERVICE_TAG
-from xds import questions
+from xds import demand_requests
 from xds.encode import encode
 from xds.engine import Context, Query, derivation
 from xds.envoy.draft import Draft, Fields, named_extension, serialized, wrap_value
@@ -82,14 +82,14 @@ def way_back(ctx: Context, socket: str) -> Encoded:
 
 @derivation
 def answer(ctx: Context, name: str, socket: str, listeners: tuple[str, ...]) -> Encoded:
-    """Return the cluster that answers a question. listeners: those that its connections need."""
+    """Return the cluster that answers an on-demand request. listeners: those that its connections need."""
     plain = named_extension("envoy.transport_sockets.raw_buffer", f"{_SOCKETS}.raw_buffer.v3.RawBuffer")
     limits = dict.fromkeys(("max_connections", "max_pending_requests"), wrap_value(cluster.UNLIMITED))
     draft: Draft = cluster.static(name, socket, 0) | {
-        "alt_stat_name": questions.STATS,  # all share one set of statistics
+        "alt_stat_name": demand_requests.STATS,  # all share one set of statistics
         "circuit_breakers": {"thresholds": [limits]},
         "metadata": {
-            "filter_metadata": {questions.LISTENERS_METADATA: Fields(dict.fromkeys(listeners, True))}
+            "filter_metadata": {demand_requests.LISTENERS_METADATA: Fields(dict.fromkeys(listeners, True))}
         },
         "transport_socket": named_extension(
             "envoy.transport_sockets.upstream_proxy_protocol",
@@ -102,6 +102,6 @@ def answer(ctx: Context, name: str, socket: str, listeners: tuple[str, ...]) -> 
 
 @derivation
 def marker(ctx: Context) -> Encoded:
-    """Return the cluster `questions.MARKER`."""
-    draft = cluster.nowhere(questions.STATS) | {"name": questions.MARKER}
-    return encode(CLUSTER, questions.MARKER, serialized(cluster.CLUSTER, draft))
+    """Return the cluster `demand_requests.MARKER`."""
+    draft = cluster.nowhere(demand_requests.STATS) | {"name": demand_requests.MARKER}
+    return encode(CLUSTER, demand_requests.MARKER, serialized(cluster.CLUSTER, draft))

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from mesh.proxies.types import PROBE_FEATURE
 from mesh.records.loading import DELTA_FEATURE
-from xds.questions import Question
+from xds.demand_requests import OnDemandRequest
 
 # Unix sockets have paths of at most 107 bytes; Kuma cuts what comes before ".sock" here.
 SOCKET_STEM_CHARS_MAX = 98
@@ -42,7 +42,7 @@ class Demand(NamedTuple):
     """What a proxy has asked for. lists_all: it only asks for listed addresses. names: None if it needs all."""
 
     stage: Stage = Stage.ALL
-    addresses: tuple[Question, ...] = ()
+    addresses: tuple[OnDemandRequest, ...] = ()
     lists_all: bool = False
     names: tuple[str, ...] | None = ()
 

@@ -17,13 +17,13 @@ from cp.observability.traffic.edges import PASSTHROUGH, UNROUTED, Source, Target
 from cp.observability.traffic.failures import CALLER, DESTINATION, ZONE_PROXY, Failure, Reason
 from cp.observability.traffic.names import inbound_at, version_of
 from mesh.resource import Resource
-from xds import questions
+from xds import demand_requests
 from xds.envoy.messages import traffic_stats as sides
 from xds.types import STAT_SCOPE
 
 _NAME = re.compile(rf"{STAT_SCOPE}\.(\w+)\.k\.(.*)", re.DOTALL)
 _FIELDS = 6
-_HOLDING_CHAINS = (questions.RANGE, questions.LISTED)
+_HOLDING_CHAINS = (demand_requests.RANGE, demand_requests.LISTED)
 _ADDRESS = re.compile(r"[\w.-]{1,253}(:\d{1,5})?|\[[0-9a-f:.]{2,45}\]:\d{1,5}|[0-9a-f:.]{2,45}", re.ASCII)
 _IDENTITY = re.compile(r"spiffe://[!-~]{1,300}")
 _VERSION = re.compile(r"\w[\w.:/+-]{0,62}", re.ASCII)

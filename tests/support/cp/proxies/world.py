@@ -62,7 +62,7 @@ class EmptyHandle:
     def snapshot(self) -> Snapshot:
         return MappingProxyType({})
 
-    def ask(self, questions: object) -> None:
+    def ask(self, requests: object) -> None:
         return
 
     def pending_secrets(self) -> tuple[str, ...]:

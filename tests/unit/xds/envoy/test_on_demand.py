@@ -1,4 +1,4 @@
-"""Destinations on demand, from questions on a stream to the log and back."""
+"""Destinations on demand, from on-demand requests on a stream to the log and back."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from cp.proxies.loading.memory import DESTINATIONS_MAX
+from cp.proxies.loading.learned_destinations import DESTINATIONS_MAX
 from cp.proxies.loading.orphans import CONTROLLER as ORPHANS
 from cp.proxies.loading.orphans import outdated
 from mesh.records import CLUSTER_IP
@@ -15,7 +15,7 @@ from tests.support.xds.envoy.worlds import dataplane, policy, resource
 from tests.support.xds.on_demand import (
     DAY_S,
     FEATURES,
-    PACE,
+    LOADING_TIMES,
     Envoy,
     Plane,
     address_of,
@@ -23,12 +23,12 @@ from tests.support.xds.on_demand import (
     service,
     settings,
 )
+from xds.demand_requests import LISTED, MARKER, NAME, PREFIX
 from xds.envoy import limits
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.envoy.resources.on_demand import WAY_BACK
 from xds.model.inputs.vips import service_vips
 from xds.proto import msg_of_url, parse
-from xds.questions import LISTED, MARKER, NAME, PREFIX
 from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE
 
 A, B, C = map(address_of, (1, 2, 3))
@@ -108,7 +108,7 @@ def test_a_proxy_whose_dataplane_arrives_after_it_is_never_sent_everything() -> 
     assert not any("msvc" in name for _, name in envoy.log)
 
 
-def test_neither_questions_nor_the_memory_reach_beyond_reachable_backends() -> None:
+def test_neither_requests_nor_learned_destinations_reach_beyond_reachable_backends() -> None:
     refs = {"refs": [{"kind": "MeshService", "name": "s1"}]}
     plane = Plane(10, caller(reachableBackends=refs), caller("web-2"))
     envoy = Envoy(plane)
@@ -167,7 +167,7 @@ def test_a_runner_gets_the_names_that_it_uses_and_those_outside_the_domains_of_t
 # --- memory ----------------------------------------------------------------------------------------
 
 
-def test_instances_of_a_workload_share_a_memory_that_outlasts_the_control_plane() -> None:
+def test_instances_of_a_workload_share_learned_destinations_that_outlast_the_control_plane() -> None:
     stranger = caller("other-1", "other") | {"labels": {"kuma.io/workload": "web"}}
     plane = Plane(10, caller("web-2"), stranger)
     Envoy(plane).ask(A)
@@ -178,7 +178,7 @@ def test_instances_of_a_workload_share_a_memory_that_outlasts_the_control_plane(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("restarts", [True, False])
-def test_without_a_quorum_questions_are_answered_and_a_new_stream_takes_nothing_away(restarts: bool) -> None:
+def test_without_a_quorum_requests_are_answered_and_a_new_stream_takes_nothing_away(restarts: bool) -> None:
     plane = Plane(40)
     plane.has_quorum = False
     envoy = Envoy(plane)
@@ -244,16 +244,16 @@ def test_a_running_proxy_loses_listeners_after_its_calls_are_known_and_clusters_
     plane = Plane(10, settings("All"))
     envoy = Envoy(plane)
     plane.write(settings())
-    plane.wait(10.5 * PACE.switch_s)
+    plane.wait(10.5 * LOADING_TIMES.switch_s)
     assert envoy.loaded == EVERYTHING
     assert envoy.mentions(PASSTHROUGH, PREFIX)
     plane.report(1)
-    plane.wait(PACE.switch_s - 1)
+    plane.wait(LOADING_TIMES.switch_s - 1)
     plane.report(2)
     assert envoy.loaded == EVERYTHING
     plane.wait(1)
     assert (envoy.loaded, len(envoy.has[ENDPOINT])) == ({A, B}, 10)
-    plane.wait(PACE.switch_s)
+    plane.wait(LOADING_TIMES.switch_s)
     assert (envoy.loaded, len(envoy.has[ENDPOINT])) == ({A, B}, 2)
     envoy.check()
 
@@ -276,7 +276,7 @@ def test_switching_off_keeps_the_holding_chains_for_a_step_and_then_leaves_no_tr
     plane.write(settings("All"))
     assert (envoy.loaded, envoy.answered) == (EVERYTHING, {A})
     assert envoy.mentions(PASSTHROUGH, PREFIX)
-    plane.wait(PACE.switch_s)
+    plane.wait(LOADING_TIMES.switch_s)
     assert envoy.has == Envoy(Plane(10, settings("All"))).has
 
 
@@ -329,14 +329,14 @@ def test_a_proxy_that_asks_without_end_gets_everything_and_then_costs_nothing() 
 
 
 @pytest.mark.slow
-def test_a_proxy_stops_asking_before_a_new_stream_would_be_refused_for_its_questions() -> None:
+def test_a_proxy_stops_asking_before_a_new_stream_would_be_refused_for_its_requests() -> None:
     plane = Plane()
     envoy = Envoy(plane)
-    envoy.subscribe(*(f"{PREFIX}listed:{minute:012}:{A}" for minute in range(limits.QUESTIONS_MAX)))
-    plane.wait(PACE.switch_s)
+    envoy.subscribe(*(f"{PREFIX}listed:{minute:012}:{A}" for minute in range(limits.ON_DEMAND_REQUESTS_MAX)))
+    plane.wait(LOADING_TIMES.switch_s)
     assert envoy.loaded == {A}
     envoy.ask(A, kind=LISTED)
-    plane.wait(PACE.switch_s)
+    plane.wait(LOADING_TIMES.switch_s)
     for _ in ("this replica", "the next one"):
         assert envoy.loaded == EVERYTHING
         assert not envoy.mentions(PASSTHROUGH, PREFIX)
@@ -364,7 +364,7 @@ def test_a_proxy_that_keeps_asking_waits_for_its_plans_and_gets_the_last_one() -
     assert (envoy.answered, plane.writes) == ({A, B}, 2)
 
 
-def test_the_memory_of_a_workload_is_deleted_only_long_after_its_last_dataplane() -> None:
+def test_the_record_of_a_workload_is_deleted_only_long_after_its_last_dataplane() -> None:
     plane = Plane()
     Envoy(plane).ask(A)
     written_ms = 1000 * plane.now
@@ -373,7 +373,7 @@ def test_the_memory_of_a_workload_is_deleted_only_long_after_its_last_dataplane(
     assert (len(outdated(plane.view, written_ms)), len(outdated(plane.view, written_ms + 1))) == (0, 1)
 
 
-def test_the_memories_of_a_deleted_mesh_are_deleted_at_once() -> None:
+def test_the_learned_destinations_of_a_deleted_mesh_are_deleted_at_once() -> None:
     plane = Plane()
     Envoy(plane).ask(A)
     key, watch = ResourceKey("Mesh", "", "default"), ORPHANS.watches["Mesh"]
@@ -384,7 +384,7 @@ def test_the_memories_of_a_deleted_mesh_are_deleted_at_once() -> None:
 
 
 @pytest.mark.slow
-def test_a_full_memory_keeps_what_it_has_and_is_not_written_again() -> None:
+def test_a_full_record_keeps_what_it_has_and_is_not_written_again() -> None:
     plane = Plane(DESTINATIONS_MAX + 50)
     plane.report(DESTINATIONS_MAX + 49)
     for start in range(100):

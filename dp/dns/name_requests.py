@@ -1,6 +1,6 @@
 """Asks the control plane for names of the mesh that the table lacks, if destinations are loaded on demand (ADR 120).
 
-The question goes through Envoy, on its stream. The answer is a new table, which lists the name as asked for.
+The request goes through Envoy, on its stream. The answer is a new table, which lists the name as asked for.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ UNANSWERED_MAX: Final = 1024
 _NAME: Final = re.compile(r"[a-z0-9_.-]{1,253}")
 
 
-class Questions:
+class NameRequests:
     """socket: where Envoy serves the table. table: returns the present one. receive: takes a new document."""
 
     def __init__(self, socket: str, table: Callable[[], Table], receive: Callable[[bytes], None]) -> None:

@@ -1,8 +1,8 @@
 """Writes what workloads call into the log, so that every replica preloads it for their proxies (ADR 119).
 
-A worker learns of calls from the questions of the proxies that it serves, and from the reports of traffic that it
-receives. Neither waits for the log. Only destinations that exist are noted, each workload has a limit, and a call of a
-destination that is remembered already is written a few times in a period, whatever proxies send.
+A worker learns of calls from the on-demand requests of the proxies that it serves, and from the reports of traffic that
+it receives. Neither waits for the log. Only destinations that exist are noted, each workload has a limit, and a call of
+a destination that is remembered already is written a few times in a period, whatever proxies send.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from mesh.records.values import Called
 from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 
-# Destinations in the memory of one workload: a record of some 20 kB. Its proxies ask for the others after each start.
+# The learned destinations of one workload: a record of some 20 kB. Its proxies ask for the others after each start.
 DESTINATIONS_MAX = 500
-# The questions of a proxy that starts share a write.
+# The requests of a proxy that starts share a write.
 GATHER_S = 0.25
 # In parts of the time after which a destination is unloaded: a call renews an entry that is older than the first, but
 # only that long after the last write.
@@ -40,7 +40,7 @@ class _Notes:
     is_observed: bool = False
 
 
-class Memories:
+class DestinationLearner:
     """The notes of one worker. unload_s: after how long without a call a destination is forgotten. now: Unix seconds.
 
     on_noted: is called with a workload that has new notes.
@@ -72,7 +72,7 @@ class Memories:
         return min(self._unload_s * RENEW_AFTER, LISTEN_S_MAX)
 
     def reconcile(self, caller: Caller, view: View, loop_s: float) -> Result:
-        """Return the write that the memory of a workload lacks. The notes are kept until it lacks none."""
+        """Return the write that updates a workload's learned destinations. Notes are kept until they are stored."""
         notes, now = self.notes.get(caller), self._now()
         if notes is None:
             return None
@@ -109,7 +109,7 @@ def _is_overdue(
 def merged(
     known: Mapping[Place, int], calls: Mapping[Place, int], now: float, unload_s: float, *, may_unload: bool
 ) -> dict[Place, int]:
-    """Return a memory with new calls. A full one takes no others, so that a scan cannot displace what is in use."""
+    """Add calls to the learned destinations. A full list takes no more, so a scan cannot displace those in use."""
     places = dict(known)
     for place, at in calls.items():
         if place in places and at - places[place] >= unload_s * RENEW_AFTER:
@@ -123,10 +123,10 @@ def merged(
     return places
 
 
-def _state(context: Context) -> Memories:
-    memories, loop = context.get(Memories), asyncio.get_running_loop()
-    memories.on_noted = lambda caller: context.enqueue(caller, loop.time() + GATHER_S)
-    return memories
+def _state(context: Context) -> DestinationLearner:
+    learner, loop = context.get(DestinationLearner), asyncio.get_running_loop()
+    learner.on_noted = lambda caller: context.enqueue(caller, loop.time() + GATHER_S)
+    return learner
 
 
 CONTROLLER = Controller(
@@ -134,6 +134,6 @@ CONTROLLER = Controller(
     mode="zone",
     runs_on=Placement.EVERY_WORKER,
     state=_state,
-    resync=lambda memories, view: list(memories.notes),
-    reconcile=Memories.reconcile,
+    resync=lambda learner, view: list(learner.notes),
+    reconcile=DestinationLearner.reconcile,
 )

@@ -1,12 +1,12 @@
 """How a proxy asks for a destination that it has not loaded (ADR 118).
 
-It subscribes to a cluster whose name is the question:
+It subscribes to a cluster whose name is the request:
 
     on-demand/range:202601311200:241.0.0.7     an address in the range of virtual addresses
     on-demand/listed:202601311200:10.96.0.7    an address that its listener lists
     on-demand/name:web.svc.mesh.local          a host name, for its runner
 
-Envoy never asks for a name twice, and presents all of them on each new stream. So a question for an address contains
+Envoy never asks for a name twice, and presents all of them on each new stream. So a request for an address contains
 the minute in which it was asked (UTC), and a destination that was unloaded can be asked for again. No tag has a
 slash, so no service can pose as an answer or as the marker.
 """
@@ -24,14 +24,14 @@ STATS = "system_on_demand"
 MARKER = f"{STATS}/marker"
 """A cluster that a proxy has while it lacks listeners of the mesh, so that every replica knows that on a new stream."""
 LISTENERS_METADATA = "io.raftmesh.on_demand"
-"""In the cluster that answers a question: its keys are the listeners that must serve before the cluster is sent."""
+"""In the cluster that answers a request: its keys are the listeners that must serve before the cluster is sent."""
 
-_QUESTION = re.compile(
+_REQUEST = re.compile(
     rf"{PREFIX}(?:({RANGE}|{LISTED}):([0-9]{{12}}):([0-9a-f.:]{{2,45}})|{NAME}:([a-z0-9_.-]{{1,253}}))"
 )
 
 
-class Question(NamedTuple):
+class OnDemandRequest(NamedTuple):
     """subject: an IP address or a host name. minute: by the proxy's clock; "" for a host name."""
 
     kind: str
@@ -52,9 +52,9 @@ class Question(NamedTuple):
             return 0.0
 
 
-def question_in(cluster: str) -> Question | None:
-    """Return the question in the name of a cluster; None if it is malformed, or no question."""
-    match = _QUESTION.fullmatch(cluster)
+def parse_on_demand_request(cluster: str) -> OnDemandRequest | None:
+    """Return the request in the name of a cluster; None if it is malformed, or no request."""
+    match = _REQUEST.fullmatch(cluster)
     if match is None:
         return None
-    return Question(match[1], match[2], match[3]) if match[1] else Question(NAME, "", match[4])
+    return OnDemandRequest(match[1], match[2], match[3]) if match[1] else OnDemandRequest(NAME, "", match[4])
