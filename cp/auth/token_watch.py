@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any
 
+from cp.auth.revocations import ISSUERS
 from cp.auth.tokens import SKEW_S, Keys, of_dataplanes, read_revocations, unverified_claims
 from cp.limits import CLOCK_CHECK_S, TOKENS_AT_ONCE
 from cp.runtime.view.live import LiveView
@@ -27,7 +28,7 @@ from raftstore.types import Commit
 _TICK_S = 0.001
 # The year 33658. Later times, infinity and not-a-number are no times to wait for.
 UNIX_S_MAX = 1e12
-_REVOKED_BY = ("jti", "iat", "Name", "Zone")
+_REVOKED_BY = ("jti", "iat", "Name", "Zone", ISSUERS)
 
 
 @dataclass(frozen=True, slots=True, eq=False)

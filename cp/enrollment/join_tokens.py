@@ -17,10 +17,10 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from cp.auth.issued.records import issuers_of, record_of
+from cp.auth.issued.records import is_key_removed, issuers_of, record_of, unrevoked, with_signing_key
 from cp.auth.proxy_binding import check_new, check_own, services_of
 from cp.auth.renewal import RENEWED
-from cp.auth.revocations import KEPT_S
+from cp.auth.revocations import ISSUERS, KEPT_S, issuers_in
 from cp.auth.tokens import (
     SKEW_S,
     InvalidToken,
@@ -101,6 +101,8 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
     """
     mesh, name = dataplane.mesh, dataplane.name
     own, join = verify_join_token(reader, mesh, token, now_s)
+    if issuers := issuers_in(own):
+        join = msgspec.structs.replace(join, claims=join.claims | {ISSUERS: issuers})
     if join.zone != zone:
         raise CannotEnroll(f"the join token is for zone {join.zone!r}; generate one in zone {zone!r}")
     keys, digest = of_dataplanes(mesh), _digest(secret)
@@ -130,8 +132,10 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
     )
     claims = _claims(join, name, holder, now_s)
     used = JoinTokenUses(own["exp"], uses.count + 1, join.uses, mesh, join.name_prefix, own.get("iat", 0))
+    issued = signed_with_newest(reader, keys, claims)
+    token_record = record_of(claims, issuers_of(reader, own["jti"]), own["jti"])
     records = (
-        ISSUED_TOKEN.resource(record_of(claims, issuers_of(reader, own["jti"]), own["jti"]), holder.id),
+        ISSUED_TOKEN.resource(with_signing_key(reader, token_record, issued), holder.id),
         JOINED_NAME.resource(holder, name_digest),
         JOIN_TOKEN_USES.resource(used, own["jti"]),
     )
@@ -142,7 +146,20 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
         preconditions=tuple(require_unchanged(reader, key) for key in unchanged),
         cause=f"{name} joins mesh {mesh}: use {uses.count + 1} of {join.uses} of the join token {own['jti']}",
     )
-    return Enrollment(signed_with_newest(reader, keys, claims), txn)
+    return Enrollment(issued, txn)
+
+
+def join_tokens_for(reader: Reader, mesh: str, name: str, now_s: float) -> Iterator[str]:
+    """Yield the IDs of the valid join tokens with uses left that the machine of this name may have."""
+    tokens = (token for token in ISSUED_TOKEN.values(reader) if (token.type, token.mesh) == ("join", mesh))
+    for token in unrevoked(reader, tokens):
+        if token.expires_s < now_s or is_key_removed(reader, token):
+            continue
+        join = msgspec.convert(token.claims["Join"], Join)
+        uses = JOIN_TOKEN_USES.get(reader, token.id)
+        has_uses_left = uses is None or uses.count < join.uses
+        if has_uses_left and f"{name}-".startswith(join.name_prefix):
+            yield token.id
 
 
 def expired_records(reader: Reader, now_s: float) -> Iterator[Resource]:

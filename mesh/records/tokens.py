@@ -20,6 +20,8 @@ class IssuedToken(msgspec.Struct, frozen=True, omit_defaults=True):
         renewed_from_s: The expiry of the token that was last renewed, which identifies it among the renewals.
         renewed_by: The client of that renewal.
         renewed_twice_s: When a second copy was last renewed.
+        key_id: The ID of the key that signed the last recorded renewal.
+        key_digest: A hash of that public key, because another key can take its ID; "" if it is unknown.
     """
 
     id: str
@@ -35,6 +37,13 @@ class IssuedToken(msgspec.Struct, frozen=True, omit_defaults=True):
     renewed_from_s: int = 0
     renewed_by: str = ""
     renewed_twice_s: int = 0
+    key_id: str = ""
+    key_digest: str = ""
+
+    @property
+    def is_issued_here(self) -> bool:
+        """Whether this cluster recorded its issue, and not only a renewal."""
+        return bool(self.issuers or self.issued_with)
 
     @property
     def is_renewable(self) -> bool:

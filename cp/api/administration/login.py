@@ -20,7 +20,7 @@ from cp.api.issued_tokens.recording import record_login
 from cp.api.requests.quota import Quota
 from cp.api.routing import Json, route
 from cp.api.schemas import FLAG, NUMBER, TEXT, array, describe_json, obj
-from cp.auth.issued.records import record_of
+from cp.auth.issued.records import record_of, with_signing_key
 from cp.auth.login.identity import LoginRefused
 from cp.auth.login.provider import Pending, Provider, ProviderFailed
 from cp.auth.rights import Right
@@ -121,7 +121,7 @@ async def finish_login(request: web.Request, context: Context) -> web.Response:
     claims = user_claims(user.name, user.groups) | {"iss": LOGIN}
     valid_s = context.config.api_server.authn.oidc.token_lifetime
     token = await issued_token(context, USER, claims, valid_s)
-    record = record_of(unverified_claims(token))
+    record = with_signing_key(context.live.view, record_of(unverified_claims(token)), token)
     await record_login(request, context, record)
     audit.record("sign-in", user=user.name, credential=record.id, address=request.remote, method="oidc")
     return json_response(

@@ -21,6 +21,7 @@ from cp.auth.access import access_denied
 from cp.auth.revocations import ID, Revocations
 from cp.auth.rights import Right, Scope
 from cp.auth.tokens import of_proxies
+from cp.enrollment.join_tokens import join_tokens_for
 from cp.enrollment.readmission import TOKENS_MAX, WINDOW_S_MAX, expired_tokens, readmission_record
 from cp.http_errors import Problem, bad_request
 from cp.limits import INDEX_WAIT_S
@@ -123,7 +124,11 @@ async def revoke_instance(request: web.Request, context: Context, mesh: str) -> 
         return known.with_id(token.id) if _is_own(token, instance) else known
 
     await change_mesh_list(request, context, mesh, added_to, f"revoke the instance {instance.name[:200]}")
-    warnings = [*_token_warnings(token, instance), *enforcement_warnings(view, mesh, dataplane)]
+    warnings = [
+        *_token_warnings(token, instance),
+        *_join_token_warnings(context, view, instance),
+        *enforcement_warnings(view, mesh, dataplane),
+    ]
     if context.config.mode == "global":
         warnings.append("zones that run Kuma or an earlier release do not refuse revoked instances")
     return {"instance": _document(entry), "warnings": warnings}
@@ -276,6 +281,17 @@ def _token_warnings(token: Credential, instance: Instance) -> Iterator[str]:
         )
     else:
         yield "no token of this instance is on record; if it has one, revoke that too"
+
+
+def _join_token_warnings(context: Context, view: View, instance: Instance) -> Iterator[str]:
+    if instance.pod_uid:
+        return
+    consequence = "the machine can enroll again under another name"
+    if context.config.mode == "global":
+        # Only the zone has the records of its join tokens.
+        yield f"with a join token, {consequence}; see `raftmesh get tokens` in zone {instance.zone}"
+    for token_id in join_tokens_for(view, instance.mesh, instance.name, context.live.clock.now()):
+        yield f"if it has the join token {token_id}, {consequence}; run `raftmesh revoke token --id {token_id}`"
 
 
 def enforcement_warnings(view: View, mesh: str, dataplane: Resource | None) -> Iterator[str]:

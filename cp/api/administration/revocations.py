@@ -20,7 +20,7 @@ from cp.api.routing import Json, route
 from cp.api.schemas import FLAG, TEXT, array, obj, one_of
 from cp.auth.issued.records import keys_of, usable_tokens_of
 from cp.auth.ready_roles import MESH_OWNER, PREFIX
-from cp.auth.revocations import ID, Revocations
+from cp.auth.revocations import ID, Revocations, qualified_issuer
 from cp.auth.rights import Right, Scope
 from cp.auth.tokens import (
     LOCAL_REVOCATIONS,
@@ -52,6 +52,8 @@ TITLE = "Could not revoke"
 LIST_BYTES_MAX = 500_000
 # Every user can log out, and must not be able to fill the list.
 LOGOUTS_MAX = 2_000
+# Stands for the list that applies to all types of tokens in this cluster.
+_ALL_TYPES = replace(USER, revocations=LOCAL_REVOCATIONS.name)
 
 
 class _Request(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="camel"):
@@ -154,6 +156,7 @@ async def _revoke_issued(request: web.Request, context: Context, issuer: str) ->
     Their holders may issue further tokens until they are revoked, so this repeats until none is left.
     """
     revoked: list[str] = []
+    unwritten = await _revoke_unrecorded(request, context, issuer)
     for _ in range(WRITE_RACES_MAX):
         if not await context.live.wait_for(
             await context.store.read_index(timeout_s=INDEX_WAIT_S), INDEX_WAIT_S
@@ -165,6 +168,8 @@ async def _revoke_issued(request: web.Request, context: Context, issuer: str) ->
             # A deleted mesh has neither signing keys nor a list.
             if not token.mesh or MESH.get(view, "", token.mesh) is not None:
                 ids_by_keys.setdefault(keys_of(token), set()).add(token.id)
+        if not ids_by_keys and unwritten:
+            raise _still_valid(issuer, unwritten)
         if not ids_by_keys:
             return revoked
         # The owner of a mesh can fill its list, which must not save the tokens of other lists.
@@ -178,9 +183,32 @@ async def _revoke_issued(request: web.Request, context: Context, issuer: str) ->
             else:
                 revoked += sorted(ids_by_keys[keys])
         if failures:
-            reasons = "; ".join(problem.detail for problem in failures)
-            raise Problem(failures[0].status, TITLE, f'some tokens of "{issuer}" are still valid: {reasons}')
+            raise _still_valid(issuer, failures)
     raise Problem(409, TITLE, f'"{issuer}" keeps issuing tokens; revoke that user by name')
+
+
+async def _revoke_unrecorded(request: web.Request, context: Context, issuer: str) -> list[Problem]:
+    """Revoke a user's tokens by their claim, in case a restore has lost their records. Returns the failed writes."""
+    # The tokens of the last seconds have records. Leaving them out lets the user's next token be valid at once.
+    until_s = int(context.live.clock.now()) - SKEW_S - 1
+    entry = qualified_issuer(context.config.mode, issuer)
+    change = partial(Revocations.with_issuer, issuer=entry, until_s=until_s)
+    token_types = [_ALL_TYPES]
+    if context.config.mode == "global":
+        # Zones verify proxy tokens, and receive only these lists.
+        token_types += [ZONE, *(of_dataplanes(mesh.name) for mesh in MESH.list(context.live.view))]
+    failures = []
+    for keys in token_types:
+        try:
+            await _change(request, context, keys, change, f"revoke the issuer {issuer[:200]}")
+        except Problem as problem:
+            failures.append(problem)
+    return failures
+
+
+def _still_valid(issuer: str, failures: list[Problem]) -> Problem:
+    reasons = "; ".join(problem.detail for problem in failures)
+    return Problem(failures[0].status, TITLE, f'some tokens of "{issuer}" may still be valid: {reasons}')
 
 
 def _warnings(request: web.Request, context: Context, asked: _Request, keys: Keys) -> list[str]:

@@ -12,15 +12,16 @@ import orjson
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.issued_tokens.recording import TITLE, default_lifetime_s, record_issue
+from cp.api.issued_tokens.recording import TITLE, default_lifetime_s, issuers_claim, record_issue
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import synced_view
 from cp.api.routing import Json, route
 from cp.api.schemas import DURATION, FLAG, TEXT, array, describe_media, obj, one_of
-from cp.auth.issued.records import record_of
+from cp.auth.issued.records import record_of, with_signing_key
 from cp.auth.proxy_binding import bound_claims, grants, services_of
 from cp.auth.proxy_claims import GATEWAY, IN_ZONE
 from cp.auth.ready_roles import group_errors
+from cp.auth.revocations import ISSUERS
 from cp.auth.rights import Right, Scope
 from cp.auth.tokens import (
     CLAIMS_BYTES_MAX,
@@ -230,8 +231,9 @@ async def who_am_i(request: web.Request, context: Context) -> Json:
 async def _token_response(
     request: web.Request, context: Context, keys: Keys, claims: dict[str, Any], valid_s: float
 ) -> web.Response:
-    token = await issued_token(context, keys, claims, valid_s)
-    await record_issue(request, context, record_of(unverified_claims(token)))
+    token = await issued_token(context, keys, claims | {ISSUERS: issuers_claim(request, context)}, valid_s)
+    record = with_signing_key(context.live.view, record_of(unverified_claims(token)), token)
+    await record_issue(request, context, record)
     return web.Response(text=token, content_type="text/plain")
 
 

@@ -12,16 +12,21 @@ from cp.api.requests.scope import mesh_in_scope
 from cp.api.resources.lists import next_page, page_of
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, PAGES, READ, TEXT, array, obj, one_of, page, query
-from cp.auth.issued.records import keys_of, unrevoked
+from cp.auth.issued.records import is_key_removed, keys_of, unrevoked
 from cp.auth.rights import Right, Scope
 from mesh.documents.codec import rfc3339
+from mesh.reader import Reader
 from mesh.records import ISSUED_TOKEN
 from mesh.records.tokens import IssuedToken
 from mesh.registry import KINDS
 
 _TOKEN = obj(
     dict.fromkeys(("id", "type", "mesh", "name", "issuedWith", "renewedBy"), TEXT)
-    | {"status": one_of("active", "expired", "revoked"), "issuers": array(TEXT), "claims": ANYTHING},
+    | {
+        "status": one_of("active", "expired", "revoked", "key-removed"),
+        "issuers": array(TEXT),
+        "claims": ANYTHING,
+    },
     dict.fromkeys(("issueTime", "expiryTime", "renewalTime", "secondRenewalTime"), TEXT),
 )
 
@@ -49,14 +54,18 @@ async def list_tokens(request: web.Request, context: Context) -> Json:
     tokens.sort(key=lambda token: token.issued_s)
     shown = tokens[offset : offset + size]
     now_s = context.live.clock.now()
-    statuses = {
-        token.id: "active" if now_s < token.expires_s else "expired" for token in unrevoked(view, shown)
-    }
+    statuses = {token.id: _unrevoked_status(view, token, now_s) for token in unrevoked(view, shown)}
     return {
         "total": len(tokens),
         "items": [_document(token, statuses.get(token.id, "revoked")) for token in shown],
         "next": next_page(request, context, offset + size, len(tokens)),
     }
+
+
+def _unrevoked_status(reader: Reader, token: IssuedToken, now_s: float) -> str:
+    if now_s >= token.expires_s:
+        return "expired"
+    return "key-removed" if is_key_removed(reader, token) else "active"
 
 
 def _is_selected(request: web.Request, token: IssuedToken) -> bool:

@@ -13,6 +13,7 @@ from cp.api.context import Context
 from cp.api.requests.auth import token_id_of, token_of, user_of, verify_again
 from cp.auth.issued.limits import check_delegation, check_limits, has_limits
 from cp.auth.issued.records import audit_token, issuers_of
+from cp.auth.revocations import issuers_in, qualified_issuer
 from cp.auth.tokens import TEN_YEARS_S, USER, unverified_claims
 from cp.auth.users import User
 from cp.http_errors import Problem
@@ -42,6 +43,15 @@ def default_lifetime_s(context: Context, user: User, usual_s: float = TEN_YEARS_
     )
 
 
+def issuers_claim(request: web.Request, context: Context) -> list[str]:
+    """Return the claim `Issuers` of a token that the request's user issues."""
+    # The user's own token has lost its record after a restore, and lacks the claim if an earlier release issued it.
+    users = (user_of(request, context).name, *issuers_of(context.live.view, token_id_of(request)))
+    recorded = [qualified_issuer(context.config.mode, user) for user in users]
+    inherited = issuers_in(unverified_claims(token_of(request) or ""))
+    return list(dict.fromkeys(recorded + inherited))
+
+
 async def record_issue(request: web.Request, context: Context, token: IssuedToken) -> None:
     """Record a token that the request's user issues. Raises Problem, and StoreError without a quorum."""
     user = user_of(request, context)
@@ -54,7 +64,7 @@ async def record_issue(request: web.Request, context: Context, token: IssuedToke
             token = replace(token, issuers=issuers, issued_with=credential)
             _check_limits(request, context, token)
             # This view may lack the user's revocation, or the record with the issuers of the user's token.
-            unchanged = (USER.revocation_lists[0], ISSUED_TOKEN.key(credential))
+            unchanged = (*USER.revocation_lists, ISSUED_TOKEN.key(credential))
             preconditions = tuple(require_unchanged(view, key) for key in unchanged)
             if await _submit(context, token, preconditions, WRITE_TIMEOUT_S):
                 audit_token(

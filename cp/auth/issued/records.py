@@ -2,12 +2,25 @@
 
 from __future__ import annotations
 
+import contextlib
+import hashlib
 from collections.abc import Iterable, Iterator, Mapping
 from functools import cache, partial
 from typing import Any
 
-from cp.auth.revocations import KEPT_S, name_in
-from cp.auth.tokens import USER, ZONE, Keys, of_dataplanes, read_revocations
+from msgspec.structs import replace
+
+from cp.auth.revocations import ISSUERS, KEPT_S, issuers_in, name_in
+from cp.auth.tokens import (
+    USER,
+    ZONE,
+    Keys,
+    claims_if_signed,
+    key_id,
+    of_dataplanes,
+    public_pem,
+    read_revocations,
+)
 from cp.runtime import audit
 from mesh.documents.codec import rfc3339
 from mesh.reader import Reader
@@ -16,7 +29,7 @@ from mesh.records.tokens import IssuedToken
 
 # The first claim that a token has decides.
 _TYPE_BY_CLAIM = {"Join": "join", "Groups": "user", "Mesh": "dataplane"}
-_KEPT_CLAIMS = ("Groups", "Tags", "Type", "Workload", "Binding", "InZone", "Scope", "Join", "iss")
+_KEPT_CLAIMS = ("Groups", "Tags", "Type", "Workload", "Binding", "InZone", "Scope", "Join", "iss", ISSUERS)
 # The last second of the year 9999, after which a time cannot be printed.
 _LATEST_S = 253_402_300_799
 
@@ -35,6 +48,28 @@ def record_of(claims: Mapping[str, Any], issuers: tuple[str, ...] = (), issued_w
         issuers=issuers,
         issued_with=issued_with,
     )
+
+
+def with_signing_key(reader: Reader, record: IssuedToken, token: str) -> IssuedToken:
+    """Return a record with the key that signed its token."""
+    kid = key_id(token)
+    for pem in keys_of(record).verifying(reader, kid):
+        if claims_if_signed(token, [pem]):
+            return replace(record, key_id=kid, key_digest=_key_digest(pem))
+    return record
+
+
+def is_key_removed(reader: Reader, token: IssuedToken) -> bool:
+    """Return whether a token's signing key is known to have been deleted or overwritten."""
+    digests = map(_key_digest, keys_of(token).verifying(reader, token.key_id))
+    return bool(token.key_digest) and token.key_digest not in digests
+
+
+def _key_digest(pem: bytes) -> str:
+    # A secret can be overwritten with something that is no key.
+    with contextlib.suppress(ValueError):
+        return hashlib.sha256(public_pem(pem).encode()).hexdigest()[:16]
+    return ""
 
 
 def _seconds(claim: float) -> int:
@@ -60,13 +95,24 @@ def unrevoked(reader: Reader, tokens: Iterable[IssuedToken]) -> Iterator[IssuedT
     for token in tokens:
         # A replica is not the user of the same name.
         name = "" if token.type == "replica" else token.name
-        if not revocations_of(keys_of(token)).covers({"jti": token.id, "iat": token.issued_s, "Name": name}):
+        claims = {"jti": token.id, "iat": token.issued_s, "Name": name}
+        # A token whose issue was recorded must also be listed by ID, which is all that Kuma zones understand.
+        if not token.is_issued_here:
+            claims[ISSUERS] = issuers_in(token.claims)
+        if not revocations_of(keys_of(token)).covers(claims):
             yield token
+
+
+def descends_from(token: IssuedToken, user: str) -> bool:
+    """Return whether a user of this cluster issued a token, directly or through other tokens."""
+    # The claim knows the issuers whose records a restore has lost. In a token from elsewhere, it could be forged.
+    claimed = issuers_in(token.claims) if token.is_issued_here else []
+    return user in token.issuers or any(entry.partition("/")[2] == user for entry in claimed)
 
 
 def usable_tokens_of(reader: Reader, issuer: str, now_s: float) -> list[IssuedToken]:
     """Return the tokens that descend from a user, and that may still be valid."""
-    issued = (token for token in ISSUED_TOKEN.values(reader) if issuer in token.issuers)
+    issued = (token for token in ISSUED_TOKEN.values(reader) if descends_from(token, issuer))
     return [
         token for token in unrevoked(reader, issued) if token.is_renewable or now_s < token.expires_s + KEPT_S
     ]

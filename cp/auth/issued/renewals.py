@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from cp.auth.issued.records import audit_token, record_of, unrevoked
+from cp.auth.issued.records import audit_token, record_of, unrevoked, with_signing_key
 from cp.auth.renewal import RENEWED, lifetime_s
 from cp.auth.tokens import unverified_claims
 from cp.runtime.provenance import ACTOR, request_id
@@ -46,6 +46,7 @@ async def record_renewal(store: Store, live: LiveView, presented: str, renewed: 
                 token = after_renewal(known, from_s, claims, client[:CLIENT_CHARS_MAX])
                 if token == known:
                     return
+                token = with_signing_key(live.view, token, renewed)
                 write = put_of(ISSUED_TOKEN.resource(token, token_id))
                 precondition = require_unchanged(live.view, ISSUED_TOKEN.key(token_id))
                 outcome = await store.submit(

@@ -122,7 +122,9 @@ async def test_a_token_is_bound_to_a_file_also_offline(
     for flags, name in (((), "web-1"), (offline, "web-1"), (("--any-name",), "")):
         ran = await cli(*command, *flags, api=api)
         assert ran.status == 0, ran.err
-        assert {key: value for key, value in unverified_claims(ran.out).items() if key.istitle()} == {
+        claims = unverified_claims(ran.out)
+        claims.pop("Issuers", None)  # a token that is signed offline has none
+        assert {key: value for key, value in claims.items() if key.istitle()} == {
             "Name": name,
             "Mesh": "default",
             "Type": "dataplane",

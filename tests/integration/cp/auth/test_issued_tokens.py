@@ -9,9 +9,11 @@ from typing import Any
 import pytest
 
 from cp.auth import tokens
+from mesh.records import ISSUED_TOKEN
 from raftstore.errors import Unavailable
+from raftstore.types import Delete, Key, Txn
 from tests.support.cli.running import Cli, cli
-from tests.support.cp.auth.access import SETTINGS, audited, user
+from tests.support.cp.auth.access import SETTINGS, apply, audited, user
 from tests.support.cp.worker import Answer, Api, ApiFactory
 
 __all__ = ["cli"]
@@ -137,3 +139,45 @@ async def test_renewal_needs_no_record_and_no_quorum_and_a_copy_is_reported(api:
     await cli("revoke", "token", "--id", record["id"], api=api)
     assert "revoked, renewed twice" in (await cli("get", "tokens", "web-1", api=api)).out
     assert "renewed twice" not in (await api.get("/cluster/checks")).text
+
+
+async def test_revoking_an_issuer_ends_the_tokens_whose_records_were_lost(
+    api: Api, cli: Cli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    live = api.worker.live
+    with monkeypatch.context() as earlier:
+        earlier.setattr(type(live.clock), "now", lambda _: time.time() - 60)
+        eve = await user(api, "eve", ADMIN)
+        deputy = bearer(await issue(api, eve, "user", name="deputy", groups=[OWNER], validFor="1h"))
+        lost = await issue(api, deputy, "dataplane", **WEB)
+        join = await issue(api, deputy, "join", **WEB)
+        honest = await issue(api, await user(api, "ann", OWNER), "dataplane", **WEB)
+    deletions = tuple(Delete(Key(*record.key)) for record in ISSUED_TOKEN.all(live.view))
+    await live.wait_for((await api.store.submit(Txn(deletions))).index, 30)
+    later = await issue(api, deputy, "dataplane", **WEB)
+    machine = (await as_proxy(api, "enrollment", join, {"dataplane": DATAPLANE, "secret": "s" * 32})).text
+
+    await cli("revoke", "token", "--issued-by", "eve", api=api)
+    assert (await api.get("/meshes", headers=deputy)).status == 401
+    for token in (lost, later, machine):
+        assert (await as_proxy(api, "renewal", token)).text == "the token is revoked"
+    for token in (honest, await issue(api, eve, "dataplane", **WEB)):
+        assert (await as_proxy(api, "renewal", token)).status == 200
+
+
+async def test_a_token_is_not_active_after_its_key_was_replaced(api: Api, cli: Cli) -> None:
+    await issue(api, {}, "dataplane", name="web-1", **WEB)
+    assert "active" in (await cli("get", "tokens", "web-1", api=api)).out
+    await apply(api, tokens.key_document(tokens.of_dataplanes("default"), tokens.new_key()))
+    assert "key-removed" in (await cli("get", "tokens", "web-1", api=api)).out
+
+
+async def test_revoking_an_instance_warns_of_its_join_token(api: Api, cli: Cli) -> None:
+    async def warnings(name: str) -> str:
+        return (await cli("revoke", "dataplane", name, "--zone=default", api=api)).err
+
+    join_id = tokens.unverified_claims(await issue(api, {}, "join", **WEB))["jti"]
+    assert join_id in await warnings("web-1")
+    assert join_id not in await warnings("db-1")
+    await cli("revoke", "token", "--id", join_id, api=api)
+    assert join_id not in await warnings("web-1")

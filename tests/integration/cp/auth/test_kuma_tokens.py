@@ -53,6 +53,7 @@ def meaning(token: str) -> dict[str, Any]:
     """Header and claims, without those that are empty or have their default; of times and ids only the type."""
     claims = jwt.get_unverified_header(token) | unverified_claims(token)
     claims |= {name: type(claims[name]) for name in ("jti", "iat", "nbf", "exp")}
+    claims.pop("Issuers", None)  # Kuma ignores it
     claims["Tags"] = {tag: sorted(values) for tag, values in (claims.get("Tags") or {}).items()}
     return {name: value for name, value in claims.items() if value and (name, value) != ("Type", "dataplane")}
 
