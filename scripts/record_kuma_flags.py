@@ -15,7 +15,7 @@ import tempfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from raftmesh.cli.kuma.recorded import KUMA_DP, KUMACTL, LINES, PATH, SWITCH, VARIABLE
+from raftmesh.cli.kuma.recorded import KUMA_DP, KUMACTL, PATH, SWITCH, VARIABLE, VERSIONS
 
 Entry = tuple[str, str, str]  # name, short name, type
 Recording = dict[str, set[Entry]]
@@ -104,31 +104,31 @@ def _section(text: str, title: str) -> str:
 
 
 def as_text(recordings: Mapping[str, Recording]) -> str:
-    """Return the content of recorded.txt for the recording of each line of Kuma."""
+    """Return the content of recorded.txt for the recording of each Kuma version."""
 
-    def only(lines: list[str], of: list[str]) -> str:
-        return "" if lines == of else f" @{lines[0]}"
+    def only(versions: list[str], of: list[str]) -> str:
+        return "" if versions == of else f" @{versions[0]}"
 
     groups: dict[tuple[str, str], list[str]] = {}
     for command in sorted({command for recording in recordings.values() for command in recording}):
-        lines = [line for line in LINES if command in recordings[line]]
+        versions = [version for version in VERSIONS if command in recordings[version]]
         body = "".join(
             f"    {' '.join(filter(None, entry))}"
-            f"{only([line for line in lines if entry in recordings[line][command]], lines)}\n"
-            for entry in sorted({entry for line in lines for entry in recordings[line][command]})
+            f"{only([version for version in versions if entry in recordings[version][command]], versions)}\n"
+            for entry in sorted({entry for version in versions for entry in recordings[version][command]})
         )
         parent = command.rpartition(" ")[0]
-        groups.setdefault((parent, body), []).append(f"{command}{only(lines, list(LINES))}\n")
-    head = "# Written by scripts/record_kuma_flags.py. Do not edit. `@LINE`: only in that line of Kuma.\n"
+        groups.setdefault((parent, body), []).append(f"{command}{only(versions, list(VERSIONS))}\n")
+    head = "# Written by scripts/record_kuma_flags.py. Do not edit. `@VERSION`: only in that Kuma version.\n"
     return "\n".join([head, *("".join(commands) + body for (_, body), commands in groups.items())])
 
 
 def recorded_text(environ: Mapping[str, str]) -> str:
     """Return the content of recorded.txt for the binaries that the variables of BINARIES name."""
-    by_line: dict[str, Recording] = {line: {} for line in LINES}
-    for (program, line), variable in BINARIES.items():
-        by_line[line] |= record(program, environ[variable])
-    return as_text(by_line)
+    by_version: dict[str, Recording] = {version: {} for version in VERSIONS}
+    for (program, version), variable in BINARIES.items():
+        by_version[version] |= record(program, environ[variable])
+    return as_text(by_version)
 
 
 if __name__ == "__main__":

@@ -21,7 +21,7 @@ from mesh.registry import POLICY_KINDS
 from mesh.resource import Resource, is_binding
 
 ZONES_NAMED = 3
-# Those of both lines; the record of a link does not say which ones its zone has announced.
+# Those of both Kuma versions; the record of a link does not say which ones its zone has announced.
 _FEATURES = frozenset({HASH_SUFFIX, MULTI_ZONE_HOSTNAMES, OPTIONAL_TARGET_REF})
 
 

@@ -99,7 +99,7 @@ class FromGlobal:
         if copy.origin != "global" and kind.writable_on_zone:
             return Refused(copy.key, 'has no label "kuma.io/origin: global"')
         if isinstance(copy.spec, Mesh):
-            copy = replace(copy, spec=self._with_line(copy.spec, stored))
+            copy = replace(copy, spec=self._with_kuma_version(copy.spec, stored))
         if stored is None or (CLUSTER_ID.matches(copy.key) and stored.origin != "global"):
             return copy  # also instead of the identity that the zone had before it joined
         if not self.owns(stored) and kind.is_policy and is_binding(copy.labels):
@@ -121,16 +121,16 @@ class FromGlobal:
     def release(self, key: ResourceKey, reader: Reader) -> None:
         """See the module."""
 
-    def _with_line(self, mesh: Mesh, stored: Resource | None) -> Mesh:
-        """The mesh with the line that it has here; Kuma does not know that field.
+    def _with_kuma_version(self, mesh: Mesh, stored: Resource | None) -> Mesh:
+        """The mesh with the Kuma version that it has here; Kuma does not know that field.
 
         Kuma 3.0 has no settings in a Mesh. What the zone's mesh had before, such as mTLS, is kept: nobody changed it.
         """
         if mesh.compatibility is not None:
             return mesh
         if self.version < (3,):
-            line = stored.spec.compatibility if stored is not None else None
-            return msgspec.structs.replace(mesh, compatibility=line)
+            version = stored.spec.compatibility if stored is not None else None
+            return msgspec.structs.replace(mesh, compatibility=version)
         if stored is None:
             services = mesh.mesh_services or MeshServices(mode="Exclusive")
             return msgspec.structs.replace(mesh, compatibility="3.0", mesh_services=services)

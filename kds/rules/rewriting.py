@@ -165,7 +165,7 @@ def _service_3_0(service: MeshService | MeshMultiZoneService) -> MeshService | M
 
 
 def _external_service(service: MeshExternalService, abilities: Abilities) -> MeshExternalService | str:
-    """The service with its certificates and keys in the receiver's form: both lines have one that the other lacks."""
+    """The service with its certificates and keys in the receiver's form: Kuma 2.14 and 3.0 differ in it."""
     tls = service.tls
     verification = tls.verification if tls is not None else None
     if tls is None or verification is None:

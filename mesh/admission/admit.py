@@ -12,7 +12,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from mesh.admission import between_zones, kuma_lines, labels, removed_forms, sizes
+from mesh.admission import between_zones, kuma_versions, labels, removed_forms, sizes
 from mesh.admission.backend_settings import with_backend_settings
 from mesh.admission.effects import selecting_by_tags, without_effect
 from mesh.admission.inbound_state import states_without_effect, with_probed_states
@@ -89,18 +89,18 @@ def admit_document(
         errors += () if is_labelled else labels.check(decoded, control_plane)
     except BadRequest as refused:
         return AdmissionResult(resource=resource, previous=previous, refusal=refused.detail, step="request")
-    line = kuma_lines.line_of(resource, before, control_plane.compatibility)
-    if line == "3.0" and not own:
-        errors += kuma_lines.validation_errors(document, resource, previous)
+    version = kuma_versions.kuma_version_of(resource, before, control_plane.compatibility)
+    if version == "3.0" and not own:
+        errors += kuma_versions.validation_errors(document, resource, previous)
     elif not own and KINDS[resource.kind].is_policy and not KINDS[resource.kind].in_kumactl:
-        errors += kuma_lines.unknown(document)  # without a misspelled condition, it would allow more
+        errors += kuma_versions.unknown(document)  # without a misspelled condition, it would allow more
     errors += outbound_namespace_errors(document, decoded)
     step: Step = "document" if errors else "resource"
     if previous is not None and not errors and not is_labelled:
         errors = labels.immutability(previous.labels, resource.labels)
     if validation_errors := validate(resource, reader):
         # Perhaps only because a field is misspelled. In a mesh of Kuma 3.0, such fields are errors already.
-        errors = list(dict.fromkeys([*errors, *validation_errors, *kuma_lines.unknown(document)]))
+        errors = list(dict.fromkeys([*errors, *validation_errors, *kuma_versions.unknown(document)]))
     return AdmissionResult(
         resource=resource,
         previous=previous,
@@ -110,9 +110,9 @@ def admit_document(
         if errors or own
         else (
             *warnings(resource),
-            *kuma_lines.edit_warnings(resource, previous),
-            *kuma_lines.warnings(document, resource, line),
-            *(removed_forms.warnings(decoded) if line == "3.0" else ()),
+            *kuma_versions.edit_warnings(resource, previous),
+            *kuma_versions.warnings(document, resource, version),
+            *(removed_forms.warnings(decoded) if version == "3.0" else ()),
             *without_effect(resource),
             *KINDS[resource.kind].pattern_warnings(resource),
             *selecting_by_tags(resource, before),
@@ -139,9 +139,9 @@ def complete(resource: Resource, control_plane: ControlPlane, stored: Resource |
 
 
 def _with_line(mesh: Resource[Mesh], previous: Resource | None, control_plane: ControlPlane) -> Resource:
-    """The mesh with its line of Kuma. A document without one does not change it, because Kuma's clients drop it."""
-    line = control_plane.compatibility if previous is None else previous.spec.compatibility
-    return replace(mesh, spec=msgspec.structs.replace(mesh.spec, compatibility=line))
+    """The mesh with its Kuma version. A document without one does not change it, because Kuma's clients drop it."""
+    version = control_plane.compatibility if previous is None else previous.spec.compatibility
+    return replace(mesh, spec=msgspec.structs.replace(mesh.spec, compatibility=version))
 
 
 def _name_errors(resource: Resource, control_plane: ControlPlane) -> Iterator[FieldError]:

@@ -17,7 +17,7 @@ from typing import Any, Literal
 from mesh.documents.kubernetes import SYSTEM_NAMESPACE
 from mesh.errors import BadRequest, FieldError
 from mesh.formats.dns_names import NOT_A_1035_LABEL, is_1035_label, label_key_errors, label_value_errors
-from mesh.kinds.mesh import KumaLine
+from mesh.kinds.mesh import KumaVersion
 from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
 from mesh.registry import KINDS
 from mesh.resource import (
@@ -51,7 +51,7 @@ class ControlPlane:
 
     zone: name of the local zone, unused on Global. federated: the zone has a Global above it.
     origin_required: off for `multizone.zone.disableOriginLabelValidation`.
-    compatibility: the line of Kuma that new meshes get.
+    compatibility: the Kuma version that new meshes get.
     probes_services: off if `dpServer.hds.enabled` is false.
     system_namespace: on Kubernetes, that of the mesh's operators.
     """
@@ -60,7 +60,7 @@ class ControlPlane:
     zone: str = ""
     federated: bool = False
     origin_required: bool = True
-    compatibility: KumaLine = "2.14"
+    compatibility: KumaVersion = "2.14"
     probes_services: bool = True
     system_namespace: str = SYSTEM_NAMESPACE
 

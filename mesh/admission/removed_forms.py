@@ -1,6 +1,6 @@
-"""Forms of documents that Kuma 3.0 removed. Here they stay in effect, also in meshes of that line.
+"""Forms of documents that Kuma 3.0 removed. Here they stay in effect, also in meshes of that version.
 
-So a mesh can change its line first and its documents later. Each warning names a field that a Kuma 3.0 would refuse
+So a mesh can change its version first and its documents later. Each warning names a field that a Kuma 3.0 would refuse
 or ignore, for whoever shares the documents with one.
 """
 

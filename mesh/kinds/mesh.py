@@ -137,7 +137,7 @@ class MeshServices(Model):
     mode: MeshServicesMode = "Disabled"
 
 
-KumaLine = Literal["2.14", "3.0"]
+KumaVersion = Literal["2.14", "3.0"]
 
 
 class Mesh(Model):
@@ -149,7 +149,7 @@ class Mesh(Model):
     skipCreatingInitialPolicies: kinds of which a new mesh gets no default policy; `*` for all.
     """
 
-    compatibility: KumaLine | None = None
+    compatibility: KumaVersion | None = None
     mtls: Mtls | None = field(default=None, name="mtls")
     tracing: Tracing | None = None
     logging: Logging | None = None

@@ -377,7 +377,7 @@ _OLD_FROM = "'from' field is deprecated, use 'rules' instead"
 def warnings(resource: Resource, *, old_from: str = _OLD_FROM, old_targets: bool = True) -> Iterator[str]:
     """Warnings about old forms (kinds of targets, `from`, addresses of collectors), and about parts without effect.
 
-    old_from: the warning about `from`. old_targets: whether the older kinds of targets are deprecated for this policy.
+    old_from: the warning about `from`. old_targets: whether the legacy target kinds are deprecated for this policy.
     """
     spec = resource.spec
     ref: TargetRef | None = spec.target_ref

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from mesh.kinds.removed import removed_kind
 from raftmesh.cli.kuma import verdicts
-from raftmesh.cli.kuma.recorded import LINES, Command, Entry, commands, entries_of
+from raftmesh.cli.kuma.recorded import VERSIONS, Command, Entry, commands, entries_of
 from scripts.reference.markdown import table
 
 _INTRODUCTION = """\
@@ -29,9 +29,9 @@ def page() -> list[str]:
     paragraphs = [_INTRODUCTION]
     for (parent, text), members in sections.items():
         if len(members) == 1:
-            paragraphs += [f"## {members[0].name}{_only(members[0].lines)}", text]
+            paragraphs += [f"## {members[0].name}{_only(members[0].versions)}", text]
         else:
-            words = (f"`{each.name.rpartition(' ')[2]}`{_only(each.lines)}" for each in members)
+            words = (f"`{each.name.rpartition(' ')[2]}`{_only(each.versions)}" for each in members)
             paragraphs += [
                 f"## {members[0].name} and others",
                 f"Subcommands of `{parent}`: {', '.join(words)}.",
@@ -57,7 +57,7 @@ def _rows(command: Command, parent: str) -> Iterator[tuple[str, str, str]]:
 
 
 def _names(entry: Entry) -> str:
-    return ", ".join(f"`{name}`" for name in (entry.name, entry.short) if name) + _only(entry.lines)
+    return ", ".join(f"`{name}`" for name in (entry.name, entry.short) if name) + _only(entry.versions)
 
 
 def _result(verdict: verdicts.Verdict) -> str:
@@ -66,5 +66,5 @@ def _result(verdict: verdicts.Verdict) -> str:
     return f"{verdict.outcome}: {verdict.text}" if verdict.text else verdict.outcome
 
 
-def _only(lines: tuple[str, ...]) -> str:
-    return "" if lines == LINES else f" ({lines[0]})"
+def _only(versions: tuple[str, ...]) -> str:
+    return "" if versions == VERSIONS else f" ({versions[0]})"

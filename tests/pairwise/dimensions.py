@@ -108,7 +108,7 @@ class Proxy(StrEnum):
 
 
 class Line(StrEnum):
-    """The line of Kuma in whose forms the resources are written."""
+    """The Kuma version in whose forms the resources are written."""
 
     V2 = "2.14"
     V3 = "3.0"

@@ -183,7 +183,7 @@ class Site:
 
 
 def program(variable: str, line: Line) -> str:
-    """The path of a program of Kuma. variable: that of line 2.14. Raises KeyError."""
+    """The path of a program of Kuma. variable: that of version 2.14. Raises KeyError."""
     return os.environ[variable + ("_3" if line is Line.V3 else "")]
 
 

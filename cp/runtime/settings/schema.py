@@ -112,7 +112,7 @@ class MetricSettings(Section, frozen=True):
 
 
 class Defaults(Section, frozen=True):
-    """`compatibility`: the line of Kuma of new meshes. `restrict_outbound`: whether a transparent proxy without
+    """`compatibility`: the Kuma version of new meshes. `restrict_outbound`: whether a transparent proxy without
     `reachableBackends` reaches nothing; null: as in the line of its mesh (3.0: nothing, 2.14: everything).
     skip_mesh_creation: do not create the mesh `default`. mesh_services_mode: its `meshServices.mode` when it is
     created with `compatibility` 2.14; Kuma's is `Disabled`. skip_hostname_generators: do not create the default

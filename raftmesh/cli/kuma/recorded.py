@@ -12,7 +12,7 @@ from functools import cache
 from typing import NamedTuple
 
 PATH = os.path.join(os.path.dirname(__file__), "recorded.txt")
-LINES = ("2.14", "3.0")
+VERSIONS = ("2.14", "3.0")
 KUMACTL, KUMA_DP = "kumactl", "kuma-dp"
 SWITCH, PAIRS, VARIABLE = "bool", "stringToString", "variable"
 
@@ -21,20 +21,20 @@ class Entry(NamedTuple):
     """A flag or a variable.
 
     name: `--mesh` or `KUMA_DNS_ENABLED`. short: `-m`, or "". type: Go's type of a flag's value, or VARIABLE.
-    lines: the lines of Kuma that have it.
+    versions: the Kuma versions that have it.
     """
 
     name: str
     short: str
     type: str
-    lines: tuple[str, ...]
+    versions: tuple[str, ...]
 
 
 class Command(NamedTuple):
-    """name: such as `kumactl config view`. lines: the lines of Kuma that have it. entries: without inherited ones."""
+    """A command such as `kumactl config view`, with the Kuma versions that have it, and its own entries."""
 
     name: str
-    lines: tuple[str, ...]
+    versions: tuple[str, ...]
     entries: list[Entry]
 
 
@@ -54,12 +54,12 @@ def parse(text: str) -> dict[str, Command]:
             entries = []
             continue
         content, _, only = line.partition(" @")
-        lines = (only,) if only else LINES
+        versions = (only,) if only else VERSIONS
         if line.startswith(" "):
             name, *short, value_type = content.split()
-            entries.append(Entry(name, "".join(short), value_type, lines))
+            entries.append(Entry(name, "".join(short), value_type, versions))
         else:
-            parsed[content] = Command(content, lines, entries)
+            parsed[content] = Command(content, versions, entries)
     return parsed
 
 

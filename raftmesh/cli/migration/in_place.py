@@ -20,7 +20,7 @@ from mesh.resource import K8S_NAMESPACE, ResourceKey
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kept_settings import ALWAYS, kept_settings
 from raftmesh.cli.migration.kuma import Document, Inventory, at, take_inventory
-from raftmesh.cli.migration.older.mesh import TRANSLATED_FROM, Difference, format_names
+from raftmesh.cli.migration.legacy.mesh import TRANSLATED_FROM, Difference, format_names
 from raftmesh.cli.migration.reports import (
     INCOMPLETE,
     MigrateFlags,

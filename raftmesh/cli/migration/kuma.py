@@ -18,8 +18,8 @@ from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 from raftmesh.cli.common import served_kinds
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.migration.older.mesh import Difference
-from raftmesh.cli.migration.older.translation import translate
+from raftmesh.cli.migration.legacy.mesh import Difference
+from raftmesh.cli.migration.legacy.translation import translate
 from raftmesh.client.client import Client
 
 Document = dict[str, Any]
@@ -68,7 +68,7 @@ def take_inventory(
     also: whether a kind is wanted that users cannot write. translates: add what replaces policies of removed kinds.
     """
     inventory = _identified(client)
-    older: list[Document] = []
+    legacy: list[Document] = []
     for name, path, read_only in _served(client):
         inventory.kinds.add(name)
         report(f"reading {path} ({len(inventory.documents)} resources so far)")
@@ -87,17 +87,17 @@ def take_inventory(
             else:
                 raise CommandError(f"--address: cannot read the source: {error}") from None
             continue
-        (inventory.documents if name in KINDS else older).extend(dict(item) for item in items)
+        (inventory.documents if name in KINDS else legacy).extend(dict(item) for item in items)
     if translates:
         inventory.documents, inventory.translated, inventory.differences = translate(
-            inventory.documents, older
+            inventory.documents, legacy
         )
         if inventory.mode == "global":
             inventory.differences += [
-                _in_zones_of_kuma(each) for each in older if each["type"] == "ExternalService"
+                _in_zones_of_kuma(each) for each in legacy if each["type"] == "ExternalService"
             ]
     else:
-        counts = Counter(str(each["type"]) for each in older)
+        counts = Counter(str(each["type"]) for each in legacy)
         inventory.left |= {kind: (count, _not_translated(kind)) for kind, count in counts.items()}
     return inventory
 

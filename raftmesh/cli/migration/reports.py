@@ -15,7 +15,7 @@ from mesh.resource import ResourceKey
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kept_settings import what_they_allow
 from raftmesh.cli.migration.kuma import COMPUTED, Inventory
-from raftmesh.cli.migration.older.mesh import TRANSLATED_FROM, format_names
+from raftmesh.cli.migration.legacy.mesh import TRANSLATED_FROM, format_names
 from raftmesh.cli.migration.selection import Action, Item, Migration, Outcome, key_of
 from raftmesh.cli.output import confirm_write, pluralize, render
 from raftmesh.cli.parameters import FILE, PATH, flag

@@ -2,7 +2,7 @@
 
     10.0.0.1 raftmesh    10.0.0.2 the previous Global, and a stranger    10.1.0.5 the zone, on PostgreSQL
 
-KUMA_CP, KUMA_DP: paths of a kuma-cp and a kuma-dp of line 2.14. KUMA_CP_3: of a kuma-cp of line 3.0.
+KUMA_CP, KUMA_DP: paths of a kuma-cp and a kuma-dp of version 2.14. KUMA_CP_3: of a kuma-cp of version 3.0.
 """
 
 from __future__ import annotations

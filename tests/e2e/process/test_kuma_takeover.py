@@ -1,8 +1,8 @@
 """`raftmesh migrate kuma --global` with real control planes of Kuma: two zones move over, and back, one by one.
 
 In no zone anything is deleted, renamed or rewritten: the documents stay equal, including their modification times.
-KUMA_CP: path of a kuma-cp, of either line. (A zone of 3.0 under a Global of 2.14 would get some resources in another
-form, as Kuma sends it some that it cannot use.)
+KUMA_CP: path of a kuma-cp, of either Kuma version. (A zone of 3.0 under a Global of 2.14 would get some resources in
+another form, as Kuma sends it some that it cannot use.)
 """
 
 from __future__ import annotations

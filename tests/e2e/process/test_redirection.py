@@ -18,7 +18,7 @@ from aiohttp import web
 
 from dp.dns.message import NO_SUCH_NAME, A, question_of, record, response, wire
 from mesh.naming import NO_DESTINATION_INBOUND
-from raftmesh.cli.migration.older.translation import translate
+from raftmesh.cli.migration.legacy.translation import translate
 from raftmesh.demo.client import Api
 from raftmesh.demo.processes import Process, python
 from raftmesh.demo.scenario import until

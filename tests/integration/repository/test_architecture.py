@@ -173,7 +173,7 @@ def test_only_one_module_waits_for_the_first_of_several_jobs() -> None:
 
 
 def test_no_module_keeps_its_own_list_of_policies() -> None:
-    """Declare the fact in `PolicyKind`, and use `policies_with`. (The migration of older kinds names its results.)"""
+    """Declare the fact in `PolicyKind`, and use `policies_with`. (Migrating legacy policies names its results.)"""
 
     def names_in(node: ast.AST) -> set[object]:
         items = node.keys if isinstance(node, ast.Dict) else getattr(node, "elts", ())

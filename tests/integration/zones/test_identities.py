@@ -27,7 +27,7 @@ from tests.support.identity.harness import (
 from tests.support.policies.fixtures import show_logs
 from tests.support.policies.harness import DEADLINE_S, HOST, MESH, App, serving
 from tests.support.zones.harness import OWN, GlobalControlPlane, TwoZones, Zone
-from tests.support.zones.kuma_lines import start_proxies
+from tests.support.zones.kuma_versions import start_proxies
 from tests.support.zones.kuma_zone import KumaZone
 from tests.support.zones.record import Kuma
 from tests.support.zones.traffic import SETTINGS

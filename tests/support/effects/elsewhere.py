@@ -50,7 +50,7 @@ _SHOWN: dict[str, dict[str, str]] = {
         f"{_ON_DEMAND}test_switching_off_keeps_the_holding_chains_for_a_step_and_then_leaves_no_trace": (
             "networking.outbound.loading"
         ),
-        "tests/unit/xds/envoy/test_kuma_lines.py::test_services_by_tags_exist_unless_only_resources_are_services": (
+        "tests/unit/xds/envoy/test_kuma_versions.py::test_services_by_tags_exist_unless_only_resources_are_services": (
             "compatibility"
         ),
         f"{_MEMBERS}test_requirements": "constraints.dataplaneProxy.requirements[].tags",

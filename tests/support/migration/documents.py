@@ -1,4 +1,4 @@
-"""Two meshes with every older kind of Kuma 2.14, in the order in which they are written.
+"""Two meshes with every legacy kind of Kuma 2.14, in the order in which they are written.
 
 `old` has mTLS and TrafficRoutes, and none of the newer policies. `plain` is a mesh as Kuma creates it today.
 All addresses are HOST, which each run replaces with a loopback address of its own; so the ports can be fixed.

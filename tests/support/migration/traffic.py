@@ -1,4 +1,4 @@
-"""An application, five proxies in front of it, and what requests through them show of each older kind."""
+"""An application, five proxies in front of it, and what requests through them show of each legacy kind."""
 
 from __future__ import annotations
 

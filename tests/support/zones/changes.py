@@ -9,7 +9,7 @@ MTLS = {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}
 
 
 def timeout(name: str, seconds: int = 3, **labels: str) -> dict[str, Any]:
-    """A policy that both lines accept."""
+    """A policy that both Kuma versions accept."""
     entry = {"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": f"{seconds}s"}}
     spec = {"targetRef": {"kind": "Mesh"}, "to": [entry]}
     return {"type": "MeshTimeout", "mesh": "default", "name": name, "labels": labels, "spec": spec}

@@ -1,6 +1,6 @@
 """A zone of a real Kuma with real Envoys, started by kuma-dp, and a Global of a real Kuma.
 
-KUMA_CP, KUMA_DP: paths of both programs. KUMA_CP_3, KUMA_DP_3: those of Kuma 3.0, for tests with both lines.
+KUMA_CP, KUMA_DP: paths of both programs. KUMA_CP_3, KUMA_DP_3: those of Kuma 3.0, for tests with both Kuma versions.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Control planes of Kuma and raftmesh as processes, linked in any combination.
 
-KUMA_CP: path of a kuma-cp of line 2.14. KUMA_CP_3: of one of line 3.0.
+KUMA_CP: path of a kuma-cp of version 2.14. KUMA_CP_3: of one of version 3.0.
 
     async with linked(directory, "raftmesh", east="2", west="3") as world:
 

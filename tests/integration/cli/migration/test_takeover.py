@@ -190,7 +190,7 @@ async def test_labels_that_the_source_did_not_add_are_not_added_here(
     }
 
 
-async def test_older_policies_stay_in_the_zones_and_are_replaced_on_request(
+async def test_legacy_policies_stay_in_the_zones_and_are_replaced_on_request(
     target: Api, serve: Serve, cli: Cli
 ) -> None:
     older = {"type": "TrafficPermission", "mesh": "default", "name": "p"}

@@ -77,7 +77,7 @@ def test_proxies_with_identities_need_no_steps_through_plain_text(before: Docume
     assert not planned([before, API, identity()], PutOp(after)).view.list("Config")
 
 
-def test_only_the_older_line_lets_templates_change() -> None:
+def test_only_kuma_2_14_lets_templates_change() -> None:
     edit = PutOp(identity(spiffeID={"path": "/other"}))
     assert "spec.spiffeID.path: requests may fail" in warned(planned([mesh(), identity()], edit))
     assert "spec.spiffeID.path: cannot be changed" in refusal([mesh(compatibility="3.0"), identity()], edit)

@@ -1,7 +1,7 @@
 """Zones of Kuma 2.14 and 3.0 under a raftmesh Global: their proxies reach each other.
 
 Kuma 3.0 only has identities by MeshIdentity, and ingresses that belong to a mesh; Kuma 2.14 has them, too. Each zone
-has a certificate authority of its own, and neither line tells other zones of it: users do, on Global.
+has a certificate authority of its own, and neither Kuma version tells other zones of it: users do, on Global.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from tests.support.policies.fixtures import show_logs
 from tests.support.policies.harness import DEADLINE_S, App, serving
 from tests.support.zones.documents import IDENTITY
 from tests.support.zones.harness import GlobalControlPlane
-from tests.support.zones.kuma_lines import start_proxies
+from tests.support.zones.kuma_versions import start_proxies
 from tests.support.zones.kuma_zone import KumaZone
 
 PROGRAMS = {"KUMA_CP", "KUMA_DP", "KUMA_CP_3", "KUMA_DP_3"}
@@ -30,7 +30,7 @@ pytestmark = [
     pytest.mark.asyncio,
     pytest.mark.skipif(
         not os.environ.keys() >= PROGRAMS,
-        reason=f"{', '.join(sorted(PROGRAMS))}, the paths of programs of both lines, are not all set",
+        reason=f"{', '.join(sorted(PROGRAMS))}, the paths of programs of both Kuma versions, are not all set",
     ),
 ]
 

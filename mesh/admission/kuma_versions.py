@@ -1,6 +1,6 @@
 """Rules for documents that Kuma 2.14 and 3.0 validate differently. The mesh decides (`Mesh.compatibility`).
 
-On the older line a document is accepted with a warning, on the newer one it is refused: fields that its kind does not
+Kuma 2.14 accepts the following with a warning, and Kuma 3.0 refuses them: fields that the document's kind does not
 have, labels of Kuma's own prefixes that Kuma does not know, and names that are not DNS labels.
 """
 
@@ -13,7 +13,7 @@ from mesh.admission.validation import NAMED_AS_LABELS, chosen_name
 from mesh.documents.codec import unknown_fields
 from mesh.errors import FieldError
 from mesh.formats.dns_names import label_1035_errors
-from mesh.kinds.mesh import MESH, KumaLine, Mesh
+from mesh.kinds.mesh import MESH, KumaVersion, Mesh
 from mesh.kinds.observability.meshmetric import MeshMetric
 from mesh.kinds.security.meshidentity import SpiffeId
 from mesh.kinds.traffic.meshpassthrough import MeshPassthrough
@@ -43,8 +43,8 @@ _OF_CONTROL_PLANE = frozenset(
 )
 
 
-def line_of(resource: Resource, reader: Reader, default: KumaLine) -> KumaLine:
-    """Return the line whose rules apply to a resource: that of its mesh. default: for resources outside of meshes."""
+def kuma_version_of(resource: Resource, reader: Reader, default: KumaVersion) -> KumaVersion:
+    """Return the Kuma version of a resource's mesh, or `default` for a resource outside of meshes."""
     if isinstance(resource.spec, Mesh):
         return resource.spec.compatibility or "2.14"
     mesh = MESH.get(reader, "", resource.mesh) if resource.mesh else None
@@ -83,7 +83,7 @@ def _changed_templates(resource: Resource, previous: Resource | None) -> Iterato
 
 
 def edit_warnings(resource: Resource, previous: Resource | None) -> Iterator[str]:
-    """Changes that only the older line accepts."""
+    """Changes that only Kuma 2.14 accepts."""
     for path in _changed_templates(resource, previous):
         effect = (
             "requests may fail until all proxies know the new IDs"
@@ -104,10 +104,10 @@ def unknown(document: Mapping[str, Any]) -> Iterator[FieldError]:
     yield from (FieldError(path, "unknown field") for path in unknown_fields(document))
 
 
-def warnings(document: Mapping[str, Any], resource: Resource, line: KumaLine) -> Iterator[str]:
+def warnings(document: Mapping[str, Any], resource: Resource, version: KumaVersion) -> Iterator[str]:
     """Yield what is accepted without an effect."""
     yield from (f"{path}: {WITHOUT_EFFECT}" for path in unknown_fields(document))
-    if isinstance(resource.spec, MeshMetric) and line == "2.14":
+    if isinstance(resource.spec, MeshMetric) and version == "2.14":
         for index, backend in enumerate(resource.spec.default.backends or ()):
             tls = backend.prometheus.tls if backend.prometheus else None
             if tls is not None and tls.mode == "ActiveMTLSBackend":

@@ -26,14 +26,14 @@ API = [dataplane("api", 8080, address="192.168.0.2"), mesh_service("api", 8080, 
 
 
 def config(
-    line: str,
+    version: str,
     *documents: dict[str, Any],
     settings: dict[str, Any] | None = None,
     networking: dict[str, Any] = TRANSPARENT,
     restrict_outbound: bool | None = False,
 ) -> dict[str, Any]:
     """The configuration of `web`, which may call everything unless `restrict_outbound` says otherwise."""
-    of_mesh = mesh(compatibility=line, **(settings or {}))
+    of_mesh = mesh(compatibility=version, **(settings or {}))
     view = view_of([of_mesh, dataplane("web", 8080, networking=networking), *documents])
     source = DerivedConfigSource(view, restrict_outbound=restrict_outbound)
     stream = source.connect(node("web"), lambda deltas: None)
@@ -45,14 +45,14 @@ def outbounds(found: dict[str, Any]) -> set[str]:
     return {name for name in found[LISTENER] if name.startswith("outbound:2")}
 
 
-@pytest.mark.parametrize(("line", "by_tags"), [("2.14", True), ("3.0", False)])
-def test_services_by_tags_exist_unless_only_resources_are_services(line: str, by_tags: bool) -> None:
-    assert ("api" in config(line, *API)[CLUSTER]) is by_tags
-    assert "api" not in config(line, *API, settings={"meshServices": {"mode": "Exclusive"}})[CLUSTER]
+@pytest.mark.parametrize(("version", "by_tags"), [("2.14", True), ("3.0", False)])
+def test_services_by_tags_exist_unless_only_resources_are_services(version: str, by_tags: bool) -> None:
+    assert ("api" in config(version, *API)[CLUSTER]) is by_tags
+    assert "api" not in config(version, *API, settings={"meshServices": {"mode": "Exclusive"}})[CLUSTER]
 
 
 @pytest.mark.parametrize(
-    ("line", "setting", "reached"),
+    ("version", "setting", "reached"),
     [
         ("2.14", None, True),
         ("3.0", None, False),
@@ -61,26 +61,26 @@ def test_services_by_tags_exist_unless_only_resources_are_services(line: str, by
     ],
 )
 def test_whether_a_proxy_that_declares_no_destinations_reaches_them(
-    line: str, setting: bool | None, reached: bool
+    version: str, setting: bool | None, reached: bool
 ) -> None:
-    assert bool(outbounds(config(line, *API, restrict_outbound=setting))) is reached
+    assert bool(outbounds(config(version, *API, restrict_outbound=setting))) is reached
     declared = {"reachableBackends": {"refs": [{"kind": "MeshService", "name": "api"}]}}
     networking = {"transparentProxying": TRANSPARENT["transparentProxying"] | declared}
-    assert outbounds(config(line, *API, restrict_outbound=setting, networking=networking))
+    assert outbounds(config(version, *API, restrict_outbound=setting, networking=networking))
 
 
-@pytest.mark.parametrize(("line", "passes"), [("2.14", True), ("3.0", False)])
-def test_whether_unknown_destinations_are_reached_without_a_policy(line: str, passes: bool) -> None:
-    assert ("outbound:passthrough:ipv4" in config(line)[CLUSTER]) is passes
+@pytest.mark.parametrize(("version", "passes"), [("2.14", True), ("3.0", False)])
+def test_whether_unknown_destinations_are_reached_without_a_policy(version: str, passes: bool) -> None:
+    assert ("outbound:passthrough:ipv4" in config(version)[CLUSTER]) is passes
     allowed = {"networking": {"outbound": {"passthrough": True}}}
-    assert "outbound:passthrough:ipv4" in config(line, settings=allowed)[CLUSTER]
+    assert "outbound:passthrough:ipv4" in config(version, settings=allowed)[CLUSTER]
 
 
-@pytest.mark.parametrize(("line", "protected"), [("2.14", False), ("3.0", True)])
-def test_whether_the_certificates_of_the_mesh_protect_metrics(line: str, protected: bool) -> None:
+@pytest.mark.parametrize(("version", "protected"), [("2.14", False), ("3.0", True)])
+def test_whether_the_certificates_of_the_mesh_protect_metrics(version: str, protected: bool) -> None:
     prometheus = {"port": 5670, "path": "/metrics", "clientId": "main", "tls": {"mode": "ActiveMTLSBackend"}}
     default = {"backends": [{"type": "Prometheus", "prometheus": prometheus}]}
-    found = config(line, policy("MeshMetric", "m", default=default), settings={"mtls": MTLS})
+    found = config(version, policy("MeshMetric", "m", default=default), settings={"mtls": MTLS})
     chains = found[LISTENER]["_kuma:metrics:prometheus:main"]["filterChains"]
     strangers = [chain for chain in chains if "filterChainMatch" not in chain]
     assert ["transportSocket" in chain for chain in strangers] == [protected]
@@ -93,11 +93,11 @@ def test_whether_the_certificates_of_the_mesh_protect_metrics(line: str, protect
     assert addresses == ([["192.168.0.1"]] if protected else [])
 
 
-def routed(line: str, *rules: dict[str, Any]) -> list[tuple[str, Any]]:
+def routed(version: str, *rules: dict[str, Any]) -> list[tuple[str, Any]]:
     """(what is matched, cluster or status) of each route of `web` to `api`, whose protocol is http."""
     to = [{"targetRef": {"kind": "MeshService", "name": "api"}, "rules": list(rules)}]
     settings = {"meshServices": {"mode": "Exclusive"}}
-    found = config(line, *API, policy("MeshHTTPRoute", "r", to=to), settings=settings)
+    found = config(version, *API, policy("MeshHTTPRoute", "r", to=to), settings=settings)
     (name,) = outbounds(found)
     (chain,) = found[LISTENER][name]["filterChains"]
     (host,) = chain["filters"][0]["typedConfig"]["routeConfig"]["virtualHosts"]
@@ -112,10 +112,10 @@ def matched(path_type: str = "", value: str = "", **conditions: Any) -> dict[str
     return {"matches": [path | conditions], "default": {}}
 
 
-@pytest.mark.parametrize(("line", "paths"), [("2.14", ["/only", "/"]), ("3.0", ["/only"])])
-def test_whether_requests_without_a_matching_rule_reach_the_service(line: str, paths: list[str]) -> None:
+@pytest.mark.parametrize(("version", "paths"), [("2.14", ["/only", "/"]), ("3.0", ["/only"])])
+def test_whether_requests_without_a_matching_rule_reach_the_service(version: str, paths: list[str]) -> None:
     """Envoy answers 404 to a request without a route, and UNIMPLEMENTED if it is one of gRPC."""
-    assert [path for path, _ in routed(line, matched("Exact", "/only"))] == paths
+    assert [path for path, _ in routed(version, matched("Exact", "/only"))] == paths
 
 
 @pytest.mark.parametrize("refs", [[], [{"kind": "MeshService", "name": "gone", "port": 80}]])
@@ -125,10 +125,10 @@ def test_whether_a_rule_without_backends_fails(refs: list[dict[str, Any]]) -> No
     assert all("status" not in target for _, target in routed("2.14", rule))
 
 
-@pytest.mark.parametrize(("line", "order"), [("2.14", ["regex", "header"]), ("3.0", ["header", "regex"])])
-def test_whether_a_match_without_a_path_precedes_regular_expressions(line: str, order: list[str]) -> None:
+@pytest.mark.parametrize(("version", "order"), [("2.14", ["regex", "header"]), ("3.0", ["header", "regex"])])
+def test_whether_a_match_without_a_path_precedes_regular_expressions(version: str, order: list[str]) -> None:
     header = matched(headers=[{"type": "Exact", "name": "a", "value": "b"}])
-    found = [path for path, _ in routed(line, header, matched("RegularExpression", "/.*"))]
+    found = [path for path, _ in routed(version, header, matched("RegularExpression", "/.*"))]
     assert ["regex" if isinstance(path, dict) else "header" for path in found[:2]] == order
 
 

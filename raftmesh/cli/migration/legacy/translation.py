@@ -1,4 +1,4 @@
-"""Translates all older resources of a source, mesh by mesh."""
+"""Translates all legacy resources of a source, mesh by mesh."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from mesh.kinds.removed import REMOVED
-from raftmesh.cli.migration.older import external, gateway_routes, inbound, routes, settings
-from raftmesh.cli.migration.older.mesh import Difference, Document, OldMesh
+from raftmesh.cli.migration.legacy import external, gateway_routes, inbound, routes, settings
+from raftmesh.cli.migration.legacy.mesh import Difference, Document, OldMesh
 
 _STEPS = (
     external.translate_external_services,
@@ -25,21 +25,21 @@ _STEPS = (
 
 
 class Translation(NamedTuple):
-    """documents: what raftmesh needs, all of it valid. counts: the older resources of each kind that are in it."""
+    """documents: what raftmesh needs, all of it valid. counts: the legacy resources of each kind that are in it."""
 
     documents: list[Document]
     counts: Counter[str]
     differences: list[Difference]
 
 
-def translate(documents: Sequence[Document], older: Sequence[Document]) -> Translation:
-    """Return the documents of a source with what replaces its older resources, as Kuma's API lists both."""
+def translate(documents: Sequence[Document], legacy: Sequence[Document]) -> Translation:
+    """Return the documents of a source with what replaces its legacy resources, as Kuma's API lists both."""
     by_mesh: dict[str, list[Document]] = defaultdict(list)
-    for document in (*documents, *older):
+    for document in (*documents, *legacy):
         by_mesh[document.get("mesh", "")].append(document)
     meshes = {each["name"]: each for each in documents if each["type"] == "Mesh"}
     result = Translation([], Counter(), [])
-    for name in sorted({each["mesh"] for each in older}):
+    for name in sorted({each["mesh"] for each in legacy}):
         mesh = OldMesh(meshes.get(name, {"type": "Mesh", "name": name}), (*by_mesh[name], *by_mesh[""]))
         for step in _STEPS:
             step(mesh)
@@ -48,7 +48,7 @@ def translate(documents: Sequence[Document], older: Sequence[Document]) -> Trans
         result.documents.extend(mesh.translations)
         result.counts.update(
             each["type"]
-            for each in older
+            for each in legacy
             if each["mesh"] == name and (each["type"], each["name"]) in mesh.sources
         )
         result.differences.extend(mesh.differences)

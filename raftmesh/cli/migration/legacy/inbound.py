@@ -12,7 +12,7 @@ from mesh.policy.metadata import Meta
 from mesh.policy.values import Item
 from mesh.resource import SERVICE_TAG
 from mesh.view import View
-from raftmesh.cli.migration.older.mesh import (
+from raftmesh.cli.migration.legacy.mesh import (
     Document,
     Given,
     OldMesh,
@@ -25,7 +25,7 @@ from raftmesh.cli.migration.older.mesh import (
     target_of,
     title,
 )
-from raftmesh.cli.migration.older.ranking import (
+from raftmesh.cli.migration.legacy.ranking import (
     Choice,
     agree,
     by_proxy,
@@ -36,7 +36,7 @@ from raftmesh.cli.migration.older.ranking import (
     selectors,
     top_level,
 )
-from raftmesh.cli.migration.older.settings import report_newer
+from raftmesh.cli.migration.legacy.settings import report_newer
 
 PERMISSION = "MeshTrafficPermission"
 FAULT_COMBINATIONS_MAX = 500  # of overlapping selectors; each is a policy

@@ -1,4 +1,4 @@
-"""What the translations of older kinds contain, and what they report. tests/e2e/migration sends requests."""
+"""What the translations of legacy policies contain, and what they report. tests/e2e/migration sends requests."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from mesh.kinds.removed import REMOVED
-from raftmesh.cli.migration.older.mesh import TRANSLATED_FROM, errors_of
-from raftmesh.cli.migration.older.translation import Translation, translate
+from raftmesh.cli.migration.legacy.mesh import TRANSLATED_FROM, errors_of
+from raftmesh.cli.migration.legacy.translation import Translation, translate
 
 Json = dict[str, Any]
 SERVICE = "kuma.io/service"

@@ -1,6 +1,6 @@
 """From "the most specific policy applies alone" to "all policies are merged".
 
-An older policy is split into `Choice`s, one for each combination of its selectors. Kuma ranks these by the number of
+A legacy policy is split into `Choice`s, one for each combination of its selectors. Kuma ranks these by the number of
 their tags, then of those without a wildcard, then by age, the newest first. Each becomes a policy whose name sorts in
 that order, and which resets the fields that it would inherit from a less specific one.
 """
@@ -15,7 +15,7 @@ from typing import Any
 
 from mesh.policy.matching.proxy import has_tags
 from mesh.resource import SERVICE_TAG
-from raftmesh.cli.migration.older.mesh import Document, Given, OldMesh, Tags, format_names
+from raftmesh.cli.migration.legacy.mesh import Document, Given, OldMesh, Tags, format_names
 
 ANY = "*"
 WHOLE = ""
@@ -26,7 +26,7 @@ _LAST_TIME_MS = 16**11 - 1
 
 @dataclass(frozen=True, eq=False)
 class Choice:
-    """An older policy for the proxies with some tags, and one destination service ("": all).
+    """A legacy policy for the proxies with some tags, and one destination service ("": all).
 
     rank: the number of tags in its selectors, and of those without a wildcard.
     """

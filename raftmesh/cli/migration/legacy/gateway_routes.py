@@ -10,8 +10,8 @@ from fnmatch import fnmatch
 
 from mesh.policy.matching.proxy import has_tags
 from mesh.resource import MESH, SERVICE_TAG
-from raftmesh.cli.migration.older.external import backend_ref
-from raftmesh.cli.migration.older.mesh import (
+from raftmesh.cli.migration.legacy.external import backend_ref
+from raftmesh.cli.migration.legacy.mesh import (
     Document,
     Given,
     OldMesh,
@@ -21,8 +21,8 @@ from raftmesh.cli.migration.older.mesh import (
     target_of,
     title,
 )
-from raftmesh.cli.migration.older.ranking import Choice, agree, exact, rank_of, selectors
-from raftmesh.cli.migration.older.routes import REGEX, header_filter
+from raftmesh.cli.migration.legacy.ranking import Choice, agree, exact, rank_of, selectors
+from raftmesh.cli.migration.legacy.routes import REGEX, header_filter
 
 _MATCHES = {
     "EXACT": "Exact",
@@ -73,7 +73,7 @@ def translate_gateway_routes(mesh: OldMesh) -> None:
 def _add_redirect_ports(
     mesh: OldMesh, old: Given, rules: Sequence[Given], listeners: Sequence[Given]
 ) -> None:
-    """A redirect of the older kind without a port leads to the port of its listener."""
+    """A redirect of the legacy kind without a port leads to the port of its listener."""
     ports = sorted({each["port"] for each in listeners if each.get("protocol") in ("HTTP", "HTTPS")})
     for redirect in (each for rule in rules for each in rule["default"].get("filters") or ()):
         if redirect["type"] != "RequestRedirect" or "port" in redirect["requestRedirect"]:

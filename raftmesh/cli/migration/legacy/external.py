@@ -18,7 +18,7 @@ from mesh.policy.matching.proxy import has_tags
 from mesh.proxies.external_access import DIRECT, DIRECT_FROM, STANDS_FOR
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, MESH, PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG
-from raftmesh.cli.migration.older.mesh import (
+from raftmesh.cli.migration.legacy.mesh import (
     Document,
     Given,
     OldMesh,
@@ -29,7 +29,7 @@ from raftmesh.cli.migration.older.mesh import (
     some,
     title,
 )
-from raftmesh.cli.migration.older.ranking import Choice, exact, rank_choices, rank_of, selectors
+from raftmesh.cli.migration.legacy.ranking import Choice, exact, rank_choices, rank_of, selectors
 
 KIND = "MeshExternalService"
 
@@ -169,7 +169,7 @@ def _access(mesh: OldMesh, group: Sequence[Document]) -> dict[str, str] | None:
 
 
 def _permissions_at_egress(mesh: OldMesh, old: Given) -> list[Document]:
-    """The MeshTrafficPermissions that Kuma's egress applies to an ExternalService, in place of older ones."""
+    """The MeshTrafficPermissions that Kuma's egress applies to an ExternalService, in place of legacy ones."""
 
     def selects(policy: Given) -> bool:
         ref = policy["spec"].get("targetRef") or {}

@@ -1,4 +1,4 @@
-"""The line of Kuma that a mesh follows: who sets it, and which documents depend on it."""
+"""The Kuma version that a mesh follows: who sets it, and which documents depend on it."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ MESH = {"type": "Mesh", "name": "default"}
 async def test_a_new_mesh_gets_the_line_of_the_settings_and_only_users_change_it(
     make_api: ApiFactory,
 ) -> None:
-    for line in ("2.14", "3.0"):
-        api = await make_api(RAFTMESH_DEFAULTS_COMPATIBILITY=line)
+    for version in ("2.14", "3.0"):
+        api = await make_api(RAFTMESH_DEFAULTS_COMPATIBILITY=version)
         await api.put("/meshes/default", MESH)
-        assert (await api.get("/meshes/default")).json["compatibility"] == line
+        assert (await api.get("/meshes/default")).json["compatibility"] == version
     await api.put("/meshes/default", MESH | {"compatibility": "2.14"})
     await api.put("/meshes/default", MESH)  # Kuma's clients leave the field out
     assert (await api.get("/meshes/default")).json["compatibility"] == "2.14"
@@ -44,12 +44,12 @@ async def test_what_kuma_2_14_ignores_is_named_and_kuma_3_0_refuses_it(api: Api)
             "name",
         ),
     }
-    for line, mesh in (("2.14", "old"), ("3.0", "new")):
-        await api.put(f"/meshes/{mesh}", {"type": "Mesh", "name": mesh, "compatibility": line})
+    for version, mesh in (("2.14", "old"), ("3.0", "new")):
+        await api.put(f"/meshes/{mesh}", {"type": "Mesh", "name": mesh, "compatibility": version})
         for path, (document, field) in documents.items():
             url = path.format(mesh)
             answer = await api.put(url, document | {"mesh": mesh, "name": url.rpartition("/")[2]})
-            if line == "3.0":
+            if version == "3.0":
                 assert answer.status == 400
                 assert [each["field"] for each in answer.json["invalid_parameters"]] == [field]
             else:
@@ -69,17 +69,17 @@ async def test_generated_resources_can_be_written_back(api: Api) -> None:
     assert answer.status == 201, answer.text
 
 
-async def test_a_misspelled_field_of_an_old_kind_is_named_on_both_lines(api: Api) -> None:
-    for line in ("2.14", "3.0"):
+async def test_a_misspelled_field_of_an_old_kind_is_named_in_both_versions(api: Api) -> None:
+    for version in ("2.14", "3.0"):
         answer = await api.put(
-            f"/meshes/m{line[0]}", MESH | {"name": f"m{line[0]}", "compatibility": line, "mTls": {}}
+            f"/meshes/m{version[0]}", MESH | {"name": f"m{version[0]}", "compatibility": version, "mTls": {}}
         )
         assert answer.status == 201 and "mTls" in answer.json["warnings"][0]
 
 
-@pytest.mark.parametrize("line", ["2.14", "3.0"])
-async def test_a_refusal_names_the_misspelled_field_that_may_be_its_cause(api: Api, line: str) -> None:
-    await api.put("/meshes/default", MESH | {"compatibility": line})
+@pytest.mark.parametrize("version", ["2.14", "3.0"])
+async def test_a_refusal_names_the_misspelled_field_that_may_be_its_cause(api: Api, version: str) -> None:
+    await api.put("/meshes/default", MESH | {"compatibility": version})
     to = [{"targetRef": {"kind": "Mesh"}, "default": {"idleTimeuot": "1s"}}]
     answer = await api.put(
         "/meshes/default/meshtimeouts/t", {"type": "MeshTimeout", "name": "t", "spec": {"to": to}}
@@ -88,9 +88,9 @@ async def test_a_refusal_names_the_misspelled_field_that_may_be_its_cause(api: A
     assert sorted(fields) == ["spec.to[0].default", "spec.to[0].default.idleTimeuot"]
 
 
-@pytest.mark.parametrize(("line", "status"), [("2.14", 201), ("3.0", 400)])
-async def test_a_domain_needs_a_port_only_on_the_new_line(api: Api, line: str, status: int) -> None:
-    await api.put("/meshes/default", MESH | {"compatibility": line})
+@pytest.mark.parametrize(("version", "status"), [("2.14", 201), ("3.0", 400)])
+async def test_a_domain_needs_a_port_only_in_kuma_3(api: Api, version: str, status: int) -> None:
+    await api.put("/meshes/default", MESH | {"compatibility": version})
     match = {"type": "Domain", "value": "pay.test", "protocol": "tls"}
     spec = {"default": {"passthroughMode": "Matched", "appendMatch": [match]}}
     document = {"type": "MeshPassthrough", "name": "p", "spec": spec}
@@ -99,9 +99,11 @@ async def test_a_domain_needs_a_port_only_on_the_new_line(api: Api, line: str, s
     assert (await api.put("/meshes/default/meshpassthroughs/p", document)).status in (200, 201)
 
 
-@pytest.mark.parametrize(("line", "warnings"), [("2.14", 1), ("3.0", 0)])
-async def test_certificates_without_effect_on_metrics_are_named(api: Api, line: str, warnings: int) -> None:
-    await api.put("/meshes/default", MESH | {"compatibility": line})
+@pytest.mark.parametrize(("version", "warnings"), [("2.14", 1), ("3.0", 0)])
+async def test_certificates_without_effect_on_metrics_are_named(
+    api: Api, version: str, warnings: int
+) -> None:
+    await api.put("/meshes/default", MESH | {"compatibility": version})
     prometheus = {"tls": {"mode": "ActiveMTLSBackend"}}
     spec = {"default": {"backends": [{"type": "Prometheus", "prometheus": prometheus}]}}
     answer = await api.put("/meshes/default/meshmetrics/m", {"type": "MeshMetric", "name": "m", "spec": spec})
@@ -109,8 +111,8 @@ async def test_certificates_without_effect_on_metrics_are_named(api: Api, line: 
     assert len(answer.json.get("warnings") or ()) == warnings
 
 
-@pytest.mark.parametrize("line", ["2.14", "3.0"])
-async def test_a_new_mesh_has_default_policies_on_both_lines(api: Api, line: str) -> None:
-    await api.put("/meshes/default", MESH | {"compatibility": line})
+@pytest.mark.parametrize("version", ["2.14", "3.0"])
+async def test_a_new_mesh_has_default_policies_in_both_versions(api: Api, version: str) -> None:
+    await api.put("/meshes/default", MESH | {"compatibility": version})
     kinds = ("meshtimeouts", "meshretries", "meshcircuitbreakers")
     assert sum([(await api.get(f"/meshes/default/{kind}")).json["total"] for kind in kinds]) == 5

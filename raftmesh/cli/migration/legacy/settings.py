@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from mesh.formats.durations import parse_ns
 from mesh.kinds.removed import REMOVED
-from raftmesh.cli.migration.older.mesh import (
+from raftmesh.cli.migration.legacy.mesh import (
     HTTP_PROTOCOLS,
     Document,
     Given,
@@ -19,7 +19,7 @@ from raftmesh.cli.migration.older.mesh import (
     some,
     title,
 )
-from raftmesh.cli.migration.older.ranking import (
+from raftmesh.cli.migration.legacy.ranking import (
     WHOLE,
     Choice,
     agree,
@@ -34,7 +34,7 @@ NEVER = "0s"
 
 
 def _timeout(mesh: OldMesh, choice: Choice) -> Document:
-    """What an older Timeout does not set has no limit, whereas MeshTimeout has defaults."""
+    """What a legacy Timeout does not set has no limit, whereas MeshTimeout has defaults."""
     conf = choice.old.get("conf") or {}
     http, grpc = conf.get("http") or {}, conf.get("grpc") or {}
     protocol = mesh.protocols.get(choice.service)

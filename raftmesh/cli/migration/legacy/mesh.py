@@ -18,7 +18,7 @@ Given = Mapping[str, Any]
 Tags = Mapping[str, str]
 
 TRANSLATED_FROM = "raftmesh.io/translated-from"
-"""The label of each translation; its value is the older kind."""
+"""The label of each translation; its value is the legacy kind."""
 NAMED_MAX = 20  # in one line; all are counted
 HTTP_PROTOCOLS = ("http", "http2", "grpc")
 
@@ -78,7 +78,7 @@ class OldMesh:
 
     @cached_property
     def newer_routes(self) -> list[Document]:
-        """The MeshHTTPRoutes and MeshTCPRoutes for sidecars. Kuma ignores older kinds at the outbounds of these."""
+        """The MeshHTTPRoutes and MeshTCPRoutes for sidecars. Kuma ignores legacy policies at the outbounds of these."""
         routes = (*self.in_force("MeshHTTPRoute"), *self.in_force("MeshTCPRoute"))
         return [
             each for each in routes if each["spec"].get("to") and target_of(each)["kind"] != "MeshGateway"
@@ -86,7 +86,7 @@ class OldMesh:
 
     @cached_property
     def outbounds_ignore(self) -> str:
-        """Why Kuma applies no older policy to the outbounds of sidecars; "" if it applies them."""
+        """Why Kuma applies no legacy policy to the outbounds of sidecars; "" if it applies them."""
         if not self.of("TrafficRoute"):
             return "Kuma applies it to sidecars only in a mesh that has a TrafficRoute"
         route = next(filter(selects_all_sidecars, self.newer_routes), None)

@@ -15,8 +15,8 @@ from itertools import combinations
 
 from mesh.policy.matching.proxy import has_tags
 from mesh.resource import MESH, SERVICE_TAG
-from raftmesh.cli.migration.older.external import backend_ref
-from raftmesh.cli.migration.older.mesh import (
+from raftmesh.cli.migration.legacy.external import backend_ref
+from raftmesh.cli.migration.legacy.mesh import (
     HTTP_PROTOCOLS,
     Document,
     Given,
@@ -27,7 +27,7 @@ from raftmesh.cli.migration.older.mesh import (
     tags_of,
     title,
 )
-from raftmesh.cli.migration.older.ranking import Choice, below, by_connection, exact, for_service, top_level
+from raftmesh.cli.migration.legacy.ranking import Choice, below, by_connection, exact, for_service, top_level
 
 REGEX = "RegularExpression"
 PADDING = "(?:)"
@@ -60,7 +60,7 @@ def translate_routes(mesh: OldMesh) -> None:
 
 def _report_reach(mesh: OldMesh, choices: Sequence[Choice]) -> None:
     for route in mesh.newer_routes:
-        text = "Kuma ignores older routes and outbound policies at the proxies that it selects, but their translations"
+        text = "Kuma ignores legacy routes and outbound policies at the proxies that it selects, but their translations"
         mesh.report("differs", route, f"{text} apply there; narrow those that should not")
     if choices and all(each.tags or each.service for each in choices):
         text = "Kuma drops requests for which there is no TrafficRoute; now they reach their destination"
