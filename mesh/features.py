@@ -22,6 +22,8 @@ class Feature(Enum):
 
     # An older replica would go on serving such an instance, and send servers no rule against it.
     REVOKED_INSTANCES = 3, "revoking an instance"
+    # An older worker would decode every named query as a traffic query, and fail.
+    NAMED_QUERIES = 3, "a new query between workers"
     # An older replica sends listeners whole, so each failover would drain all connections.
     FILTER_DISCOVERY = 3, "changing filters without closing connections"
     # An older replica ignores the label, and would let other policies override such a policy.

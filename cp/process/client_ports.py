@@ -10,6 +10,7 @@ from aiohttp import web
 
 from cp.net.address_limit import PerAddress, descriptors
 from cp.net.slow_clients import ClientTimeouts, Site
+from cp.runtime.settings.ports import Unusable
 from cp.runtime.settings.section import Limits
 
 # One address may use one tenth of the file descriptors for connections to each port of the API: half of all are for
@@ -17,6 +18,24 @@ from cp.runtime.settings.section import Limits
 HTTP_DESCRIPTORS_PART = 10
 
 BACKLOG = 1024  # connections that wait to be accepted; enough for a reconnect of all clients
+
+
+def listen(host: str, port: int, setting: str, *, is_shared: bool) -> socket.socket:
+    """Return a non-blocking listening socket. Raises Unusable, which names the setting.
+
+    Args:
+        is_shared: Whether other workers listen on the same port.
+    """
+    is_dual_stack = not host and socket.has_dualstack_ipv6()
+    family = socket.AF_INET6 if is_dual_stack or ":" in host else socket.AF_INET
+    try:
+        opened = socket.create_server(
+            (host, port), family=family, backlog=BACKLOG, reuse_port=is_shared, dualstack_ipv6=is_dual_stack
+        )
+    except OSError as error:
+        raise Unusable(f"{setting}: cannot listen on {host}:{port}: {error.strerror or error}") from error
+    opened.setblocking(False)
+    return opened
 
 
 def client_timeouts(limits: Limits, setting: str) -> ClientTimeouts:

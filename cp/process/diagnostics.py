@@ -19,6 +19,7 @@ from cp.api.context import Context
 from cp.api.routing import all_routes
 from cp.net.fetch import FetchError, fetch, open_session
 from cp.net.responses import json_response
+from cp.net.slow_clients import timed
 from cp.runtime.metrics import CONTENT_TYPE
 
 QUERY_TIMEOUT_S = 5.0
@@ -42,6 +43,22 @@ def merge(texts: Iterable[tuple[str, str]]) -> bytes:
                 head = f"{series[:-1]}," if series.endswith("}") else f"{series}{{"
                 lines.append(f'{head}worker="{worker}"}} {value}')
     return "".join(f"{line}\n" for lines in families.values() for line in lines).encode()
+
+
+def diagnostics_app(
+    context: Context, unix_sockets: Sequence[str], why_not_serving: Callable[[], Awaitable[str]]
+) -> web.Application:
+    """Return the application of the diagnostics port.
+
+    Args:
+        unix_sockets: The API sockets of this replica's workers; empty if there is only one worker.
+        why_not_serving: In a StatefulSet, returns why the pod is not ready, or "".
+    """
+    app = diagnostics_of_workers(unix_sockets) if unix_sockets else diagnostics_of(context)
+    if context.config.raft.stateful_set.name:
+        add_serving(app, why_not_serving)
+    app.middlewares.append(timed)
+    return app
 
 
 def diagnostics_of(context: Context) -> web.Application:

@@ -27,10 +27,13 @@ from cp.pki.encryption.inventory import Report, report_key
 from cp.pki.encryption.status import observe
 from cp.pki.encryption.store import EncryptedStore
 from cp.process.client_ports import serve_port
-from cp.process.worker import Worker, run_until
+from cp.process.worker import Worker
 from cp.runtime.background_tasks import BackgroundTasks
 from cp.runtime.metrics import CONTENT_TYPE
+from cp.runtime.queries import WorkerQueryServer
+from cp.runtime.view.unreadable import READABILITY
 from mesh.tasks.backoff import Backoff
+from mesh.tasks.concurrency import race
 from raftstore.errors import StoreError
 from raftstore.port import Store
 from raftstore.types import Put, SnapshotEnd, Txn
@@ -97,10 +100,10 @@ async def _wait_for_records(worker: Worker, stop: asyncio.Event) -> None:
     workers = worker.context.workers
     assert workers is not None, "only other replicas make a worker withdraw"
     tasks = BackgroundTasks()
-    tasks.keep(
-        "answers to other workers",
-        lambda: workers.answer_queries(worker.unreadable.wrap_query_handler(lambda _: b"")),
-    )
+    # The view of a withdrawn worker is stale, so it answers no other query.
+    server = WorkerQueryServer()
+    server.serve(READABILITY, worker.unreadable.respond)
+    tasks.keep("answers to other workers", lambda: workers.answer_queries(server.respond))
     try:
         while not await worker.unreadable.may_return():
             if worker.number == 0:
@@ -157,3 +160,16 @@ async def _hand_over(store: Store) -> None:
     others = [each.id for each in status.members if each.role == "follower" and each.connected]
     if status.role == "leader" and others and isinstance(store, Operable):
         await store.transfer(random.choice(others))
+
+
+async def run_until(stop: asyncio.Event, worker: Worker, unix_sockets: Sequence[str] = ()) -> None:
+    """Start the worker and serve until `stop` or until its store locks, also during the start. Raises Unusable."""
+
+    async def serve() -> None:
+        await worker.start(unix_sockets)
+        await stop.wait()
+
+    try:
+        await race(serve(), stop.wait(), worker.store.locked.wait())
+    finally:
+        await worker.stop()

@@ -12,18 +12,14 @@ import asyncio
 import importlib
 import logging
 import socket
-import ssl
 from collections.abc import Awaitable, Callable, Sequence
 from functools import cached_property, partial
 from typing import Any, NamedTuple
-
-from aiohttp import web
 
 from cp.api.app import create_app
 from cp.api.context import Context
 from cp.auth.access import Access
 from cp.auth.login.local_admin import LocalAdmin
-from cp.auth.open_access import grants, log_level, summary
 from cp.auth.pod_tokens import PodTokens
 from cp.auth.token_keys import verifier
 from cp.auth.token_watch import TokenWatch
@@ -31,7 +27,6 @@ from cp.initialization.initial_resources import provided_by
 from cp.isolation.controller import halt_meshes_set_aside
 from cp.isolation.watchdog import Watchdog
 from cp.limits import STOP_TIMEOUT_S
-from cp.net.slow_clients import Site, timed
 from cp.observability.config_audit import Auditor
 from cp.observability.monitoring.server import MonitoringAssignments
 from cp.observability.tap.streams import TapStreams
@@ -39,14 +34,17 @@ from cp.observability.tap.taps import Taps
 from cp.observability.traffic.metrics import TrafficMetrics
 from cp.observability.traffic.service import Traffic
 from cp.pki.certificates.issuer import Issuer
-from cp.pki.certificates.server_tls import api_context, server_context
+from cp.pki.certificates.server_tls import server_context
 from cp.pki.certificates.source_files import SourceFiles
 from cp.pki.encryption.status import observe
 from cp.pki.encryption.store import EncryptedStore
 from cp.pki.external.clients import ExternalCas
-from cp.process.client_ports import BACKLOG, client_timeouts, serve_port
-from cp.process.diagnostics import add_serving, diagnostics_of, diagnostics_of_workers
+from cp.process.api_server import ApiServer
+from cp.process.client_ports import listen, serve_port
+from cp.process.diagnostics import diagnostics_app
 from cp.process.garbage_collection import explain_growth, pause_collection
+from cp.process.query_handlers import worker_query_server, zone_query_server
+from cp.process.startup_warnings import log_warnings
 from cp.process.telemetry.collectors import Expirations, ProxyCertificates, ReplicaDisk
 from cp.process.telemetry.export import Telemetry
 from cp.process.telemetry.problems import ProblemMetrics
@@ -54,30 +52,25 @@ from cp.proxies.lifecycle.applied_steps import Progress
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.loading.learned_destinations import DestinationLearner
 from cp.proxies.server.server import Proxies
+from cp.runtime.legacy_queries import CompatibleWorkers
 from cp.runtime.metrics import Metrics
 from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.controller import Controller, Environment, Mode, Placement, discover
 from cp.runtime.reconciliation.leadership import Leadership
 from cp.runtime.reconciliation.stalls import Stalls
-from cp.runtime.settings.ports import Unusable
 from cp.runtime.settings.schema import Config
-from cp.runtime.settings.security_profile import http_host
 from cp.runtime.view.catch_up import CatchUp
 from cp.runtime.view.cluster_version import start_at_newest
 from cp.runtime.view.live import LiveView
-from cp.runtime.view.progress import make_query_handler
 from cp.runtime.view.self_check import ViewCheck
 from cp.runtime.view.unreadable import UnreadableRecords
 from cp.write.provisioning import Provisions
 from cp.write.writer import ResourceWriter
 from cp.zones.global_server import ZoneServer
-from cp.zones.queries.ended_calls import ZoneChecks
-from cp.zones.queries.sending import ENDED_CALLS, TAP, TRAFFIC, ZoneQueries
-from cp.zones.queries.traffic import GlobalTraffic, respond_to_global
-from cp.zones.zone_side import Queries, ZoneSide
-from mesh.admission.effects import stored_without_effect
+from cp.zones.queries.sending import ZoneQueries
+from cp.zones.queries.traffic import GlobalTraffic
+from cp.zones.zone_side import ZoneSide
 from mesh.quarantine.substitutes import EffectiveView
-from mesh.tasks.concurrency import race
 from mesh.view import View
 from raftstore.port import Store, Workers
 from xds.engine.turns import Breakers
@@ -135,7 +128,7 @@ class Worker:
         """saves_calls, local_token: write the calls, and this token, to `raft.dataDir`; only if that is the directory
         of this store. watchdog: of this process."""
         self.config = config
-        workers = store if isinstance(store, Workers) else None
+        workers = CompatibleWorkers(store, lambda: self.live.view) if isinstance(store, Workers) else None
         self.traffic = Traffic(config, lambda: self.live.view, workers, number, saves=saves_calls)
         self.store = store = EncryptedStore(store, config.encryption)
         self.number = number
@@ -163,7 +156,7 @@ class Worker:
         self.generates = generate
         self._provided = provided_by(config, self._external.absent_roots)
         self._stops: list[Callable[[], Awaitable[object]]] = []
-        self._settle_http_port: Callable[[], Awaitable[None]] | None = None
+        self._api_server: ApiServer | None = None
         self._unix_sockets: Sequence[str] = ()
         self.background = self.metrics.background_tasks()
         self.leadership = Leadership(store)
@@ -265,13 +258,11 @@ class Worker:
         self._telemetry.start(self.background, self._when_derived)
 
     def _serve_worker_queries(self) -> None:
-        stalls = self.context.state(Stalls)
-        stalls.environment = self.environment
+        self.context.state(Stalls).environment = self.environment
         if (workers := self.context.workers) is not None:
-            others = stalls.wrap_query_handler(self.taps.wrap_query_handler(self.traffic.respond))
-            handler = self.unreadable.wrap_query_handler(make_query_handler(self.live, others))
+            server = worker_query_server(self.context, self.unreadable)
             self.background.keep("unreadable records", self.unreadable.run)
-            self.background.keep("queries of workers", lambda: workers.answer_queries(handler))
+            self.background.keep("queries of workers", lambda: workers.answer_queries(server.respond))
 
     def _check_view(self) -> None:
         self.background.keep("view checks", self.context.view_check.run)
@@ -279,20 +270,13 @@ class Worker:
     async def _join_cluster(self) -> None:
         profile = self.config.defaults.security_profile
         await start_at_newest(self.store, self.live, ACTOR, is_strict=profile != "compatible")
-        if self._settle_http_port is not None:
-            await self._settle_http_port()
+        if self._api_server is not None:
+            await self._api_server.bind_http()
         await self.live.catch_up()
         self.background.keep("leadership", self.leadership.run)
 
     def _log_warnings(self) -> None:
-        open_to = list(grants(self.config, self.live.view))
-        log.log(log_level(open_to), "%s", summary(open_to))
-        self.background.start("warnings", self._log_fields_without_effect())
-
-    async def _log_fields_without_effect(self) -> None:
-        """Reads every resource, which the start need not wait for."""
-        for message in await asyncio.to_thread(list, stored_without_effect(self.live.view)):
-            log.warning("%s", message)
+        log_warnings(self.config, self.live.view, self.background)
 
     def _check_quorum(self) -> None:
         """In a zone, the server for proxies does this."""
@@ -321,11 +305,7 @@ class Worker:
             self._source.when_derived(call)
 
     def _link_with_global(self) -> None:
-        queries: Queries = {
-            TRAFFIC: partial(respond_to_global, self.traffic),
-            ENDED_CALLS: ZoneChecks(self.config, self.live, self.traffic).respond,
-            TAP: self.taps.respond_to_global,
-        }
+        queries = zone_query_server(self.context)
         zone_side = ZoneSide(
             self.config, self.store, self.live, self.resources, self.context.instance, queries
         )
@@ -351,42 +331,15 @@ class Worker:
         self.background.keep("problems", metrics.run)
 
     async def _serve_api(self) -> None:
-        api = self.config.api_server
-        self.context.local_admin.publish()
-        runner = web.AppRunner(
-            self._telemetry.traced(create_app(self.context)),
-            access_log=None,
-            keepalive_timeout=api.limits.idle_timeout,
-            shutdown_timeout=2.0,
-            auto_decompress=False,
-        )
-        await runner.setup()
-        self._stops.append(runner.cleanup)
-        if api.http.enabled:
-            host = http_host(self.config, self.live.view)
-            site = await self._listen_api(runner, host, api.http.port, "apiServer.http.port")
-            self._settle_http_port = partial(self._move_http_port, runner, site, host)
-        if api.https.enabled:
-            tls = api_context(self.config)
-            await self._listen_api(runner, api.https.interface, api.https.port, "apiServer.https.port", tls)
-        if self._unix_sockets:
-            await web.UnixSite(runner, self._unix_sockets[self.number]).start()
-
-    async def _move_http_port(self, runner: web.AppRunner, site: Site, first_host: str) -> None:
-        """Listen on all addresses if a replica that started empty has joined a cluster with the compatible profile."""
-        host = http_host(self.config, self.live.view)
-        if host != first_host:
-            await site.stop()
-            await self._listen_api(runner, host, self.ports["apiServer.http.port"], "apiServer.http.port")
+        app = self._telemetry.traced(create_app(self.context))
+        self._api_server = ApiServer(self.context, app, self.open_port)
+        self._stops.append(self._api_server.stop)
+        await self._api_server.start(self._unix_sockets[self.number] if self._unix_sockets else "")
 
     async def _serve_diagnostics(self) -> None:
         """Serve health and metrics on a separate port, without the rest of the API."""
-        siblings = self._unix_sockets
-        app = diagnostics_of_workers(siblings) if siblings else diagnostics_of(self.context)
+        app = diagnostics_app(self.context, self._unix_sockets, lambda: self.why_not_serving())
         settings = self.config.diagnostics
-        if self.config.raft.stateful_set.name:
-            add_serving(app, lambda: self.why_not_serving())
-        app.middlewares.append(timed)
         opened = self.open_port(settings.interface, settings.server_port, "diagnostics.serverPort")
         self._stops.append(await serve_port(app, opened, settings.limits, "diagnostics.limits"))
 
@@ -476,30 +429,9 @@ class Worker:
         self._stops.append(server.stop)
         await server.start(self.open_port(kds.interface, kds.grpc_port, "multizone.global.kds.grpcPort"))
 
-    async def _listen_api(
-        self, runner: web.AppRunner, host: str, port: int, setting: str, tls: ssl.SSLContext | None = None
-    ) -> Site:
-        opened = self.open_port(host, port, setting)
-        timeouts = client_timeouts(self.config.api_server.limits, "apiServer.limits")
-        site = Site(runner, opened, ssl_context=tls, backlog=BACKLOG, timeouts=timeouts)
-        await site.start()
-        return site
-
     def open_port(self, host: str, port: int, setting: str) -> socket.socket:
         """A listening socket. Raises Unusable with the setting."""
-        both = not host and socket.has_dualstack_ipv6()
-        family = socket.AF_INET6 if both or ":" in host else socket.AF_INET
-        try:
-            opened = socket.create_server(
-                (host, port),
-                family=family,
-                backlog=BACKLOG,
-                reuse_port=self._shared_ports,
-                dualstack_ipv6=both,
-            )
-        except OSError as error:
-            raise Unusable(f"{setting}: cannot listen on {host}:{port}: {error.strerror or error}") from error
-        opened.setblocking(False)
+        opened = listen(host, port, setting, is_shared=self._shared_ports)
         self.ports[setting] = opened.getsockname()[1]
         log.info("listening on %s:%d (%s)", host or "*", self.ports[setting], setting)
         return opened
@@ -559,16 +491,3 @@ def _component_of(controller: Controller[Any]) -> Component:
         return controller.enabled(worker.config) and (worker.generates or controller.name != "generators")
 
     return Component(start, controller.mode, controller.runs_on, is_enabled)
-
-
-async def run_until(stop: asyncio.Event, worker: Worker, unix_sockets: Sequence[str] = ()) -> None:
-    """Start the worker and serve until `stop` or until its store locks, also during the start. Raises Unusable."""
-
-    async def serve() -> None:
-        await worker.start(unix_sockets)
-        await stop.wait()
-
-    try:
-        await race(serve(), stop.wait(), worker.store.locked.wait())
-    finally:
-        await worker.stop()

@@ -19,10 +19,9 @@ import logging
 import math
 import random
 import secrets
-from collections.abc import Awaitable, Callable, Hashable, Mapping
+from collections.abc import Hashable, Mapping
 from typing import Any
 
-import msgspec
 from msgspec.structs import replace
 
 from cp.http_errors import Problem
@@ -38,6 +37,7 @@ from cp.write.operations import DeleteOp, Operation, PutOp
 from cp.write.writer import Origin, ResourceWriter
 from cp.zones.link_session import LinkSession
 from cp.zones.link_target import CLUSTER_KEY, RENEWED_TOKEN, LinkTarget, expiry_of, link_target
+from cp.zones.queries.serving import ZoneQueryServer
 from cp.zones.subscriptions import close_subscriptions, open_subscription, update_subscription
 from kds.channel import CannotConnect, GlobalAddress
 from kds.events.renewal import NOT_RENEWABLE
@@ -73,9 +73,6 @@ RENEWAL_RETRY_S_MAX = 300.0
 CHUNK_BYTES = 1 << 16
 _PATHS = {"xds": "/config_dump", "stats": "/stats", "clusters": "/clusters"}
 
-Queries = Mapping[str, Callable[[bytes], Awaitable[bytes]]]
-"""By topic, the function that answers a query of Global (cp/zones/queries). It may raise CannotInspect."""
-
 
 class ZoneSide:
     """Runs in one worker of each replica."""
@@ -87,7 +84,7 @@ class ZoneSide:
         live: LiveView,
         resources: ResourceWriter,
         instance: str,
-        queries: Queries | None = None,
+        queries: ZoneQueryServer | None = None,
     ) -> None:
         self._config = config
         self._zone = config.multizone.zone.name
@@ -96,7 +93,7 @@ class ZoneSide:
         self._resources = resources
         self._instance = instance
         self._encoder = Encoder()
-        self._inspection = ProxyInspection(live, queries or {})
+        self._inspection = ProxyInspection(live, queries or ZoneQueryServer())
         self._session: LinkSession | None = None
         self._last_error = ""
         self._token_expires_s, self._token_renews = 0, False
@@ -321,7 +318,7 @@ class ZoneSide:
 class ProxyInspection:
     """Any replica reaches any proxy, so the one with the connection to Global can answer."""
 
-    def __init__(self, live: LiveView, queries: Queries) -> None:
+    def __init__(self, live: LiveView, queries: ZoneQueryServer) -> None:
         self._live = live
         self._queries = queries
         self._admin = EnvoyAdmin()
@@ -329,7 +326,7 @@ class ProxyInspection:
     async def inspect(self, key: ResourceKey, aspect: str, query: Mapping[str, str]) -> bytes:
         """See kds.kuma.zone.proxy_responses.Inspect."""
         if key.kind.startswith(QUERY_PREFIX):
-            return await self._respond(key.kind.removeprefix(QUERY_PREFIX), key.name.encode())
+            return await self._queries.respond(key.kind.removeprefix(QUERY_PREFIX), key.name.encode())
         view = self._live.view
         proxy = view.get(*key)
         if proxy is None:
@@ -350,11 +347,3 @@ class ProxyInspection:
                 return bytes(body + hiding.end())
         except Problem as problem:
             raise CannotInspect(problem.detail or problem.title) from problem
-
-    async def _respond(self, topic: str, query: bytes) -> bytes:
-        if topic not in self._queries:
-            raise CannotInspect(f"its release does not know the query {topic[:40]!r}; upgrade it")
-        try:
-            return await self._queries[topic](query)
-        except msgspec.DecodeError as error:
-            raise CannotInspect(f"the query is invalid: {error}") from None

@@ -31,7 +31,7 @@ from cp.http_errors import Problem, bad_parameter
 from cp.observability.tap import messages
 from cp.observability.tap.messages import Batch, Filter, Poll, merge
 from cp.observability.tap.session import TOO_MANY, Session
-from cp.zones.queries.sending import TAP
+from cp.observability.tap.taps import TAP
 from mesh.formats.durations import format_s
 from mesh.kinds.proxies.pods import name_in_zone
 from mesh.resource import ResourceKey
@@ -188,12 +188,12 @@ class _Reader:
         if self._context.config.mode != "global":
             return {zone: await self._context.taps.poll(poll) for zone, poll in polls.items()}
 
-        def decode(zone: str, data: bytes) -> Batch:
-            batch = merge(polls[zone], [msgspec.json.decode(data, type=Batch)])
+        def check(zone: str, response: Batch) -> Batch:
+            batch = merge(polls[zone], [response])
             batch.warnings = [f"zone {zone}: {each}" for each in batch.warnings]
             return batch
 
-        known, unknown = await self._context.zones.ask(TAP, polls, decode)
+        known, unknown = await self._context.zones.ask_all(TAP, polls, check)
         return known | {
             zone: Batch(warnings=[f"the requests in zone {zone} are unknown: {reason}"])
             for zone, reason in unknown.items()

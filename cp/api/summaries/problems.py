@@ -114,7 +114,7 @@ class Diagnostician:
     async def _ask_leader(self) -> None:
         context = self._context
         stalls = context.state(Stalls)
-        self._stalled = await stalls.problems(context.workers, context.live.view, own_zone(context))
+        self._stalled = await stalls.problems(context.workers, own_zone(context))
 
     async def _ask_workers(self) -> None:
         traffic, began = self._context.traffic, time.monotonic()

@@ -16,8 +16,6 @@ from functools import cache
 from itertools import chain
 from typing import NamedTuple, Protocol
 
-import msgspec
-
 from cp.observability.tap.entries import EntryReader
 from cp.observability.tap.messages import (
     BURST_S,
@@ -33,6 +31,7 @@ from cp.observability.tap.messages import (
     printable,
 )
 from cp.observability.traffic.names import NamesCache
+from cp.runtime.queries import Query, ask_all
 from cp.runtime.settings.schema import Config
 from mesh.view import View
 from raftstore.errors import StoreError
@@ -40,7 +39,8 @@ from raftstore.port import Workers
 
 log = logging.getLogger(__name__)
 
-QUERY = b"tap "
+# Global sends it to zones, and a zone to its workers.
+TAP = Query("tap", Poll, Batch)
 DISABLED = "proxies cannot be tapped, because traffic.enabled is false"
 # Between two polls, a worker reads at most so many entries of a tap, or this minimum for each of its proxies.
 _READ_MAX, _READ_PER_PROXY_MIN = 2 * ENTRIES_PER_S, 100
@@ -101,14 +101,14 @@ class Taps:
         if refusal := self.refusal():
             return Batch(warnings=[refusal])
         if self._workers is None:
-            return self._respond(poll)
+            return self.respond(poll)
         try:
-            responses = await self._workers.query_workers(QUERY + msgspec.json.encode(poll))
+            responses = await ask_all(self._workers, TAP, poll)
         except StoreError as error:
-            own = self._respond(poll)
+            own = self.respond(poll)
             own.warnings.append(printable(f"other replicas were not asked: {error}"))
             return own
-        batches = {replica: _decoded(encoded) for replica, encoded in sorted(responses.items())}
+        batches = dict(sorted(responses.by_replica.items()))
         merged = merge(poll, chain(*batches.values()))
         merged.warnings = [
             printable(f"replica {replica} did not respond: requests that are reported there are missing")
@@ -117,26 +117,16 @@ class Taps:
         ][:WARNINGS_MAX]
         return merged
 
-    async def respond_to_global(self, query: bytes) -> bytes:
-        """Return the encoded Batch for an encoded Poll of Global. Raises msgspec.DecodeError."""
-        poll = msgspec.json.decode(query, type=Poll)
+    async def respond_to_global(self, poll: Poll) -> Batch:
+        """Return this zone's response to TAP."""
         is_new = poll.id not in self._taps
         batch = await self.poll(poll)
         if is_new and poll.id in self._taps:
             log.info("tap: user %r of Global taps service %r in mesh %r", poll.user, poll.service, poll.mesh)
-        return msgspec.json.encode(batch)
+        return batch
 
-    def wrap_query_handler(self, other: Callable[[bytes], bytes]) -> Callable[[bytes], bytes]:
-        """Return the function that answers the queries of workers. other: answers those that are not polls."""
-
-        def respond(query: bytes) -> bytes:
-            if not query.startswith(QUERY):
-                return other(query)
-            return msgspec.json.encode(self._respond(msgspec.json.decode(query[len(QUERY) :], type=Poll)))
-
-        return respond
-
-    def _respond(self, poll: Poll) -> Batch:
+    def respond(self, poll: Poll) -> Batch:
+        """Return this worker's response to TAP."""
         batch = Batch(self._config.workers)
         if poll.shares and poll.id not in self._taps and len(self._taps) >= TAPS_MAX:
             batch.is_refused = True
@@ -203,8 +193,3 @@ class Taps:
             min(each.filter.status_min for each in polls),
             max(each.filter.status_max for each in polls),
         )
-
-
-def _decoded(responses: Sequence[bytes]) -> list[Batch]:
-    """A worker that serves nothing responds with no bytes."""
-    return [msgspec.json.decode(each, type=Batch) for each in responses if each]

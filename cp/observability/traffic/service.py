@@ -23,13 +23,13 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from itertools import chain
 from pathlib import Path
 
-import msgspec
 from msgspec.structs import replace
 
 from cp.observability.traffic import limits
 from cp.observability.traffic.counting.collector import Collector
 from cp.observability.traffic.edges import Query, decode_part, encode_part
 from cp.observability.traffic.summary import Summary, degraded_in, summarise
+from cp.runtime import queries
 from cp.runtime.background_tasks import BackgroundTasks
 from cp.runtime.settings.schema import Config
 from mesh.view import View
@@ -39,6 +39,8 @@ from raftstore.private_files import remove_unfinished, write_private
 
 log = logging.getLogger(__name__)
 
+# The response is an encoded Part, or _PENDING.
+WORKER_TRAFFIC = queries.Query("traffic", Query, bytes)
 DISABLED = "proxies report no traffic, because traffic.enabled is false"
 # Each query holds the responses of all workers in memory; further ones wait.
 _QUERIES_AT_ONCE = 4
@@ -155,14 +157,11 @@ class Traffic:
     async def degraded(self, query: Query) -> frozenset[str] | None:
         """Return the names of the degraded destinations, which costs little; None unless all workers respond."""
         with contextlib.suppress(StoreError):
-            return degraded_in(
-                await self._ask_all(msgspec.msgpack.encode(replace(query, finds_degraded=True)))
-            )
+            return degraded_in(await self._ask_all(replace(query, finds_degraded=True)))
         return None
 
-    def respond(self, encoded: bytes) -> bytes:
-        """This worker's encoded Part for an encoded Query, or that it is pending. Raises msgspec.DecodeError."""
-        query = msgspec.msgpack.decode(encoded, type=Query)
+    def respond(self, query: Query) -> bytes:
+        """Return this worker's response to WORKER_TRAFFIC."""
         key = replace(query, seen_after=query.seen_after // limits.SHARED_S)
         if key not in self._responses:
             if not (query.slot and self.collector.is_large()):
@@ -210,9 +209,9 @@ class Traffic:
                     self.collector.table.merge(decode_part(data))
                 await asyncio.sleep(0)
 
-    async def _ask(self, query: Query, ask: Callable[[bytes], Awaitable[_Responses]]) -> _Responses:
+    async def _ask(self, query: Query, ask: Callable[[Query], Awaitable[_Responses]]) -> _Responses:
         """Ask until no replica is pending, for at most RESPONSE_S. Raises StoreError."""
-        encoded = msgspec.msgpack.encode(replace(query, slot=int(self.clock() // limits.SHARED_S)))
+        query = replace(query, slot=int(self.clock() // limits.SHARED_S))
         deadline = time.monotonic() + limits.RESPONSE_S
         complete: dict[str, Sequence[bytes]] = {}
         # A large worker can be too busy even to say that it is pending. Its own replica is known to be alive.
@@ -220,7 +219,7 @@ class Traffic:
         errors = 0
         while True:
             try:
-                responses = await ask(encoded)
+                responses = await ask(query)
             except StoreError:  # also when this worker was too busy to read the store's response in time
                 errors += 1
                 if not pending or errors >= _STORE_ERRORS_MAX:
@@ -235,10 +234,12 @@ class Traffic:
                 return {**responses, **complete}
             await asyncio.sleep(_ASK_AGAIN_S)
 
-    async def _ask_all(self, query: bytes) -> _Responses:
-        return await (self._ask_own(query) if self._workers is None else self._workers.query_workers(query))
+    async def _ask_all(self, query: Query) -> _Responses:
+        if self._workers is None:
+            return await self._ask_own(query)
+        return (await queries.ask_all(self._workers, WORKER_TRAFFIC, query)).by_replica
 
-    async def _ask_own(self, query: bytes) -> _Responses:
+    async def _ask_own(self, query: Query) -> _Responses:
         return {self._config.raft.node_id: [self.respond(query)]}
 
     async def _maintain(self) -> None:

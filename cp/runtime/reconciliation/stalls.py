@@ -6,17 +6,16 @@ The log cannot show this, because a controller that does not run writes nothing.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 
+from cp.runtime.queries import NO_REQUEST, Query, ask_all
 from cp.runtime.reconciliation.controller import Environment
 from mesh.analysis.diagnostic import Diagnostic, diagnostic
-from mesh.reader import Reader
 from raftstore.errors import StoreError
 from raftstore.port import Workers
 
 # A new leader needs a moment to confirm its view, and to build the state of its controllers.
 START_S = 30.0
-_QUERY = b"stalled controllers"
+STALLED_CONTROLLERS = Query("stalled-controllers", NO_REQUEST, str)
 
 
 class Stalls:
@@ -25,30 +24,27 @@ class Stalls:
     def __init__(self) -> None:
         self.environment: Environment | None = None
 
-    def wrap_query_handler(self, other: Callable[[bytes], bytes]) -> Callable[[bytes], bytes]:
-        """Return the function that answers the queries of workers. other: answers those about anything else."""
-        return lambda query: self._respond() if query == _QUERY else other(query)
-
-    async def problems(self, workers: Workers | None, reader: Reader, zone: str) -> list[Diagnostic]:
+    async def problems(self, workers: Workers | None, zone: str) -> list[Diagnostic]:
         """Return a problem for a leader with stalled controllers. workers: None if this is the only one."""
         own = self.environment.config.raft.node_id if self.environment else ""
-        responses = {own: [self._respond()]}
+        responses = {own: [self.stalled_controllers()]}
         if workers is not None:
             try:
-                responses = {name: list(each) for name, each in (await workers.query_workers(_QUERY)).items()}
+                responses = (await ask_all(workers, STALLED_CONTROLLERS, None)).by_replica
             except StoreError:  # `doctor` reports a store that does not respond
                 return []
         message = "is the leader, but does not run these controllers"
         return [
-            diagnostic("controllers-stalled", ("Replica", "", replica, zone), message, names.decode())
-            for replica, each in sorted(responses.items())
-            for names in filter(None, each)
+            diagnostic("controllers-stalled", ("Replica", "", replica, zone), message, names)
+            for replica, answers in sorted(responses.items())
+            for names in filter(None, answers)
         ]
 
-    def _respond(self) -> bytes:
+    def stalled_controllers(self) -> str:
+        """Return the comma-separated names of the controllers that this worker should run and does not."""
         environment = self.environment
         if environment is None or not environment.leadership.is_leader:
-            return b""
+            return ""
         if asyncio.get_running_loop().time() < environment.leadership.leads_since + START_S:
-            return b""
-        return ", ".join(sorted(environment.leader_controllers - environment.running)).encode()
+            return ""
+        return ", ".join(sorted(environment.leader_controllers - environment.running))

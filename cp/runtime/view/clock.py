@@ -16,7 +16,6 @@ and nothing is deleted for its age before the earliest time.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import math
 import statistics
@@ -25,8 +24,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
-import msgspec
-
+from cp.runtime.queries import NO_REQUEST, Query, ask_all
 from raftstore.errors import StoreError
 from raftstore.port import Workers
 
@@ -37,8 +35,6 @@ TOLERANCE_S = 5.0
 COMPARE_S, FIRST_COMPARE_S = 5.0, 1.0
 # After this time a doubt that no majority has settled ends in favour of the system clock.
 DOUBT_S = 86_400.0
-# Workers of earlier releases read this as a query for traffic, and answer that there is none.
-QUERY = msgspec.msgpack.encode({"clock": True, "seen_after": 1e18})
 
 # Unlike time.monotonic, it goes on while a machine is suspended.
 _elapsed_s = partial(time.clock_gettime, getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
@@ -49,6 +45,9 @@ class Reading(NamedTuple):
 
     system: float
     agreed: float | None
+
+
+CLOCK = Query("clock", NO_REQUEST, Reading)
 
 
 class Clock:
@@ -166,9 +165,9 @@ class Clock:
         if self._workers is not None and not self._has_majority:
             await self._compare()
 
-    def respond(self) -> bytes:
-        """Return the response to QUERY."""
-        return msgspec.json.encode(Reading(self._system(), self.now() if self._has_majority else None))
+    def reading(self) -> Reading:
+        """Return this worker's response to CLOCK."""
+        return Reading(self._system(), self.now() if self._has_majority else None)
 
     async def _compare(self) -> None:
         called_at = self._elapsed()
@@ -181,13 +180,18 @@ class Clock:
                 self.observe(others, asked_at)
 
     async def _ask(self) -> list[Reading]:
-        samples = []
-        with contextlib.suppress(StoreError):
-            responses = await self._workers.query_workers(QUERY) if self._workers is not None else {}
-            for first in (each[0] for member, each in responses.items() if each and member != self._node_id):
-                with contextlib.suppress(ValueError, msgspec.DecodeError):  # of an earlier release
-                    samples.append(msgspec.json.decode(first, type=Reading))
-        return samples
+        """Return one reading from each other replica that responds."""
+        if self._workers is None:
+            return []
+        try:
+            responses = await ask_all(self._workers, CLOCK, None)
+        except StoreError:
+            return []
+        return [
+            readings[0]
+            for replica, readings in responses.by_replica.items()
+            if readings and replica != self._node_id
+        ]
 
 
 def _agree(one: float, other: float) -> bool:

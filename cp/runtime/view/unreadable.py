@@ -12,10 +12,10 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Mapping
+from enum import Enum
 from itertools import chain, islice
 
-import msgspec
-
+from cp.runtime.queries import Query, ask_all
 from cp.runtime.view.live import LiveView, Unreadable
 from mesh.resource import ResourceKey
 from raftstore.errors import StoreError, Unavailable
@@ -28,9 +28,17 @@ ATTEMPTS, ATTEMPT_S = 3, 0.5
 RECHECK_S = 5.0
 ASKED_MAX, NAMED_MAX = 100, 5
 
-_QUERY = b"who reads "
-# The answers: this worker's view has one of the records; all have been replaced or deleted; neither.
-_READ, _GONE, _NOT_READ = b"read", b"gone", b"not read"
+
+class Readability(Enum):
+    """Whether a worker can read the records that another worker cannot."""
+
+    READABLE = "read"  # its view has at least one of them
+    GONE = "gone"  # all of them have been replaced or deleted
+    UNREADABLE = "not read"
+
+
+# The request has the key and the version of each record.
+READABILITY = Query("readability", list[tuple[ResourceKey, int]], Readability)
 
 
 class UnreadableRecords:
@@ -43,29 +51,25 @@ class UnreadableRecords:
         self.has_withdrawn = False
         live.before_skipping = self._decide
 
-    def wrap_query_handler(self, other: Callable[[bytes], bytes]) -> Callable[[bytes], bytes]:
-        """Return the function that answers the queries of workers. other: answers those that are not about records."""
-        return lambda query: self._respond(query) if query.startswith(_QUERY) else other(query)
-
     async def run(self) -> None:
         """Withdraw if a replica that can read a skipped record appears later. Runs until cancelled."""
         while True:
             await asyncio.sleep(RECHECK_S)
-            if self._live.unreadable and (readers := _having(await self._ask(), _READ)):
+            if self._live.unreadable and (readers := _having(await self._ask(), Readability.READABLE)):
                 self._stop(readers)
 
     async def may_return(self) -> bool:
         """After withdrawing: whether the records are gone, or all replicas have answered that they cannot read them."""
         responses = await self._ask()
-        if not responses or _having(responses, _READ):
+        if not responses or _having(responses, Readability.READABLE):
             return False
-        return bool(_having(responses, _GONE)) or all(responses.values())
+        return bool(_having(responses, Readability.GONE)) or all(responses.values())
 
     async def _decide(self) -> None:
         """Return if the view may skip its unreadable records. Otherwise withdraw, and raise Unavailable."""
         for attempt in range(ATTEMPTS if self._workers is not None else 0):
             await asyncio.sleep(ATTEMPT_S if attempt else 0)
-            if ahead := _having(await self._ask(), _READ, _GONE):
+            if ahead := _having(await self._ask(), Readability.READABLE, Readability.GONE):
                 raise Unavailable(self._stop(ahead))
         log.error("no replica can read %s; %s", describe_unreadable(self._live.unreadable), REMEDY)
 
@@ -78,24 +82,24 @@ class UnreadableRecords:
         self._withdraw(reason)
         return reason
 
-    async def _ask(self) -> Mapping[str, set[bytes]]:
+    async def _ask(self) -> Mapping[str, set[Readability]]:
         """The responses of each member's workers; nothing if the store is away."""
         if self._workers is None:
             return {}
         asked = [(key, each.version) for key, each in islice(self._live.unreadable.items(), ASKED_MAX)]
         try:
-            responses = await self._workers.query_workers(_QUERY + msgspec.json.encode(asked))
+            responses = await ask_all(self._workers, READABILITY, asked)
         except StoreError:
             return {}
-        return {member: set(found) for member, found in responses.items()}
+        return {member: set(answers) for member, answers in responses.by_replica.items()}
 
-    def _respond(self, query: bytes) -> bytes:
-        asked = msgspec.json.decode(query.removeprefix(_QUERY), type=list[tuple[ResourceKey, int]])
+    def respond(self, asked: list[tuple[ResourceKey, int]]) -> Readability:
+        """Return this worker's response to READABILITY."""
         view = self._live.view
         if any((held := view.get(*key)) is not None and held.version == version for key, version in asked):
-            return _READ
+            return Readability.READABLE
         is_gone = all(version <= view.index and key not in self._live.unreadable for key, version in asked)
-        return _GONE if asked and is_gone else _NOT_READ
+        return Readability.GONE if asked and is_gone else Readability.UNREADABLE
 
 
 REMEDY = (
@@ -114,5 +118,5 @@ def describe_unreadable(records: Mapping[ResourceKey, Unreadable]) -> str:
     return f"{len(records)} of the log's records ({'; '.join(chain(named, more))})"
 
 
-def _having(answers: Mapping[str, set[bytes]], *wanted: bytes) -> list[str]:
+def _having(answers: Mapping[str, set[Readability]], *wanted: Readability) -> list[str]:
     return sorted(member for member, found in answers.items() if found.intersection(wanted))

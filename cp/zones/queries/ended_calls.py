@@ -11,7 +11,6 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Annotated, Any, Literal
 
-import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
@@ -25,10 +24,11 @@ from cp.observability.traffic.names import Names, source_of
 from cp.observability.traffic.reachability import Reachability
 from cp.observability.traffic.service import Traffic
 from cp.observability.traffic.summary import Summary
+from cp.runtime import queries
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.write.impact import Impact, Impacts
-from cp.zones.queries.sending import ENDED_CALLS, ZoneQueries
+from cp.zones.queries.sending import ZoneQueries
 from cp.zones.queries.traffic_reports import ROWS_MAX
 from kds.kuma.proxy_requests import CannotInspect
 from kds.kuma.zone.proxy_responses import TIMEOUT_S
@@ -78,6 +78,9 @@ class _Result(Struct):
     drains: Annotated[list[Announcement], Meta(max_length=ANNOUNCEMENTS_MAX)] = []
 
 
+ENDED_CALLS = queries.Query("ended-calls", _Check, _Result)
+
+
 # --- Global --------------------------------------------------------------------------------------
 
 
@@ -111,12 +114,9 @@ async def ended_in_zones(
                 ]
                 yield zone, _Check(own, forward, back, callers, within_s is not None)
 
-    queries = dict(await asyncio.to_thread(list, checks()))
-    known, unknown = await zones.ask(
-        ENDED_CALLS,
-        queries,
-        lambda _, data: msgspec.json.decode(data, type=_Result),
-        within_s or TIMEOUT_S + 1,
+    requests = dict(await asyncio.to_thread(list, checks()))
+    known, unknown = await zones.ask_all(
+        ENDED_CALLS, requests, lambda _, result: result, within_s or TIMEOUT_S + 1
     )
     reasons: dict[tuple[str, Edge], str] = {
         (zone, (source, target)): why for zone, each in known.items() for source, target, why in each.ended
@@ -189,13 +189,13 @@ class ZoneChecks:
         self._impacts = Impacts(live, config)
         self._running = 0
 
-    async def respond(self, query: bytes) -> bytes:
-        """Return an encoded result. Raises CannotInspect or msgspec.DecodeError."""
-        check, view = msgspec.json.decode(query, type=_Check), self._live.view
+    async def respond(self, check: _Check) -> _Result:
+        """Return this zone's response to ENDED_CALLS. Raises CannotInspect."""
+        view = self._live.view
         # The copies of a write may have arrived before its check.
         is_applied = not (changes := _changes(view, check.forward))
         if is_applied and not (changes := _changes(view, check.back)):
-            return msgspec.json.encode(_Result())
+            return _Result()
         seen = await self._traffic.summary(Query(self._traffic.clock() - CALLS_DEFAULT_S, window_s=0))
         seen.keep_meshes(check.meshes.__contains__)
         only = None
@@ -219,7 +219,7 @@ class ZoneChecks:
             result.drains = await asyncio.to_thread(
                 announce_drains, before, old, new, seen, check.meshes, self._zone
             )
-        return msgspec.json.encode(result)
+        return result
 
     async def _impact(
         self, view: View, changes: Sequence[Change], only: Sequence[ResourceKey] | None

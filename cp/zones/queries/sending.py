@@ -13,29 +13,25 @@ from typing import Generic, NamedTuple, TypeVar
 import msgspec
 
 from cp.http_errors import Problem
+from cp.runtime.queries import Query, RequestT, ResponseT
 from cp.runtime.settings.schema import Config
 from cp.zones.inspection import ProxyRequest, send_to_zone
 from cp.zones.subscriptions import holder
 from kds.kuma.proxy_requests import QUERY_PREFIX
 from kds.link_status import holder_of
 from mesh.kinds.zone import ZONE_INSIGHT
-from mesh.records import LINK_STATUS
 from mesh.view import View
 from raftstore.port import Store
 
 T = TypeVar("T")
-TRAFFIC, TAP, ENDED_CALLS = "traffic", "tap", "ended-calls"
 # A zone waits up to 4 s for a replica of its own.
 TIMEOUT_S = 5.0
 # A zone that was too slow is not asked about the same topic for so long, so that it does not delay every query.
 PAUSE_S = 15.0
 RESPONSE_BYTES_MAX = 4 << 20
 _REASON_CHARS_MAX = 200
-# How zones of earlier releases respond to a query.
-_UNKNOWN_TO_ZONE = "is not a proxy kind"
 OFFLINE = "it is offline"
 RUNS_KUMA = "it runs Kuma"
-TOO_OLD = "it runs an earlier release of raftmesh; upgrade it"
 
 
 class Responses(NamedTuple, Generic[T]):
@@ -54,52 +50,57 @@ class ZoneQueries:
         self._view = view
         self._paused_until: dict[tuple[str, str], float] = {}
 
-    async def ask(
+    async def ask_all(
         self,
-        topic: str,
-        queries: Mapping[str, object],
-        decode: Callable[[str, bytes], T],
+        query: Query[RequestT, ResponseT],
+        requests: Mapping[str, RequestT],
+        check: Callable[[str, ResponseT], T],
         timeout_s: float | None = None,
     ) -> Responses[T]:
-        """Send each zone its query, all at once.
+        """Send a query to several zones at once.
 
         Args:
-            decode: Checks the response of a zone, in a thread. Raises ValueError, or msgspec's errors.
+            requests: The request for each zone.
+            check: Returns the part of a zone's response that Global trusts. It runs in a thread, and may raise
+                ValueError or msgspec.DecodeError.
         """
         responses = Responses[T]({}, {})
 
+        def decode(zone: str, body: bytes) -> T:
+            return check(zone, query.decode_response(body))
+
         async def ask_zone(zone: str) -> None:
-            found = self._refusal(zone, topic) or await self._send(
-                zone, topic, queries[zone], timeout_s or TIMEOUT_S
-            )
-            if isinstance(found, str):
-                responses.unknown[zone] = found
+            if refusal := self._refusal(zone, query.name):
+                responses.unknown[zone] = refusal
+                return
+            body = query.encode_request(requests[zone])
+            outcome = await self._send(zone, query.name, body, timeout_s or TIMEOUT_S)
+            if isinstance(outcome, str):
+                responses.unknown[zone] = outcome
                 return
             try:
-                responses.known[zone] = await asyncio.to_thread(decode, zone, found)
+                responses.known[zone] = await asyncio.to_thread(decode, zone, outcome)
             except (ValueError, msgspec.DecodeError, RecursionError) as error:
                 responses.unknown[zone] = f"its response is invalid: {_shown(str(error))}"
 
-        await asyncio.gather(*map(ask_zone, queries))
+        await asyncio.gather(*map(ask_zone, requests))
         return Responses(dict(sorted(responses.known.items())), dict(sorted(responses.unknown.items())))
 
     def _refusal(self, zone: str, topic: str) -> str:
         """Why a zone is not asked; "" if it is."""
         view, now = self._view(), asyncio.get_running_loop().time()
-        insight, link = ZONE_INSIGHT.get(view, "", zone), LINK_STATUS.get(view, zone)
+        insight = ZONE_INSIGHT.get(view, "", zone)
         if insight is None or holder(insight.spec) is None:
             return OFFLINE
         claimed = holder_of(view, zone)
         if not (claimed.log or claimed.key_hash):
-            return TOO_OLD if link is not None and link.protocol == "events" else RUNS_KUMA
+            return RUNS_KUMA
         self._paused_until = {key: until for key, until in self._paused_until.items() if until > now}
         return _too_slow(TIMEOUT_S) if (zone, topic) in self._paused_until else ""
 
-    async def _send(self, zone: str, topic: str, query: object, timeout_s: float) -> bytes | str:
+    async def _send(self, zone: str, topic: str, body: bytes, timeout_s: float) -> bytes | str:
         """The response, or why there is none."""
-        request = ProxyRequest(
-            zone, "stats", QUERY_PREFIX + topic, "", msgspec.json.encode(query).decode(), {}
-        )
+        request = ProxyRequest(zone, "stats", QUERY_PREFIX + topic, "", body.decode(), {})
         try:
             async with asyncio.timeout(timeout_s):
                 return await send_to_zone(
@@ -111,7 +112,7 @@ class ZoneQueries:
             return _too_slow(timeout_s)
         except Problem as problem:
             reason = problem.detail.removeprefix(f"zone {zone}: ")
-            return TOO_OLD if reason.endswith(_UNKNOWN_TO_ZONE) else _shown(reason)
+            return _shown(reason)
 
 
 def _too_slow(timeout_s: float) -> str:

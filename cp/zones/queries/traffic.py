@@ -14,7 +14,6 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from itertools import zip_longest
 from typing import NamedTuple
 
-import msgspec
 from msgspec.structs import replace
 
 from cp.observability.traffic.documents import Json, traffic_document
@@ -23,7 +22,8 @@ from cp.observability.traffic.failures import DESTINATION
 from cp.observability.traffic.joining import join_ends
 from cp.observability.traffic.service import Traffic
 from cp.observability.traffic.summary import Summary
-from cp.zones.queries.sending import TRAFFIC, ZoneQueries
+from cp.runtime import queries
+from cp.zones.queries.sending import ZoneQueries
 from cp.zones.queries.traffic_reports import Members, decode_report, encode_report, members_of
 from kds.kuma.proxy_requests import CannotInspect
 from kds.link_status import permissions_of
@@ -31,16 +31,18 @@ from mesh.kinds.proxies.zoneproxy import ZONE_INGRESS
 from mesh.proxies.identity import zone_of_proxy
 from mesh.view import View
 
+# The response is a compressed report (traffic_reports.py).
+ZONE_TRAFFIC = queries.Query("traffic", Query, bytes)
 # Both ends report at different times. So a difference between them only counts beyond this share.
 _NOISE = 0.25
 _LISTS = ("edges", "inbounds", "zoneProxies")
 
 
-async def respond_to_global(traffic: Traffic, query: bytes) -> bytes:
-    """Return a zone's report. Raises CannotInspect or msgspec.DecodeError."""
+async def respond_to_global(traffic: Traffic, query: Query) -> bytes:
+    """Return a zone's report. Raises CannotInspect."""
     if traffic.unavailable:
         raise CannotInspect(traffic.unavailable)
-    summary = await traffic.summary(msgspec.json.decode(query, type=Query))
+    summary = await traffic.summary(query)
     return await asyncio.to_thread(encode_report, summary)
 
 
@@ -63,7 +65,7 @@ class GlobalTraffic:
             self._members = view, {each.zone: each for each in found}
         members = self._members[1]
         meshes = {zone: _meshes_of(view, zone) for zone in members}
-        queries = {
+        requests = {
             zone: _query_for(query, meshes[zone])
             for zone, each in members.items()
             if any(query.mesh in ("", source.mesh) for source in each.sources)
@@ -72,7 +74,7 @@ class GlobalTraffic:
         def decode(zone: str, data: bytes) -> Summary:
             return decode_report(data, query, members[zone], meshes[zone], self._clock())
 
-        known, unknown = await self._zones.ask(TRAFFIC, queries, decode, within_s)
+        known, unknown = await self._zones.ask_all(ZONE_TRAFFIC, requests, decode, within_s)
         return await asyncio.to_thread(add_zones, query, known, unknown, self._clock())
 
 

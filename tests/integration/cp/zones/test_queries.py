@@ -18,8 +18,8 @@ from cp.observability.traffic.edges import INBOUND, TAGGED, Query, Reporting, So
 from cp.observability.traffic.failures import DESTINATION, Failure, Reason
 from cp.observability.traffic.summary import Summary
 from cp.zones.queries import sending
+from cp.zones.queries.serving import ZoneQueryServer
 from cp.zones.queries.traffic_reports import encode_report
-from kds.kuma.proxy_requests import CannotInspect
 from mesh.resource import ResourceKey
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.cp.zones.kuma_client import Zone, allow, connected
@@ -81,7 +81,7 @@ def responding(data: bytes) -> Respond:
 
 async def test_zones_without_a_response_are_unknown(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     async def as_an_earlier_release() -> bytes:
-        raise CannotInspect("resource_type: 'raftmesh.io/traffic' is not a proxy kind")
+        return await ZoneQueryServer().respond("traffic", b"{}")
 
     def rows(*found: object) -> Respond:
         return responding(zlib.compress(msgspec.msgpack.encode({"now": 1, "rows": found})))
@@ -90,7 +90,8 @@ async def test_zones_without_a_response_are_unknown(api: Api, monkeypatch: pytes
     kuma, wrong = Zone(api, "kuma"), Scripted(api, "wrong", responding(b"nonsense"))
     async with joined(api, kuma, Scripted(api, "old", as_an_earlier_release), wrong):
         reasons = await unknown(api)
-        assert (reasons["kuma"], reasons["old"], kuma.asked) == (sending.RUNS_KUMA, sending.TOO_OLD, [])
+        assert (reasons["kuma"], kuma.asked) == (sending.RUNS_KUMA, [])
+        assert "does not know the query 'traffic'" in reasons["old"]
         for wrong.respond in (
             responding(zlib.compress(bytes(64 << 20), 1)),
             rows(*[0] * 20_001),

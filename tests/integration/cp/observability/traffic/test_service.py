@@ -15,8 +15,9 @@ import pytest
 from chaos.traffic_reports import DENIED, received, sent
 from cp.observability.traffic import limits
 from cp.observability.traffic.edges import Query
-from cp.observability.traffic.service import Traffic
+from cp.observability.traffic.service import WORKER_TRAFFIC, Traffic
 from cp.runtime.background_tasks import BackgroundTasks
+from cp.runtime.queries import WorkerQueryServer
 from cp.runtime.settings.schema import Config, Raft
 from raftstore.errors import Unavailable
 from raftstore.service.client import SocketStore
@@ -66,7 +67,9 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
                 stack.push_async_callback(store.close)
                 workers.append(worker(tmp_path / name, store, number))
                 workers[-1].start(tasks)
-                tasks.keep("queries", partial(store.answer_queries, workers[-1].respond))
+                server = WorkerQueryServer()
+                server.serve(WORKER_TRAFFIC, workers[-1].respond)
+                tasks.keep("queries", partial(store.answer_queries, server.respond))
         stack.push_async_callback(tasks.stop)
         await replicas.leader()
         await eventually(
@@ -157,7 +160,7 @@ async def test_a_large_worker_asks_again_when_its_store_is_late(
         report(each)
     ask, failures = workers[0]._ask_all, [Unavailable("late")] * errors
 
-    async def late(query: bytes) -> object:
+    async def late(query: Query) -> object:
         if failures:
             raise failures.pop()
         return await ask(query)

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import msgspec
 import pytest
 
 from cp.auth.tokens import new_key, sign, time_for
-from cp.observability.traffic.edges import Query
-from cp.runtime.view.clock import DOUBT_S, QUERY, Clock, Reading
+from cp.runtime.view.clock import DOUBT_S, Clock, Reading
 
 NOW_S, DAY_S = 1_800_000_000.0, 86_400.0
 OFFSETS = pytest.mark.parametrize("offset_s", [300.0, -300.0, 3 * DAY_S, -3 * DAY_S])
@@ -92,7 +90,3 @@ def test_in_doubt_a_token_counts_if_it_is_valid_at_some_time() -> None:
     assert abs(time_for(token, (NOW_S - DAY_S, NOW_S + DAY_S)) - NOW_S) <= 5
     assert time_for(token, (NOW_S - 2 * DAY_S, NOW_S - DAY_S)) == NOW_S - DAY_S
     assert time_for(token, (NOW_S + DAY_S, NOW_S + 2 * DAY_S)) == NOW_S + DAY_S
-
-
-def test_workers_of_earlier_releases_can_read_the_query() -> None:
-    assert msgspec.msgpack.decode(QUERY, type=Query).seen_after > NOW_S

@@ -11,9 +11,10 @@ import pytest
 
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
+from cp.runtime.queries import WorkerQueryServer
 from cp.runtime.view import live as live_module
 from cp.runtime.view.live import LiveView
-from cp.runtime.view.unreadable import RECHECK_S, UnreadableRecords
+from cp.runtime.view.unreadable import READABILITY, RECHECK_S, UnreadableRecords
 from mesh.errors import Undecodable
 from raftstore.types import Delete, Key, Put, Txn
 from tests.support.virtualtime import run
@@ -64,10 +65,12 @@ class Cluster:
         return withdraw
 
     async def query_workers(self, query: bytes) -> Mapping[str, Sequence[bytes]]:
-        return {
-            name: [] if name in self.down else [each.wrap_query_handler(bytes)(query)]
-            for name, each in self.records.items()
-        }
+        responses = {}
+        for name, records in self.records.items():
+            server = WorkerQueryServer()
+            server.serve(READABILITY, records.respond)
+            responses[name] = [] if name in self.down else [server.respond(query)]
+        return responses
 
     async def answer_queries(self, answer: Callable[[bytes], bytes]) -> None:
         raise NotImplementedError
