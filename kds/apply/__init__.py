@@ -1,10 +1,13 @@
-"""Applies the copies that another cluster sends to the local log, whichever protocol has decoded them (ADR 87).
+"""Stores the resources that this cluster receives from a zone or from the global control plane (ADR 87).
 
-batch       checks each copy, runs the hooks of its kind, and builds the conditional transactions
-deletions   decides which of the resources that a source lacks are held for the operator
-lists       follows a source that sends a complete list of each kind and then changes, as Kuma does
-writer      submits what `lists` decides, and remembers what was refused or held
-retired     recognizes a restore of such a source
+The sender is called the *source*, and a received resource a *copy*. A change is *held* if it is not applied until an
+operator confirms it, because the source may have lost data.
 
-A link between clusters of raftmesh has its own way to learn what changed (kds/events), and uses the first two.
+    batch       validates copies, and builds the conditional transactions that store them
+    deletions   decides whether resources that are missing at the source are deleted, or the deletion is held
+    lists       tracks a source that sends a complete list of each kind and then updates, as Kuma does
+    writer      commits the changes that `lists` computes, and records problems for the zone's status
+    retired     detects that a Kuma global control plane was restored from a backup
+
+Two raftmesh clusters exchange events instead of lists (kds/events), so they only use the first two modules.
 """

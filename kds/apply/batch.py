@@ -1,18 +1,19 @@
-"""Turns received copies into the transactions of the local log. Pure.
+"""Builds the transactions that store resources received from another control plane or from Kubernetes. No I/O.
 
-Each copy passes the same phases, whatever its source:
+Each received resource, or *copy*, passes the same steps:
 
     authorize    the source may write this kind, name and mesh; the copy gets its labels (kds/rules/incoming.py)
-    validate     it is valid, and fits into the log and into the budget of its zone
-    hold         the source is not behind this cluster (kds/rules/held_changes.py)
-    add writes   the hooks of its kind (mesh/write_hooks.py)
+    validate     the copy is valid, and within the store's size limit and its zone's quota
+    hold         if the source was restored from a backup, outdated copies wait (kds/rules/held_changes.py)
+    add writes   the copy itself, and the side effects of its kind (mesh/write_hooks.py)
 
-A copy that fails one of them changes nothing: the stored resource is kept. Every write is conditional on the version
-that it replaces, because a user, a controller or another zone may write the same name at the same time.
+If a step fails, the stored resource stays unchanged. Each write is conditional on the version that it replaces,
+because a user, a controller or another zone may write the same name concurrently.
 """
 
 from __future__ import annotations
 
+import enum
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
@@ -49,11 +50,26 @@ _PRECONDITIONS_MAX = TXN_PRECONDITIONS_MAX - 2
 _OVERHEAD_BYTES = 64
 
 AgeOf = Callable[[Resource, Resource | None], Age]
-"""Returns the age of a copy, given as it would be stored, and the resource that it would replace."""
+"""Given a received resource and the stored one, tells whether the received one predates a restore of its sender."""
+
+
+class MissingMeshPolicy(enum.Enum):
+    """How to handle a received resource that belongs to a Mesh that does not exist locally."""
+
+    # For event streams, which deliver each resource only once.
+    STORE = enum.auto()
+    # For callers that submit the resource again when its Mesh has arrived.
+    REFUSE = enum.auto()
 
 
 class CopyChange(NamedTuple):
-    """new: None to delete the resource. version: of the stored resource that it replaces, 0 if there is none."""
+    """A planned creation, update or deletion of one resource in the local store.
+
+    Attributes:
+        key: The resource's kind, mesh and name.
+        new: The resource to store, or None to delete it.
+        version: The version that is currently stored, or 0 if the resource does not exist yet.
+    """
 
     key: ResourceKey
     new: Resource | None
@@ -61,34 +77,48 @@ class CopyChange(NamedTuple):
 
 
 class Unit(NamedTuple):
-    """Writes that must be in one transaction, and the preconditions that they need."""
+    """A group of writes that must commit atomically, with the preconditions under which they may commit."""
 
     writes: list[Write]
     preconditions: list[Precondition]
 
 
 class MeshMissing(Refused):
-    """The copy could be stored if its Mesh existed."""
+    """The rejection of a received resource whose Mesh does not exist locally. A retry can succeed once it does."""
 
 
 class Batch:
-    """The writes for some copies, based on the resources in `base`. Implements `mesh.write_hooks.Draft`.
+    """Collects the writes that store or delete a series of received resources. The caller commits them.
+
+    Write hooks add their side effects through the methods of `mesh.write_hooks.Draft`, which this class implements.
 
     Args:
-        hold: Keeps what a source that is behind would undo; without it, every source counts as current.
-        needs_mesh: Refuse a copy whose Mesh does not exist. Only for callers that offer such a copy again later.
+        base: The snapshot of the local resources against which the writes are planned.
+        rules: Decide which resources the sender may write and delete.
+        hold: Blocks outdated changes from a sender that was restored from a backup. If None, nothing is blocked.
+        missing_mesh: How to handle a resource whose Mesh does not exist locally.
 
     Attributes:
-        changes: All resources that are written or deleted, also by hooks, but for the contents of a deleted mesh.
-        units: The same for the log: one for each accepted copy.
-        size: The bytes of the written values.
-        deletes_mesh: Further copies must be based on a view without the contents of that mesh.
+        is_global: Whether the writes are for the store of the global control plane.
+        changes: Every planned change, including side effects, except for the contents of a deleted mesh.
+        units: The store operations for these changes, in one atomic group for each stored or deleted resource.
+        size: The total size of the written values, in bytes.
+        deletes_mesh: Whether a mesh is deleted with its contents. `get` still returns those contents, so later
+            resources need a new batch with a new snapshot.
     """
 
     def __init__(
-        self, base: View, rules: IncomingRules, hold: LinkHold | None = None, *, needs_mesh: bool = False
+        self,
+        base: View,
+        rules: IncomingRules,
+        hold: LinkHold | None = None,
+        *,
+        missing_mesh: MissingMeshPolicy = MissingMeshPolicy.STORE,
     ) -> None:
-        self._base, self._rules, self._hold, self._needs_mesh = base, rules, hold, needs_mesh
+        self._base = base
+        self._rules = rules
+        self._hold = hold
+        self._missing_mesh = missing_mesh
         self._changed: dict[ResourceKey, Resource | None] = {}
         self.is_global = not rules.sends_meshes
         self.changes: list[CopyChange] = []
@@ -97,43 +127,59 @@ class Batch:
         self.deletes_mesh = False
 
     def get(self, key: ResourceKey) -> Resource | None:
-        """Return a resource as it is after the writes so far."""
+        """Return a resource as it will be once the writes planned so far commit, or None if it will not exist."""
         return self._changed[key] if key in self._changed else self._base.get(*key)
 
     def receive(self, copy: Resource, age_of: AgeOf, encoded: bytes | None = None) -> Refused | None:
-        """Add the writes for a copy, unless it is stored already or held. Return why it is refused, or None.
+        """Authorize and validate a received resource, and plan the writes that store it.
 
         Args:
-            encoded: The copy as the log would store it, if the protocol has that already.
+            copy: The resource as the sender sent it.
+            age_of: Tells whether the resource predates a restore of the sender from a backup.
+            encoded: The resource in the store's encoding, if the caller has it. This saves encoding it again.
+
+        Returns:
+            The rejection with its reason, or None. None does not imply a write: the resource may be unchanged, or its
+            change may have to wait for an operator's confirmation.
         """
-        key, stored = copy.key, self.get(copy.key)
+        stored = self.get(copy.key)
         new = self._rules.stored_as(copy, stored)
-        if new is None and self._hold is not None:
-            self._hold.release(key)
-        if not isinstance(new, Resource):
+        if isinstance(new, Refused):
             return new
-        value = encoded if encoded is not None and new is copy else encode_value(new)
-        if refused := _validate(new, value) or self._rules.charge(new, len(value), self._base):
-            return refused
-        needs_mesh = self._needs_mesh and key.mesh
-        if needs_mesh and self.get(ResourceKey("Mesh", "", key.mesh)) is None:
-            return MeshMissing(key, f"mesh {key.mesh!r} does not exist here")
-        kept = new if self._hold is None else self._hold.admit(new, stored, self._base, age_of(new, stored))
-        if kept is None or len(value := value if kept is new else encode_value(kept)) > VALUE_BYTES_MAX:
+        if new is None:
+            self._release_hold(copy.key)
             return None
-        self.units.append(Unit([], [Exists(Key("Mesh", "", key.mesh))] if needs_mesh else []))
-        self.depend_on(key)
-        self._write(key, kept, Put(Key(*key), value))
-        for hook in AFTER_PUT.of(key.kind):
-            hook(self, Update(stored, kept))
+
+        # The sender's encoding is only valid if the rules have not rewritten the resource.
+        value = encoded if encoded is not None and new is copy else encode_value(new)
+        if refusal := _validate(new, value):
+            return refusal
+        # The quota is charged after validation, so that invalid resources do not use it up.
+        if refusal := self._rules.charge(new, len(value), self._base):
+            return refusal
+        if self._requires_mesh(copy.key) and self.get(ResourceKey("Mesh", "", copy.mesh)) is None:
+            return MeshMissing(copy.key, f"mesh {copy.mesh!r} does not exist here")
+
+        # A sender that was restored from a backup must not undo newer changes.
+        admitted = (
+            new if self._hold is None else self._hold.admit(new, stored, self._base, age_of(new, stored))
+        )
+        if admitted is None:
+            return None
+        if admitted is not new:
+            # It was merged with the stored resource, as revocation lists are, and may now be too large to store.
+            value = encode_value(admitted)
+            if len(value) > VALUE_BYTES_MAX:
+                return None
+        self._plan_update(copy.key, Update(stored, admitted), value)
         return None
 
     def remove(self, key: ResourceKey) -> None:
-        """Add the deletion of a copy, if the source decides about that resource."""
+        """Plan the deletion of a resource that the sender no longer has, unless it is absent or has another owner."""
         self._rules.release(key, self._base)
-        if self._hold is not None:
-            self._hold.release(key)
+        self._release_hold(key)
         stored = self.get(key)
+        # A sender must not be able to delete local resources, or those of another zone.
         if stored is None or not self._rules.owns(stored):
             return
         self.units.append(Unit([], []))
@@ -142,30 +188,54 @@ class Batch:
             hook(self, stored)
         self.delete(key)
 
-    # --- Draft: each adds to the unit of the present copy ------------------------------------------
+    def _plan_update(self, key: ResourceKey, update: Update, value: bytes) -> None:
+        """Start a new atomic group with the write of an accepted resource and the side effects of that write."""
+        unit = Unit([], [])
+        if self._requires_mesh(key):
+            # If the Mesh is deleted concurrently, the resource must not be left behind as an orphan.
+            unit.preconditions.append(Exists(Key("Mesh", "", key.mesh)))
+        self.units.append(unit)
+        self.depend_on(key)
+        self._write(key, update.resource, Put(Key(*key), value))
+        for hook in AFTER_PUT.of(key.kind):
+            hook(self, update)
+
+    def _requires_mesh(self, key: ResourceKey) -> bool:
+        """Return whether this resource may only be stored while the Mesh that it belongs to exists."""
+        return self._missing_mesh is MissingMeshPolicy.REFUSE and bool(key.mesh)
+
+    def _release_hold(self, key: ResourceKey) -> None:
+        """Stop asking the operator to confirm a change of this resource, because both sides now agree about it."""
+        if self._hold is not None:
+            self._hold.release(key)
+
+    # --- The Draft interface, which write hooks call -----------------------------------------------
 
     @property
     def view(self) -> View:
-        """See Draft."""
+        """A snapshot of all local resources, with the writes planned so far applied to it."""
         return self._base.with_changes(self._base.index, self._changed.items())[0]
 
     def depend_on(self, key: ResourceKey) -> None:
-        """See Draft."""
-        if (
-            key not in self._changed
-        ):  # otherwise it is conditional, and an earlier transaction may have written it
+        """Make the current group of writes fail if another writer creates, changes or deletes this resource first."""
+        # If this batch has written the key, it already has a precondition. A second one could land in a later
+        # transaction, and would then fail because of our own write.
+        if key not in self._changed:
             self.units[-1].preconditions.append(require_unchanged(self._base, key))
 
     def put(self, resource: Resource) -> None:
-        """See Draft."""
+        """Add the write of a resource to the current atomic group, without validating it or running write hooks."""
         self._write(resource.key, resource, put_of(resource))
 
     def delete(self, key: ResourceKey) -> None:
-        """See Draft."""
+        """Add a deletion to the current atomic group, without checking ownership or running write hooks."""
         self._write(key, None, Delete(Key(*key)))
 
     def delete_contents(self, mesh: str) -> None:
-        """See Draft."""
+        """Add the deletion of every resource in a mesh to the current atomic group of writes.
+
+        If the mesh has no proxies now, the transaction fails should one register before it commits.
+        """
         self.deletes_mesh = True
         self.units[-1].writes.append(DeleteScope(Scope(None, mesh)))
         if not DATAPLANE.list(self._base, mesh):
@@ -180,7 +250,11 @@ class Batch:
 
 
 def _validate(new: Resource, value: bytes) -> Refused | None:
-    """Without a reader: the sender has compared the copy with the previous version, which may be another one here."""
+    """Return a rejection if a received resource is invalid or too large for the store, and None otherwise.
+
+    The resource is checked in isolation. Rules that compare it with its previous version were checked by the sender,
+    whose previous version may differ from ours.
+    """
     if any(len(part.encode()) > KEY_PART_BYTES_MAX for part in new.key):
         return Refused(new.key, f"name: must have 1 to {KEY_PART_BYTES_MAX} bytes")
     if errors := validate(new):
@@ -203,8 +277,13 @@ AFTER_PUT: Hooks[Callable[[Batch, Update], None]] = Hooks(
 
 
 def unit_of(change: CopyChange) -> Unit:
-    """Return the conditional write for a change that this cluster has decided itself. No hooks run."""
-    key, new, version = Key(*change.key), change.new, change.version
+    """Convert a locally decided change into a compare-and-swap write, without running write hooks.
+
+    The write fails if the stored version has changed, or if it would store a resource in a Mesh that does not exist.
+    """
+    key = Key(*change.key)
+    new = change.new
+    version = change.version
     preconditions: list[Precondition] = [VersionIs(key, version) if version else Absent(key)]
     if new is not None and key.mesh:
         preconditions.append(Exists(Key("Mesh", "", key.mesh)))
@@ -212,19 +291,30 @@ def unit_of(change: CopyChange) -> Unit:
 
 
 def transactions(units: Iterable[Unit], writes_max: int, bytes_max: int) -> Iterator[Unit]:
-    """Join units, in their order, into as few transactions as the limits allow. A unit is never split."""
+    """Pack atomic groups of writes into as few transactions as the limits allow, preserving their order.
+
+    A group is never split: one that exceeds a limit by itself gets its own transaction.
+
+    Args:
+        units: The groups of writes, each with its preconditions.
+        writes_max: The maximum number of writes in a transaction.
+        bytes_max: The maximum estimated size of a transaction.
+    """
     writes: list[Write] = []
-    preconditions: dict[Precondition, None] = {}
+    preconditions: dict[Precondition, None] = {}  # An ordered set: many groups require the same Mesh.
     size = 0
     for unit in units:
         unit_size = sum(map(_size_of, unit.writes))
-        is_too_many = (
-            len(writes) + len(unit.writes) > writes_max
-            or len(preconditions) + len(unit.preconditions) > _PRECONDITIONS_MAX
+        fits = (
+            len(writes) + len(unit.writes) <= writes_max
+            and len(preconditions) + len(unit.preconditions) <= _PRECONDITIONS_MAX
+            and size + unit_size <= bytes_max
         )
-        if writes and (is_too_many or size + unit_size > bytes_max):
+        if writes and not fits:
             yield Unit(writes, list(preconditions))
-            writes, preconditions, size = [], {}, 0
+            writes = []
+            preconditions = {}
+            size = 0
         writes += unit.writes
         preconditions.update(dict.fromkeys(unit.preconditions))
         size += unit_size
@@ -233,6 +323,6 @@ def transactions(units: Iterable[Unit], writes_max: int, bytes_max: int) -> Iter
 
 
 def _size_of(write: Write) -> int:
-    """The bytes of a write and of its precondition."""
+    """Estimate how many bytes a write and its precondition add to an encoded transaction."""
     key_bytes = 0 if isinstance(write, DeleteScope) else sum(map(len, write.key))
     return _OVERHEAD_BYTES + 2 * key_bytes + (len(write.value) if isinstance(write, Put) else 0)

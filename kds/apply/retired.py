@@ -1,8 +1,9 @@
-"""Recognizes a restored Global of Kuma, whose protocol tells neither the age of a resource nor that of the store. Pure.
+"""Detects that a Kuma global control plane was restored from a backup, which its protocol does not reveal. No I/O.
 
-The zone remembers fingerprints of the states of Global's resources that Global has replaced or deleted. If one of them
-is in the first list of a connection, Global has gone back, and the differences are held (kds/rules/held_changes.py).
-The fingerprints are kept in records, each with the newest of a part of the resources.
+Whenever the global control plane replaces or deletes a resource, the zone stores a hash of the old, *retired* spec. If
+a retired spec reappears in the initial list after a reconnect, the sender has gone back in time, and its changes wait
+for an operator's confirmation (kds/rules/held_changes.py). The hashes are sharded over a fixed number of internal
+records, each of which keeps only its newest entries.
 """
 
 from __future__ import annotations
@@ -19,31 +20,41 @@ from mesh.records.record import RECORD_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource
 
-# 16,384 states, of which a change rewrites 4 KiB.
-SHARDS, STATES_PER_RECORD = 64, 256
+# Up to 16,384 hashes are kept, and a change rewrites only one shard of 4 KiB.
+SHARDS = 64
+STATES_PER_RECORD = 256
 
 
 def is_retired(reader: Reader, copy: Resource) -> bool:
-    """Return whether Global had this state of a resource before, and has left it."""
-    return _is_remembered(copy) and _fingerprint(copy) in _states(reader, _shard_of(copy))
+    """Return whether a received resource is a version that the global control plane earlier replaced or deleted."""
+    return _is_tracked(copy) and _fingerprint(copy) in _stored_fingerprints(reader, _shard_of(copy))
 
 
 def retirement_records(reader: Reader, replaced: Iterable[Resource]) -> Iterator[Resource]:
-    """Yield the records to write with the transaction that replaces or deletes these resources."""
+    """Yield updated internal records that add these resources' hashes to the history of superseded versions.
+
+    The caller writes the records along with the change that replaces or deletes the resources. If such a version is
+    received again later, the history reveals that the sender was restored from a backup.
+    """
     added: dict[str, list[str]] = {}
-    for stored in filter(_is_remembered, replaced):
+    for stored in filter(_is_tracked, replaced):
         added.setdefault(_shard_of(stored), []).append(_fingerprint(stored))
-    for shard, states in added.items():
-        newest = list(dict.fromkeys([*states, *_states(reader, shard)]))[:STATES_PER_RECORD]
+    for shard, fingerprints in added.items():
+        newest = list(dict.fromkeys([*fingerprints, *_stored_fingerprints(reader, shard)]))[
+            :STATES_PER_RECORD
+        ]
         yield RETIRED_STATES.resource(" ".join(newest), shard)
 
 
-def _is_remembered(copy: Resource) -> bool:
-    """What comes from other zones or is computed returns to earlier states all the time."""
+def _is_tracked(copy: Resource) -> bool:
+    """Return whether old versions of this resource are tracked to detect a restore of the global control plane.
+
+    Computed resources and those of other zones are not, because they return to earlier states in normal operation.
+    """
     return copy.kind != RECORD_KIND and not KINDS[copy.kind].read_only and not zone_of(copy)
 
 
-def _states(reader: Reader, shard: str) -> list[str]:
+def _stored_fingerprints(reader: Reader, shard: str) -> list[str]:
     return (RETIRED_STATES.get(reader, shard) or "").split()
 
 

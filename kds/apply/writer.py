@@ -1,4 +1,7 @@
-"""Writes the copies of a source of lists (kds/apply/lists.py) to the log, and remembers what was refused or held."""
+"""Commits the resources received from a Kuma control plane to the local store, and retries after write conflicts.
+
+kds/apply/lists.py computes the changes. This module does the I/O, and keeps the problems for `raftmesh zone status`.
+"""
 
 from __future__ import annotations
 
@@ -23,17 +26,27 @@ from raftstore.errors import StoreError
 from raftstore.port import Store
 from raftstore.types import Precondition, Txn
 
-# One transaction: some milliseconds of every replica's event loop.
-WRITES_PER_TXN, TXN_BYTES = 500, 2 << 20
-# Reconciling so many takes some milliseconds of the event loop.
+# A transaction of this size blocks the event loop of each replica for a few milliseconds.
+WRITES_PER_TXN = 500
+TXN_BYTES = 2 << 20
+# Reconciling this many copies blocks the event loop for a few milliseconds.
 COPIES_PER_STEP = 100
-# The newest problems are remembered; a peer can cause any number.
+# A peer can cause any number of problems, so only the newest are kept.
 PROBLEMS_KEPT = 10_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Destination:
-    """The local log, and how writes to it are labelled. preconditions: what must hold for every write of the peer."""
+    """The local store into which received resources are written, and the metadata for each transaction.
+
+    Attributes:
+        store: The replicated store.
+        live: Provides this process's current snapshot of the stored resources.
+        actor: Who made the change, for the audit history.
+        cause: Why the change was made, for the audit history.
+        via: The replica that received the change, for the audit history.
+        preconditions: Added to every transaction, so that a connection that was removed or replaced cannot write.
+    """
 
     store: Store
     live: LiveViews
@@ -43,7 +56,10 @@ class Destination:
     preconditions: Sequence[Precondition] = ()
 
     def transactions(self, units: Iterable[Unit]) -> Iterator[Txn]:
-        """Return the transactions that write the units, without request ids. Each begins with `preconditions`."""
+        """Pack atomic groups of writes into size-limited transactions that carry this destination's audit metadata.
+
+        The destination's own preconditions come first in each transaction. Request IDs are not assigned yet.
+        """
         for writes, preconditions in transactions(units, WRITES_PER_TXN, TXN_BYTES):
             yield Txn(
                 tuple(writes),
@@ -54,8 +70,35 @@ class Destination:
             )
 
 
+def _split(message: Message) -> Iterator[Message]:
+    """Split a large message into chunks of resources, followed by one message that carries its deletions.
+
+    This limits how long each step blocks the event loop. A small message is yielded unchanged.
+    """
+    if len(message.copies) <= COPIES_PER_STEP:
+        yield message
+        return
+    for start in range(0, len(message.copies), COPIES_PER_STEP):
+        yield Message(message.kind, message.copies[start : start + COPIES_PER_STEP])
+    # Listing the keys as unreadable keeps the resources of the chunks from being deleted as missing.
+    present = [*(copy.key for copy in message.copies), *message.unreadable]
+    yield replace(message, copies=(), unreadable=present)
+
+
 class CopyWriter:
-    """The copies of one stream. refused, held: the present problems, for the status of the link."""
+    """Commits the resources that arrive on one stream from another control plane, and tracks those that it cannot.
+
+    Args:
+        zone: The name of the zone that the stream connects to the global control plane.
+        rules: Decide which resources the sender may write and delete.
+        destination: The local store.
+        held: The deletions that were awaiting an operator's confirmation when the previous stream ended.
+        hold: In a zone, blocks outdated updates from a global control plane that was restored from a backup.
+
+    Attributes:
+        refused: The reason for each received resource that is currently not stored.
+        held: The deletions that currently await an operator's confirmation, by kind.
+    """
 
     def __init__(
         self,
@@ -65,20 +108,20 @@ class CopyWriter:
         held: Iterable[Held] = (),
         hold: LinkHold | None = None,
     ) -> None:
-        """zone: the name of the link. held: on its previous connection. hold: see ReceivedCopies."""
         self._zone = zone
-        self._to = destination
+        self._destination = destination
         self.refused: dict[ResourceKey, Problem] = {}
+        # Only deletions carry over. Held updates are detected again when the source lists its resources.
         self.held = {
-            each.kind: Held(each.kind, each.deleted, each.present, each.names)
-            for each in held
-            if each.deleted
+            previous.kind: Held(previous.kind, previous.deleted, previous.present, previous.names)
+            for previous in held
+            if previous.deleted
         }
         self._hold = hold
         self._copies = ReceivedCopies(rules, self.held, hold)
 
     def summary(self) -> tuple[Held, ...]:
-        """Return the held deletions and changes, by kind."""
+        """Return the deletions and updates that await an operator's confirmation, as one entry for each kind."""
         summary = dict(self.held)
         for held in self._hold.summary() if self._hold is not None else ():
             deletions = summary.get(held.kind, held)
@@ -88,78 +131,104 @@ class CopyWriter:
         return tuple(summary[kind] for kind in sorted(summary))
 
     async def write(self, message: Message, undecodable: Iterable[Problem] = ()) -> Result:
-        """Write what a message changes. Raises CallRefused if a precondition of the link fails.
+        """Apply a message from the other control plane to the local store, and wait until its writes are readable.
 
-        undecodable: why the copies of `message.unreadable` cannot be decoded.
+        Args:
+            message: A complete list or an update of one resource kind.
+            undecodable: The decoding errors for `message.unreadable`, to show in the zone's status.
+
+        Returns:
+            The outcome, with all rejected and postponed resources. If the message was large enough to be written in
+            chunks, the outcome lists only the writes of the final step.
+
+        Raises:
+            CallRefused: The zone's connection was removed or replaced, or the store rejected a transaction.
         """
-        for key in (*(copy.key for copy in message.copies), *message.removed):
+        # The message supersedes earlier problems with the same resources.
+        for copy in message.copies:
+            self.refused.pop(copy.key, None)
+        for key in message.removed:
             self.refused.pop(key, None)
-        self._note(undecodable)
-        parts = []
-        if len(message.copies) > COPIES_PER_STEP:
-            for start in range(0, len(message.copies), COPIES_PER_STEP):
-                part = Message(message.kind, message.copies[start : start + COPIES_PER_STEP])
-                parts.append(await self._write(message.kind, partial(self._copies.reconcile, message=part)))
-                await asyncio.sleep(0)
-            present = [*(copy.key for copy in message.copies), *message.unreadable]
-            message = replace(message, copies=(), unreadable=present)
-        last = await self._write(message.kind, partial(self._copies.reconcile, message=message))
+        self._record_problems(undecodable)
+
+        results = []
+        *chunks, last = _split(message)
+        for chunk in chunks:
+            results.append(await self._write(chunk.kind, partial(self._copies.reconcile, message=chunk)))
+            # A chunk without changes awaits nothing, so give other tasks their turn explicitly.
+            await asyncio.sleep(0)
+        results.append(await self._write(last.kind, partial(self._copies.reconcile, message=last)))
         return replace(
-            last,
-            refused=tuple(problem for each in (*parts, last) for problem in each.refused),
-            waiting=tuple(problem for each in (*parts, last) for problem in each.waiting),
+            results[-1],
+            refused=tuple(problem for result in results for problem in result.refused),
+            waiting=tuple(problem for result in results for problem in result.waiting),
         )
 
     async def settle(self) -> None:
-        """The peer has listed all kinds: delete what it lacks, unless that looks like a loss."""
+        """Finish the initial sync by deleting the stored resources that the sender did not list.
+
+        Call this once the sender has listed all kinds. Deletions that suggest data loss wait for an operator instead.
+        """
         self._copies.settle()
         self.held = {kind: held for kind, held in self.held.items() if not self._copies.is_decided(kind)}
         await self.retry()
 
     async def retry(self) -> None:
-        """Write what had to wait for its Mesh or for the operator, if it can be written now."""
+        """Commit postponed changes that are now possible, for example as their Mesh exists or an operator confirmed."""
         for kind in list(self._copies.waiting()):
-            for key in [key for key in self.refused if key.kind == kind and self._copies.is_waiting(key)]:
+            # The retry records these problems again if they persist.
+            retried = [key for key in self.refused if key.kind == kind and self._copies.is_waiting(key)]
+            for key in retried:
                 del self.refused[key]
             await self._write(kind, partial(self._copies.retry, kind=kind))
 
     async def _write(self, kind: str, reconcile: Callable[..., Result]) -> Result:
+        """Compute changes with `reconcile` and commit them, starting again from a new snapshot after each conflict."""
         while True:
-            view = self._to.live.view
+            view = self._destination.live.view
             result = reconcile(view, allowed=allowed_deletions(view, self._zone).get(kind, 0))
-            if await self._apply(result):
+            if await self._commit(result):
                 break
             self._copies.roll_back()
-        self._note((*result.refused, *result.waiting))
+        self._record_problems((*result.refused, *result.waiting))
         if result.held is not None:
             self.held[kind] = result.held
         elif self._copies.is_decided(kind):
             self.held.pop(kind, None)
         return result
 
-    def _note(self, problems: Iterable[Problem]) -> None:
+    def _record_problems(self, problems: Iterable[Problem]) -> None:
+        """Save why resources were not stored, for the zone's status, and evict the oldest entries beyond the limit."""
         for problem in problems:
             kind, mesh, name, reason = truncate_problem(
                 problem.kind, problem.mesh, problem.name, problem.reason
             )
             self.refused[ResourceKey(kind, mesh, name)] = Problem(kind, mesh, name, reason, problem.side)
-        for oldest in list(islice(self.refused, max(len(self.refused) - PROBLEMS_KEPT, 0))):
+        excess = max(len(self.refused) - PROBLEMS_KEPT, 0)
+        for oldest in list(islice(self.refused, excess)):
             del self.refused[oldest]
 
-    async def _apply(self, result: Result) -> bool:
-        """Returns False if another writer has changed a resource, so that the message must be reconciled again."""
-        to = self._to
-        for txn in to.transactions(result.units):
+    async def _commit(self, result: Result) -> bool:
+        """Commit the planned transactions in order, and return whether all of them succeeded.
+
+        False means that another writer changed a resource first. Earlier transactions stay committed, and the caller
+        must plan the rest again.
+
+        Raises:
+            CallRefused: The zone's connection was removed or replaced, or the store rejected a transaction.
+        """
+        destination = self._destination
+        for txn in destination.transactions(result.units):
             try:
-                outcome = await submit_and_wait(txn, to.store, to.live)
+                outcome = await submit_and_wait(txn, destination.store, destination.live)
             except StoreError as error:
                 raise CallRefused(
                     "RESOURCE_EXHAUSTED", f"the log refuses these resources: {error}"
                 ) from error
-            if outcome.failed_precondition is not None:
-                if outcome.failed_precondition < len(to.preconditions):
-                    raise CallRefused(
-                        "UNAVAILABLE", f"the link of zone {self._zone!r} was removed or replaced"
-                    )
-                return False
+            if outcome.failed_precondition is None:
+                continue
+            # The link's own preconditions come first. If one fails, this stream has lost its right to write.
+            if outcome.failed_precondition < len(destination.preconditions):
+                raise CallRefused("UNAVAILABLE", f"the link of zone {self._zone!r} was removed or replaced")
+            return False
         return True

@@ -16,7 +16,7 @@ from cp.runtime.reconciliation.reconciler import Result, Writes
 from cp.runtime.settings.federation import is_federated
 from cp.runtime.settings.schema import Config
 from cp.write.enforcement.budgets import namespace_refusal, needs_namespace_budget
-from kds.apply.batch import Batch
+from kds.apply.batch import Batch, MissingMeshPolicy
 from kds.rules.held_changes import Age
 from kds.rules.receiver import Refused
 from kube.source.graph import Graph, Source
@@ -147,7 +147,9 @@ class Copies:
         self.in_use.pop(key, None)
         self._charged.pop(key, None)
         self.missing.discard(key)
-        batch = Batch(view, rules := FromKubernetes(self._config, view), needs_mesh=True)
+        batch = Batch(
+            view, rules := FromKubernetes(self._config, view), missing_mesh=MissingMeshPolicy.REFUSE
+        )
         stored, result = view.get(*key), None
         if self._graph.claimants(key):
             self._deleted_by.pop(key, None)
