@@ -15,7 +15,11 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from raftmesh.api.endpoint import Document
-    from raftmesh.client.client import Client, connect
+    from raftmesh.api.guards import Guard
+    from raftmesh.api.history import Commit, Event, Snapshot
+    from raftmesh.api.traffic import Traffic
+    from raftmesh.api.transactions import Delete, Plan, Put, Result, Written
+    from raftmesh.client.client import Client, Stored, connect
     from raftmesh.client.contexts import ControlPlane
     from raftmesh.client.errors import (
         ApiError,
@@ -26,23 +30,19 @@ if TYPE_CHECKING:
         UnknownOutcome,
         Unreachable,
     )
-    from raftmesh.client.models import (
-        Commit,
-        Delete,
-        Event,
-        Guard,
-        Plan,
-        Put,
-        Result,
-        Snapshot,
-        Stored,
-        Written,
-    )
 else:
+    _MODULES = (
+        "client.errors",
+        "api.transactions",
+        "api.history",
+        "api.traffic",
+        "client.contexts",
+        "client.client",
+    )
 
     def __getattr__(name):
-        for module in ("errors", "models", "contexts", "client") if name in __all__ else ():
-            if value := getattr(import_module(f"raftmesh.client.{module}"), name, None):
+        for module in _MODULES if name in __all__ else ():
+            if value := getattr(import_module(f"raftmesh.{module}"), name, None):
                 return value
         raise AttributeError(f"module 'raftmesh' has no attribute {name!r}")
 
@@ -68,6 +68,7 @@ __all__ = [
     "Result",
     "Snapshot",
     "Stored",
+    "Traffic",
     "UnknownOutcome",
     "Unreachable",
     "Written",

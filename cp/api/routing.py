@@ -74,6 +74,18 @@ class Reply(Generic[ResponseT]):
     with_keys: bool = False  # whether the user may see private keys and tokens in the body
 
 
+@dataclass(frozen=True)
+class JsonReply(Generic[ResponseT]):
+    """A response that is assembled as JSON, because the request decides which members it has.
+
+    Prefer a struct: mypy cannot compare this body with the declared type, so tests/integration/client/test_contract.py
+    has to.
+    """
+
+    body: Json
+    headers: Mapping[str, str] | None = None
+
+
 @dataclass(frozen=True, slots=True)
 class Route:
     """One method and path of the API. The path does not include `apiServer.basePath`."""
@@ -102,6 +114,8 @@ class Route:
             result = await function(**{name: available[name] for name in names if name in available})
             if isinstance(result, web.StreamResponse):
                 return result
+            if isinstance(result, JsonReply):
+                return json_response(result.body, headers=result.headers)
             if isinstance(result, Reply):
                 body = msgspec.to_builtins(result.body)
                 return json_response(body, result.status, result.headers, with_keys=result.with_keys)
@@ -165,7 +179,7 @@ def route(
 async def read_body(request: web.Request, endpoint: Endpoint[RequestT, Any], title: str) -> RequestT:
     """Return the request body as the endpoint's request type. Raises Problem: 400 with that title, 413 or 415."""
     try:
-        return msgspec.convert(await read_object(request), endpoint.request)
+        return msgspec.convert(await read_object(request, title), endpoint.request)
     except msgspec.ValidationError as error:
         raise bad_request(str(error), title) from None
 
@@ -173,11 +187,17 @@ async def read_body(request: web.Request, endpoint: Endpoint[RequestT, Any], tit
 def _check_return_type(function: Function, endpoint: Endpoint[Any, Any]) -> None:
     """Tie the handler's annotation to the endpoint; mypy ties the handler's body to the annotation."""
     returned = typing.get_type_hints(function).get("return")
-    # The arguments are those of `Reply[T]`, or of `T | web.StreamResponse` for a route that also streams.
-    if endpoint.response not in (returned, *typing.get_args(returned)):
+    if not _mentions(returned, endpoint.response):
         raise TypeError(
             f"{function.__name__}: must return {endpoint.response.__name__}, as {endpoint} declares"
         )
+
+
+def _mentions(annotation: Any, wanted: type) -> bool:
+    """Return whether an annotation is a type, or contains it as in `Reply[T] | web.StreamResponse`."""
+    return annotation == wanted or any(
+        _mentions(argument, wanted) for argument in typing.get_args(annotation)
+    )
 
 
 def _check_parameters(function: Function, path: str) -> None:

@@ -248,20 +248,6 @@ COMPONENTS: dict[str, Spec] = {
         {"addresses": array(TEXT)},
         {"ca": TEXT, "skipVerify": FLAG, "token": TEXT, "cluster": TEXT},
     ),
-    "Event": obj(
-        {
-            "index": NUMBER,
-            "time": TIME,
-            "op": one_of("put", "delete"),
-            "type": TEXT,
-            "mesh": TEXT,
-            "name": TEXT,
-            "actor": TEXT,
-            "reason": TEXT,
-            "requestId": TEXT,
-        },
-        {"resource": {"type": ["object", "null"]}, "previousVersion": NUMBER},
-    ),
 }
 NOT_MODIFIED: Spec = {"description": "not modified since the version in If-None-Match"}
 ERROR: Spec = {"$ref": "#/components/responses/Error"}

@@ -38,9 +38,10 @@ from cp.write.plan import Plan
 from cp.write.planner import plan
 from cp.write.writer import run_check
 from mesh.records import GUARD, GUARD_PLAN
-from mesh.records.guards import PREPARING, Call, Content, Guard, GuardPlan, State
+from mesh.records.guards import PREPARING, Call, Content, Guard, GuardPlan
 from mesh.records.record import RECORD_KIND
 from mesh.view import Changes, View
+from raftmesh.api.guards import State
 from raftmesh.api.transport.limits import REASON_BYTES_MAX
 
 log = logging.getLogger(__name__)

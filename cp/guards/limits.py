@@ -10,7 +10,6 @@ ENDED_KEPT = 100
 DURATION_S_MAX = 1_800.0
 DURATION_S_DEFAULT = 120.0
 STEPS_MAX = 10
-STEPS_DEFAULT = (10, 25, 50, 100)
 # The shortest guard, in reports of its proxies. The first one is not used, and the last one may be late.
 REPORTS_MIN = 3
 # The interval of reports, if no proxy reports when a guard starts.

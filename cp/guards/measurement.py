@@ -26,9 +26,10 @@ from cp.observability.traffic.summary import Summary
 from cp.runtime.view.clock import TOLERANCE_S
 from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
 from mesh.proxies.identity import caller_name, services_of
-from mesh.records.guards import Call, Canary, Evidence, GuardPlan, Sample
+from mesh.records.guards import Call, GuardPlan
 from mesh.resource import Resource
 from mesh.view import View
+from raftmesh.api.guards import Canary, Evidence, Sample
 
 _NAMELESS = {PASSTHROUGH: "addresses outside the mesh", UNROUTED: "paths without a route"}
 Part = tuple[Call, Values, float]

@@ -16,7 +16,8 @@ from msgspec.structs import replace
 from cp.guards import limits
 from cp.observability.drains.counts import format_drained
 from cp.observability.traffic.edges import LATENCY_BOUNDS_MS
-from mesh.records.guards import Call, Evidence, Finding, Sample
+from mesh.records.guards import Call
+from raftmesh.api.guards import Evidence, Finding, Sample
 
 ANY_CALLER = "*"
 """The caller of what the proxies of a service received, also from other zones and from outside the mesh."""

@@ -6,10 +6,9 @@ import secrets
 import time
 
 from mesh.documents.codec import rfc3339
+from raftmesh.api.history import CONTROL_PLANE_ACTOR
 
-ACTOR = "mesh-system:control-plane"
-# The authors of copies from other clusters begin with one of these. A copy cannot be undone: it would be written again.
-OTHER_CLUSTERS = ("mesh-system:global", "mesh-system:zone/", "mesh-system:zone-link")
+ACTOR = CONTROL_PLANE_ACTOR
 
 
 def request_id() -> str:

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any, Literal, NamedTuple, get_args
+from typing import Any, NamedTuple
 
 import msgspec
 
 from mesh.resource import ResourceKey
+from raftmesh.api.guards import Canary, Evidence, Sample, State
 
-State = Literal["watching", "kept", "undone", "aborted", "inconclusive", "superseded", "failed"]
-STATES: tuple[State, ...] = get_args(State)
-Finding = Literal["errors", "latency", "vanished", "doubtful", "ok", "too-few"]
-"""What the comparison of one call shows, worst first."""
 PREPARING = -1
 """The step of a canary whose routes are not written yet."""
 
@@ -28,36 +25,6 @@ class Call(NamedTuple):
     service: str
 
 
-class Sample(_Value, frozen=True):
-    """The requests, or TCP connections, of a period. rate: per second. timed: how many have a latency.
-
-    client_errors: those to which the application responded with 4xx, or its like in gRPC; they are no `failures`.
-    """
-
-    calls: int = 0
-    failures: int = 0
-    rate: float = 0.0
-    timed: int = 0
-    p50_ms: float | None = None
-    p95_ms: float | None = None
-    client_errors: int = 0
-
-
-class Evidence(_Value, frozen=True):
-    """One call, compared. For a canary, `before` may be the stable version and `after` the new one.
-
-    reason: the commonest reason of the failures, as a clause.
-    """
-
-    mesh: str
-    caller: str
-    service: str
-    verdict: Finding
-    before: Sample
-    after: Sample
-    reason: str = ""
-
-
 class Author(_Value, frozen=True):
     """The user in whose name a guard writes. token_id, issued_s: `jti` and `iat` of the token, if there was one."""
 
@@ -72,15 +39,6 @@ class Guarded(_Value, frozen=True):
 
     key: ResourceKey
     digest: str
-
-
-class Canary(_Value, frozen=True):
-    """to: `KEY=VALUE`, or another service. steps: the percentages. share: the present one."""
-
-    service: str
-    to: str
-    steps: tuple[int, ...]
-    share: int = 0
 
 
 class Guard(_Value, frozen=True, kw_only=True):

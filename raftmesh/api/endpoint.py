@@ -1,15 +1,18 @@
 """The declaration of an endpoint, which the server and its clients share.
 
-GET_GUARD = Endpoint("GET /guards/{id}", NO_BODY, Guard)
+For example:
 
-@route(GET_GUARD, right=Right.READ)                      # the server
-async def get_guard(context: Context, id: str) -> Guard: ...
+    GET_GUARD = Endpoint("GET /guards/{id}", NO_BODY, Guard)
 
-guard = client.request(GET_GUARD, id="4f2a")             # a client
+    @route(GET_GUARD, right=Right.READ)                      # the server
+    async def get_guard(context: Context, id: str) -> Guard: ...
+
+    guard = client.request(GET_GUARD, id="4f2a")             # a client
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any, Generic, TypeVar
 from urllib.parse import quote
 
@@ -42,12 +45,21 @@ class Endpoint(Generic[RequestT, ResponseT]):
         route: `METHOD /path`, with the path variables in braces.
         request: The type of the request body, or NO_BODY.
         response: The type of the body of a successful response.
+        query: Query parameters that every request has, because they select this type of response.
     """
 
-    def __init__(self, route: str, request: type[RequestT], response: type[ResponseT]) -> None:
+    def __init__(
+        self,
+        route: str,
+        request: type[RequestT],
+        response: type[ResponseT],
+        *,
+        query: Mapping[str, str] | None = None,
+    ) -> None:
         self.method, self.template = route.split()
         self.request = request
         self.response = response
+        self.query = query or {}
 
     def __repr__(self) -> str:
         return f"{self.method} {self.template}"

@@ -21,9 +21,8 @@ from raftmesh.cli.common import Connection
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.kinds import kind_of
 from raftmesh.cli.parameters import Decorator, complete_kinds
-from raftmesh.client.client import Client, path_of
+from raftmesh.client.client import Client, Stored, path_of
 from raftmesh.client.errors import NotFound
-from raftmesh.client.models import Stored
 
 if TYPE_CHECKING:
     from mesh.registry import Kind

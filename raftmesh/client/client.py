@@ -11,31 +11,48 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from raftmesh.api.endpoint import Document
+from raftmesh.api.endpoint import Document, Model
+from raftmesh.api.guards import (
+    ABORT_GUARD,
+    GET_GUARD,
+    LIST_GUARDS,
+    START_CANARY,
+    STEPS_DEFAULT,
+    CanaryRequest,
+    Guard,
+    StartedCanary,
+)
 from raftmesh.api.headers import REASON_HEADER
+from raftmesh.api.history import GET_HISTORY, Commit, Event, Snapshot
+from raftmesh.api.traffic import GET_TRAFFIC, Traffic
+from raftmesh.api.transactions import (
+    COMMIT_GUARDED,
+    COMMIT_TRANSACTION,
+    PLAN_TRANSACTION,
+    Delete,
+    Operation,
+    Plan,
+    Put,
+    Transaction,
+    Written,
+)
 from raftmesh.api.transport.limits import REASON_BYTES_MAX
 from raftmesh.client.contexts import default_path, select_control_plane
 from raftmesh.client.errors import Error, decode_response
 from raftmesh.client.kinds import ResourceKind, ServedKinds
-from raftmesh.client.models import (
-    Commit,
-    Delete,
-    Event,
-    Guard,
-    Operation,
-    Plan,
-    Put,
-    Snapshot,
-    StartedCanary,
-    Stored,
-    Written,
-)
 from raftmesh.client.session import Session
 from raftmesh.client.watch import follow
 
 Moment = int | str
 """A log index, or a time in RFC 3339."""
 _POLL_S = 1.0
+
+
+class Stored(Model, frozen=True):
+    """A resource, and its version: the log index at which it was last written."""
+
+    document: Document
+    version: int
 
 
 def connect(
@@ -132,17 +149,16 @@ class Client(Session):
             ApiError: An operation is invalid or not allowed. Nothing was written.
             UnknownOutcome: The transaction may have been applied.
         """
-        body, params = (
-            {"operations": [*operations]},
-            _query(ifUnchangedSince=if_unchanged_since) | _check(check_s),
-        )
-        path, params = (
-            ("/transactions", params) if guard_s is None else ("/guards", params | _duration(guard_s))
-        )
+        endpoint = COMMIT_TRANSACTION
+        params = _query(ifUnchangedSince=if_unchanged_since) | _check(check_s)
+        if guard_s is not None:
+            endpoint = COMMIT_GUARDED
+            params |= _duration(guard_s)
         if undo_security:
             params["undoSecurity"] = "true"
-        response = self.call("POST", path, body=body, params=params, headers=reason_headers(reason))
-        return decode_response(response.body, Written)
+        return self.request(
+            endpoint, Transaction([*operations]), params=params, headers=reason_headers(reason)
+        )
 
     def plan(
         self,
@@ -159,10 +175,9 @@ class Client(Session):
             linearizable: Plan on the newest state of the cluster, which needs a quorum, instead of the replica's.
             check_s: Without `proxies`, look for ended calls for at most this many seconds, as a write does.
         """
-        params = {"dryRun": "true"} | ({} if proxies else {"proxies": "false"}) | _check(check_s)
+        params = ({} if proxies else {"proxies": "false"}) | _check(check_s)
         params |= {"consistency": "linearizable"} if linearizable else {}
-        response = self.call("POST", "/transactions", body={"operations": [*operations]}, params=params)
-        return decode_response(response.body, Plan)
+        return self.request(PLAN_TRANSACTION, Transaction([*operations]), params=params)
 
     def canary(
         self,
@@ -170,7 +185,7 @@ class Client(Session):
         to: str,
         *,
         mesh: str = "default",
-        steps: Sequence[int] = (10, 25, 50, 100),
+        steps: Sequence[int] = STEPS_DEFAULT,
         interval_s: float = 60.0,
         reason: str = "",
     ) -> StartedCanary:
@@ -180,14 +195,12 @@ class Client(Session):
             to: `KEY=VALUE` for the instances with this tag or label, or the name of another service.
             steps: The percentages that the new version gets, each for `interval_s` seconds.
         """
-        body, params = {"mesh": mesh, "service": service, "to": to, "steps": steps}, _duration(interval_s)
-        response = self.call("POST", "/canaries", body=body, params=params, headers=reason_headers(reason))
-        return decode_response(response.body, StartedCanary)
+        body = CanaryRequest(service, to, mesh, tuple(steps))
+        return self.request(START_CANARY, body, params=_duration(interval_s), headers=reason_headers(reason))
 
     def guards(self, *, mesh: str = "") -> builtins.list[Guard]:
         """Return the running guards and canaries, and the last ones that ended; newest first."""
-        items = self.call("GET", "/guards", params=_query(mesh=mesh)).body["items"]
-        return decode_response(items, builtins.list[Guard])
+        return self.request(LIST_GUARDS, params=_query(mesh=mesh)).items
 
     def follow_guard(self, guard_id: str, *, patience_s: float = 300.0) -> Iterator[Guard]:
         """Yield the state of a guard whenever it changes; the last one is its outcome.
@@ -198,12 +211,14 @@ class Client(Session):
         last, deadline = None, time.monotonic() + patience_s
         while True:
             try:
-                response = self.call("GET", _guard_path(guard_id), params={"consistency": "linearizable"})
+                response = self.call(
+                    "GET", GET_GUARD.path(id=guard_id), params={"consistency": "linearizable"}
+                )
             except Error as error:
                 if (400 <= error.status < 500 and error.status != 429) or time.monotonic() > deadline:
                     raise
             else:
-                if (guard := decode_response(response.body, Guard)) != last:
+                if (guard := decode_response(response.body, GET_GUARD.response)) != last:
                     yield (last := guard)
                 if guard.state != "watching":
                     return
@@ -212,15 +227,25 @@ class Client(Session):
 
     def abort_guard(self, guard_id: str, *, reason: str = "") -> Guard:
         """Ask to undo a guarded change now; `follow_guard` has the outcome. Raises Conflict if the guard has ended."""
-        response = self.call("POST", f"{_guard_path(guard_id)}/abort", headers=reason_headers(reason))
-        return decode_response(response.body, Guard)
+        return self.request(ABORT_GUARD, id=guard_id, headers=reason_headers(reason))
+
+    def traffic(self, *, mesh: str = "", service: str = "", window_s: float = 60.0) -> Traffic:
+        """Return the rates, errors and latencies between services, by default in all meshes.
+
+        Args:
+            service: Only the calls from and to this service.
+            window_s: The period of the means, at most an hour; 0 for the latest reports.
+        """
+        return self.request(
+            GET_TRAFFIC, params=_query(mesh=mesh, service=service, window=f"{round(window_s)}s")
+        )
 
     def history(
         self, kind: str = "", name: str = "", *, mesh: str = "", since: Moment = "", actor: str = ""
     ) -> Iterator[Event]:
         """Yield the changes after `since` that match all given filters, newest first, as far as they are retained."""
         params = self._history_filters(kind, name, mesh) | _query(since=since, actor=actor, include="changes")
-        return (decode_response(event, Event) for event in history_pages(self, params))
+        return (event for event, _ in history_pages(self, params))
 
     def watch(
         self, kind: str = "", name: str = "", *, mesh: str | None = "default", since: Moment = ""
@@ -265,15 +290,15 @@ class Client(Session):
         return _query(type=served.name, name=name, mesh=mesh if served.scope == "mesh" else "")
 
 
-def history_pages(session: Session, params: Mapping[str, str]) -> Iterator[dict[str, Any]]:
-    """Yield the JSON of the events of `GET /history`, newest first; a page is requested when it is needed."""
+def history_pages(session: Session, params: Mapping[str, str]) -> Iterator[tuple[Event, Document]]:
+    """Yield the events of the history with their JSON, newest first. A page is requested when it is needed."""
     query = dict(params)
     while True:
-        page = session.call("GET", "/history", params=query).body
-        yield from page["items"]
-        if not page.get("next"):
+        page, document = session.read(GET_HISTORY, params=query)
+        yield from zip(page.items, document["items"], strict=True)
+        if not page.next:
             return
-        query["until"] = str(page["items"][-1]["index"] - 1)
+        query["until"] = str(page.items[-1].index - 1)
 
 
 def path_of(kind: ResourceKind, mesh: str | None, name: str = "") -> str:
@@ -295,10 +320,6 @@ def reason_headers(reason: str) -> dict[str, str]:
     if not reason.isprintable() or len(reason.encode(errors="replace")) > REASON_BYTES_MAX:
         raise Error(f"--reason: must be one line of at most {REASON_BYTES_MAX} bytes")
     return {REASON_HEADER: reason}
-
-
-def _guard_path(guard_id: str) -> str:
-    return f"/guards/{quote(guard_id, safe='')}"
 
 
 def _duration(seconds: float) -> dict[str, str]:

@@ -126,10 +126,17 @@ class Session:
             params: The query parameters.
             path: The value of each path variable.
         """
-        response = self.call(
-            endpoint.method, endpoint.path(**path), body=body, params=params, headers=headers
-        )
+        query = {**(params or {}), **endpoint.query}
+        response = self.call(endpoint.method, endpoint.path(**path), body=body, params=query, headers=headers)
         return decode_response(response.body, endpoint.response)
+
+    def read(
+        self, endpoint: Endpoint[None, ResponseT], /, *, params: Mapping[str, str] | None = None, **path: str
+    ) -> tuple[ResponseT, Any]:
+        """Like `request`, but also return the JSON as the server sent it, for output."""
+        query = {**(params or {}), **endpoint.query}
+        document = self.call(endpoint.method, endpoint.path(**path), params=query).body
+        return decode_response(document, endpoint.response), document
 
     def call(
         self,

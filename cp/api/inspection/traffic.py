@@ -9,13 +9,14 @@ import asyncio
 from datetime import datetime
 from functools import cache, partial
 
+import msgspec
 from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.kinds import allowed_for, may_see_proxies
 from cp.api.requests.parameters import flag, seconds
-from cp.api.routing import Json, route
-from cp.api.schemas import ANYTHING, DURATION, FLAG, NUMBER, TEXT, TIME, array, obj, one_of, query
+from cp.api.routing import JsonReply, route
+from cp.api.schemas import DURATION, FLAG, TEXT, TIME, one_of, query
 from cp.api.summaries.topology import own_zone
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem, bad_parameter, not_found
@@ -32,11 +33,17 @@ from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 from mesh.view import View
+from raftmesh.api.traffic import (
+    GET_TRAFFIC,
+    LIST_CALLS,
+    LIST_SUGGESTIONS,
+    ObservedCall,
+    ObservedCalls,
+    Suggestions,
+    Traffic,
+)
 
 HOUR_S = STEPS * STEP_S
-_EDGE = obj({"mesh": TEXT, "source": ANYTHING, "destination": ANYTHING, "protocol": TEXT, "lastSeen": TIME})
-_COVERAGE = obj({"requestedSeconds": NUMBER, "observedSeconds": NUMBER})
-_WARNED = {"warnings": array(TEXT)}
 _OF_SERVICE = (query("mesh", TEXT, "only this mesh"), query("service", TEXT, "only calls from and to it"))
 _SINCE = query("since", TEXT, "how far to look back, at most 31d (default: 7d)")
 
@@ -46,13 +53,10 @@ class _DerivationLock(asyncio.Lock):
 
 
 @route(
-    "GET /traffic",
+    GET_TRAFFIC,
     right=Right.READ,
     scope=Scope.MESH,
     tag="inspection",
-    response=obj(
-        {"time": TIME, "proxies": NUMBER, "edges": array(_EDGE), "inbounds": array(ANYTHING)} | _WARNED
-    ),
     parameters=(
         *_OF_SERVICE,
         query("window", DURATION, "of the means, at most 1h (default: 1m); 0s: the latest reports"),
@@ -60,7 +64,7 @@ class _DerivationLock(asyncio.Lock):
         query("series", FLAG, "add the rates of each minute of the last hour"),
     ),
 )
-async def get_rates(request: web.Request, context: Context) -> Json:
+async def get_rates(request: web.Request, context: Context) -> JsonReply[Traffic]:
     """Requests, errors and connections per second between services, from all replicas."""
     now = context.traffic.clock()
     at, window_s = _at(request, now), seconds(request, "window", otherwise=STEP_S, at_most=HOUR_S)
@@ -91,9 +95,8 @@ async def get_rates(request: web.Request, context: Context) -> Json:
             for zone in summary.zones.keys() & more.zones.keys():
                 summary.zones[zone].series = more.zones[zone].series
             summary.warnings = list(dict.fromkeys(summary.warnings + more.warnings))
-    return body | await asyncio.to_thread(
-        document_of_zones, summary, context.live.view, own_zone(context), at
-    )
+    body |= await asyncio.to_thread(document_of_zones, summary, context.live.view, own_zone(context), at)
+    return JsonReply(body)
 
 
 def _connected(request: web.Request, context: Context, mesh: str) -> list[ProxyKey]:
@@ -107,15 +110,8 @@ def _connected(request: web.Request, context: Context, mesh: str) -> list[ProxyK
     ]
 
 
-@route(
-    "GET /traffic/calls",
-    right=Right.READ,
-    scope=Scope.MESH,
-    tag="inspection",
-    response=obj({"calls": array(_EDGE), "coverage": _COVERAGE} | _WARNED),
-    parameters=(*_OF_SERVICE, _SINCE),
-)
-async def list_calls(request: web.Request, context: Context) -> Json:
+@route(LIST_CALLS, right=Right.READ, scope=Scope.MESH, tag="inspection", parameters=(*_OF_SERVICE, _SINCE))
+async def list_calls(request: web.Request, context: Context) -> ObservedCalls:
     """Which services called which in the last days."""
     view, mesh = context.live.view, _mesh(request, context)
     summary = await _summary(
@@ -128,22 +124,21 @@ async def list_calls(request: web.Request, context: Context) -> Json:
         lambda: [call for zone in zones for call in call_documents(zones[zone], zone)]
     )
     warnings = list(gaps(summary, view, meshes, context.config.multizone.zone.name))
-    return {"calls": calls, "coverage": coverage_document(summary), "warnings": warnings}
+    return ObservedCalls(msgspec.convert(calls, list[ObservedCall]), coverage_document(summary), warnings)
 
 
 @route(
-    "GET /traffic/suggestions",
+    LIST_SUGGESTIONS,
     right=Right.READ,
     scope=Scope.MESH,
     tag="inspection",
-    response=obj({"items": array(ANYTHING), "notes": array(TEXT), "coverage": _COVERAGE} | _WARNED),
     parameters=(
         query("type", one_of("reachable-backends", "permissions"), "what to suggest") | {"required": True},
         query("mesh", TEXT, "the mesh (default: default)"),
         _SINCE,
     ),
 )
-async def list_suggestions(request: web.Request, context: Context) -> Json:
+async def list_suggestions(request: web.Request, context: Context) -> Suggestions:
     """Documents that allow the calls of the last days, and no others."""
     what = request.query.get("type", "")
     if what not in SUGGESTIONS:
@@ -159,7 +154,7 @@ async def list_suggestions(request: web.Request, context: Context) -> Json:
         async with context.state(_DerivationLock):
             suggestion = await asyncio.to_thread(_suggest, context, what, summary, view, mesh)
     warnings = list(gaps(summary, view, [mesh], context.config.multizone.zone.name))
-    return suggestion._asdict() | {"coverage": coverage_document(summary), "warnings": warnings}
+    return Suggestions(suggestion.items, suggestion.notes, coverage_document(summary), warnings)
 
 
 def _suggest(context: Context, what: str, summary: Summary, view: View, mesh: str) -> Suggestion:

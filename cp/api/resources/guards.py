@@ -7,12 +7,10 @@ from __future__ import annotations
 
 import asyncio
 from itertools import pairwise
-from typing import Annotated
 
 import jwt
 import msgspec
 from aiohttp import web
-from msgspec import Meta
 from msgspec.structs import replace
 
 from cp.api.context import Context
@@ -25,25 +23,17 @@ from cp.api.resources.consequences import CHECK
 from cp.api.resources.crud import origin_of
 from cp.api.resources.transactions import (
     BODY,
-    CONSEQUENCES,
     IF_UNCHANGED,
-    WRITTEN,
     read_operations,
     write_transaction,
 )
-from cp.api.routing import Json, route
+from cp.api.routing import JsonReply, Reply, route
 from cp.api.schemas import (
-    ANYTHING,
     DURATION,
     FLAG,
-    NUMBER,
     READ,
     TEXT,
-    TIME,
     WRITE,
-    array,
-    obj,
-    one_of,
     query,
 )
 from cp.auth.access import require_mesh
@@ -61,7 +51,6 @@ from cp.guards.versions import Versions
 from cp.http_errors import Problem, bad_parameter, bad_request, not_valid
 from cp.limits import BODY_BYTES_MAX
 from cp.net.request_body import read_documents
-from cp.net.responses import json_response
 from cp.write.checks import control_plane_of
 from cp.write.enforcement.reverting import opening_access
 from cp.write.impact import Impacts
@@ -72,45 +61,30 @@ from mesh.documents.codec import rfc3339
 from mesh.errors import FieldError
 from mesh.formats.durations import format_s
 from mesh.records import GUARD_PLAN
-from mesh.records.guards import PREPARING, STATES, Author, Call, Canary, Guard, GuardPlan
+from mesh.records.guards import PREPARING, Author, Call, Guard, GuardPlan
 from mesh.registry import KINDS
 from mesh.view import View
-from raftmesh.api.headers import INDEX_HEADER
-
-_GUARD = obj(
-    {
-        "id": TEXT,
-        "state": one_of(*STATES),
-        "message": TEXT,
-        "index": NUMBER,
-        "author": TEXT,
-        "reason": TEXT,
-        "meshes": array(TEXT),
-        "started": TIME,
-        "durationSeconds": {"type": "number"},
-        "watchedSeconds": {"type": "number"},
-        "resources": array(obj({"type": TEXT, "mesh": TEXT, "name": TEXT})),
-        "canary": {"type": ["object", "null"]},
-        "evidence": array(ANYTHING),
-        "drained": NUMBER,
-    }
+from raftmesh.api.guards import (
+    ABORT_GUARD,
+    GET_GUARD,
+    LIST_GUARDS,
+    START_CANARY,
+    Canary,
+    CanaryRequest,
+    GuardedResource,
+    GuardList,
+    StartedCanary,
 )
-_Name = Annotated[str, Meta(min_length=1, max_length=253, pattern=r"^[!-~]+$")]
-
-
-class _NewCanary(msgspec.Struct, forbid_unknown_fields=True):
-    service: _Name
-    to: _Name
-    mesh: _Name = "default"
-    steps: tuple[int, ...] = limits.STEPS_DEFAULT
+from raftmesh.api.guards import Guard as GuardResponse
+from raftmesh.api.headers import INDEX_HEADER
+from raftmesh.api.transactions import COMMIT_GUARDED, Written
 
 
 @route(
-    "POST /guards",
+    COMMIT_GUARDED,
     right=Right.WRITE,
     scope=Scope.MESH,
     tag="history",
-    response=obj(WRITTEN, {"guard": _GUARD, **CONSEQUENCES}),
     parameters=(
         query("duration", DURATION, "how long to watch the calls (default: 2m)"),
         query("undoSecurity", FLAG, "also undo the change if that may open access"),
@@ -120,7 +94,7 @@ class _NewCanary(msgspec.Struct, forbid_unknown_fields=True):
     ),
     body=BODY,
 )
-async def commit_guarded(request: web.Request, context: Context) -> web.Response:
+async def commit_guarded(request: web.Request, context: Context) -> JsonReply[Written]:
     """A transaction that is undone automatically if calls get worse. Without a change, it has no `guard`."""
     if "dryRun" in request.query:
         raise bad_parameter("dryRun", "is not a parameter of this path; use POST /transactions")
@@ -145,25 +119,23 @@ async def commit_guarded(request: web.Request, context: Context) -> web.Response
     guard_id, amend = await _new_guard(request, context, origin, watched, None)
     body = await write_transaction(request, context, operations, origin, amend)
     if guard := guard_of(context.live.view, guard_id):
-        body["guard"] = _document(request, context, guard_id, guard)
+        body["guard"] = msgspec.to_builtins(_document(request, context, guard_id, guard))
         if not undoes_security and (opening := opening_access(trial.view, trial.base, keys)):
             warning = (
                 f"the guard only reports harm: reverting {opening[0]} may open access; see --undo-security"
             )
             body["results"][0].setdefault("warnings", []).append(warning)
-    return json_response(body, 200, {INDEX_HEADER: str(body["index"])})
+    return JsonReply(body, {INDEX_HEADER: str(body["index"])})
 
 
 @route(
-    "POST /canaries",
+    START_CANARY,
     right=Right.WRITE,
     scope=Scope.MESH,
     tag="history",
-    response=obj({"guard": _GUARD, "warnings": array(TEXT)}),
     parameters=(query("duration", DURATION, "how long to watch each step (default: 2m)"), *WRITE[2:]),
-    body=obj({"service": TEXT, "to": TEXT}, {"mesh": TEXT, "steps": array(NUMBER)}),
 )
-async def start_canary(request: web.Request, context: Context) -> web.Response:
+async def start_canary(request: web.Request, context: Context) -> Reply[StartedCanary]:
     """Shift the traffic of a service to a new version in steps, and take it back if that version does worse."""
     asked, origin = await _read_canary(request), origin_of(request, context)
     require_mesh(user_of(request, context), asked.mesh)
@@ -197,48 +169,38 @@ async def start_canary(request: web.Request, context: Context) -> web.Response:
 
     operations = operations_for(view, routes.services)
     written = await context.resources.write(operations, origin, allowed_for(request, context), amend)
-    body = {"guard": _shown(request, context, context.live.view, guard_id), "warnings": routes.warnings}
-    return json_response(body, 200, {INDEX_HEADER: str(written.index)})
+    body = StartedCanary(_shown(request, context, context.live.view, guard_id), tuple(routes.warnings))
+    return Reply(body, 200, {INDEX_HEADER: str(written.index)})
 
 
 @route(
-    "GET /guards",
+    LIST_GUARDS,
     right=Right.READ,
     scope=Scope.MESH,
     tag="history",
-    response=obj({"items": array(_GUARD)}),
     parameters=(query("mesh", TEXT, "only those of this mesh"), *READ),
 )
-async def list_guards(request: web.Request, context: Context) -> Json:
+async def list_guards(request: web.Request, context: Context) -> GuardList:
     """The running guards and canaries, and the last 100 that ended; newest first."""
     guards, mesh = all_guards(await view_for(request, context)), request.query.get("mesh")
     wanted = ((each, guard) for each, guard in guards.items() if not mesh or mesh in guard.meshes)
-    return {
-        "items": [
+    return GuardList(
+        [
             _document(request, context, name, guard)
             for name, guard in wanted
             if is_guard_in_scope(request, guard)
         ]
-    }
+    )
 
 
-@route(
-    "GET /guards/{id}", right=Right.READ, scope=Scope.MESH, tag="history", response=_GUARD, parameters=READ
-)
-async def get_guard(request: web.Request, context: Context, id: str) -> Json:
+@route(GET_GUARD, right=Right.READ, scope=Scope.MESH, tag="history", parameters=READ)
+async def get_guard(request: web.Request, context: Context, id: str) -> GuardResponse:
     """One guard or canary, with its evidence."""
     return _shown(request, context, await view_for(request, context), id)
 
 
-@route(
-    "POST /guards/{id}/abort",
-    right=Right.WRITE,
-    scope=Scope.MESH,
-    tag="history",
-    response=_GUARD,
-    parameters=WRITE[2:],
-)
-async def abort_guard(request: web.Request, context: Context, id: str) -> web.Response:
+@route(ABORT_GUARD, right=Right.WRITE, scope=Scope.MESH, tag="history", parameters=WRITE[2:])
+async def abort_guard(request: web.Request, context: Context, id: str) -> Reply[GuardResponse]:
     """Ask the leader to undo a guarded change now, or to take all traffic from a canary.
 
     It needs the rights to write the guard's resources.
@@ -258,9 +220,7 @@ async def abort_guard(request: web.Request, context: Context, id: str) -> web.Re
         record(made, id, replace(guard, aborted_by=guard.aborted_by or author))
 
     written = await context.resources.write((), origin_of(request, context), allowed, amend)
-    return json_response(
-        _shown(request, context, context.live.view, id), 200, {INDEX_HEADER: str(written.index)}
-    )
+    return Reply(_shown(request, context, context.live.view, id), 200, {INDEX_HEADER: str(written.index)})
 
 
 def _expect_guards(context: Context, title: str) -> None:
@@ -268,10 +228,10 @@ def _expect_guards(context: Context, title: str) -> None:
         raise Problem(409, title, refusal)
 
 
-async def _read_canary(request: web.Request) -> _NewCanary:
+async def _read_canary(request: web.Request) -> CanaryRequest:
     documents = await read_documents(request, BODY_BYTES_MAX)
     try:
-        (asked,) = msgspec.convert(documents, tuple[_NewCanary])
+        (asked,) = msgspec.convert(documents, tuple[CanaryRequest])
     except msgspec.ValidationError as error:
         raise bad_request(str(error).replace("$[0]", "$")[:300], CANARY_TITLE) from None
     steps = asked.steps
@@ -332,25 +292,25 @@ def _expect_guard(request: web.Request, view: View, guard_id: str) -> Guard:
     return guard
 
 
-def _shown(request: web.Request, context: Context, view: View, guard_id: str) -> Json:
+def _shown(request: web.Request, context: Context, view: View, guard_id: str) -> GuardResponse:
     return _document(request, context, guard_id, _expect_guard(request, view, guard_id))
 
 
-def _document(request: web.Request, context: Context, guard_id: str, guard: Guard) -> Json:
+def _document(request: web.Request, context: Context, guard_id: str, guard: Guard) -> GuardResponse:
     evidence = [each for each in guard.evidence if may_see_proxies(request, context, each.mesh)]
-    return {
-        "id": guard_id,
-        "state": guard.state,
-        "message": guard.message,
-        "index": guard.index,
-        "author": guard.author.name,
-        "reason": guard.reason,
-        "meshes": guard.meshes,
-        "started": rfc3339(int(guard.started_s) * 1000),
-        "durationSeconds": guard.duration_s,
-        "watchedSeconds": guard.watched_s,
-        "resources": [dict(zip(("type", "mesh", "name"), each.key, strict=True)) for each in guard.resources],
-        "canary": msgspec.to_builtins(guard.canary),
-        "evidence": msgspec.to_builtins(evidence),
-        "drained": guard.drained,
-    }
+    return GuardResponse(
+        id=guard_id,
+        state=guard.state,
+        message=guard.message,
+        index=guard.index,
+        author=guard.author.name,
+        reason=guard.reason,
+        meshes=guard.meshes,
+        started=rfc3339(int(guard.started_s) * 1000),
+        duration_seconds=guard.duration_s,
+        watched_seconds=guard.watched_s,
+        resources=tuple(GuardedResource(*guarded.key) for guarded in guard.resources),
+        canary=guard.canary,
+        evidence=tuple(evidence),
+        drained=guard.drained,
+    )

@@ -24,16 +24,16 @@ from cp.api.requests.kinds import may_see
 from cp.api.requests.scope import in_scope, is_scoped
 from cp.api.resources.lists import next_page, page_of
 from cp.api.resources.watch import wants_watch, watch
-from cp.api.routing import route
-from cp.api.schemas import MOMENT, PAGES, READ, TEXT, WATCH, one_of, page, query, ref
+from cp.api.routing import JsonReply, route
+from cp.api.schemas import MOMENT, PAGES, READ, TEXT, WATCH, one_of, query, schema_of
 from cp.auth.rights import Right, Scope
 from cp.http_errors import bad_parameter
 from cp.limits import HISTORY_CHUNK, HISTORY_SLICE
-from cp.net.responses import json_response
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 from mesh.view import View
 from raftmesh.api.headers import INDEX_HEADER, OLDEST_HEADER
+from raftmesh.api.history import GET_HISTORY, HistoryPage
 from raftstore.types import Event
 
 FORMATS = ("json", "jsonl")
@@ -47,7 +47,7 @@ _FILTERS: dict[str, Callable[[Event], str]] = {
 
 
 @route(
-    "GET /history",
+    GET_HISTORY,
     right=Right.READ_RESOURCES,
     scope=Scope.MESH,
     tag="history",
@@ -55,7 +55,7 @@ _FILTERS: dict[str, Callable[[Event], str]] = {
         "200": {
             "description": "done",
             "content": {
-                "application/json": {"schema": page(ref("Event"))},
+                "application/json": {"schema": schema_of(HistoryPage)},
                 "application/x-ndjson": {"schema": TEXT},
                 "text/event-stream": {"schema": TEXT},
             },
@@ -74,7 +74,7 @@ _FILTERS: dict[str, Callable[[Event], str]] = {
         *READ[1:],
     ),
 )
-async def get_history(request: web.Request, context: Context) -> web.StreamResponse:
+async def get_history(request: web.Request, context: Context) -> JsonReply[HistoryPage] | web.StreamResponse:
     """Who changed what, when and why; newest first, or as a stream or JSON lines."""
     form, with_changes = _format(request), with_changes_of(request)
     if "type" in request.query and request.query["type"] not in KINDS:
@@ -97,7 +97,7 @@ async def get_history(request: web.Request, context: Context) -> web.StreamRespo
     return await _page(request, context, with_changes)
 
 
-async def _page(request: web.Request, context: Context, with_changes: bool) -> web.Response:
+async def _page(request: web.Request, context: Context, with_changes: bool) -> JsonReply[HistoryPage]:
     """One page, which never splits a commit, and the total number of events.
 
     `next` is pinned to the index of the first page, so `total` is the same on all pages.
@@ -111,7 +111,7 @@ async def _page(request: web.Request, context: Context, with_changes: bool) -> w
             items.append(_body(request, context, event, before, with_changes))
         total += 1
     following = next_page(request, context, offset + len(items), total, until=str(until))
-    return json_response(
+    return JsonReply(
         {
             "total": total,
             "items": items,

@@ -9,7 +9,6 @@ The client plans and sends the operations with `POST /transactions`; each is con
 from __future__ import annotations
 
 import asyncio
-from typing import Any
 
 from aiohttp import web
 
@@ -27,11 +26,10 @@ from cp.api.resources.restoration import (
     to_undo,
     why_not_undoable,
 )
-from cp.api.routing import route
-from cp.api.schemas import ANYTHING, MOMENT, NUMBER, READ, SELECTION, TEXT, array, obj, query
+from cp.api.routing import Reply, route
+from cp.api.schemas import MOMENT, NUMBER, READ, SELECTION, TEXT, query
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem, bad_parameter
-from cp.net.responses import json_response
 from cp.write.enforcement import unenforced
 from cp.write.enforcement.reverting import opening_access
 from mesh.documents.codec import to_document
@@ -42,6 +40,8 @@ from mesh.redaction import redact_resource
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
+from raftmesh.api.history import PLAN_ROLLBACK, RollbackProposal
+from raftmesh.api.transactions import Delete, Operation, Put
 from raftmesh.api.transport.limits import TRANSACTION_DOCUMENTS_MAX
 from raftstore.types import Commit
 
@@ -51,11 +51,10 @@ _OF_ROLLOUTS = ("Mesh", "MeshIdentity", "MeshTrust", "Secret")
 
 
 @route(
-    "GET /history/rollback",
+    PLAN_ROLLBACK,
     right=Right.READ_RESOURCES,
     scope=Scope.MESH,
     tag="summaries",
-    response=obj({"operations": array(ANYTHING), "warnings": array(TEXT)}, {"opensAccess": array(TEXT)}),
     parameters=[
         query("to", MOMENT, "the point in time to restore"),
         query("labels", TEXT, "only resources that match this label selector: a=1,b notin (2,3),!c"),
@@ -64,7 +63,7 @@ _OF_ROLLOUTS = ("Mesh", "MeshIdentity", "MeshTrust", "Secret")
         *READ[1:],
     ],
 )
-async def plan_rollback(request: web.Request, context: Context) -> web.Response:
+async def plan_rollback(request: web.Request, context: Context) -> Reply[RollbackProposal]:
     """The transaction that would restore an earlier state."""
     now = await view_for(request, context)
     then, keys, warnings = await (_undo if "undo" in request.query else _restore)(request, context, now)
@@ -79,11 +78,9 @@ async def plan_rollback(request: web.Request, context: Context) -> web.Response:
         old = then.get(*key)
         shown = old if old is None or with_keys(old) else redact_resource(old)
         operations.append(_operation(key, shown, now.get(*key)))
-    body: dict[str, Any] = {"operations": operations, "warnings": warnings}
-    if opening := opening_access(now, then, keys):
-        body["opensAccess"] = opening
-        warnings += [f"reverting {name} may open access that is closed now" for name in opening]
-    return json_response(body, with_keys=True)
+    opening = opening_access(now, then, keys)
+    warnings += [f"reverting {name} may open access that is closed now" for name in opening]
+    return Reply(RollbackProposal(operations, warnings, tuple(opening)), with_keys=True)
 
 
 def _without_copies(
@@ -175,11 +172,11 @@ def _selection(request: web.Request) -> Selection:
     return Selection(query.get("type", ""), query.get("name", ""), query.get("mesh", ""), labels)
 
 
-def _operation(key: ResourceKey, old: Resource | None, present: Resource | None) -> dict[str, Any]:
-    condition = {"ifVersion": present.version if present else 0}
+def _operation(key: ResourceKey, old: Resource | None, present: Resource | None) -> Operation:
+    version = present.version if present else 0
     if old is None:
-        return {"op": "delete", "type": key.kind, "mesh": key.mesh, "name": key.name, **condition}
+        return Delete(key.kind, key.mesh, key.name, version)
     # The policies that a new mesh gets by default may have been changed or deleted before. The flag also
     # lets a policy come back that proxies cannot enforce.
-    no_defaults = {"initialPolicies": False} if key.kind in ("Mesh", *unenforced.KINDS) else {}
-    return {"op": "put", "resource": to_document(old), **condition, **no_defaults}
+    initial_policies = key.kind not in ("Mesh", *unenforced.KINDS)
+    return Put(to_document(old), version, initial_policies)

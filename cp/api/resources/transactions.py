@@ -25,12 +25,11 @@ from cp.api.requests.parameters import flag
 from cp.api.resources.consequences import CHECK, check_time_s, review_write
 from cp.api.resources.crud import origin_of
 from cp.api.resources.dry_run import dry_run
-from cp.api.routing import route
-from cp.api.schemas import ANYTHING, FLAG, MOMENT, NUMBER, TEXT, WRITE, array, obj, one_of, query
+from cp.api.routing import JsonReply, route
+from cp.api.schemas import ANYTHING, FLAG, MOMENT, WRITE, array, query, schema_of
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem, not_valid
 from cp.net.request_body import read_documents
-from cp.net.responses import json_response
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result
 from cp.write.writer import Amend, Origin
 from mesh.documents.codec import decode
@@ -39,40 +38,20 @@ from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 from mesh.view import View
 from raftmesh.api.headers import INDEX_HEADER
+from raftmesh.api.transactions import COMMIT_TRANSACTION, Plan, Transaction, Written
 from raftmesh.api.transport.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
 
 TITLE = "Could not process a transaction"
-_OPERATION = obj(
-    {"op": one_of("put", "delete")},
-    {
-        "resource": ANYTHING,
-        "type": TEXT,
-        "mesh": TEXT,
-        "name": TEXT,
-        "ifVersion": {"type": "integer", "minimum": 0},
-        "initialPolicies": FLAG,
-        "addLabels": FLAG,
-        "asKubectl": FLAG,
-    },
-)
-_RESULT = obj({"type": TEXT, "mesh": TEXT, "name": TEXT, "outcome": TEXT}, {"warnings": array(TEXT)})
-WRITTEN = {"index": NUMBER, "results": array(_RESULT)}
-CONSEQUENCES = {
-    "endedCalls": array(ANYTHING),
-    "endedCallsTotal": NUMBER,
-    "endedCallsReason": TEXT,
-    "drains": array(obj({"mesh": TEXT, "reason": TEXT, "message": TEXT})),
-}
-BODY = {"anyOf": [obj({"operations": array(_OPERATION)}), array(ANYTHING)]}
+BODY = {"anyOf": [schema_of(Transaction), array(ANYTHING)]}
 IF_UNCHANGED = query("ifUnchangedSince", MOMENT, "fail with 412 if one of the resources has changed since")
 
 
 @route(
-    "POST /transactions",
+    COMMIT_TRANSACTION,
     right=Right.WRITE,
     scope=Scope.MESH,
     tag="history",
-    response=obj(WRITTEN, CONSEQUENCES),
+    response={"anyOf": [schema_of(Written), schema_of(Plan)]},
     parameters=(
         query("dryRun", FLAG, "return what would change, without writing"),
         IF_UNCHANGED,
@@ -82,14 +61,14 @@ IF_UNCHANGED = query("ifUnchangedSince", MOMENT, "fail with 412 if one of the re
     ),
     body=BODY,
 )
-async def commit_transaction(request: web.Request, context: Context) -> web.Response:
+async def commit_transaction(request: web.Request, context: Context) -> JsonReply[Written | Plan]:
     """Many writes, all or none."""
     dry = flag(request, "dryRun", otherwise=False)
     operations = await read_operations(request, context, is_dry=dry)
     if dry:
-        return json_response(await dry_run(request, context, operations))
+        return JsonReply(await dry_run(request, context, operations))
     body = await write_transaction(request, context, operations, origin_of(request, context))
-    return json_response(body, 200, {INDEX_HEADER: str(body["index"])})
+    return JsonReply(body, {INDEX_HEADER: str(body["index"])})
 
 
 async def read_operations(request: web.Request, context: Context, *, is_dry: bool = False) -> list[Operation]:

@@ -22,24 +22,19 @@ from cp.api.resources.guards import is_guard_in_scope
 from cp.api.resources.history import filter_of
 from cp.api.resources.lists import page_of
 from cp.api.resources.restoration import by_users, is_automatic, transactions_of, why_not_undoable
-from cp.api.routing import Json, route
+from cp.api.routing import Json, JsonReply, route
 from cp.api.schemas import (
-    ANYTHING,
     FLAG,
     MOMENT,
-    NUMBER,
     PAGES,
     READ,
     SELECTION,
     TEXT,
-    TIME,
-    array,
-    obj,
     query,
 )
 from cp.auth.rights import Right, Scope
 from cp.limits import COMMIT_EVENTS_MAX, DIFF_RESOURCES_MAX, HISTORY_BUCKETS, HISTORY_SLICE
-from cp.runtime.provenance import ACTOR, OTHER_CLUSTERS
+from cp.runtime.provenance import ACTOR
 from cp.runtime.view.history import Entry
 from mesh.documents.codec import rfc3339, to_document
 from mesh.documents.field_diff import field_changes
@@ -47,15 +42,18 @@ from mesh.records import GUARD
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
+from raftmesh.api.history import (
+    GET_HISTORY_DIFF,
+    GET_HISTORY_SUMMARY,
+    LIST_COMMITS,
+    OTHER_CLUSTERS,
+    CommitPage,
+    HistoryDiff,
+    HistorySummary,
+)
 from raftstore.types import Commit, Event, Op
 
 _SHOWN = frozenset(kind.name for kind in KINDS.values() if kind.path and not kind.name.endswith("Insight"))
-_RESULT = obj({"type": TEXT, "mesh": TEXT, "name": TEXT, "outcome": TEXT, "changes": array(ANYTHING)})
-_RESULTS = {"results": array(_RESULT), "total": NUMBER}
-_COMMIT = obj(
-    {"index": NUMBER, "time": TIME, "actor": TEXT, "reason": TEXT, "via": TEXT, "undoable": FLAG, **_RESULTS},
-    {"guard": obj({"id": TEXT, "state": TEXT, "message": TEXT})},
-)
 _EVENTS = (
     *SELECTION,
     query("actor", TEXT, "only changes by this user"),
@@ -64,11 +62,10 @@ _EVENTS = (
 
 
 @route(
-    "GET /history/commits",
+    LIST_COMMITS,
     right=Right.READ_RESOURCES,
     scope=Scope.MESH,
     tag="summaries",
-    response=obj({"items": array(_COMMIT), "older": {"type": ["integer", "null"]}}),
     parameters=[
         query("automatic", FLAG, "false: omit changes made by the control plane and proxies"),
         *(each for each in PAGES if each["name"] == "size"),
@@ -76,7 +73,7 @@ _EVENTS = (
         *READ,
     ],
 )
-async def list_commits(request: web.Request, context: Context) -> Json:
+async def list_commits(request: web.Request, context: Context) -> JsonReply[CommitPage]:
     """The newest commits with their changed fields, without insights.
 
     `older` is the `at` of the next page, or null.
@@ -96,7 +93,7 @@ async def list_commits(request: web.Request, context: Context) -> Json:
             and (events := [each for each in transaction.events if each.key.kind in _SHOWN and wanted(each)])
         ]
         if listed and len(items) >= size:
-            return {"items": items, "older": commit.index}
+            return JsonReply({"items": items, "older": commit.index})
         for transaction, events in listed:
             item = _commit(request, context, events, entries[-1].view if entries else base)
             item |= _guard(request, view, transaction)
@@ -107,7 +104,7 @@ async def list_commits(request: web.Request, context: Context) -> Json:
         if scanned > HISTORY_SLICE:
             scanned = 0
             await asyncio.sleep(0)
-    return {"items": items, "older": None}
+    return JsonReply({"items": items, "older": None})
 
 
 def _guard(request: web.Request, view: View, commit: Commit) -> Json:
@@ -135,15 +132,8 @@ def _commit(request: web.Request, context: Context, events: Sequence[Event], bef
     return head | {"results": results, "total": len(events)}
 
 
-@route(
-    "GET /history/summary",
-    right=Right.READ,
-    scope=Scope.MESH,
-    tag="summaries",
-    response=obj({"firstIndex": NUMBER, "lastIndex": NUMBER, "events": NUMBER, "changes": array(NUMBER)}),
-    parameters=READ,
-)
-async def get_history_summary(request: web.Request, context: Context) -> Json:
+@route(GET_HISTORY_SUMMARY, right=Right.READ, scope=Scope.MESH, tag="summaries", parameters=READ)
+async def get_history_summary(request: web.Request, context: Context) -> HistorySummary:
     """The retained range of the history, and where in it users made changes.
 
     `changes` has the number of commits by users for each of the equal parts of the range.
@@ -152,23 +142,22 @@ async def get_history_summary(request: web.Request, context: Context) -> Json:
     entries = history.between(0, view.index)
     first = entries[0].commit.index if entries else view.index
     start = rfc3339(entries[0].time_ms) if entries else None
-    counts = await asyncio.to_thread(_counts, request, entries, first, view.index)
-    return {"firstIndex": first, "lastIndex": view.index, "firstTime": start} | counts
+    events, changes = await asyncio.to_thread(_counts, request, entries, first, view.index)
+    return HistorySummary(first, view.index, start, events, changes)
 
 
 @route(
-    "GET /history/diff",
+    GET_HISTORY_DIFF,
     right=Right.READ_RESOURCES,
     scope=Scope.MESH,
     tag="summaries",
-    response=obj(_RESULTS),
     parameters=[
         query("from", MOMENT, "the point in time to compare `at` with") | {"required": True},
         *_EVENTS,
         *READ,
     ],
 )
-async def get_history_diff(request: web.Request, context: Context) -> Json:
+async def get_history_diff(request: web.Request, context: Context) -> JsonReply[HistoryDiff]:
     """The differences between two moments.
 
     The result has the resources that differ between the state at `from` and that of the request, with their fields.
@@ -185,7 +174,7 @@ async def get_history_diff(request: web.Request, context: Context) -> Json:
         named = {"type": key.kind, "mesh": key.mesh, "name": key.name}
         outcome = _outcome(old is not None, new is not None)
         results.append(named | {"outcome": outcome, "changes": [each.document() for each in changes]})
-    return {"results": results, "total": len(keys)}
+    return JsonReply({"results": results, "total": len(keys)})
 
 
 def _may_see(request: web.Request, context: Context, key: ResourceKey) -> bool:
@@ -206,7 +195,7 @@ def _outcome(existed: bool, exists: bool) -> str:
     return "deleted" if not exists else "updated" if existed else "created"
 
 
-def _counts(request: web.Request, entries: Sequence[Entry], first: int, last: int) -> Json:
+def _counts(request: web.Request, entries: Sequence[Entry], first: int, last: int) -> tuple[int, list[int]]:
     changes, total = [0] * HISTORY_BUCKETS, 0
     for entry in entries:
         commit = entry.commit
@@ -217,7 +206,7 @@ def _counts(request: web.Request, entries: Sequence[Entry], first: int, last: in
         total += len(commit.events)
         if any(event.key.kind in _SHOWN for each in by_users(commit) for event in each.events):
             changes[(entry.commit.index - first) * (HISTORY_BUCKETS - 1) // max(last - first, 1)] += 1
-    return {"events": total, "changes": changes}
+    return total, changes
 
 
 def _differing(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
-from cp.runtime.provenance import ACTOR, OTHER_CLUSTERS
+from cp.runtime.provenance import ACTOR
 from cp.runtime.view.history import Entry
 from mesh.analysis.diagnostic import Change
 from mesh.analysis.proxies import rejections_of
@@ -15,6 +15,7 @@ from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
+from raftmesh.api.history import OTHER_CLUSTERS
 
 Action = Literal["created", "updated", "deleted", "joined", "left"]
 Mark = Literal["", "rejects", "reconnects"]

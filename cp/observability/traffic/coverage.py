@@ -4,27 +4,27 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
-from typing import Any
 
 from cp.observability.traffic.edges import timestamp
 from cp.observability.traffic.names import source_of
 from cp.observability.traffic.summary import Summary
 from mesh.proxies.identity import zone_of_proxy
 from mesh.view import View
+from raftmesh.api.traffic import Coverage
 
 # Of a period: restarts of proxies and replicas leave small gaps, which are not worth a warning.
 _ENOUGH = 0.99
 _NAMES_SHOWN = 10
 
 
-def coverage_document(summary: Summary) -> dict[str, Any]:
+def coverage_document(summary: Summary) -> Coverage:
     """For how many seconds of the period at least one proxy reported, and from when."""
     spans = summary.spans()
-    return {
-        "requestedSeconds": round(summary.now - summary.since),
-        "observedSeconds": round(summary.observed_s()),
-        "since": timestamp(spans[0][0]) if spans else None,
-    }
+    return Coverage(
+        requested_seconds=round(summary.now - summary.since),
+        observed_seconds=round(summary.observed_s()),
+        since=timestamp(spans[0][0]) if spans else None,
+    )
 
 
 def gaps(summary: Summary, view: View, meshes: Collection[str], zone: str) -> Iterator[str]:

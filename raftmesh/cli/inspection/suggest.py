@@ -12,6 +12,7 @@ import click
 import yaml
 
 from mesh.formats.durations import format_s
+from raftmesh.api.traffic import LIST_SUGGESTIONS
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -42,28 +43,28 @@ UNVERIFIED = (
 def suggest(what: str, mesh: str, since_s: float, strict: bool, output: str, connection: Connection) -> None:
     """Print policies that fit the traffic of the last days."""
     params = {"type": what, "mesh": mesh, "since": format_s(round(since_s))}
-    response = connection.client().call("GET", "/traffic/suggestions", params=params).body
-    coverage, warnings = response["coverage"], response["warnings"]
-    if coverage["since"] is None or (strict and warnings):
+    response = connection.client().request(LIST_SUGGESTIONS, params=params)
+    coverage, warnings = response.coverage, response.warnings
+    if coverage.since is None or (strict and warnings):
         raise CommandError(f"too little traffic was observed: {'; '.join(warnings)}")
     if output == "json":
         show(output, response)
         return
-    observed = human_duration(coverage["observedSeconds"])
+    observed = human_duration(coverage.observed_seconds)
     remarks = [
-        f"Based on the calls in mesh {mesh} during {observed} of observation since {coverage['since']}.",
+        f"Based on the calls in mesh {mesh} during {observed} of observation since {coverage.since}.",
         *(f"Warning: {each}" for each in warnings),
-        *(f"Note: {each}" for each in response["notes"]),
-        *([UNVERIFIED] if response["items"] else []),
+        *(f"Note: {each}" for each in response.notes),
+        *([UNVERIFIED] if response.items else []),
         "Calls that were not seen will fail. Review it, then: raftmesh plan -f FILE"
-        if response["items"]
+        if response.items
         else "There is no document to apply.",
     ]
     for line in "\n".join(remarks).splitlines():
         print(f"# {line}")
         if not _is_one_stream():
             print(line, file=sys.stderr)
-    print(yaml.safe_dump_all(response["items"], sort_keys=False), end="")
+    print(yaml.safe_dump_all(response.items, sort_keys=False), end="")
 
 
 def _is_one_stream() -> bool:

@@ -13,6 +13,7 @@ import click
 
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.formats.durations import format_s
+from raftmesh.api.traffic import GET_TRAFFIC, Traffic, TrafficEdge
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.doctor.problems import fetch_problems, headline
@@ -56,8 +57,8 @@ def top(service: str, mesh: str, window_s: float, once: bool, output: str, conne
     params = {"mesh": mesh, "service": service, "window": format_s(window_s)}
 
     def read() -> tuple[Json, list[str]]:
-        response = client.call("GET", "/traffic", params=params).body
-        return response, lines_of(response, fetch_problems(client, mesh=mesh, service=service).items)
+        traffic, document = client.read(GET_TRAFFIC, params=params)
+        return document, lines_of(traffic, fetch_problems(client, mesh=mesh, service=service).items)
 
     response, lines = read()
     if not is_live:
@@ -89,12 +90,12 @@ def screen(lines: list[str], width: int, height: int) -> str:
     return "\n".join(line[:width] for line in [*shown, f"{more}Ctrl-C quits."])
 
 
-def lines_of(answer: Json, problems: Sequence[Diagnostic] = ()) -> list[str]:
+def lines_of(traffic: Traffic, problems: Sequence[Diagnostic] = ()) -> list[str]:
     """A heading, warnings, problems and the table, for a response of `GET /traffic`. Empty columns are left out."""
-    edges, window_s = answer["edges"], answer["windowSeconds"]
+    edges, window_s = traffic.edges, traffic.window_seconds
     window = f"averages over {window_s:g}s" if window_s else "newest reports"
-    lines = [f"{answer['time']}, {window}, reporting proxies: {answer['proxies']}"]
-    lines += [f"Warning: {each}" for each in answer["warnings"]]
+    lines = [f"{traffic.time}, {window}, reporting proxies: {traffic.proxies}"]
+    lines += [f"Warning: {each}" for each in traffic.warnings]
     problems = [each for each in problems if each.calls or each.severity != "warning"]
     lines += [f"{each.severity.capitalize()}: {headline(each)}" for each in problems[:PROBLEMS_SHOWN_MAX]]
     if len(problems) > PROBLEMS_SHOWN_MAX:
@@ -102,34 +103,33 @@ def lines_of(answer: Json, problems: Sequence[Diagnostic] = ()) -> list[str]:
     if not edges:
         return [*lines, "No calls were reported in the last hour."]
     needed = {
-        "MESH": len({each["mesh"] for each in edges}) > 1,
-        "FROM": "unknownZones" in answer
-        or any("seenBy" in each for each in edges),  # callers of several zones
-        "ZONE": any(each["destination"]["zone"] != each["source"]["zone"] for each in edges),
-        **dict.fromkeys(("P50", "P99"), any(each.get("p50Ms") for each in edges)),
+        "MESH": len({each.mesh for each in edges}) > 1,
+        "FROM": traffic.unknown_zones is not None
+        or any(each.seen_by for each in edges),  # callers of several zones
+        "ZONE": any(each.destination.zone != each.source.zone for each in edges),
+        **dict.fromkeys(("P50", "P99"), any(each.p50_ms for each in edges)),
     }
     columns = [name for name in COLUMNS if needed.get(name, True)]
-    now = datetime.fromisoformat(answer["time"])
+    now = datetime.fromisoformat(traffic.time)
     rows = (_cells(each, now) for each in edges)
     return lines + table(columns, ([row[name] for name in columns] for row in rows)).splitlines()
 
 
-def _cells(edge: Json, now: datetime) -> dict[str, str]:
-    to, rate, is_http = edge["destination"], edge["rate"], edge["protocol"] == "http"
-    errors = f"{edge['errorRate'] / rate:.1%}" if rate else "-"
+def _cells(edge: TrafficEdge, now: datetime) -> dict[str, str]:
+    to, rate, is_http = edge.destination, edge.rate, edge.protocol == "http"
+    errors = f"{edge.error_rate / rate:.1%}" if rate else "-"
     return {
-        "MESH": edge["mesh"],
-        "SOURCE": edge["source"]["name"],
-        "FROM": edge["source"]["zone"] or "other",
-        "DESTINATION": ".".join(filter(None, (to["name"], to["namespace"])))
-        + (f":{to['port']}" if to["port"] else ""),
-        "ZONE": to["zone"],
+        "MESH": edge.mesh,
+        "SOURCE": edge.source.name,
+        "FROM": edge.source.zone or "other",
+        "DESTINATION": ".".join(filter(None, (to.name, to.namespace))) + (f":{to.port}" if to.port else ""),
+        "ZONE": to.zone,
         "RATE": f"{rate:.{2 if 0 < rate < 1 else 1}f} {'req' if is_http else 'conn'}/s",
-        "ERRORS": errors + (f" for {age(edge['errorsSince'], now)}" if edge["errorsSince"] else ""),
-        "P50": _milliseconds(edge.get("p50Ms")),
-        "P99": _milliseconds(edge.get("p99Ms")),
-        "OPEN": str(edge["active"]),
-        "SEEN": f"{age(edge['lastSeen'], now)} ago",
+        "ERRORS": errors + (f" for {age(edge.errors_since, now)}" if edge.errors_since else ""),
+        "P50": _milliseconds(edge.p50_ms),
+        "P99": _milliseconds(edge.p99_ms),
+        "OPEN": str(edge.active),
+        "SEEN": f"{age(edge.last_seen or '', now)} ago",
     }
 
 

@@ -12,6 +12,8 @@ import click
 import msgspec
 
 from mesh.formats.durations import format_s
+from raftmesh.api.guards import Guard, GuardedResource, Sample
+from raftmesh.api.transactions import Written
 from raftmesh.cli.command import command, group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -20,7 +22,6 @@ from raftmesh.cli.output import Progress, narration, show, warn
 from raftmesh.cli.parameters import LIFETIME, TABLE, Parsed, exclusive, output_option, reason_option
 from raftmesh.cli.tables import table
 from raftmesh.client.client import Client
-from raftmesh.client.models import Guard, Sample, Written
 
 # 1 and 2 are errors of the command itself.
 EXIT_STATUS = {
@@ -80,8 +81,8 @@ def follow_write(
     return 0 if guard is None else EXIT_STATUS.get(guard.state, 4)
 
 
-def _key(resource: Mapping[str, str]) -> tuple[str, str, str]:
-    return resource["type"], resource["mesh"], resource["name"]
+def _key(resource: GuardedResource) -> tuple[str, str, str]:
+    return resource.type, resource.mesh, resource.name
 
 
 def _wait_for(client: Client, started: Guard, output: str, *, no_wait: bool = False) -> Guard:
@@ -127,7 +128,7 @@ def _subject(guard: Guard) -> str:
     if guard.canary is not None:
         return f"canary of {guard.canary.service}, {guard.canary.share}% to {guard.canary.to}"
     first, more = guard.resources[0], len(guard.resources) - 1
-    return f"{first['type']} {first['name']}" + f" and {more} more" * bool(more)
+    return f"{first.type} {first.name}" + f" and {more} more" * bool(more)
 
 
 def _details(guard: Guard) -> Iterator[str]:
@@ -138,7 +139,7 @@ def _details(guard: Guard) -> Iterator[str]:
     yield f"guard {guard.id}: {_subject(guard)}, by {guard.author} at index {guard.index}"
     yield _outcome(guard)
     if guard.canary is not None:
-        yield "resources: " + ", ".join(f"{each['type']} {each['name']}" for each in guard.resources)
+        yield "resources: " + ", ".join(f"{each.type} {each.name}" for each in guard.resources)
     if guard.evidence:
         rows = [
             (each.caller, each.service, each.verdict, numbers(each.before), numbers(each.after))

@@ -13,6 +13,7 @@ from mesh.documents.codec import decode
 from mesh.kinds.base import Kind
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
+from raftmesh.api.transactions import Delete, Plan, Result
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -45,7 +46,6 @@ from raftmesh.cli.resources.writing.preconditions import (
 )
 from raftmesh.client.client import Client, path_of, reason_headers
 from raftmesh.client.errors import ApiError, NotFound
-from raftmesh.client.models import Delete, Plan, Result
 
 
 @command(cls=SelectingCommand)

@@ -11,6 +11,7 @@ import click
 from mesh.redaction import redacted_document
 from mesh.registry import KINDS, Kind
 from raftmesh.api.endpoint import Document
+from raftmesh.api.history import Event
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.names import complete_more, complete_references, get_stored, mesh_option, named_keys
@@ -19,7 +20,7 @@ from raftmesh.cli.parameters import output_option
 from raftmesh.cli.resources.get import statuses_of
 from raftmesh.cli.resources.history import event_lines
 from raftmesh.client.client import Client, path_of
-from raftmesh.client.errors import ApiError
+from raftmesh.client.errors import ApiError, decode_response
 
 SHOWN_MAX = 10  # proxies
 EVENTS_MAX = 5
@@ -145,7 +146,8 @@ def _lines(description: Document) -> Iterator[str]:
         [f"{each['severity']}: {each['message']}; {each['remedy']}" for each in description["problems"]],
     )
     yield _section(
-        "Recent changes", [line for event in description["history"] for line in event_lines(event)]
+        "Recent changes",
+        [line for event in description["history"] for line in event_lines(decode_response(event, Event))],
     )
 
 

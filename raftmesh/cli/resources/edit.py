@@ -8,6 +8,7 @@ import click
 
 from mesh.registry import Kind
 from raftmesh.api.endpoint import Document
+from raftmesh.api.transactions import Put
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -19,9 +20,8 @@ from raftmesh.cli.resources.get import resource_yaml
 from raftmesh.cli.resources.locations import locate_errors
 from raftmesh.cli.resources.prune import key_of
 from raftmesh.cli.resources.writing.confirmation import check_write, yes_option
-from raftmesh.client.client import Client, reason_headers
+from raftmesh.client.client import Client, Stored, reason_headers
 from raftmesh.client.errors import Conflict
-from raftmesh.client.models import Put, Stored
 
 _COMPUTED = ("creationTime", "modificationTime", "kri", "snis", "status")
 _MARK = "#> "  # of our own comments, which are replaced at each attempt

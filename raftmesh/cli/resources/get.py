@@ -15,6 +15,7 @@ from mesh.documents.label_selectors import EVERYTHING, Requirements
 from mesh.registry import KINDS, Kind
 from mesh.resource import ResourceKey
 from raftmesh.api.endpoint import Document
+from raftmesh.api.history import Commit
 from raftmesh.cli.access.issued_tokens import show_tokens
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
@@ -41,7 +42,6 @@ from raftmesh.cli.resources.writing.preconditions import version_of
 from raftmesh.cli.tables import table
 from raftmesh.client.client import Client, label_filters, path_of
 from raftmesh.client.errors import ApiError
-from raftmesh.client.models import Commit
 
 NOT_MODIFIED = 304
 _TABLES = ("table", "wide")

@@ -13,12 +13,14 @@ from itertools import islice, takewhile
 from typing import Any
 
 import click
+import msgspec
 import orjson
 
 from mesh.documents.field_diff import field_changes, of_document
 from mesh.registry import Kind
 from raftmesh.api.endpoint import Document
 from raftmesh.api.headers import OLDEST_HEADER
+from raftmesh.api.history import LIST_COMMITS, CommitSummary, Event
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -38,7 +40,6 @@ from raftmesh.cli.parameters import MOMENT, TEXT, complete_kinds, output_option
 from raftmesh.cli.resources.plan import results_lines
 from raftmesh.client.client import Client, history_pages, path_of
 from raftmesh.client.errors import decode_response
-from raftmesh.client.models import Result
 from raftmesh.client.watch import follow
 
 COMMITS_SHOWN = 20  # without a kind and --count
@@ -102,7 +103,7 @@ def history(
     }
     params = {key: value for key, value in given.items() if value} | {"include": "changes"}
     if is_following:
-        events = (event for _, commit in follow(client, "/history", params) for event in commit["events"])
+        events = (event for _, message in follow(client, "/history", params) for event in message["events"])
         _print_events(islice(events, count or None), output)
     elif output == "jsonl":
         _export(client, params, count)
@@ -113,27 +114,30 @@ def history(
         if kind and name and not newest:
             hint = similar_name(client, kind, mesh, name)
             raise CommandError(f'there is no change of {kind.name} "{name}" in the history{hint}')
+        documents = [document for _, document in newest]
         if output == "text":
-            _print_events(newest, output)
+            _print_events(documents, output)
         else:
-            names = (reference((each["type"], each["mesh"], each["name"])) for each in newest)
-            show(output, newest, *dict.fromkeys(names))
+            names = (reference((event.type, event.mesh, event.name)) for event, _ in newest)
+            show(output, documents, *dict.fromkeys(names))
 
 
-def event_lines(event: Document) -> list[str]:
+def event_lines(event: Event) -> list[str]:
     """Return one event as text."""
-    what = f"{event['op']} {describe_key((event['type'], event['mesh'], event['name']))}"
-    who = f"by {event['actor'] or 'the control plane'} via {event['via'] or '-'}"
+    what = f"{event.op} {describe_key((event.type, event.mesh, event.name))}"
+    who = f"by {event.actor or 'the control plane'} via {event.via or '-'}"
     return [
-        printable(f"{event['index']}  {event['time']}  {what} {who}"),
-        printable(f"    request {event['requestId']}" + (f": {event['reason']}" if event["reason"] else "")),
-        *(f"    {of_document(change)}" for change in event.get("changes") or ()),
+        printable(f"{event.index}  {event.time}  {what} {who}"),
+        printable(f"    request {event.request_id}" + (f": {event.reason}" if event.reason else "")),
+        *(f"    {of_document(msgspec.to_builtins(change))}" for change in event.changes),
     ]
 
 
 def _print_events(events: Iterable[Document], output: str) -> None:
     for event in events:
-        for line in event_lines(event) if output == "text" else [orjson.dumps(event).decode()]:
+        for line in (
+            event_lines(decode_response(event, Event)) if output == "text" else [orjson.dumps(event).decode()]
+        ):
             print_coloured(line)
 
 
@@ -147,15 +151,15 @@ def _export(client: Client, params: Mapping[str, str], count: int) -> None:
         warn(f"changes before index {oldest} were compacted")
 
 
-def commits_by_users(client: Client, params: Mapping[str, str]) -> Iterator[Document]:
+def commits_by_users(client: Client, params: Mapping[str, str]) -> Iterator[CommitSummary]:
     """Yield the transactions that neither the control plane nor a proxy wrote, newest first."""
     query = {**params, "automatic": "false", "size": str(COMMITS_SHOWN + 1)}
     while True:
-        page = client.call("GET", "/history/commits", params=query).body
-        yield from page["items"]
-        if page["older"] is None:
+        page = client.request(LIST_COMMITS, params=query)
+        yield from page.items
+        if page.older is None:
             return
-        query["at"] = str(page["older"])
+        query["at"] = str(page.older)
 
 
 def undone_index(reason: str) -> int | None:
@@ -164,12 +168,10 @@ def undone_index(reason: str) -> int | None:
     return int(match[1]) if match else None
 
 
-def commit_heading(commit: Document) -> str:
+def commit_heading(commit: CommitSummary) -> str:
     """Return the index, time, author and reason of a transaction."""
-    reason = f": {commit['reason']}" if commit["reason"] else ""
-    return printable(
-        f"{commit['index']}  {commit['time']}  by {commit['actor'] or 'the control plane'}{reason}"
-    )
+    reason = f": {commit.reason}" if commit.reason else ""
+    return printable(f"{commit.index}  {commit.time}  by {commit.actor or 'the control plane'}{reason}")
 
 
 def _print_commits(client: Client, params: Mapping[str, str], count: int) -> None:
@@ -182,16 +184,16 @@ def _print_commits(client: Client, params: Mapping[str, str], count: int) -> Non
     limit = count or (None if "since" in params else COMMITS_SHOWN)
     filters = {name: params[name] for name in ("mesh", "actor", "at") if name in params}
     printed = 0
-    for commit in takewhile(lambda each: each["index"] > first, commits_by_users(client, filters)):
+    for commit in takewhile(lambda each: each.index > first, commits_by_users(client, filters)):
         if printed == limit:
             print("Older changes are omitted; use --count N or --since 1h", file=sys.stderr)
             return
         print(commit_heading(commit))
-        for line in results_lines(decode_response(commit["results"], list[Result])):
+        for line in results_lines(commit.results):
             print_coloured(f"    {line}")
-        if (guard := commit.get("guard")) and not commit["actor"].endswith(":guard"):
-            print(printable(f"    guard {guard['id']}: {guard['state']}: {guard['message']}"))
-        if (more := commit["total"] - len(commit["results"])) > 0:
+        if (guard := commit.guard) and not commit.actor.endswith(":guard"):
+            print(printable(f"    guard {guard.id}: {guard.state}: {guard.message}"))
+        if (more := commit.total - len(commit.results)) > 0:
             print(f"    and {more} more")
         printed += 1
     if not printed:

@@ -19,6 +19,7 @@ import click
 import msgspec
 
 from mesh.documents.field_diff import of_document
+from raftmesh.api.transactions import Operation, Plan, Put, Result
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.names import describe_key
@@ -34,7 +35,6 @@ from raftmesh.cli.resources.documents import (
 )
 from raftmesh.cli.resources.locations import annotated_warning, locate_errors
 from raftmesh.cli.resources.prune import deletions, prune_option, pruned_labels, selector_option
-from raftmesh.client.models import Operation, Plan, Put, Result
 
 Key = tuple[str, str, str]
 Sources = Mapping[Any, object]
@@ -110,8 +110,8 @@ def effect_lines(planned: Plan) -> Iterator[str]:
     if total := planned.without_identity_total:
         yield f"{pluralize(total, 'proxy', 'proxies')} would have no identity:"
     for proxy in planned.without_identity:
-        effect = "plain text" if proxy["plainText"] else "no certificate"
-        yield f"    {proxy['mesh']}/{proxy['name']}: {effect}: {proxy['reason']}"
+        effect = "plain text" if proxy.plain_text else "no certificate"
+        yield f"    {proxy.mesh}/{proxy.name}: {effect}: {proxy.reason}"
     if total > len(planned.without_identity):
         yield f"    and {total - len(planned.without_identity)} more"
     yield from (f"warning: {each}" for each in ended_call_warnings(planned))
@@ -121,10 +121,10 @@ def effect_lines(planned: Plan) -> Iterator[str]:
 
 def ended_call_warnings(planned: Plan) -> Iterator[str]:
     """Yield a sentence for each call that would fail, and for the open connections that would be closed."""
-    yield from (call["message"] for call in planned.ended_calls)
+    yield from (call.message for call in planned.ended_calls)
     if (more := planned.ended_calls_total - len(planned.ended_calls)) > 0:
         yield f"{more} more calls would fail"
-    yield from (drain["message"] for drain in planned.drains)
+    yield from (drain.message for drain in planned.drains)
 
 
 def proxy_lines(planned: Plan) -> Iterator[str]:

@@ -18,11 +18,11 @@ from mesh.naming import HASHED_NAME_CHARS_MAX
 from mesh.registry import KINDS, Kind
 from mesh.resource import DISPLAY_NAME, ORIGIN, ZONE, Resource, ResourceKey
 from raftmesh.api.endpoint import Document
+from raftmesh.api.transactions import Delete
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import label_of
 from raftmesh.client.client import Client
 from raftmesh.client.errors import ApiError, NotFound
-from raftmesh.client.models import Delete
 
 if TYPE_CHECKING:  # `get` uses the labels, and reads no files
     from raftmesh.cli.resources.documents import Input

@@ -11,9 +11,8 @@ from collections.abc import Mapping, Sequence
 import click
 import msgspec
 
-from cp.runtime.provenance import OTHER_CLUSTERS
 from mesh.registry import CREDENTIAL_KINDS
-from raftmesh.api.endpoint import Document
+from raftmesh.api.history import OTHER_CLUSTERS, PLAN_ROLLBACK, CommitSummary
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -30,8 +29,6 @@ from raftmesh.cli.resources.history import commit_heading, commits_by_users, und
 from raftmesh.cli.resources.plan import print_plan
 from raftmesh.cli.resources.prune import requirements_of, selector_option
 from raftmesh.client.client import Client, reason_headers
-from raftmesh.client.errors import decode_response
-from raftmesh.client.models import Operation
 
 
 @command(cls=SelectingCommand)
@@ -108,29 +105,27 @@ def undo(
         with narration(output):
             commit = _latest_change(client, filters)
             print(f"undoing {commit_heading(commit)}")
-        index = commit["index"]
+        index = commit.index
     cause = f"undo of {index}" + (f": {reason}" if reason else "")
     _restore(
         client, {"undo": str(index)}, f"the state before {index}", yes, cause, output, is_unseen=is_unseen
     )
 
 
-def _latest_change(client: Client, filters: Mapping[str, str]) -> Document:
+def _latest_change(client: Client, filters: Mapping[str, str]) -> CommitSummary:
     """Return the newest commit by a user of this cluster that changed something, and is neither undone nor an undo."""
     undone: set[int] = set()
     client.index()  # the replica must not be behind
     for commit in commits_by_users(client, filters):
-        if commit["index"] in undone:
+        if commit.index in undone:
             continue
-        if index := undone_index(commit["reason"]):
+        if index := undone_index(commit.reason):
             undone.add(index)
-        elif commit.get("undoable") and all(
-            result["type"] in CREDENTIAL_KINDS for result in commit["results"]
-        ):
+        elif commit.undoable and all(result.type in CREDENTIAL_KINDS for result in commit.results):
             print(f"skipping a change of secrets or roles: {commit_heading(commit)}")
-        elif not commit["actor"].startswith(OTHER_CLUSTERS) and (
-            commit["total"] > len(commit["results"])
-            or any(each["outcome"] != "updated" or each["changes"] for each in commit["results"])
+        elif not commit.actor.startswith(OTHER_CLUSTERS) and (
+            commit.total > len(commit.results)
+            or any(each.outcome != "updated" or each.changes for each in commit.results)
         ):
             return commit
     raise CommandError("there is no change to undo in the history; see `raftmesh history`")
@@ -148,20 +143,20 @@ def _restore(
 ) -> None:
     reason_headers(reason)
     params = {name: value for name, value in query.items() if value} | {"consistency": "linearizable"}
-    proposal = client.call("GET", "/history/rollback", params=params).body
-    if not (operations := decode_response(proposal["operations"], list[Operation])):
+    proposal = client.request(PLAN_ROLLBACK, params=params)
+    if not (operations := proposal.operations):
         show(output, {"written": False, "results": []}, f"nothing to do: nothing differs from {target}")
         return
-    if is_unseen and (opening := proposal.get("opensAccess")):
+    if is_unseen and (opening := proposal.opens_access):
         raise CommandError(
             f"reverting {opening[0]} may open access; if you mean to, run `raftmesh undo {query['undo']} --yes`"
         )
     planned = client.plan(operations)
     with narration(output):
         print_plan(planned)
-        for warning in proposal["warnings"]:
+        for warning in proposal.warnings:
             print_coloured(f"warning: {warning}")
         is_written = confirm_write(yes)
     count = len(client.transact(operations, reason=reason, check_s=0).results) if is_written else 0
-    document = {"written": is_written, "warnings": proposal["warnings"]} | msgspec.to_builtins(planned)
+    document = {"written": is_written, "warnings": proposal.warnings} | msgspec.to_builtins(planned)
     show(output, document, *[f"rolled back: {count}"] * is_written)

@@ -13,6 +13,7 @@ from mesh.admission.defaults import is_default_policy
 from mesh.documents.codec import decode, to_document
 from mesh.documents.ownership import is_from_kubernetes, where_to_change
 from mesh.resource import Resource
+from raftmesh.api.transactions import Put
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -22,7 +23,6 @@ from raftmesh.cli.parameters import output_option, reason_option, yes_option
 from raftmesh.cli.resources.plan import print_plan
 from raftmesh.cli.sync.ownership import owner_of
 from raftmesh.client.client import Client, reason_headers
-from raftmesh.client.models import Put
 
 
 @command("update-defaults")

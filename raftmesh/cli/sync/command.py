@@ -16,6 +16,7 @@ import click
 import msgspec
 
 from mesh.resource import ResourceKey
+from raftmesh.api.transactions import Operation, Result
 from raftmesh.api.transport.limits import TRANSACTION_DOCUMENTS_MAX
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
@@ -34,7 +35,6 @@ from raftmesh.cli.sync.comparison import Consent, Declared, Difference, compare
 from raftmesh.cli.sync.ownership import DIGEST, KEY, OWNER
 from raftmesh.client.client import Client, reason_headers
 from raftmesh.client.errors import Conflict
-from raftmesh.client.models import Operation, Result
 
 NAME_FILE = ".raftmesh-sync"
 _DIGEST_PATHS = (f"labels.{DIGEST}", f"labels.{KEY}")

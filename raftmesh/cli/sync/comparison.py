@@ -9,6 +9,8 @@ from dataclasses import dataclass
 
 from mesh.resource import ResourceKey
 from raftmesh.api.endpoint import Document
+from raftmesh.api.history import GET_HISTORY, Event
+from raftmesh.api.transactions import Delete, Operation, Put
 from raftmesh.api.transport.limits import PAGE_SIZE_MAX
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import describe_key
@@ -20,8 +22,7 @@ from raftmesh.cli.resources.writing.batches import batches
 from raftmesh.cli.sync import ownership
 from raftmesh.cli.sync.ownership import CONTAINERS, OWNER
 from raftmesh.client.client import Client
-from raftmesh.client.errors import ApiError, NotFound, decode_response
-from raftmesh.client.models import Delete, Event, Operation, Put
+from raftmesh.client.errors import ApiError, NotFound
 
 _LISTED_MAX = 10
 Declared = Mapping[ResourceKey, Loaded]
@@ -135,10 +136,9 @@ def _events(client: Client, keys: Sequence[ResourceKey], index: int) -> Mapping[
     for kind in sorted({key.kind for key in keys}):
         names = {key.name for key in keys if key.kind == kind}
         params = {"type": kind, "until": str(index), "size": str(PAGE_SIZE_MAX)}
-        page = client.call(
-            "GET", "/history", params=params | ({"name": names.pop()} if len(names) == 1 else {})
-        ).body
-        for event in decode_response(page["items"], list[Event]):
+        if len(names) == 1:
+            params["name"] = names.pop()
+        for event in client.request(GET_HISTORY, params=params).items:
             events[ResourceKey(event.type, event.mesh, event.name)].append(event)
     return events
 

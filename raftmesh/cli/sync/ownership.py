@@ -14,15 +14,14 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import orjson
 
-from cp.runtime.provenance import ACTOR
 from mesh.redaction import redact_resource
 from mesh.resource import Resource, ResourceKey
 from raftmesh.api.endpoint import Document
+from raftmesh.api.history import CONTROL_PLANE_ACTOR, Event
 from raftmesh.cli.names import label_of
 from raftmesh.cli.resources.history import undone_index
 from raftmesh.cli.resources.locations import Loaded
 from raftmesh.cli.resources.prune import key_of
-from raftmesh.client.models import Event
 
 OWNER = "raftmesh.io/sync"
 DIGEST = "raftmesh.io/sync-digest"
@@ -87,7 +86,7 @@ def changes_since_sync(folder: str, events: Iterable[Event]) -> list[Event]:
         if event.reason.startswith(_REASON) and (event.resource is None or label_of(event.resource, OWNER)):
             is_ours = event.reason.partition(":")[0] == reason_of(folder, "")
             return changes if is_ours and event.op == "put" else []
-        if event.actor != ACTOR:
+        if event.actor != CONTROL_PLANE_ACTOR:
             changes.append(event)
     return []
 

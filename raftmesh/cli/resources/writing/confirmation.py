@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 import click
 import msgspec
 
+from raftmesh.api.transactions import Operation, Plan, Result
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import describe_key
 from raftmesh.cli.output import is_terminal, warn
@@ -15,7 +16,6 @@ from raftmesh.cli.resources.locations import annotated_warning, locate_errors
 from raftmesh.cli.resources.plan import Sources, ended_call_warnings
 from raftmesh.cli.sync.ownership import OWNER
 from raftmesh.client.client import Client
-from raftmesh.client.models import Operation, Plan, Result
 
 # How long the control plane may check calls. Somebody who can still say no would rather wait.
 CHECK_S, ASKING_CHECK_S = 2.0, 10.0

@@ -11,7 +11,8 @@ from cp.guards.verdict import Verdict
 from cp.observability.traffic.edges import INBOUND, TAGGED, Reporting, Source, Target, Values
 from cp.observability.traffic.failures import Failure, Reason
 from cp.observability.traffic.summary import Summary
-from mesh.records.guards import Call, Canary, GuardPlan, Sample
+from mesh.records.guards import Call, GuardPlan
+from raftmesh.api.guards import Canary, Sample
 from tests.support.xds.envoy.worlds import dataplane, mesh, view_of
 
 NOW, WINDOW_S = 10_000.0, 60.0

@@ -9,7 +9,8 @@ import pytest
 
 from cp.guards.verdict import ANY_CALLER, Counted, baseline_of, compare, compare_calls
 from cp.observability.traffic.edges import LATENCY_BOUNDS_MS, Values
-from mesh.records.guards import Call, Sample
+from mesh.records.guards import Call
+from raftmesh.api.guards import Sample
 
 BACKEND, DB, V2 = (Call("default", "web", name) for name in ("backend", "db", "backend-v2"))
 
