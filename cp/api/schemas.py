@@ -164,18 +164,6 @@ COMPONENTS: dict[str, Spec] = {
     ),
     "Written": obj(None, {"warnings": array(TEXT)}),
     "Meta": obj({"type": TEXT, "mesh": TEXT, "name": TEXT, "labels": LABELS}, {"kri": TEXT}),
-    "Cluster": obj(
-        {
-            "id": TEXT,
-            "role": TEXT,
-            "term": NUMBER,
-            "commitIndex": NUMBER,
-            "appliedIndex": NUMBER,
-            "hasQuorum": FLAG,
-            "version": NUMBER,
-            "members": array(obj({"id": TEXT, "address": TEXT, "role": TEXT})),
-        }
-    ),
     "ZoneLink": obj(
         {
             "zone": TEXT,

@@ -1,19 +1,19 @@
-"""The structs of API responses that the server encodes and the command line decodes.
-
-This module imports nothing of the server, so that commands start fast. A field that an earlier release does not send
-has a default, and fields of later releases are ignored.
-"""
+"""The cluster of replicas: its members, its checks and its upgrades."""
 
 from __future__ import annotations
 
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 
-from msgspec import Struct
+from msgspec import UNSET, Meta, UnsetType
+
+from raftmesh.api.endpoint import NO_BODY, Endpoint, Model
 
 CheckStatus = Literal["ok", "warning", "error"]
+Role = Literal["voter", "observer"]
+_Required = Annotated[str, Meta(min_length=1)]
 
 
-class ClusterMember(Struct, frozen=True, kw_only=True, rename="camel"):
+class ClusterMember(Model, frozen=True, kw_only=True):
     """One replica, as the responding replica sees it. The fields are those of `raftstore.port.Member`."""
 
     id: str
@@ -26,12 +26,13 @@ class ClusterMember(Struct, frozen=True, kw_only=True, rename="camel"):
     version: int | None = None
 
 
-class ClusterStatus(Struct, frozen=True, kw_only=True, rename="camel"):
+class ClusterStatus(Model, frozen=True, kw_only=True):
     """The response of `GET /cluster`. Most fields are those of `raftstore.port.Status`.
 
     Attributes:
         stale_reason: Why the replica serves no new proxies (cp/runtime/view/catch_up.py); "" if it does.
         version: The cluster version (ADR 71).
+        pending: After a change of members, the part that is not complete yet. The status is then 202.
     """
 
     id: str
@@ -47,9 +48,10 @@ class ClusterStatus(Struct, frozen=True, kw_only=True, rename="camel"):
     stale_reason: str = ""
     members: list[ClusterMember]
     version: int = 0
+    pending: str | UnsetType = UNSET
 
 
-class Check(Struct, frozen=True):
+class Check(Model, frozen=True):
     """The result of one check. `name` says what was checked; unless the status is ok, `message` has the remedy."""
 
     name: str
@@ -57,7 +59,7 @@ class Check(Struct, frozen=True):
     message: str
 
 
-class ReplicaChecks(Struct, frozen=True, kw_only=True):
+class ReplicaChecks(Model, frozen=True, kw_only=True):
     """The response of `GET /cluster/checks`.
 
     Attributes:
@@ -70,3 +72,77 @@ class ReplicaChecks(Struct, frozen=True, kw_only=True):
     version: str = "unknown"
     settings: dict[str, Any] = {}
     checks: list[Check]
+
+
+class ClusterProgress(Model, frozen=True):
+    """The log index of each replica's view, by the replica's id."""
+
+    indexes: dict[str, int]
+
+
+class LeaderTransfer(Model, frozen=True):
+    """A request to make the voter `to` the leader."""
+
+    to: _Required
+
+
+class NewMember(Model, frozen=True):
+    """A replica that already has its certificate. If it `replaces` a dead voter, it always becomes a voter."""
+
+    id: _Required
+    address: _Required
+    role: Role = "voter"
+    replaces: str = ""
+
+
+class ReplicaTokenRequest(Model, frozen=True):
+    """A request for a token with which one replica can join.
+
+    Attributes:
+        node: The only replica id that may use it; "" for any.
+        replaces: The dead voter that the new replica replaces.
+    """
+
+    role: Role = "observer"
+    node: str = ""
+    replaces: str = ""
+    valid_for: str = "1h"
+
+
+class ReplicaToken(Model, frozen=True):
+    """A token for `raftmesh cluster join`."""
+
+    token: str
+
+
+class TakenSnapshot(Model, frozen=True):
+    """The log index of a new snapshot."""
+
+    index: int
+
+
+class FinishedUpgrade(Model, frozen=True):
+    """The cluster version before and after the request."""
+
+    previous_version: int
+    version: int
+
+
+class DiscardedRecords(Model, frozen=True):
+    """The keys of the unreadable records that were deleted, and the number of those that remain."""
+
+    deleted: list[str]
+    remaining: int
+
+
+GET_CLUSTER = Endpoint("GET /cluster", NO_BODY, ClusterStatus)
+GET_CHECKS = Endpoint("GET /cluster/checks", NO_BODY, ReplicaChecks)
+GET_PROGRESS = Endpoint("GET /cluster/progress", NO_BODY, ClusterProgress)
+TRANSFER_LEADER = Endpoint("POST /cluster/transfer-leader", LeaderTransfer, ClusterStatus)
+ADD_MEMBER = Endpoint("POST /cluster/members", NewMember, ClusterStatus)
+PROMOTE_MEMBER = Endpoint("POST /cluster/members/{id}/promote", NO_BODY, ClusterStatus)
+REMOVE_MEMBER = Endpoint("DELETE /cluster/members/{id}", NO_BODY, ClusterStatus)
+CREATE_REPLICA_TOKEN = Endpoint("POST /cluster/tokens", ReplicaTokenRequest, ReplicaToken)
+TAKE_SNAPSHOT = Endpoint("POST /cluster/snapshot", NO_BODY, TakenSnapshot)
+FINISH_UPGRADE = Endpoint("POST /cluster/finish-upgrade", NO_BODY, FinishedUpgrade)
+DISCARD_UNREADABLE = Endpoint("POST /cluster/discard-unreadable", NO_BODY, DiscardedRecords)

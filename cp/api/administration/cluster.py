@@ -20,13 +20,17 @@ from cp.api.context import Context
 from cp.api.issued_tokens.recording import record_issue
 from cp.api.requests.auditing import audit_refusal, audit_request
 from cp.api.requests.auth import while_authenticated
-from cp.api.routing import Json, route
-from cp.api.schemas import ANYTHING, DURATION, NUMBER, TEXT, describe_json, describe_media, obj, one_of, ref
+from cp.api.routing import Reply, read_body, route
+from cp.api.schemas import (
+    ANYTHING,
+    describe_json,
+    describe_media,
+    schema_of,
+)
 from cp.auth.rights import Right, Scope
 from cp.auth.tokens import USER, read_revocations
 from cp.http_errors import Problem, not_valid
-from cp.net.request_body import read_json, read_object
-from cp.net.responses import json_response
+from cp.net.request_body import read_json
 from cp.pki.certificates.kept_certificate import kept_certificate
 from cp.runtime.provenance import ACTOR
 from cp.runtime.view.progress import view_indexes
@@ -36,7 +40,21 @@ from mesh.errors import FieldError
 from mesh.features import cluster_version
 from mesh.formats.durations import parse_lifetime_s
 from mesh.records.tokens import IssuedToken
-from raftmesh.api.cluster import ClusterMember, ClusterStatus
+from raftmesh.api.cluster import (
+    ADD_MEMBER,
+    CREATE_REPLICA_TOKEN,
+    GET_CLUSTER,
+    GET_PROGRESS,
+    PROMOTE_MEMBER,
+    REMOVE_MEMBER,
+    TAKE_SNAPSHOT,
+    TRANSFER_LEADER,
+    ClusterMember,
+    ClusterProgress,
+    ClusterStatus,
+    ReplicaToken,
+    TakenSnapshot,
+)
 from raftstore.errors import StoreError
 from raftstore.membership.join_protocol import MESSAGE_BYTES_MAX, parse_token
 from raftstore.state.membership_record import Refused
@@ -44,11 +62,8 @@ from raftstore.state.membership_record import Refused
 log = logging.getLogger(__name__)
 
 TITLE = "Could not change the cluster"
-ROLES = ("observer", "voter")
-TOKEN_VALID_FOR = "1h"
 _CHANGED = {
-    "200": describe_json(ref("Cluster")),
-    "202": describe_json(ref("Cluster"), "accepted; `pending` describes what is not complete"),
+    "202": describe_json(schema_of(ClusterStatus), "accepted; `pending` describes what is not complete"),
 }
 
 
@@ -78,7 +93,7 @@ class BackedUp(Protocol):
     def backup(self) -> AsyncIterator[bytes]: ...
 
 
-@route("GET /cluster", right=Right.READ, scope=Scope.SHARED, tag="cluster", response=ref("Cluster"))
+@route(GET_CLUSTER, right=Right.READ, scope=Scope.SHARED, tag="cluster")
 async def get_cluster(context: Context) -> ClusterStatus:
     """The members of the cluster, as this replica sees them."""
     status = await context.store.status()
@@ -112,86 +127,58 @@ async def get_cluster(context: Context) -> ClusterStatus:
     )
 
 
-@route(
-    "GET /cluster/progress",
-    right=Right.READ,
-    scope=Scope.SHARED,
-    tag="summaries",
-    response=obj({"indexes": ANYTHING}),
-)
-async def get_progress(context: Context) -> Json:
+@route(GET_PROGRESS, right=Right.READ, scope=Scope.SHARED, tag="summaries")
+async def get_progress(context: Context) -> ClusterProgress:
     """The index of the view of each replica."""
-    return {"indexes": await view_indexes(context.workers, context.live, context.config.raft.node_id)}
+    return ClusterProgress(await view_indexes(context.workers, context.live, context.config.raft.node_id))
 
 
-@route(
-    "POST /cluster/transfer-leader",
-    right=Right.OPERATE,
-    tag="cluster",
-    response=ref("Cluster"),
-    body=obj({"to": TEXT}),
-)
+@route(TRANSFER_LEADER, right=Right.OPERATE, tag="cluster")
 async def transfer_leader(request: web.Request, context: Context) -> ClusterStatus:
     """Make another replica the leader."""
     operable = _operable(context)
-    (to,) = _strings(await read_object(request), "to")
-    await operable.transfer(to)
+    asked = await read_body(request, TRANSFER_LEADER, TITLE)
+    await operable.transfer(asked.to)
     return await get_cluster(context)
 
 
-@route(
-    "POST /cluster/members",
-    right=Right.OPERATE,
-    tag="cluster",
-    responses=_CHANGED,
-    body=obj({"id": TEXT, "address": TEXT}, {"role": one_of("voter", "observer"), "replaces": TEXT}),
-)
-async def add_member(request: web.Request, context: Context) -> web.Response:
+@route(ADD_MEMBER, right=Right.OPERATE, tag="cluster", responses=_CHANGED)
+async def add_member(request: web.Request, context: Context) -> Reply[ClusterStatus]:
     """Add a replica."""
     operable = _operable(context)
-    body = await read_object(request)
-    node_id, address = _strings(body, "id", "address")
-    replaces = _string(body, "replaces")
-    voter = _is_voter(body, "voter") or bool(replaces)
-    return await _status_after(context, await operable.add(node_id, address, voter, replaces))
+    member = await read_body(request, ADD_MEMBER, TITLE)
+    is_voter = member.role == "voter" or bool(member.replaces)
+    pending = await operable.add(member.id, member.address, is_voter, member.replaces)
+    return await _status_after(context, pending)
 
 
-@route("POST /cluster/members/{id}/promote", right=Right.OPERATE, tag="cluster", responses=_CHANGED)
-async def promote_member(context: Context, id: str) -> web.Response:
+@route(PROMOTE_MEMBER, right=Right.OPERATE, tag="cluster", responses=_CHANGED)
+async def promote_member(context: Context, id: str) -> Reply[ClusterStatus]:
     """Make an observer a voter."""
     return await _status_after(context, await _operable(context).promote(id))
 
 
-@route("DELETE /cluster/members/{id}", right=Right.OPERATE, tag="cluster", responses=_CHANGED)
-async def remove_member(context: Context, id: str) -> web.Response:
+@route(REMOVE_MEMBER, right=Right.OPERATE, tag="cluster", responses=_CHANGED)
+async def remove_member(context: Context, id: str) -> Reply[ClusterStatus]:
     """Remove a replica."""
     return await _status_after(context, await _operable(context).remove(id))
 
 
-@route(
-    "POST /cluster/tokens",
-    right=Right.OPERATE,
-    tag="cluster",
-    response=obj({"token": TEXT}),
-    body=obj(
-        None, {"role": one_of("voter", "observer"), "node": TEXT, "replaces": TEXT, "validFor": DURATION}
-    ),
-)
-async def create_join_token(request: web.Request, context: Context) -> Json:
+@route(CREATE_REPLICA_TOKEN, right=Right.OPERATE, tag="cluster")
+async def create_join_token(request: web.Request, context: Context) -> ReplicaToken:
     """Create a join token."""
     operable = _operable(context)
-    body = await read_object(request)
-    node_id, replaces = _string(body, "node"), _string(body, "replaces")
-    voter = _is_voter(body, "observer") or bool(replaces)
+    asked = await read_body(request, CREATE_REPLICA_TOKEN, TITLE)
+    is_voter = asked.role == "voter" or bool(asked.replaces)
     try:
-        valid_s = parse_lifetime_s(_string(body, "validFor") or TOKEN_VALID_FOR)
+        valid_s = parse_lifetime_s(asked.valid_for)
     except ValueError as error:
         raise not_valid(TITLE, [FieldError("validFor", str(error))]) from error
-    token = await operable.token(voter, node_id, valid_s, replaces)
+    token = await operable.token(is_voter, asked.node, valid_s, asked.replaces)
     now_s = int(context.live.clock.now())
-    record = IssuedToken(parse_token(token).id, "replica", now_s, int(now_s + valid_s), name=node_id)
+    record = IssuedToken(parse_token(token).id, "replica", now_s, int(now_s + valid_s), name=asked.node)
     await record_issue(request, context, record)
-    return {"token": token}
+    return ReplicaToken(token)
 
 
 @route("POST /cluster/join", right=Right.JOIN_TOKEN, tag="cluster", body=ANYTHING)
@@ -211,10 +198,10 @@ async def join_cluster(request: web.Request, context: Context) -> Any:
         raise
 
 
-@route("POST /cluster/snapshot", right=Right.OPERATE, tag="cluster", response=obj({"index": NUMBER}))
-async def take_snapshot(context: Context) -> Json:
+@route(TAKE_SNAPSHOT, right=Right.OPERATE, tag="cluster")
+async def take_snapshot(context: Context) -> TakenSnapshot:
     """Take a snapshot of the log now."""
-    return {"index": await _operable(context).snapshot()}
+    return TakenSnapshot(await _operable(context).snapshot())
 
 
 @route(
@@ -264,9 +251,9 @@ async def _keep_certificate(context: Context) -> None:
         log.warning("backup: without the server's certificate, which proxies trust: %s", error)
 
 
-async def _status_after(context: Context, pending: str) -> web.Response:
-    body = msgspec.to_builtins(await get_cluster(context))
-    return json_response(body | {"pending": pending} if pending else body, status=202 if pending else 200)
+async def _status_after(context: Context, pending: str) -> Reply[ClusterStatus]:
+    status = await get_cluster(context)
+    return Reply(msgspec.structs.replace(status, pending=pending), 202) if pending else Reply(status)
 
 
 def _operable(context: Context) -> Operable:
@@ -279,30 +266,3 @@ def _operable(context: Context) -> Operable:
             "as the first replica of a cluster with raft.tlsDir",
         )
     return store
-
-
-def _is_voter(body: dict[str, Any], default: str) -> bool:
-    role = _string(body, "role") or default
-    if role not in ROLES:
-        raise not_valid(TITLE, [FieldError("role", f"must be one of {', '.join(ROLES)}")])
-    return role == "voter"
-
-
-def _string(body: dict[str, Any], name: str) -> str:
-    """An optional string of the body, or ""."""
-    value = body.get(name)
-    if value is not None and not isinstance(value, str):
-        raise not_valid(TITLE, [FieldError(name, "must be a string")])
-    return value or ""
-
-
-def _strings(body: dict[str, Any], *names: str) -> list[str]:
-    """Required strings of the body. Raises Problem with all that are missing."""
-    errors = [
-        FieldError(name, "must be a non-empty string")
-        for name in names
-        if not isinstance(body.get(name), str) or not body[name]
-    ]
-    if errors:
-        raise not_valid(TITLE, errors)
-    return [body[name] for name in names]

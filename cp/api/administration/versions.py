@@ -9,24 +9,19 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import synced_view
-from cp.api.routing import Json, route
-from cp.api.schemas import NUMBER, TEXT, array, obj
+from cp.api.routing import route
 from cp.auth.rights import Right
 from cp.http_errors import Problem
 from cp.limits import INDEX_WAIT_S
 from cp.runtime.view.cluster_version import target_of, upgrade_blockers, upgrade_txn
 from mesh.features import cluster_version
+from raftmesh.api.cluster import DISCARD_UNREADABLE, FINISH_UPGRADE, DiscardedRecords, FinishedUpgrade
 from raftstore.limits import TXN_PRECONDITIONS_MAX, TXN_WRITES_MAX
 from raftstore.types import Delete, Key, Txn, VersionIs
 
 
-@route(
-    "POST /cluster/finish-upgrade",
-    right=Right.OPERATE,
-    tag="cluster",
-    response=obj({"previousVersion": NUMBER, "version": NUMBER}),
-)
-async def finish_upgrade(request: web.Request, context: Context) -> Json:
+@route(FINISH_UPGRADE, right=Right.OPERATE, tag="cluster")
+async def finish_upgrade(request: web.Request, context: Context) -> FinishedUpgrade:
     """Raise the cluster version, once all replicas support it; older releases are refused afterwards.
 
     Idempotent. A replica that is replaced by an older build at this very moment is refused afterwards.
@@ -38,16 +33,11 @@ async def finish_upgrade(request: web.Request, context: Context) -> Json:
         if blockers := upgrade_blockers(status):
             raise Problem(409, "Could not finish the upgrade", "; ".join(blockers))
         await _commit(context, upgrade_txn(view, target, actor, "the upgrade is finished"))
-    return {"previousVersion": before, "version": max(before, target)}
+    return FinishedUpgrade(previous_version=before, version=max(before, target))
 
 
-@route(
-    "POST /cluster/discard-unreadable",
-    right=Right.OPERATE,
-    tag="cluster",
-    response=obj({"deleted": array(TEXT), "remaining": NUMBER}),
-)
-async def discard_unreadable(request: web.Request, context: Context) -> Json:
+@route(DISCARD_UNREADABLE, right=Right.OPERATE, tag="cluster")
+async def discard_unreadable(request: web.Request, context: Context) -> DiscardedRecords:
     """Delete the records that no replica can read.
 
     A replica serves this only while no other one can read its unreadable records.
@@ -63,7 +53,7 @@ async def discard_unreadable(request: web.Request, context: Context) -> Json:
             context, Txn(tuple(map(Delete, chosen)), preconditions, actor, cause="no replica can read it")
         )
     names = ["/".join(filter(None, key)) for key in chosen]
-    return {"deleted": names, "remaining": len(context.live.unreadable)}
+    return DiscardedRecords(deleted=names, remaining=len(context.live.unreadable))
 
 
 async def _begin(request: web.Request, context: Context) -> str:

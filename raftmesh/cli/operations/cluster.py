@@ -13,13 +13,28 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
-from urllib.parse import quote
 
 import click
 import yaml
+from msgspec import UNSET
 
 from mesh.formats.durations import format_s
-from raftmesh.api.cluster import ClusterMember, ClusterStatus
+from raftmesh.api.cluster import (
+    ADD_MEMBER,
+    CREATE_REPLICA_TOKEN,
+    DISCARD_UNREADABLE,
+    FINISH_UPGRADE,
+    GET_CLUSTER,
+    PROMOTE_MEMBER,
+    REMOVE_MEMBER,
+    TRANSFER_LEADER,
+    ClusterMember,
+    ClusterStatus,
+    LeaderTransfer,
+    NewMember,
+    ReplicaTokenRequest,
+    Role,
+)
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -29,7 +44,6 @@ from raftmesh.cli.parameters import DURATION, FILE, PATH, TABLE, flag, output_op
 from raftmesh.cli.tables import table
 from raftmesh.client.client import Client
 from raftmesh.client.contexts import ControlPlane, address_of
-from raftmesh.client.errors import decode_response
 from raftstore.errors import StoreError
 from raftstore.membership import join_protocol
 from raftstore.net.certificate_parts import new_ec_key, private_pem
@@ -60,10 +74,9 @@ cluster.add_command(held.confirm)
 @connection_options
 def members(output: str, connection: Connection) -> None:
     """List the replicas, as one of them sees them."""
-    body = connection.client().call("GET", "/cluster").body
-    status = decode_response(body, ClusterStatus)
+    status = connection.client().request(GET_CLUSTER)
     if output != "table":
-        show(output, body, *(member.id for member in status.members))
+        show(output, status, *(member.id for member in status.members))
         return
     rows = [_row(member, status) for member in status.members]
     sys.stdout.write(table(("ID", "ADDRESS", "ROLE", "CONNECTED", "LOG", "PENDING"), rows))
@@ -92,11 +105,10 @@ def _row(member: ClusterMember, status: ClusterStatus) -> tuple[str, ...]:
 @connection_options
 def versions(output: str, connection: Connection) -> None:
     """Show the cluster version, and the release of each replica."""
-    body = connection.client().call("GET", "/cluster").body
+    status = connection.client().request(GET_CLUSTER)
     if output != "table":
-        show(output, body, *(member["id"] for member in body["members"]))
+        show(output, status, *(member.id for member in status.members))
         return
-    status = decode_response(body, ClusterStatus)
     replicas, version = status.members, status.version
     rows = [
         (each.id, each.role, each.release or "unknown", str(each.version or "unknown")) for each in replicas
@@ -113,14 +125,14 @@ def versions(output: str, connection: Connection) -> None:
 def finish(output: str, connection: Connection) -> None:
     """Raise the cluster version; older releases are then refused."""
     client = connection.client()
-    response = client.call("POST", "/cluster/finish-upgrade").body
-    if response["version"] == response["previousVersion"]:
-        show(output, response, f"the cluster is already at version {response['version']}")
+    response = client.request(FINISH_UPGRADE)
+    if response.version == response.previous_version:
+        show(output, response, f"the cluster is already at version {response.version}")
     else:
         show(
             output,
             response,
-            f"the cluster is now at version {response['version']}; older releases are refused from now on",
+            f"the cluster is now at version {response.version}; older releases are refused from now on",
         )
 
 
@@ -129,10 +141,10 @@ def finish(output: str, connection: Connection) -> None:
 @connection_options
 def discard(output: str, connection: Connection) -> None:
     """Delete the records that no replica can read."""
-    response = connection.client().call("POST", "/cluster/discard-unreadable").body
-    lines = [f"deleted {name}" for name in response["deleted"]] or ["all records can be read"]
-    if response["remaining"]:
-        lines.append(f"{response['remaining']} remain; run this command again")
+    response = connection.client().request(DISCARD_UNREADABLE)
+    lines = [f"deleted {name}" for name in response.deleted] or ["all records can be read"]
+    if response.remaining:
+        lines.append(f"{response.remaining} remain; run this command again")
     show(output, response, *lines)
 
 
@@ -148,9 +160,8 @@ def discard(output: str, connection: Connection) -> None:
 @connection_options
 def add(node_id: str, address: str, voter: bool, replaced: str, output: str, connection: Connection) -> None:
     """Add a replica that already has its certificate."""
-    role = "voter" if voter or replaced else "observer"
-    body = {"id": node_id, "address": address, "role": role, "replaces": replaced}
-    response = connection.client().call("POST", "/cluster/members", body=body).body
+    role: Role = "voter" if voter or replaced else "observer"
+    response = connection.client().request(ADD_MEMBER, NewMember(node_id, address, role, replaced))
     done = f"{node_id} is added as {'an observer' if role == 'observer' else 'a voter'}"
     _print_outcome(output, response, f"{done} and replaces {replaced}" if replaced else done)
 
@@ -161,7 +172,7 @@ def add(node_id: str, address: str, voter: bool, replaced: str, output: str, con
 @connection_options
 def promote(node_id: str, output: str, connection: Connection) -> None:
     """Make an observer a voter once it has caught up."""
-    response = connection.client().call("POST", f"/cluster/members/{quote(node_id, safe='')}/promote").body
+    response = connection.client().request(PROMOTE_MEMBER, id=node_id)
     _print_outcome(output, response, f"{node_id} is a voter")
 
 
@@ -171,7 +182,7 @@ def promote(node_id: str, output: str, connection: Connection) -> None:
 @connection_options
 def remove(node_id: str, output: str, connection: Connection) -> None:
     """Remove a replica; a leader transfers its leadership first."""
-    response = connection.client().call("DELETE", f"/cluster/members/{quote(node_id, safe='')}").body
+    response = connection.client().request(REMOVE_MEMBER, id=node_id)
     _print_outcome(output, response, f"{node_id} is removed; its process can be stopped permanently")
 
 
@@ -181,13 +192,13 @@ def remove(node_id: str, output: str, connection: Connection) -> None:
 @connection_options
 def transfer(node_id: str, output: str, connection: Connection) -> None:
     """Make another voter the leader."""
-    connection.client().call("POST", "/cluster/transfer-leader", body={"to": node_id})
+    connection.client().request(TRANSFER_LEADER, LeaderTransfer(node_id))
     show(output, {"leader": node_id}, f"{node_id} is the leader")
 
 
-def _print_outcome(output: str, response: dict[str, Any], done: str) -> None:
-    pending = response.get("pending")
-    show(output, response, f"accepted, in progress: {pending}" if pending else done)
+def _print_outcome(output: str, response: ClusterStatus, done: str) -> None:
+    pending = response.pending
+    show(output, response, done if pending is UNSET else f"accepted, in progress: {pending}")
 
 
 # --- joining ---------------------------------------------------------------------------------
@@ -206,14 +217,10 @@ def token(
     voter: bool, replaced: str, node_id: str, valid_s: float, output: str, connection: Connection
 ) -> None:
     """Create a token with which one new replica can join."""
-    body = {
-        "role": "voter" if voter or replaced else "observer",
-        "node": node_id,
-        "replaces": replaced,
-        "validFor": format_s(valid_s),
-    }
-    issued = connection.client().call("POST", "/cluster/tokens", body=body).body
-    show(output, issued, issued["token"])
+    role: Role = "voter" if voter or replaced else "observer"
+    body = ReplicaTokenRequest(role, node=node_id, replaces=replaced, valid_for=format_s(valid_s))
+    issued = connection.client().request(CREATE_REPLICA_TOKEN, body)
+    show(output, issued, issued.token)
 
 
 @dataclass(frozen=True)
