@@ -25,6 +25,7 @@ MESH = "kuma.io/mesh"
 ORIGIN = "kuma.io/origin"
 ZONE = "kuma.io/zone"
 POLICY_ROLE = "kuma.io/policy-role"
+PRODUCER = "producer"  # a value of POLICY_ROLE
 EFFECT = "kuma.io/effect"
 WORKLOAD = "kuma.io/workload"
 MANAGED_BY = "kuma.io/managed-by"

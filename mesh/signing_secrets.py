@@ -15,8 +15,17 @@ from mesh.redaction import secret_references
 from mesh.resource import Resource
 
 TOKEN_KEY = "dataplane-token-signing-key"
+ZONE_TOKEN_KEY = "zone-token-signing-key"
+LOCAL = "local"  # in the name of a token key that a zone under Global has for itself
+# On a signing key that was copied from a zone which keeps it: the name of that zone.
+KNOWN_TO_ZONE = "raftmesh.io/known-to-zone"
 # Their fields name the key of a CA, which is the purpose of such a Secret.
 _CAS = ("Mesh", "MeshIdentity")
+
+
+def token_key_prefix(mesh: str) -> str:
+    """Return the name, without its serial, of the Secrets that sign a mesh's dataplane tokens."""
+    return f"{TOKEN_KEY}-{mesh}"
 
 
 def builtin_key(mesh: str, backend: str) -> str:

@@ -31,6 +31,8 @@ from cp.auth.revocations import Revocations, name_in, parse
 from mesh.kinds.security.revoked_instances import revocation_list_name
 from mesh.reader import Reader
 from mesh.resource import ResourceKey
+from mesh.signing_secrets import KNOWN_TO_ZONE, LOCAL, ZONE_TOKEN_KEY, token_key_prefix
+from raftmesh.api.tokens import LOGIN
 from raftmesh.api.transport.limits import TOKEN_CHARS_MAX
 from raftstore.net.certificate_parts import private_pem
 
@@ -40,10 +42,6 @@ ALGORITHM = "RS256"
 SKEW_S = 5
 TEN_YEARS_S = 10 * 365 * 24 * 3600
 CLAIMS_BYTES_MAX = 8_192  # so that a token fits into TOKEN_CHARS_MAX, with any key
-LOGIN = "raftmesh-login"  # the claim `iss` of the tokens that users get by logging in
-LOCAL = "local"
-# On a signing key that was copied from a zone which keeps it: the name of that zone.
-KNOWN_TO_ZONE = "raftmesh.io/known-to-zone"
 # In a zone under Global: the revoked proxy tokens that its own users had issued. KDS ignores names with this prefix.
 LOCAL_REVOCATIONS = ResourceKey("GlobalSecret", "", "user-token-revocations-issued")
 _LOCAL_KEY_ID = re.compile(LOCAL + r"-([0-9]{1,20})-([0-9]{1,20})")
@@ -140,12 +138,12 @@ _OF_USERS = frozenset({"Groups"})
 _OF_ZONES = frozenset({"Zone", "Scope"})
 _OF_DATAPLANES = frozenset({"Mesh", "Tags", "Type", "Workload"})
 USER = Keys("GlobalSecret", "", "user-token-signing-key", "user-token-revocations", _OF_USERS)
-ZONE = Keys("GlobalSecret", "", "zone-token-signing-key", "zone-token-revocations", _OF_ZONES)
+ZONE = Keys("GlobalSecret", "", ZONE_TOKEN_KEY, "zone-token-revocations", _OF_ZONES)
 
 
 def of_dataplanes(mesh: str) -> Keys:
     """Return the keys of a mesh's proxy tokens. Each mesh has its own: a token of one is not valid in another."""
-    prefix, revocations = f"dataplane-token-signing-key-{mesh}", revocation_list_name(mesh)
+    prefix, revocations = token_key_prefix(mesh), revocation_list_name(mesh)
     return Keys("Secret", mesh, prefix, revocations, _OF_DATAPLANES)
 
 

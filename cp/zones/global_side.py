@@ -23,7 +23,6 @@ from cp.auth.tokens import ZONE, token_in
 from cp.runtime.provenance import ACTOR, wall_time
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
-from cp.version import BASED_ON_KUMA, version
 from cp.zones.admission import Refusals, ZoneAdmission
 from cp.zones.claims import Claims, NotOwner, is_guest, is_holder
 from cp.zones.connection import EVENTS, ZoneConnection
@@ -61,6 +60,7 @@ from mesh.kinds.zone import ZONE_INSIGHT, KdsSubscription, KdsVersion, KumaCpVer
 from mesh.records import LINK_STATUS
 from mesh.records.links import Holder
 from mesh.view import View
+from raftmesh.version import BASED_ON_KUMA, version
 from raftstore.port import Store
 from raftstore.types import Exists, Key, Precondition
 from xds.config_source import AdmittedHeaders

@@ -15,7 +15,6 @@ from cp.runtime.provenance import wall_time
 from cp.runtime.settings.loader import redact_settings
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
-from cp.version import BASED_ON_KUMA, version
 from cp.zones.link_target import LinkTarget
 from cp.zones.subscriptions import update_counters
 from kds.apply.writer import CopyWriter, Destination
@@ -47,6 +46,7 @@ from mesh.kinds.zone import KdsSubscription, KdsVersion, KumaCpVersion
 from mesh.records import CLUSTER_ID, LINK_STATUS
 from mesh.records.links import LinkStatus
 from mesh.view import View
+from raftmesh.version import BASED_ON_KUMA, version
 from raftstore.port import Store
 from xds.model.inputs.cross_mesh_listeners import enabled_roots
 

@@ -21,10 +21,9 @@ from mesh.policy.matching.destination import resolve
 from mesh.policy.metadata import Meta
 from mesh.reader import Reader
 from mesh.registry import POLICY_KINDS
-from mesh.resource import POLICY_ROLE, ZONE_TAG, Resource, ResourceKey
+from mesh.resource import POLICY_ROLE, PRODUCER, ZONE_TAG, Resource, ResourceKey
 from mesh.view import Changes, View
 
-PRODUCER = "producer"
 _POLICIES = sorted(POLICY_KINDS)
 _CACHED_POLICIES = 2_000
 

@@ -15,7 +15,6 @@ from typing import Any, Final, NamedTuple
 from cp.auth.pod_tokens import AUDIENCE
 from cp.runtime.settings.injector import Injector, ProbeTiming, Resources
 from cp.runtime.settings.schema import Config
-from cp.version import version
 from dp.options import POD_WORK_DIR
 from dp.proxyless.files import BOOTSTRAP, GRPC_VARIABLES
 from dp.transparent_proxy.record import DIRECTORY as RECORD_DIR
@@ -25,6 +24,7 @@ from kube.injection.selection import INIT
 from kube.pods.objects import SIDECAR
 from mesh.formats.durations import format_s
 from mesh.resource import PROXYLESS
+from raftmesh.version import version
 
 TOKEN_LIFE_S: Final = 3600
 CA_CONFIG_MAP: Final = "raftmesh-ca"

@@ -15,12 +15,12 @@ from typing import NoReturn
 
 import click
 
-from cp.version import version as installed_version
 from dp.errors import RunnerError
 from raftmesh.cli.command import Group, LazyCommands, report_usage_error
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.kuma.arguments import Refused, translate
 from raftmesh.cli.output import filtered_output
+from raftmesh.version import version as installed_version
 
 PROGRAM = "raftmesh"
 COMPLETION_VARIABLE = "_RAFTMESH_COMPLETE"

@@ -11,12 +11,12 @@ import sys
 
 import click
 
-from cp.version import BASED_ON_KUMA, PRODUCT, version
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import is_terminal, show
 from raftmesh.cli.parameters import output_option
+from raftmesh.version import BASED_ON_KUMA, PRODUCT, version
 
 
 @command("version")

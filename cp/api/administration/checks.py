@@ -37,7 +37,6 @@ from cp.runtime.settings.shared import flat, shared_settings
 from cp.runtime.view.cluster_version import target_of, upgrade_blockers
 from cp.runtime.view.live import Unreadable
 from cp.runtime.view.unreadable import REMEDY, describe_unreadable
-from cp.version import version
 from cp.write.denied_traffic import denies_everything, format_warning
 from kds.budget import EXCEEDED
 from kds.link_status import count_of, holder_of
@@ -54,6 +53,7 @@ from mesh.resource import ResourceKey
 from mesh.view import View
 from mesh.wording import some_of
 from raftmesh.api.cluster import Check, CheckStatus, ReplicaChecks
+from raftmesh.version import version
 from raftstore.errors import StoreError
 from raftstore.port import Status
 

@@ -24,12 +24,13 @@ from cp.auth.issued.records import record_of, with_signing_key
 from cp.auth.login.identity import LoginRefused
 from cp.auth.login.provider import Pending, Provider, ProviderFailed
 from cp.auth.rights import Right
-from cp.auth.tokens import LOGIN, USER, unverified_claims, user_claims
+from cp.auth.tokens import USER, unverified_claims, user_claims
 from cp.http_errors import Problem, bad_request
 from cp.net.request_body import read_documents
 from cp.net.responses import json_response
 from cp.runtime import audit
 from cp.runtime.settings.api_server import Oidc
+from raftmesh.api.tokens import LOGIN
 from raftstore.net.slots import network_of
 
 log = logging.getLogger(__name__)

@@ -28,13 +28,13 @@ from cp.auth.rights import Right, Scope
 from cp.net.responses import json_response
 from cp.runtime.metrics import CONTENT_TYPE
 from cp.runtime.settings.loader import redact_settings
-from cp.version import BASED_ON_KUMA, PRODUCT, version
 from mesh.documents.codec import rfc3339
 from mesh.features import cluster_version
 from mesh.kinds.base import Kind
 from mesh.kinds.mesh import MESH
 from mesh.records import CLUSTER_ID
 from mesh.registry import KINDS, PolicyKind
+from raftmesh.version import BASED_ON_KUMA, PRODUCT, version
 from raftstore.errors import StoreError
 from raftstore.port import Status
 

@@ -24,7 +24,6 @@ from cp.auth.revocations import ID, Revocations, qualified_issuer
 from cp.auth.rights import Right, Scope
 from cp.auth.tokens import (
     LOCAL_REVOCATIONS,
-    LOGIN,
     SKEW_S,
     USER,
     ZONE,
@@ -46,6 +45,7 @@ from mesh.records import ISSUED_TOKEN
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
+from raftmesh.api.tokens import LOGIN
 
 TITLE = "Could not revoke"
 # Some 13,000 ids; in base64, this fits a value of the log.

@@ -10,9 +10,10 @@ from typing import Any, TypeVar
 import click
 import msgspec
 
-from cp.auth.tokens import LOGIN, unverified_claims
 from mesh.formats.durations import format_s
+from raftmesh.api.tokens import LOGIN
 from raftmesh.api.transport.urls import is_confidential
+from raftmesh.cli.access.claims import unverified_claims
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options, save_contexts
 from raftmesh.cli.errors import CommandError

@@ -9,8 +9,8 @@ from typing import Any
 
 import click
 
-from cp.auth.tokens import unverified_claims
 from raftmesh.api.transport.limits import TOKEN_CHARS_MAX
+from raftmesh.cli.access.claims import unverified_claims
 from raftmesh.cli.access.instances import revoke_dataplane
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options

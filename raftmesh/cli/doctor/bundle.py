@@ -17,7 +17,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from cp.version import version
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.registry import KINDS
 from raftmesh.cli.common import Connection
@@ -26,6 +25,7 @@ from raftmesh.cli.doctor.scrubbing import Scrubber
 from raftmesh.cli.errors import CommandError
 from raftmesh.client.client import Client, path_of
 from raftmesh.client.errors import Unreachable
+from raftmesh.version import version
 from raftstore.private_files import private_file
 
 DEFAULT_NAME = "raftmesh-bundle-TIME.tar.gz"

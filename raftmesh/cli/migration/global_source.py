@@ -14,14 +14,13 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from cp.auth.tokens import KNOWN_TO_ZONE
-from cp.auth.tokens import ZONE as ZONE_TOKENS
-from cp.zones.joining import KINDS_TO_COPY
+from mesh.documents.federation import KINDS_TO_COPY
 from mesh.documents.kubernetes import SYSTEM_NAMESPACE
 from mesh.kinds.base import Kds
 from mesh.records import CLUSTER_ID
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, ENV, ORIGIN, ZONE
+from mesh.signing_secrets import KNOWN_TO_ZONE, ZONE_TOKEN_KEY
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kuma import Document, Inventory, at, take_inventory
 from raftmesh.cli.migration.selection import key_of
@@ -92,7 +91,7 @@ def read_global(
     if is_alone:
         secrets = [key_of(each) for each in own.documents if each["type"] in ("Secret", "GlobalSecret")]
         # Of a key for zone tokens, Global sends the public part under another name, and the zone needs that.
-        kept = tuple("/".join(key) for key in secrets if not key.name.startswith(ZONE_TOKENS.prefix))
+        kept = tuple("/".join(key) for key in secrets if not key.name.startswith(ZONE_TOKEN_KEY))
         kept += ("/".join(CLUSTER_ID.key()),)
         own.documents = [_of_global(each, own.zone) for each in own.documents if _is_needed(each)]
         own.translated, own.differences = Counter(), []  # its policies stay its own
@@ -120,7 +119,7 @@ def _is_needed(document: Document) -> bool:
 
 def _of_global(document: Document, zone: str) -> Document:
     labels = document.get("labels") or {}
-    if document["type"] == "GlobalSecret" and document["name"].startswith(ZONE_TOKENS.prefix):
+    if document["type"] == "GlobalSecret" and document["name"].startswith(ZONE_TOKEN_KEY):
         labels = labels | {KNOWN_TO_ZONE: zone}
     return document | {"labels": {name: labels[name] for name in labels if name not in (ORIGIN, ZONE, ENV)}}
 

@@ -10,13 +10,13 @@ from typing import Any
 
 import msgspec
 
-from cp.auth.tokens import of_dataplanes
 from mesh.admission.defaults import default_documents, default_mesh, hostname_generators
 from mesh.admission.kuma_defaults import kuma_default_policies
 from mesh.documents.codec import DEFAULT_MESH, decode
 from mesh.kinds.mesh import MESH
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
+from mesh.signing_secrets import token_key_prefix
 from raftmesh.cli.migration.kuma import Inventory
 from raftmesh.cli.migration.selection import key_of
 from raftmesh.client.client import Client, path_of
@@ -74,5 +74,5 @@ def _is_untouched(target: Client, mesh: Resource, initial: list[Resource]) -> bo
         if kind.path and kind.scope == "mesh" and not kind.read_only
         for document in target.items(path_of(kind, mesh.name))
     ]
-    keys = of_dataplanes(mesh.name).prefix
+    keys = token_key_prefix(mesh.name)
     return all(key_of(each) in known or each["name"].startswith(keys) for each in documents)

@@ -15,8 +15,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain
 from typing import Any, NamedTuple
 
-from kds.rules.producers import PRODUCER
-from mesh.resource import POLICY_ROLE, ResourceKey
+from mesh.resource import POLICY_ROLE, PRODUCER, ResourceKey
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.global_source import GlobalInventory, read_global
 from raftmesh.cli.migration.initial_resources import superfluous

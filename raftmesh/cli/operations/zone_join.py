@@ -21,7 +21,7 @@ from urllib.parse import urlsplit
 
 import click
 
-from cp.zones.joining import KINDS_TO_COPY, KINDS_TO_RETURN, Comparison, compare, join_errors, kept_from
+from mesh.documents.federation import KINDS_TO_COPY, KINDS_TO_RETURN, kept_from
 from mesh.registry import KINDS
 from mesh.signing_secrets import TOKEN_KEY
 from raftmesh.cli.command import command
@@ -35,6 +35,7 @@ from raftmesh.cli.common import (
 )
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.selection import copy_operation
+from raftmesh.cli.operations.zone_comparison import Comparison, compare, join_errors
 from raftmesh.cli.output import Progress, confirm_write, narration, pluralize, show
 from raftmesh.cli.parameters import DURATION, PATH, TABLE, flag, output_option, pass_flags, yes_option
 from raftmesh.cli.resources.export import read

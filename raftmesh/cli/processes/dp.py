@@ -15,7 +15,6 @@ from typing import Any
 import click
 
 from cp.runtime.settings.kuma_names import OTHER_COMMANDS
-from cp.version import BASED_ON_KUMA, PRODUCT, version
 from dp.errors import BadInput, Unwritable
 from dp.opa import INSTALL, find_opa
 from dp.options import (
@@ -44,6 +43,7 @@ from raftmesh.cli.processes import dp_host
 from raftmesh.cli.processes.dp_flags import VARIABLES, RunFlags
 from raftmesh.cli.processes.dp_logging import LogFlags, start_logging
 from raftmesh.cli.processes.dp_variables import read_variables, with_variables
+from raftmesh.version import BASED_ON_KUMA, PRODUCT, version
 
 log = logging.getLogger("raftmesh.dp")
 DEFAULT_CP_ADDRESS = "https://localhost:5678"

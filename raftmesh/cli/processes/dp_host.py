@@ -266,10 +266,10 @@ def token_to_install(installation: Installation, join_token_file: str) -> str:
 
     So the same command can be repeated, even after that token has expired. Raises RunnerError.
     """
-    from cp.auth.tokens import unverified_claims
     from dp.credentials.credential import Credential
     from dp.credentials.state import Place, StateFile, file_name
     from dp.host.service import DIRECTORY, WORK_DIR
+    from raftmesh.cli.access.claims import unverified_claims
 
     options = replace(options_of(installation), work_dir=installation.path(WORK_DIR))
     token, renewed = installation.token, options.current_token()

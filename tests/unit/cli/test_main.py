@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cp.version import version
 from raftmesh.cli import main
+from raftmesh.version import version
 
 
 @pytest.mark.slow

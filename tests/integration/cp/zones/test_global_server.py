@@ -12,7 +12,6 @@ import pytest
 
 from chaos.stored_resources import transaction_of
 from cp.auth.tokens import ZONE, issue, key_document, new_key, zone_claims
-from cp.version import version
 from cp.write.provisioning import Need
 from cp.zones import admission, claims, global_side, supervision
 from kds.kuma import messages
@@ -22,6 +21,7 @@ from kds.rules.outgoing import may_travel
 from mesh.records import LINK_STATUS, ZONE_PERMISSIONS
 from mesh.records.permissions import Permissions
 from mesh.resource import ResourceKey
+from raftmesh.version import version
 from raftstore.errors import Unavailable
 from raftstore.types import Delete, Key, Txn
 from tests.support.cp.worker import Api, ApiFactory

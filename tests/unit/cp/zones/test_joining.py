@@ -6,9 +6,10 @@ from typing import Any
 
 import pytest
 
-from cp.zones.joining import compare, join_errors, named_as_by_global
+from cp.zones.joining import named_as_by_global
 from mesh.documents.codec import decode
 from mesh.view import View
+from raftmesh.cli.operations.zone_comparison import compare, join_errors
 
 MTLS = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin"}]}
 PROVIDED = {

@@ -1,0 +1,157 @@
+"""What a zone that was started alone must bring to Global before it joins. Pure.
+
+A zone under a global control plane gets its meshes, and the Secrets with their CAs and signing keys, from
+there. If Global lacks one that the zone uses, or has another one of that name, then the zone's proxies would lose their
+mesh, their certificates would not be valid in other zones, or tokens that Global issues would not be valid here. So
+both sides are compared first, as documents of their APIs:
+
+    missing     Global lacks it: it is copied there
+    differing   Global has another one: the operator decides which of them counts
+
+Everything else stays where it is: the zone remains the origin of its policies, and Global gets copies of them. Only
+what it kept when it left the same Global returns there (ADR 135).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from mesh.documents.codec import decode
+from mesh.documents.federation import KINDS_TO_COPY, KINDS_TO_RENAME
+from mesh.redaction import secret_references
+from mesh.resource import DISPLAY_NAME
+from mesh.signing_secrets import LOCAL, TOKEN_KEY, token_key_prefix
+
+Document = Mapping[str, Any]
+_KEYS = (TOKEN_KEY, "dataplane-token-revocations")
+_CAS = (".ca-builtin-", ".ca-external-")
+# Fields that differ between control planes for the same resource. Kuma does not know `compatibility`.
+_IRRELEVANT = frozenset({"creationTime", "modificationTime", "kri", "labels", "compatibility", "status"})
+_ONLY_AT_CREATION = frozenset({"skipCreatingInitialPolicies"})
+# Versions of Kuma, as (major, minor), whose global control planes can have zones of raftmesh.
+_OLDEST = (2, 14)
+
+
+class Difference(NamedTuple):
+    """A resource that differs between the zone and Global. effect: of joining without a decision."""
+
+    kind: str
+    mesh: str
+    name: str
+    effect: str
+
+
+@dataclass(frozen=True, slots=True)
+class Comparison:
+    """missing: documents to create on Global, meshes first. differing: see the module; `replacing` has the zone's
+    documents for these, in case that the zone's count."""
+
+    missing: tuple[Document, ...] = ()
+    differing: tuple[Difference, ...] = ()
+    replacing: tuple[Document, ...] = ()
+
+
+def compare(zone: Iterable[Document], global_: Iterable[Document], version: str = "") -> Comparison:
+    """Compare the resources of KINDS_TO_COPY on both sides. Secrets that no mesh needs stay in the zone.
+
+    version: of Kuma on Global. A Mesh of 3.0 has no settings, and the zone keeps its own.
+    """
+    has_settings = _numbers(version) < (3,)
+    there = {_key(document): document for document in global_}
+    own = sorted(map(_named_as_written, zone), key=lambda each: (each["type"] != "Mesh", _key(each)))
+    referred = {
+        (each["name"], name)
+        for each in own
+        if each["type"] == "Mesh"
+        for _, name in secret_references(decode(each))
+    }
+    missing, differing, replacing = [], [], []
+    for document in own:
+        kind, mesh, name = _key(document)
+        if kind not in KINDS_TO_COPY or (
+            kind == "Secret" and name.startswith(f"{token_key_prefix(mesh)}-{LOCAL}")
+        ):
+            continue
+        if (
+            kind == "Secret"
+            and (mesh, name) not in referred
+            and not name.startswith((*_KEYS, *(mesh + each for each in _CAS)))
+        ):
+            continue
+        other = there.get(_key(document))
+        if other is None:
+            missing.append(_copied(document))
+        elif _content(document) != _content(other) and (kind != "Mesh" or has_settings):
+            differing.append(Difference(kind, mesh, name, _effect(kind, name)))
+            replacing.append(_copied(document))
+    return Comparison(tuple(missing), tuple(differing), tuple(replacing))
+
+
+def join_errors(index: Document, config: Document, zone: str, insight: Document | None) -> list[str]:
+    """Return why a zone cannot join: sentences for the operator.
+
+    index, config: what Global responds at `/` and `/config`. insight: at `/zones+insights/{zone}`, None if Global does
+    not know the zone.
+    """
+    errors = []
+    if config.get("mode") != "global":
+        errors.append(
+            f"this control plane is not a global one (mode: {config.get('mode')}); use the address of Global"
+        )
+    version = str(index.get("version", ""))
+    if _numbers(version) < _OLDEST:
+        errors.append(f"Global has version {version}; upgrade it to {_OLDEST[0]}.{_OLDEST[1]} or newer first")
+    subscriptions = ((insight or {}).get("zoneInsight") or {}).get("subscriptions") or ()
+    if any(each.get("connectTime") and not each.get("disconnectTime") for each in subscriptions):
+        errors.append(
+            f"Global already has a connected zone named {zone}: two zones with the same name delete each other's "
+            "resources; start this zone with another multizone.zone.name"
+        )
+    return errors
+
+
+def _named_as_written(document: Document) -> Document:
+    """A resource that the zone kept when it left another Global still has the name of a copy."""
+    if document["type"] not in KINDS_TO_RENAME:
+        return document
+    return {**document, "name": document.get("labels", {}).get(DISPLAY_NAME, document["name"])}
+
+
+def _key(document: Document) -> tuple[str, str, str]:
+    return str(document["type"]), str(document.get("mesh", "")), str(document["name"])
+
+
+def _content(document: Document) -> dict[str, Any]:
+    left_out = _IRRELEVANT | _ONLY_AT_CREATION
+    return {
+        name: value
+        for name, value in document.items()
+        if name not in left_out and value not in (None, {}, [])
+    }
+
+
+def _copied(document: Document) -> dict[str, Any]:
+    """The document as it is created on Global, whose policies are already in the zone."""
+    copied = {name: value for name, value in document.items() if name not in _IRRELEVANT}
+    return copied | ({"skipCreatingInitialPolicies": ["*"]} if document["type"] == "Mesh" else {})
+
+
+def _effect(kind: str, name: str) -> str:
+    if kind == "Mesh":
+        return "the zone's proxies get the settings that the mesh has on Global"
+    if name.startswith(TOKEN_KEY):
+        return "dataplane tokens are valid only where they were issued: on Global, or in this zone"
+    if any(each in name for each in _CAS):
+        return "proxies of this zone and of others do not trust each other's certificates"
+    return "the zone keeps its own"
+
+
+def _numbers(version: str) -> tuple[int, ...]:
+    numbers = []
+    for part in version.split("-")[0].split(".")[:2]:
+        if not part.isdecimal():
+            return _OLDEST  # a development build
+        numbers.append(int(part))
+    return tuple(numbers)
