@@ -10,7 +10,7 @@ import msgspec
 from msgspec import Meta
 
 from mesh.errors import FieldError
-from mesh.formats import pem, urls
+from mesh.formats import pem
 from mesh.kinds import policy_checks
 from mesh.kinds.base import Duration, Model, PolicyKind, default
 from mesh.kinds.policy_checks import Errors
@@ -18,6 +18,7 @@ from mesh.kinds.policy_structs import TargetRef
 from mesh.kinds.security import jwks
 from mesh.reader import Reader
 from mesh.resource import Resource
+from raftmesh.api.transport.urls import is_confidential
 
 Text = Annotated[str, Meta(min_length=1, max_length=512)]
 Method = Literal["CONNECT", "DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT", "TRACE"]
@@ -191,7 +192,7 @@ def _jwks(keys: Jwks, path: str) -> Errors:
 
 
 def _is_safe_url(url: str) -> bool:
-    return policy_checks.is_url(url) and "@" not in urlsplit(url).netloc and urls.is_confidential(url)
+    return policy_checks.is_url(url) and "@" not in urlsplit(url).netloc and is_confidential(url)
 
 
 def _warn(resource: Resource[MeshJWT]) -> Iterator[str]:
