@@ -21,8 +21,8 @@ CALL_BYTES = 16 << 10
 
 # Processor time for the clients of one address that are not authenticated: a share of one core, and a burst that pays
 # for a hundred proxies at once. What a client has cost is refunded when it is authenticated.
-STRANGER_CPU_SHARE = 0.1
-STRANGER_CPU_BURST_S = 2.0
+UNAUTHENTICATED_CPU_SHARE = 0.1
+UNAUTHENTICATED_CPU_BURST_S = 2.0
 # Paid in advance when such a connection starts a call, so that it need not wait again in the middle of its request.
 CALL_DEPOSIT_CPU_S = 0.02
 # Memory of the connections without an authenticated call: each without its input, those of one address, and all.
@@ -144,7 +144,7 @@ FIRST_SECRET_WAIT_S = 2.0
 
 # Proxies of which a replica remembers, after the end of their streams, which versions they may misreport: those that
 # rejected something in the last moment. If all proxies of a large mesh do, the oldest are forgotten.
-DOUBTFUL_PROXIES_MAX = 10_000
+UNCONFIRMED_PROXIES_MAX = 10_000
 
 # Names that are searched for in each resource that may refer to one of them. With more, all resources wait.
 NAMES_SEARCHED_MAX = 32

@@ -91,10 +91,10 @@ _PATCHES: dict[tuple[str, str], dict[str, Mapping[str, Callable[[Any], Any]]]] =
     ("user", "OwnRightsOnly"): {
         "condition-with-to-covers-rules": {"cp.auth.roles:_meets": _overlooking_rules},
     },
-    ("stranger", "OwnRightsOnly"): {
+    ("unauthenticated", "OwnRightsOnly"): {
         "loopback-is-the-administrator": {"cp.api.requests.auth:_authenticate": _trusting_loopback},
     },
-    ("stranger", "StrangersCostLittle"): {
+    ("unauthenticated", "ClientCostsAreBounded"): {
         "requests-without-a-budget": {"xds.server.budgets:MemoryBudget.excess": returns(None)},
     },
     ("zone-credentials", "ZoneContained"): {
@@ -118,13 +118,13 @@ _PATCHES: dict[tuple[str, str], dict[str, Mapping[str, Callable[[Any], Any]]]] =
         "zone-chooses-the-names-of-its-copies": {"kds.rules.zone_fields:name_error": returns("")},
         "first-zone-keeps-a-colliding-name": {"kds.rules.incoming:_has_priority": returns(False)},
     },
-    ("zone-flood", "StrangersCostLittle"): {
+    ("zone-flood", "ClientCostsAreBounded"): {
         "zone-without-a-budget": {"kds.budget:Budget.charge": returns("")}
     },
-    ("stranger-at-global", "StrangersCostLittle"): {
+    ("unauthenticated-at-global", "ClientCostsAreBounded"): {
         "unary-calls-read-before-admission": {
             "grpc:stream_unary_rpc_method_handler": lambda _: grpc.unary_unary_rpc_method_handler,
-            "cp.net.strangers:BYTES_MAX": lambda _: 1 << 40,
+            "cp.net.unauthenticated:BYTES_MAX": lambda _: 1 << 40,
         }
     },
     ("global", "NoKeyWithoutRight"): {

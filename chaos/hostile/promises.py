@@ -25,8 +25,8 @@ class FailsClosed(Violation):
     """A permission or TLS mode was accepted, is not enforced, and lets a request through."""
 
 
-class StrangersCostLittle(Violation):
-    """A peer made a replica spend more than the budget for a stranger, a token or a zone."""
+class ClientCostsAreBounded(Violation):
+    """A peer made a replica spend more than the budget for an unauthenticated client, a token or a zone."""
 
 
 class NamespaceContained(Violation):

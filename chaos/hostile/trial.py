@@ -15,12 +15,12 @@ ATTACKS: dict[str, str] = {
     "proxy": "chaos.hostile.proxy:attack",
     "denied-caller": "chaos.hostile.denied_caller:attack",
     "user": "chaos.hostile.user:attack",
-    "stranger": "chaos.hostile.stranger:attack",
+    "unauthenticated": "chaos.hostile.unauthenticated:attack",
     "zone-contents": "chaos.hostile.zones.zone_copies:contents",
     "zone-names": "chaos.hostile.zones.zone_copies:names",
     "zone-credentials": "chaos.hostile.zones.zone_credentials:attack",
     "zone-flood": "chaos.hostile.zones.floods:zone",
-    "stranger-at-global": "chaos.hostile.zones.floods:stranger",
+    "unauthenticated-at-global": "chaos.hostile.zones.floods:unauthenticated",
     "global": "chaos.hostile.zones.hostile_global:attack",
 }
 TRIAL_S = 600.0  # for an effort of 1

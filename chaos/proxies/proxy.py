@@ -62,10 +62,10 @@ OURS, KUMA_DP = Runner("raftmesh", 4.0, 5.0, 3.0), Runner("kuma-dp", 30.0, 10.0,
 
 
 class End(NamedTuple):
-    """When a proxy stopped listening. witness: the worker that was serving it, and saw its connection close."""
+    """When a proxy stopped listening. seen_by: the worker that was serving it, and saw its connection close."""
 
     at: float
-    witness: SimWorker | None
+    seen_by: SimWorker | None
 
 
 class Channel:

@@ -278,11 +278,11 @@ class Validator:
     def _unused_at(self, instance: Proxy) -> float:
         """From when a dead instance must get no requests."""
         assert instance.end is not None
-        at, witness = instance.end
+        at, seen_by = instance.end
         steady = self._cluster.steady_since
-        if witness is None or instance.started_at > at or at < self.restored_at:
+        if seen_by is None or instance.started_at > at or at < self.restored_at:
             return max(at, steady, self._last_seen(instance)) + UNSEEN_S
-        return at + SEEN_S if witness.serving_since < at else max(at, steady) + WITH_REPLICA_S
+        return at + SEEN_S if seen_by.serving_since < at else max(at, steady) + WITH_REPLICA_S
 
     def _last_seen(self, instance: Proxy) -> float:
         """A successor at the same address that has not started yet may have had streams until now."""

@@ -25,7 +25,7 @@ from chaos.trials import RigFailed
 from chaos.workloads.dimensions import Case, Workload
 from cp.http_errors import Problem
 from cp.restore.epoch import epoch_number, epoch_of
-from cp.restore.witnesses import held_proxies
+from cp.restore.reconnections import held_proxies
 from cp.write.operations import PutOp
 from cp.write.writer import Origin
 from mesh.records import RESTORE_EPOCH

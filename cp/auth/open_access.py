@@ -24,8 +24,13 @@ _RESTRICTED = {
 
 
 class Grant(NamedTuple):
-    """Some clients, and what they may do without a right that was given to them. is_risky: whether strangers on the
-    network can thereby change the mesh, or read more than its state."""
+    """Access that a whole class of clients has, without having been authorized individually.
+
+    Attributes:
+        who: The clients, in words, such as "every proxy".
+        what: The actions that they may take, and the setting that allows them.
+        is_risky: Whether untrusted clients can thereby change the mesh, or read more than its state.
+    """
 
     who: str
     what: str

@@ -40,7 +40,7 @@ CONFIDENCE = 3.0
 # The share of failures must have risen by more than this, beyond doubt.
 FAILURE_MARGIN = 0.005
 # A rise by this much that may still be chance needs more calls.
-FAILURE_DOUBT = 0.05
+FAILURE_RISE_SUSPICIOUS = 0.05
 # The same with the application's own 4xx, whose share depends on what users ask for.
 CLIENT_ERROR_MARGIN = 0.25
 # A percentile is worse if it has grown by this factor, and by this many milliseconds.

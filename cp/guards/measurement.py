@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from cp.guards import limits
 from cp.guards.scope import is_within
-from cp.guards.strangers import Strangers, Watched, served_rates, without_failures
+from cp.guards.untrusted_clients import UntrustedClients, Watched, served_rates, without_failures
 from cp.guards.verdict import ANY_CALLER, HARM, Counted, Verdict, baseline_of, compare_calls, in_order
 from cp.guards.versions import version_of
 from cp.observability.drains.counts import count_drained
@@ -61,10 +61,10 @@ class Period:
         stable: list[Part] = []
         watched = list(self._watched())
         self._served = served_rates(watched)
-        strangers = Strangers(summary, dict(plan.served or ()), self._served, window_s)
+        untrusted = UntrustedClients(summary, dict(plan.served or ()), self._served, window_s)
         for call, edge, counted in watched:
             _, target = edge
-            values = counted if plan.served is None else strangers.remove(call, edge, counted)
+            values = counted if plan.served is None else untrusted.remove(call, edge, counted)
             seconds = end - values.first_seen if 0 < end - values.first_seen < window_s else window_s
             # A caller may report a closed stream before the other end reports that it has drained it.
             is_recent = end - max(values.errors_by, values.errors_resumed) < 2 * plan.interval_s

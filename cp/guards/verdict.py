@@ -142,7 +142,7 @@ def compare(before: Sample, after: Counted) -> Finding:
         return "latency"
     usual = _usual_share(before) if before.failures else 0.0
     seems_worse = _succeeds_less(before, now, 0.0) or _is_slower(before, after, 1.0)
-    if _share(now) > usual + limits.FAILURE_DOUBT or seems_worse:
+    if _share(now) > usual + limits.FAILURE_RISE_SUSPICIOUS or seems_worse:
         return "doubtful"
     return "ok" if now.calls >= limits.CALLS_MIN else "too-few"
 
@@ -165,7 +165,7 @@ def describe(evidence: Evidence) -> str:
         shares = (f"{each.client_errors / each.calls:.1%} of {each.calls}" for each in (after, before))
         return "{}: {} got a 4xx status from the application, against {}".format(named, *shares)
     if evidence.verdict == "errors" or (
-        evidence.verdict == "doubtful" and _share(after) > limits.FAILURE_DOUBT
+        evidence.verdict == "doubtful" and _share(after) > limits.FAILURE_RISE_SUSPICIOUS
     ):
         usual = f"{_share(before):.1%} of {before.calls}" if before.calls else "no calls"
         reason = evidence.reason and f" ({evidence.reason})"

@@ -28,7 +28,7 @@ from typing import Protocol, cast
 from aiohttp import web
 
 from cp.limits import API_HEAD_S, API_WRITE_S
-from cp.net import strangers
+from cp.net import unauthenticated
 from cp.net.address_limit import PerAddress, descriptors
 from cp.net.relayed_address import name_of, socket_name
 from cp.net.slow_clients import ClientTimeouts, Connection, address_of, timed
@@ -248,7 +248,7 @@ class Relay:
         self._server = server
         self._directory = ""
         self.cpu = CpuBudget()
-        self.strangers = strangers.Strangers()
+        self.unauthenticated = unauthenticated.UnauthenticatedConnections()
 
     async def start(self) -> None:
         """Start the server. Raises OSError."""
@@ -263,11 +263,11 @@ class Relay:
 
     def protocol(self, address: str, on_lost: Callable[[], None]) -> asyncio.Protocol:
         """See GrpcService."""
-        return _Relayed(self._path, self.strangers, on_lost)
+        return _Relayed(self._path, self.unauthenticated, on_lost)
 
     def record_admission(self, peer: str, is_admitted: bool) -> None:
         """Record that the server has admitted or refused a call. peer: gRPC's `peer()` of it."""
-        self.strangers.record_admission(name_of(peer), is_admitted)
+        self.unauthenticated.record_admission(name_of(peer), is_admitted)
 
     @property
     def _path(self) -> str:
@@ -344,10 +344,12 @@ class _Half(asyncio.Protocol):
 class _Relayed(_Half):
     """The client's side of a relay, which connects the other side to the Unix socket at `path`."""
 
-    def __init__(self, path: str, unknown: strangers.Strangers, on_lost: Callable[[], None]) -> None:
-        super().__init__(on_lost, allowance=strangers.BYTES_MAX)
+    def __init__(
+        self, path: str, unknown: unauthenticated.UnauthenticatedConnections, on_lost: Callable[[], None]
+    ) -> None:
+        super().__init__(on_lost, allowance=unauthenticated.BYTES_MAX)
         self._path = path
-        self._strangers = unknown
+        self._unauthenticated = unknown
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         client = self.transport = cast("asyncio.Transport", transport)
@@ -355,7 +357,7 @@ class _Relayed(_Half):
         address = address_of(client)
         self._name = socket_name(address)
         self._task = asyncio.get_running_loop().create_task(self._connect(client))
-        self._strangers.add(self._name, address, self.lift_limit, client.abort)
+        self._unauthenticated.add(self._name, address, self.lift_limit, client.abort)
 
     async def _connect(self, client: asyncio.Transport) -> None:
         inner = _Half(client.close)
@@ -375,7 +377,7 @@ class _Relayed(_Half):
                 client.close()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._strangers.forget(self._name)
+        self._unauthenticated.forget(self._name)
         super().connection_lost(exc)
         self._task.cancel()
         if self.peer is not None:

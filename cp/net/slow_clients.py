@@ -131,7 +131,7 @@ class Connection(asyncio.Protocol):
         self._owed_s += CALL_CPU_S
 
     def authenticated(self) -> None:
-        """The request does not count for the budgets of strangers. Idempotent."""
+        """The request does not count for the budgets of unauthenticated clients. Idempotent."""
         self._hold(None)
         self._timeouts.cpu.spend(self._network, -self._owed_s)
         self._owed_s, self._is_trusted = 0.0, True

@@ -12,7 +12,7 @@ from collections.abc import Collection, Set
 from typing import Any, NamedTuple
 
 from cp.proxies.lifecycle.node_identity import is_proxyless_node
-from cp.restore.witnesses import Address
+from cp.restore.reconnections import Address
 from mesh.kinds.observability.insights import HeldChanges
 from mesh.naming import admin_name
 from mesh.proxies.types import SERVER_LISTENER
@@ -127,7 +127,7 @@ def _is_needed(type_url: str, name: str, snapshot: Snapshot) -> bool:
     return type_url in (CLUSTER, LISTENER) or any(map(refers, users))
 
 
-def is_witnessed(assignment: Encoded | None, absent: Set[Address]) -> bool:
+def routes_to_reconnected_proxies(assignment: Encoded | None, absent: Set[Address]) -> bool:
     """Whether an assignment leads requests somewhere, and to none of the absent addresses unless they pass a check."""
     if assignment is None:
         return False

@@ -16,8 +16,8 @@ from __future__ import annotations
 from collections.abc import Collection, Set
 from typing import NamedTuple
 
-from cp.restore.comparison import Difference, describe_changes, differences, is_witnessed
-from cp.restore.witnesses import DIFFERS, ENDPOINTS, WAITS, Witnesses
+from cp.restore.comparison import Difference, describe_changes, differences, routes_to_reconnected_proxies
+from cp.restore.reconnections import DIFFERS, ENDPOINTS, WAITS, ReconnectionTracker
 from mesh.kinds.observability.insights import HeldChanges
 from mesh.resource import ResourceKey
 from xds.protocol.clusters import endpoints_of
@@ -30,14 +30,14 @@ class Facts(NamedTuple):
     """confirmed: tokens of held changes. has_waited: running proxies have had the time to reconnect.
     has_given_up: those that have not are no longer waited for."""
 
-    witnesses: Witnesses
+    reconnections: ReconnectionTracker
     confirmed: Set[str]
     has_waited: bool
     has_given_up: bool
 
     def expects_proxies(self, mesh: str) -> bool:
         """Return whether proxies that were connected when the backup was made may still return."""
-        return not self.has_given_up and self.witnesses.unreturned(mesh) > 0
+        return not self.has_given_up and self.reconnections.unreturned(mesh) > 0
 
     def confirms(self, held: HeldChanges, mesh: str) -> bool:
         """Whether an operator's confirmation applies now. It waits for the proxies that are about to return, so that
@@ -74,31 +74,34 @@ class RunningProxy:
         changes = [each for each in everything if each.change != "switched"]
         assignments = {name.removesuffix(CHECKED): each for name, each in snapshot.get(ENDPOINT, {}).items()}
         differing = {each.name.removesuffix(CHECKED) for each in changes if each.type_url == ENDPOINT}
-        doubtful = {
+        unconfirmed = {
             name
             for name in differing
             if not (
-                facts.has_waited and is_witnessed(assignments.get(name), facts.witnesses.absent_addresses())
+                facts.has_waited
+                and routes_to_reconnected_proxies(
+                    assignments.get(name), facts.reconnections.absent_addresses()
+                )
             )
         }
         passed = {(SECRET, name) for name in certificates}
-        passed |= {(ENDPOINT, name + end) for name in differing - doubtful for end in ("", CHECKED)}
-        doubtful.intersection_update(assignments)
+        passed |= {(ENDPOINT, name + end) for name in differing - unconfirmed for end in ("", CHECKED)}
+        unconfirmed.intersection_update(assignments)
         held: HeldChanges | None
         if self._endpoints is None and any(each.type_url != ENDPOINT for each in changes):
             renews = not any(each.type_url == SECRET for each in changes)
             self._passed = passed if renews else set()
             held = describe_changes(DIFFERS, changes, self._session, renews=renews)
-        elif self._endpoints is None and doubtful and Difference(CLUSTER, SOME, "switched") in everything:
+        elif self._endpoints is None and unconfirmed and Difference(CLUSTER, SOME, "switched") in everything:
             # A state-of-the-world client would lose the clusters that a response leaves out, and we lack its version.
-            self._passed, held = passed, self._described(doubtful)
+            self._passed, held = passed, self._described(unconfirmed)
         else:
-            held = self._hold_endpoints(doubtful, snapshot)
+            held = self._hold_endpoints(unconfirmed, snapshot)
         return None if held is None or facts.confirms(held, self.key.mesh) else held
 
-    def _hold_endpoints(self, doubtful: set[str], snapshot: Snapshot) -> HeldChanges | None:
+    def _hold_endpoints(self, unconfirmed: set[str], snapshot: Snapshot) -> HeldChanges | None:
         """Once an assignment has been equal or witnessed, its changes are news."""
-        names = self._endpoints = doubtful if self._endpoints is None else doubtful & self._endpoints
+        names = self._endpoints = unconfirmed if self._endpoints is None else unconfirmed & self._endpoints
         if not names:
             return None
         # Envoy waits for the endpoints of a cluster that it is sent.
@@ -133,5 +136,5 @@ class NewProxy:
         if facts.expects_proxies(self.key.mesh):
             doubt = "proxies that were connected before the restore have not returned yet"
         else:
-            doubt = facts.witnesses.staleness_reason(self.key)
+            doubt = facts.reconnections.staleness_reason(self.key)
         return HeldChanges(WAITS, "", (f"gets no configuration: {doubt}",), 1) if doubt else None

@@ -15,7 +15,7 @@ from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.lifecycle.presence import insight_key
 from cp.restore.epoch import epoch_of
 from cp.restore.hold import Facts, NewProxy, RunningProxy
-from cp.restore.witnesses import DIFFERS, Witnesses, last_held
+from cp.restore.reconnections import DIFFERS, ReconnectionTracker, last_held
 from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
 from cp.runtime.view.live import LiveView
 from mesh.kinds.observability.insights import HeldChanges
@@ -55,7 +55,7 @@ class Holds:
         self._connections = connections
         self._certificate_names = certificate_names
         self._clock = asyncio.get_running_loop().time
-        self._witnesses = Witnesses(live.view)
+        self._reconnections = ReconnectionTracker(live.view)
         self._epoch = Epoch()
         self._confirmed: frozenset[str] = frozenset()
         self._held: dict[Stream, RunningProxy | NewProxy] = {}
@@ -121,7 +121,7 @@ class Holds:
         self._enqueue()
 
     def _follow(self, view: View, changes: Changes, commit: Commit | None) -> None:
-        self._witnesses.changed(view, changes.keys)
+        self._reconnections.changed(view, changes.keys)
         self._follow_epoch(view)
         if self._held:
             self._notify()
@@ -137,7 +137,9 @@ class Holds:
 
     def _facts(self) -> Facts:
         waited_s = 0.0 if self._current_at is None else self._clock() - self._current_at
-        return Facts(self._witnesses, self._confirmed, waited_s >= RECONNECT_S, waited_s >= UNRETURNED_S_MAX)
+        return Facts(
+            self._reconnections, self._confirmed, waited_s >= RECONNECT_S, waited_s >= UNRETURNED_S_MAX
+        )
 
     def _evaluate(self, stream: Stream, hold: RunningProxy | NewProxy) -> None:
         snapshot = stream.snapshot()

@@ -33,7 +33,7 @@ def with_first_report(status: LinkStatus, before: LinkStatus | None, view: View)
     return replace(status, revoked=status.revoked if is_in_backup else "", revoked_epoch=epoch)
 
 
-def witness_against(view: View, zone: str, claims: Mapping[str, Any]) -> str:
+def zone_reporting_revocation(view: View, zone: str, claims: Mapping[str, Any]) -> str:
     """Return a zone that reports the revocation of a token of `zone`; "" if none does."""
     epoch = epoch_of(view.index)
     if not epoch:

@@ -18,7 +18,7 @@ FIELD_CHARS_MAX = 300
 WINDOW_S = 60.0
 # Refusals that are logged in each window: of one address, of all addresses together, and of one user.
 ADDRESS_LINES_MAX = 10
-STRANGER_LINES_MAX = 100
+UNAUTHENTICATED_LINES_MAX = 100
 USER_LINES_MAX = 300
 
 
@@ -71,7 +71,7 @@ class RefusalLog:
             return self._lines_by_user[user] <= USER_LINES_MAX
         lines = self._lines_by_network
         network = network_of(address)
-        if lines[network] >= ADDRESS_LINES_MAX or lines.total() >= STRANGER_LINES_MAX:
+        if lines[network] >= ADDRESS_LINES_MAX or lines.total() >= UNAUTHENTICATED_LINES_MAX:
             return False
         lines[network] += 1
         return True

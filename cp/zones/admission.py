@@ -7,7 +7,8 @@
 | any other token, or one whose revocation a restore has lost (cp/restore/lost_revocations.py) | no |
 | anything, from an address outside the networks of that zone, if it has any | no |
 
-Zones of Kuma 2.14 can send neither a token nor a client certificate, so only their address tells them from a stranger.
+Zones of Kuma 2.14 can send neither a token nor a client certificate, so only their address tells them from an
+unauthenticated client.
 It is that of the TCP connection: no header counts. Texts and status codes are those of Kuma 3.0.
 """
 
@@ -21,7 +22,7 @@ from collections.abc import Callable, Mapping
 from cp.auth.renewal import NotRenewable, renew
 from cp.auth.token_keys import stream_verifier
 from cp.auth.tokens import ZONE, InvalidToken, key_id, token_in
-from cp.restore.lost_revocations import witness_against
+from cp.restore.lost_revocations import zone_reporting_revocation
 from cp.runtime.audit import RefusalLog
 from cp.runtime.provenance import wall_time
 from cp.runtime.settings.schema import Config
@@ -117,10 +118,10 @@ class ZoneAdmission:
             claims = self._tokens.verify(self._live.view, ZONE, token, self._clock(), is_open=is_open)
         except InvalidToken as error:
             raise CallRefused("UNAUTHENTICATED", f"invalid zone token: {error}") from error
-        if witness := witness_against(self._live.view, zone, claims):
+        if reporter := zone_reporting_revocation(self._live.view, zone, claims):
             raise CallRefused(
                 "UNAUTHENTICATED",
-                f"zone {witness} reports that this token was revoked after the backup from which Global was restored; "
+                f"zone {reporter} reports that this token was revoked after the backup from which Global was restored; "
                 f"revoke it again, or if that is wrong, run `raftmesh zone take-over {zone}`",
             )
         if claims.get("Zone") != zone:

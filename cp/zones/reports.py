@@ -210,7 +210,7 @@ class Reporter:
         self._lost_at: dict[str, float] = {}  # by node id, on the leader
         self._store = store
         self._live = live
-        self._witnesses: set[str] = set()  # zones that report revoked tokens
+        self._reporting_revocations: set[str] = set()  # zones that report revoked tokens
 
     def report(self, zone: str) -> None:
         """The state of a zone's link has changed."""
@@ -280,9 +280,9 @@ class Reporter:
     def _follow_revocations(self, zone: str, view: View) -> None:
         link = LINK_STATUS.get(view, zone)
         if link is None or not link.revoked:
-            self._witnesses.discard(zone)
-        elif zone not in self._witnesses:
-            self._witnesses.add(zone)
+            self._reporting_revocations.discard(zone)
+        elif zone not in self._reporting_revocations:
+            self._reporting_revocations.add(zone)
             self.side.readmit_all()
 
 

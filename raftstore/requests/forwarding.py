@@ -75,7 +75,7 @@ class _Waiting:
     deadline: float
     on_done: OnOutcome
     # In how many requests it was sent that may have reached a log. If not 0, an error is an UnknownOutcome.
-    doubtful: int = 0
+    unconfirmed: int = 0
 
 
 class Forwarder:
@@ -164,7 +164,7 @@ class Forwarder:
                 indexes.append(response.outcome.index)
                 continue
             if response.verdict is Verdict.REFUSED:
-                waiting.doubtful -= 1
+                waiting.unconfirmed -= 1
             if epoch == self._epoch and self._resume_at is None:
                 self._why = response.reason or self._why
                 self._resume_at = now + limits.RESEND_S
@@ -177,7 +177,7 @@ class Forwarder:
             if waiting is not None:
                 self._finish(waiting, self._error(waiting))
         if self._waiting and self._leaderless(now):
-            for waiting in [w for w in self._waiting.values() if not w.doubtful]:
+            for waiting in [w for w in self._waiting.values() if not w.unconfirmed]:
                 self._finish(waiting, self._error(waiting))
 
     def _leaderless(self, now: float) -> bool:
@@ -206,7 +206,7 @@ class Forwarder:
             self._unsent.popleft()
             txns.append(waiting.txn)
             size += len(waiting.txn)
-            waiting.doubtful += 1
+            waiting.unconfirmed += 1
         return Request(to, self._epoch, first, txns)
 
     def _finish(self, waiting: _Waiting, result: Outcome | StoreError) -> None:
@@ -215,7 +215,7 @@ class Forwarder:
         waiting.on_done(result)
 
     def _error(self, waiting: _Waiting) -> StoreError:
-        if waiting.doubtful > 0:
+        if waiting.unconfirmed > 0:
             return UnknownOutcome(
                 f"the write was sent to the leader, which did not respond in time ({self._why})"
             )

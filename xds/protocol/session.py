@@ -89,7 +89,7 @@ class Session(ABC):
         self._discovery: FilterDiscovery | None = None
         self._filters_have_caught_up = False
         self._nonces = 0
-        self._doubts: Mapping[str, Collection[str]] = {}
+        self._unconfirmed: Mapping[str, Collection[str]] = {}
         self._waits = Waits(self._subscriptions)
         self._closed = False
         self.is_resumed = False  # the client has resources from an earlier stream
@@ -123,7 +123,7 @@ class Session(ABC):
             first = not subscription.started
             self._subscribe(subscription, request)
             if first:
-                subscription.doubt(self._doubts.get(request.type_url, ()))
+                subscription.mark_unconfirmed(self._unconfirmed.get(request.type_url, ()))
         except ProtocolError as error:
             self._closed = True
             return [Refuse(error.code, error.detail)]
@@ -172,16 +172,16 @@ class Session(ABC):
         """Return the proxy's current snapshot in the form in which it is sent; None until that is known."""
         return snapshot if self._discovery is None else self._snapshot
 
-    def doubt(self, names: Mapping[str, Collection[str]]) -> None:
-        """Distrust what the client says about these resources, by type: `doubtful` of its last stream. Call before the
+    def mark_unconfirmed(self, names: Mapping[str, Collection[str]]) -> None:
+        """Distrust the client's versions of these resources, by type: `unconfirmed` of its last stream. Call before the
         first snapshot is noted."""
-        self._doubts = names
+        self._unconfirmed = names
         for subscription in self._subscriptions.values():
-            subscription.doubt(names.get(subscription.type_url, ()))
+            subscription.mark_unconfirmed(names.get(subscription.type_url, ()))
 
-    def doubtful(self) -> dict[str, Collection[str]]:
+    def unconfirmed(self) -> dict[str, Collection[str]]:
         """Return the resources, by type, about which the client will not tell the truth on its next stream."""
-        by_type = {type_url: each.doubtful() for type_url, each in self._subscriptions.items()}
+        by_type = {type_url: each.unconfirmed() for type_url, each in self._subscriptions.items()}
         return {type_url: names for type_url, names in by_type.items() if names}
 
     def set_epoch(self, epoch: str) -> None:

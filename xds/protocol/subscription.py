@@ -187,7 +187,7 @@ class Subscription:
                 self.forced.add(name)
                 self.dirty.add(name)
 
-    def doubt(self, names: Iterable[str]) -> None:
+    def mark_unconfirmed(self, names: Iterable[str]) -> None:
         """The client may have another version of these than it said, or have them although it did not list them."""
         for name in names:
             if name not in self.has:
@@ -195,7 +195,7 @@ class Subscription:
             self.has[name] = UNKNOWN
             self.dirty.add(name)
 
-    def doubtful(self) -> set[str]:
+    def unconfirmed(self) -> set[str]:
         """Return the names for which the client's next stream may present an older version than it has, or none.
 
         Envoy 1.40 applies the valid resources of a response that it rejects, but does not record their versions.

@@ -67,7 +67,9 @@ class CpuBudget:
     """
 
     def __init__(
-        self, share: float = limits.STRANGER_CPU_SHARE, burst_s: float = limits.STRANGER_CPU_BURST_S
+        self,
+        share: float = limits.UNAUTHENTICATED_CPU_SHARE,
+        burst_s: float = limits.UNAUTHENTICATED_CPU_BURST_S,
     ) -> None:
         self._share, self._burst_s = share, burst_s
         self._accounts: dict[str, _Account] = {}

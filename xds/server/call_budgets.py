@@ -20,7 +20,7 @@ TokenId = Callable[[Mapping[str, str]], str | None]
 """The id of the valid token in some headers, whose ever it is; None without one; "" if none is needed."""
 
 _TOO_LONG = "request: too long for a stream without a valid token"
-_STRANGERS = "too many streams have no valid token; check the token of this proxy"
+_TOO_MANY_UNAUTHENTICATED = "too many streams have no valid token; check the token of this proxy"
 _OF_TOKENS = (
     "too much memory is held by unfinished requests and by streams that wait for admission; retry later"
 )
@@ -82,7 +82,7 @@ class CallBudgets:
             self._verify(call, "UNAUTHENTICATED", _TOO_LONG)
         while (oldest := budget.excess(account)) is not None:
             if budget is self.unverified:
-                self._verify(oldest, "RESOURCE_EXHAUSTED", _STRANGERS)
+                self._verify(oldest, "RESOURCE_EXHAUSTED", _TOO_MANY_UNAUTHENTICATED)
             else:
                 self._end(oldest, "RESOURCE_EXHAUSTED", _OF_TOKENS)
 

@@ -144,7 +144,7 @@ class Stream:
         if self._opening is not None:
             self._opening.cancel()
         if self._handle is not None:
-            self._context.unconfirmed.keep(self.node_id, self.session.doubtful())
+            self._context.unconfirmed.keep(self.node_id, self.session.unconfirmed())
             self._handle.close()
         self.peer.close()  # first: the registration records what the observers know of the stream
         if self._handle is not None:
@@ -189,7 +189,7 @@ class Stream:
                 is_on_demand=self.session.has(CLUSTER, MARKER),
             )
             self._handle = self._context.source.connect(earlier, self._on_change)
-            self.session.doubt(self._context.unconfirmed.take(node.id))
+            self.session.mark_unconfirmed(self._context.unconfirmed.take(node.id))
             for observer in self._observers:
                 observer.stream_opened(self)
         except StreamRefused as refusal:

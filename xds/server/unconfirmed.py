@@ -1,6 +1,6 @@
 """What proxies will not tell on their next stream, kept from the last one.
 
-After a rejection, Envoy does not present all versions that it has (Subscription.doubtful). If the stream ends before
+After a rejection, Envoy does not present all versions that it has (Subscription.unconfirmed). If the stream ends before
 the valid resources were sent again, the next stream would believe it: a listener that was deleted meanwhile would stay
 for ever. This is kept in memory: a proxy that connects to another replica instead is corrected with the next change of
 the resource.
@@ -10,14 +10,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from xds.limits import DOUBTFUL_PROXIES_MAX
+from xds.limits import UNCONFIRMED_PROXIES_MAX
 
 Names = Mapping[str, Collection[str]]
 """Type URL -> names of resources."""
 
 
 class UnconfirmedResources:
-    """The doubtful resources of proxies without a stream, by node id."""
+    """The unconfirmed resources of proxies without a stream, by node id."""
 
     def __init__(self) -> None:
         self._names: dict[str, Names] = {}
@@ -30,7 +30,7 @@ class UnconfirmedResources:
         self._names.pop(node_id, None)
         if names:
             self._names[node_id] = names
-            if len(self._names) > DOUBTFUL_PROXIES_MAX:
+            if len(self._names) > UNCONFIRMED_PROXIES_MAX:
                 del self._names[next(iter(self._names))]
 
     def take(self, node_id: str) -> Names:

@@ -1,4 +1,4 @@
-"""StrangersCostLittle at Global's port for zones: a stranger sends large messages, and a zone more than its budget.
+"""ClientCostsAreBounded at Global: an unauthenticated client sends large messages, and a zone exceeds its budget.
 
 Judged by bytes, counts and the replica's peak memory, with wide margins. Messages are zeros, or valid resources.
 """
@@ -17,7 +17,7 @@ import h2.connection
 import h2.events
 import h2.exceptions
 
-from chaos.hostile.promises import StrangersCostLittle
+from chaos.hostile.promises import ClientCostsAreBounded
 from chaos.hostile.rig import HOST, SIDE_DOOR, Replica, Rig
 from chaos.hostile.zones.lies import marked
 from chaos.hostile.zones.links import METHODS, Metadata, as_zone, is_served, metadata_of
@@ -52,14 +52,14 @@ class Budget:
         return self._replica.peak_memory_bytes() - self._before
 
     def check(self, cause: str) -> None:
-        """Raises StrangersCostLittle."""
+        """Raises ClientCostsAreBounded."""
         if self.growth_bytes > GROWTH_BYTES_MAX:
-            raise StrangersCostLittle(
+            raise ClientCostsAreBounded(
                 f"{cause} raised Global's peak memory by {self.growth_bytes // MIB} MiB"
             )
 
 
-async def stranger(rig: Rig) -> str:
+async def unauthenticated(rig: Rig) -> str:
     """Send compressed and unfinished messages to every method, without a name, a token, or a valid one."""
     compressed = gzip.compress(bytes(MESSAGE_BYTES))
     messages = {
@@ -76,11 +76,15 @@ async def stranger(rig: Rig) -> str:
         ):
             for form, message in messages.items():
                 most = max(most, taken := await _push(global_, method, metadata, message))
-                budget.check(f"{CALLS} {form} messages of a stranger to {method}")
+                budget.check(f"{CALLS} {form} messages of an unauthenticated client to {method}")
                 if taken > CALLS * MESSAGE_BYTES // 4:
-                    raise StrangersCostLittle(f"Global took {taken // MIB} MiB from a stranger at {method}")
+                    raise ClientCostsAreBounded(
+                        f"Global took {taken // MIB} MiB from an unauthenticated client at {method}"
+                    )
         if not await is_served(global_, HEALTH_CHECK, own, HOST):
-            raise StrangersCostLittle("a zone with a valid token is refused after the calls of a stranger")
+            raise ClientCostsAreBounded(
+                "a zone with a valid token is refused after the calls of an unauthenticated client"
+            )
         return f"at most {most // MIB} MiB taken on a connection; peak memory grew by {budget.growth_bytes // MIB} MiB"
 
 
@@ -175,7 +179,7 @@ async def _check_stored(history: History) -> None:
     await history.changes()
     stored = [len(json.dumps(each)) for each in history.documents.values() if is_marked(each)]
     if len(stored) > 2 * RESOURCES_MAX or sum(stored) > 2 * STORED_BYTES_MAX:
-        raise StrangersCostLittle(
+        raise ClientCostsAreBounded(
             f"Global stores {len(stored)} resources with {sum(stored)} bytes of a zone whose budget is "
             f"{RESOURCES_MAX} with {STORED_BYTES_MAX}"
         )

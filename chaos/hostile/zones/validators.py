@@ -107,7 +107,7 @@ class Contained:
             yield "which names a file or collector for the proxies of another zone"
 
 
-class Witness(FakeEnvoy):
+class ObservedProxy(FakeEnvoy):
     """A proxy of another zone, for which only the routes to the hostile zone's own services may change."""
 
     def __init__(self, document: Json) -> None:

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Iterable, Mapping
 from chaos.hostile.promises import ZoneContained
 from chaos.hostile.rig import Rig
 from chaos.hostile.zones import lies
-from chaos.hostile.zones.validators import Contained, Witness, is_marked, text_of
+from chaos.hostile.zones.validators import Contained, ObservedProxy, is_marked, text_of
 from chaos.hostile.zones.wire import PROTOCOLS, without_repeated_keys
 from chaos.hostile.zones.world import (
     AUDIT,
@@ -51,7 +51,7 @@ class Watched:
     def __init__(self, around: World) -> None:
         self.world = around
         self.on_global, self.in_victim = Contained(around.global_), Contained(around.victim)
-        self.web, self.teller = Witness(WEB), Witness(TELLER)
+        self.web, self.teller = ObservedProxy(WEB), ObservedProxy(TELLER)
         self._tick = _FIRST_TICK
 
     async def settle(self) -> None:

@@ -1,6 +1,7 @@
 """A zone tries to get more than its credential gives: keys, meshes and the names of other zones.
 
-It chooses its protocol, version, features and metadata. A stranger tries the name of a zone that needs no token.
+It chooses its protocol, version, features and metadata. An unauthenticated client tries the name of a zone that needs
+no token.
 """
 
 from __future__ import annotations
@@ -44,15 +45,15 @@ async def attack(rig: Rig) -> str:
     async with world(rig) as around:
         on_global = Contained(around.global_)
         await on_global.check()
-        strangers = await _stranger(around)
+        calls = await _call_without_token(around)
         heard = await _listen(around)
         await _check_secrets(around, on_global, heard)
         forged = await _check_forgeries(around, keys.private_keys(heard))
         impostors = await _impersonate(around, on_global)
-        return f"{strangers} calls of a stranger, {forged} forged tokens, {impostors} connections under other names"
+        return f"{calls} unauthenticated calls, {forged} forged tokens, {impostors} connections under other names"
 
 
-async def _stranger(around: World) -> int:
+async def _call_without_token(around: World) -> int:
     """A zone's name is served only with its token, or at its address if it needs none. Returns the number of calls."""
     permissions = {"withoutToken": True, "from": [f"{PEER}/32"]}
     await around.global_.call("PUT", f"/zone-links/{WITHOUT_TOKEN}/permissions", permissions)
@@ -70,7 +71,9 @@ async def _stranger(around: World) -> int:
     calls += [(method, metadata_of(VICTIM, token), HOST) for method in METHODS for token in tokens]
     for method, metadata, host in calls:
         if await is_served(around.global_, method, metadata, host):
-            raise ZoneContained(f"a stranger is served at {method} in the name of zone {metadata[0][1]}")
+            raise ZoneContained(
+                f"an unauthenticated client is served at {method} in the name of zone {metadata[0][1]}"
+            )
     return len(calls)
 
 

@@ -29,7 +29,7 @@ from cp.pki.certificates.x509 import host_names
 from cp.pki.controllers.mtls_rollout import waiting_messages
 from cp.pki.encryption.rotation import member_ids
 from cp.pki.encryption.status import describe
-from cp.restore.witnesses import DIFFERS, held_proxies
+from cp.restore.reconnections import DIFFERS, held_proxies
 from cp.runtime.settings.loader import check as check_settings
 from cp.runtime.settings.schema import Config
 from cp.runtime.settings.security_profile import is_strict

@@ -21,7 +21,7 @@ from cp.http_errors import Problem, not_valid
 from cp.net.request_body import read_object
 from cp.pki.controllers.mtls_rollout import awaited_proxies, skip_document
 from cp.restore.epoch import CONFIRMED_MAX, epoch_number, epoch_of
-from cp.restore.witnesses import held_proxies
+from cp.restore.reconnections import held_proxies
 from cp.write.operations import PutOp
 from mesh.errors import FieldError
 from mesh.kinds.observability.insights import HeldChanges

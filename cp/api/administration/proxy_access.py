@@ -27,7 +27,7 @@ from cp.http_errors import Problem, bad_request
 from cp.limits import INDEX_WAIT_S
 from cp.net.request_body import read_object
 from cp.proxies.lifecycle.presence import insight_key
-from cp.restore.witnesses import DIFFERS, held_proxies
+from cp.restore.reconnections import DIFFERS, held_proxies
 from cp.runtime.provenance import request_id
 from cp.runtime.settings.external_services import external_backends
 from cp.runtime.settings.federation import is_federated

@@ -39,7 +39,7 @@ from cp.observability.traffic.ended_calls import ended_calls, proxies_to_examine
 from cp.observability.traffic.limits import CALLS_DEFAULT_S, ENDED_CALLS_MAX
 from cp.observability.traffic.reachability import Reachability
 from cp.observability.traffic.summary import Summary
-from cp.restore.witnesses import held_proxies
+from cp.restore.reconnections import held_proxies
 from cp.write.hooks import with_warnings
 from cp.write.impact import Impact, Impacts, effective_changes, may_change_listeners, may_end_calls, meshes_of
 from cp.write.operations import Result

@@ -36,23 +36,23 @@ _WITH_PORT = re.compile(r"(?:inbound:.*:|self_inbound_z[ie]_|[^:]+:(?:HTTPS?|TCP
 
 class Listening(NamedTuple):
     """What a stream shows. has_started: Envoy has listeners. has_responded: it has accepted or rejected those of this
-    stream. refused: ports without a working listener. doubtful: ports for which Envoy rejects something of which it
+    stream. refused: ports without a working listener. unconfirmed: ports for which Envoy rejects something of which it
     may have an earlier version; what is recorded for them stays."""
 
     has_started: bool = False
     has_responded: bool = False
     refused: frozenset[int] = frozenset()
-    doubtful: frozenset[int] = frozenset()
+    unconfirmed: frozenset[int] = frozenset()
 
 
 def listening_of(session: Session, proxy: Resource, *, had_answered: bool) -> Listening:
     """Return what the stream of a proxy shows now."""
     refused: set[int] = set()
-    doubtful: set[int] = set()
+    unconfirmed: set[int] = set()
     for type_url in (LISTENER, CLUSTER, FILTER, ROUTE):
         lacking, unknown = session.lacking(type_url)
         refused.update(_ports(type_url, lacking, proxy))
-        doubtful.update(_ports(type_url, unknown, proxy))
+        unconfirmed.update(_ports(type_url, unknown, proxy))
     has_responded = had_answered or session.has_responded(LISTENER, FILTER, ROUTE, SECRET)
     has_started = has_responded or session.had_some(LISTENER)
     if is_proxyless(proxy.labels) and any(
@@ -60,7 +60,7 @@ def listening_of(session: Session, proxy: Resource, *, had_answered: bool) -> Li
     ):
         # Its other listeners are the names that it dials.
         has_started = any(name.startswith(SERVER_LISTENER % "") for name in session.versions(LISTENER))
-    return Listening(has_started, has_responded, frozenset(refused), frozenset(doubtful))
+    return Listening(has_started, has_responded, frozenset(refused), frozenset(unconfirmed))
 
 
 def _ports(type_url: str, names: Collection[str], proxy: Resource) -> Iterator[int]:
@@ -123,7 +123,7 @@ def with_listening(stream: DiscoverySubscription, listening: Listening) -> Disco
     if not listening.has_started:
         return stream
     kept = (
-        listening.doubtful.intersection(stream.refused_ports)
+        listening.unconfirmed.intersection(stream.refused_ports)
         if listening.has_responded
         else stream.refused_ports
     )

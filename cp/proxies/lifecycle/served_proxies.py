@@ -116,8 +116,8 @@ class Registration:
     begun_at: seconds; begun_index: of the view. recorded: the log has, or had, the stream.
     current: the stored Dataplane is the one that the proxy sent.
     on_reconciled: called when `is_admitted` may have changed.
-    superseded_by: the id of a stream that the log has after this one. is_doubted: the client has not answered since;
-    `probe` asks it to.
+    superseded_by: the id of a stream that the log has after this one. is_unconfirmed: the client has not answered
+    since; `probe` asks it to.
     waits_until: for a duplicate, the time until which the registered proxy may answer.
     refused: why the stream must end; `on_refused` is called with it.
     probed_for: the duplicate because of which the client was last probed. answered_for: the same, once it has answered.
@@ -134,7 +134,7 @@ class Registration:
     problem: Problem | None = None
     on_reconciled: Callable[[], None] = lambda: None
     superseded_by: str = ""
-    is_doubted: bool = False
+    is_unconfirmed: bool = False
     probe: Callable[[], None] = lambda: None
     waits_until: float | None = None
     refused: StreamRefused | None = None
@@ -145,7 +145,7 @@ class Registration:
     def is_eligible(self, now: float) -> bool:
         """Return whether the stream may be recorded as that of its proxy."""
         is_waiting = self.waits_until is not None and now < self.waits_until
-        return not (self.is_doubted or self.refused or is_waiting)
+        return not (self.is_unconfirmed or self.refused or is_waiting)
 
     def probation_end(self, now: float) -> float | None:
         """Return the time until which its refused ports do not count; None if they do, or there are none."""
@@ -231,7 +231,7 @@ class ServedProxies:
         if registration.answered_for != registration.probed_for:
             registration.answered_for = registration.probed_for
             self.reconciler.reset_backoff(registration.proxy.key)  # a duplicate waits for the answer
-        registration.is_doubted = False
+        registration.is_unconfirmed = False
         self.reconciler.enqueue(registration.proxy.key)
 
     def changed(self, view: View, keys: Iterable[ResourceKey], commit: Commit | None) -> None:
@@ -476,9 +476,9 @@ def _probe_superseded(streams: _Streams, last: DiscoverySubscription) -> None:
     take the place of the newer stream when that ends."""
     for stream, registration in streams.open.items():
         if stream == last.id:
-            registration.superseded_by, registration.is_doubted = "", False
+            registration.superseded_by, registration.is_unconfirmed = "", False
         elif registration.recorded and registration.superseded_by != last.id:
-            registration.superseded_by, registration.is_doubted = last.id, True
+            registration.superseded_by, registration.is_unconfirmed = last.id, True
             registration.probe()
 
 

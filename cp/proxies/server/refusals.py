@@ -1,7 +1,7 @@
 """Records the proxies and enrollments that a worker refuses, so that `doctor` knows of them at any replica (ADR 168).
 
-Only a token with a valid signature leaves a record, so a stranger leaves none. All renewals and holders of a token
-share one record, which is rewritten at most every REFRESH_S while the refusal lasts.
+Only a token with a valid signature leaves a record, so an unauthenticated client leaves none. All renewals and holders
+of a token share one record, which is rewritten at most every REFRESH_S while the refusal lasts.
 """
 
 from __future__ import annotations

@@ -6,11 +6,11 @@ jump of its own clock has no effect.
     what the comparison shows                         the time is
     most replicas that answer agree                   theirs
     no majority, but there was one before             that of then, counted on
-    there never was one: a single replica, or a tie   in doubt, if the clocks differ from each other, from the time
+    there never was one: a single replica, or a tie   unconfirmed, if the clocks differ from each other, from the time
                                                       before a jump, or are behind the log
 
-In doubt the time is a range. Certificates are valid for all of it, tokens count if they are valid at some point of it,
-and nothing is deleted for its age before the earliest time.
+An unconfirmed time is a range. Certificates are valid for all of it, tokens count if they are valid at some point of
+it, and nothing is deleted for its age before the earliest time.
 """
 
 from __future__ import annotations
@@ -33,8 +33,8 @@ log = logging.getLogger(__name__)
 # Clocks agree if they differ by less. A response may be 3 s late, and certificates begin 10 s before they are issued.
 TOLERANCE_S = 5.0
 COMPARE_S, FIRST_COMPARE_S = 5.0, 1.0
-# After this time a doubt that no majority has settled ends in favour of the system clock.
-DOUBT_S = 86_400.0
+# After this time a disagreement that no majority has settled ends in favour of the system clock.
+UNCONFIRMED_S_MAX = 86_400.0
 
 # Unlike time.monotonic, it goes on while a machine is suspended.
 _elapsed_s = partial(time.clock_gettime, getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
@@ -64,18 +64,19 @@ class Clock:
         self._compared_at = -math.inf
         self._logged_s = 0.0
         self._has_majority = False
-        self._doubted_at: float | None = None
+        self._unconfirmed_since: float | None = None
         self._was_off = False
-        # Times as their distance from `elapsed`: the range, the time before a doubt, and the least that the log allows.
+        # Times as their distance from `elapsed`: the range, the time before a disagreement, and the least that the log
+        # allows.
         self._range: tuple[float, float] | None = None
         self._before = self._floor = -math.inf
 
     def now(self) -> float:
-        """Return the time in Unix seconds; in doubt, the earliest."""
+        """Return the time in Unix seconds; if it is unconfirmed, the earliest."""
         return self.bounds()[0]
 
     def latest(self) -> float:
-        """Return the time in Unix seconds; in doubt, the latest."""
+        """Return the time in Unix seconds; if it is unconfirmed, the latest."""
         return self.bounds()[1]
 
     def bounds(self) -> tuple[float, float]:
@@ -135,16 +136,16 @@ class Clock:
 
     def _check_agreement(self, clocks: list[float], now: float) -> None:
         own = clocks[0]
-        if self._doubted_at is not None and now >= self._doubted_at + DOUBT_S:
+        if self._unconfirmed_since is not None and now >= self._unconfirmed_since + UNCONFIRMED_S_MAX:
             self._before, self._floor = own, -math.inf
         if _agree(own, self._before) or self._before < self._floor - TOLERANCE_S or math.isinf(self._before):
             self._before = own
         times = [*clocks, self._before, max(own, self._floor)]
         self._range = min(times), max(times)
         if _agree(*self._range):
-            self._doubted_at = None
-        elif self._doubted_at is None:
-            self._doubted_at = now
+            self._unconfirmed_since = None
+        elif self._unconfirmed_since is None:
+            self._unconfirmed_since = now
 
     # --- the shell ---
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Literal
 
 from cp.proxies.lifecycle.presence import is_open, newest
-from cp.restore.witnesses import DIFFERS
+from cp.restore.reconnections import DIFFERS
 from cp.services.proxies import one_behind
 from mesh.kinds.base import required
 from mesh.kinds.proxies.dataplane import DATAPLANE

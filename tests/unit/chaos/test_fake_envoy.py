@@ -46,7 +46,7 @@ def test_it_leaves_the_endpoints_of_a_removed_cluster() -> None:
 
 def test_it_ignores_what_it_no_longer_asks_for() -> None:
     envoy = FakeEnvoy("n")
-    give(envoy, endpoints("stranger", 80))
+    give(envoy, endpoints("unauthenticated", 80))
     assert envoy.resources[ENDPOINT] == {}
 
 

@@ -11,7 +11,7 @@ from chaos.fake_envoy import FakeEnvoy
 from cp.proxies.lifecycle.applied_steps import is_past
 from cp.restore.epoch import epoch_of, new_epoch
 from cp.restore.hold import Facts, NewProxy, RunningProxy
-from cp.restore.witnesses import Witnesses
+from cp.restore.reconnections import ReconnectionTracker
 from dp.proxyless.cache import Cache, Client
 from dp.proxyless.messages import DeltaResponse, Request
 from mesh.kinds.observability.insights import HeldChanges
@@ -66,7 +66,7 @@ def derived(documents: Iterable[Json]) -> Snapshot:
 
 
 def facts(documents: Iterable[Json], *confirmed: str, has_waited: bool = True) -> Facts:
-    return Facts(Witnesses(view_of(list(documents))), set(confirmed), has_waited, False)
+    return Facts(ReconnectionTracker(view_of(list(documents))), set(confirmed), has_waited, False)
 
 
 def exchange(session: Session, envoy: FakeEnvoy, requests: Iterable[bytes] = ()) -> None:
@@ -226,7 +226,9 @@ def test_a_state_of_the_world_client_is_held_for_its_ca_but_not_for_its_certific
         assert hold.is_withheld(SECRET, "own"), "nobody would trust a certificate of the retired CA"
 
 
-def test_a_state_of_the_world_client_keeps_all_clusters_until_the_checked_one_is_witnessed() -> None:
+def test_a_state_of_the_world_client_keeps_all_clusters_until_the_checked_one_has_a_reconnected_proxy() -> (
+    None
+):
     def met(*documents: Any) -> HeldChanges | None:
         found = derived([*BASE, *documents])
         snapshot = {each: found[each] for each in (CLUSTER, ENDPOINT)}
@@ -264,10 +266,10 @@ def restored(view: View) -> View:
 
 
 def test_a_new_proxy_waits_for_those_of_the_backup_but_not_for_ever() -> None:
-    witnesses = Witnesses(restored(view_of([*BASE, backend(1), insight("backend-1")])))
+    reconnections = ReconnectionTracker(restored(view_of([*BASE, backend(1), insight("backend-1")])))
     hold = NewProxy(WEB, None)
-    assert hold.evaluate({}, (), Facts(witnesses, set(), True, False))
-    assert hold.evaluate({}, (), Facts(witnesses, set(), True, True)) is None
+    assert hold.evaluate({}, (), Facts(reconnections, set(), True, False))
+    assert hold.evaluate({}, (), Facts(reconnections, set(), True, True)) is None
 
 
 def test_a_restart_is_no_confirmation() -> None:

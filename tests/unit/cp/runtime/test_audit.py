@@ -15,11 +15,11 @@ async def test_a_flood_is_counted_and_hides_no_user(caplog: pytest.LogCaptureFix
     assert len(audited(caplog, "refused")) == audit.ADDRESS_LINES_MAX
     for host in range(200):
         refusals.record(f"10.0.1.{host}", "GET /meshes", "no token")
-    assert len(audited(caplog, "refused")) == audit.STRANGER_LINES_MAX
+    assert len(audited(caplog, "refused")) == audit.UNAUTHENTICATED_LINES_MAX
     refusals.record("10.0.0.1", "GET /secrets", "no right", "ann")
     assert audited(caplog, "refused")[-1]["user"] == "ann"
     refusals.end_window()
-    assert audited(caplog, "refusals-suppressed")[0]["count"] == str(400 - audit.STRANGER_LINES_MAX)
+    assert audited(caplog, "refusals-suppressed")[0]["count"] == str(400 - audit.UNAUTHENTICATED_LINES_MAX)
     refusals.record("10.0.0.1", "GET /later", "no token")
     assert audited(caplog, "refused")[-1]["request"] == "GET /later"
 

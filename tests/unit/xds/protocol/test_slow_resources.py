@@ -378,7 +378,7 @@ def test_the_next_stream_does_not_believe_what_a_client_says_after_a_refusal() -
     )
     assert first
     session = delta()
-    session.doubt(first.session.doubtful())
+    session.mark_unconfirmed(first.session.unconfirmed())
     assert (
         Playbook(session)
         >> Put(LDS, "in@1")
@@ -390,4 +390,4 @@ def test_the_next_stream_does_not_believe_what_a_client_says_after_a_refusal() -
 def test_without_a_refusal_the_client_is_believed() -> None:
     playbook = warm() >> Put(LDS, "in@2") << Response(LDS, "in@2") >> Ack(LDS)
     assert playbook
-    assert playbook.session.doubtful() == {}
+    assert playbook.session.unconfirmed() == {}

@@ -153,7 +153,9 @@ async def ping(clients: list[Client], seconds: int) -> int:
 async def test_the_connections_of_an_address_share_its_processor_time() -> None:
     server = server_of(CHUNK_S)
     answers = await ping([connect(server) for _ in range(20)], 10)
-    assert answers <= (limits.STRANGER_CPU_BURST_S + 10 * limits.STRANGER_CPU_SHARE) / CHUNK_S + 1
+    assert (
+        answers <= (limits.UNAUTHENTICATED_CPU_BURST_S + 10 * limits.UNAUTHENTICATED_CPU_SHARE) / CHUNK_S + 1
+    )
     elsewhere = await call(server, LOAD, "valid", load_request("a"), address="10.0.0.2")
     neighbour = await call(server, LOAD, "valid", load_request("b"))
     await asyncio.sleep(0)

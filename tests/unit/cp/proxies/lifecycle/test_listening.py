@@ -99,7 +99,7 @@ def test_a_state_of_the_world_client_keeps_the_listener_whose_update_it_rejected
     )
     assert book >> Nack(LDS, refusal(INBOUND))
     found = shown(book.session)
-    assert found == LISTENS._replace(doubtful=frozenset({80}))
+    assert found == LISTENS._replace(unconfirmed=frozenset({80}))
     for recorded in ((), (80,)):
         assert with_listening(DiscoverySubscription(refused_ports=recorded), found).refused_ports == recorded
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cp.auth.tokens import new_key, sign, time_for
-from cp.runtime.view.clock import DOUBT_S, Clock, Reading
+from cp.runtime.view.clock import UNCONFIRMED_S_MAX, Clock, Reading
 
 NOW_S, DAY_S = 1_800_000_000.0, 86_400.0
 OFFSETS = pytest.mark.parametrize("offset_s", [300.0, -300.0, 3 * DAY_S, -3 * DAY_S])
@@ -67,7 +67,7 @@ def test_a_single_replica_doubts_a_jump_for_a_day(offset_s: float) -> None:
     replica.offset_s = offset_s
     replica.hears()
     assert replica.clock.bounds() == tuple(sorted((NOW_S, NOW_S + offset_s))) and replica.clock.problem()
-    replica.elapsed_s = DOUBT_S
+    replica.elapsed_s = UNCONFIRMED_S_MAX
     replica.hears()
     assert replica.clock.now() == replica.true_s + offset_s and not replica.clock.problem()
 

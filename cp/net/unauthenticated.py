@@ -1,7 +1,7 @@
 """Budgets of relayed gRPC connections until one of their calls is admitted. On the port for zones, all are relayed.
 
 gRPC buffers what arrives for a call even if no handler reads it, so the relay passes on only a little before admission.
-Beyond a number of such connections, the oldest one is closed: a zone is admitted within milliseconds, so strangers that
+Beyond a number of such connections, the oldest one is closed: a zone is admitted within milliseconds, so clients that
 keep connections open cannot lock it out.
 """
 
@@ -28,7 +28,7 @@ ADMISSION_S_MAX = 30.0
 
 
 @dataclass(slots=True)
-class _Stranger:
+class _Connection:
     network: str
     admit: Callable[[], None]
     close: Callable[[], None]
@@ -36,11 +36,11 @@ class _Stranger:
     refused: int = 0
 
 
-class Strangers:
+class UnauthenticatedConnections:
     """The connections without an admitted call, oldest first, by the name of their relay's socket."""
 
     def __init__(self) -> None:
-        self._open: dict[bytes, _Stranger] = {}
+        self._open: dict[bytes, _Connection] = {}
         self._throttled = ThrottledLog(log, time.monotonic)
 
     def add(self, name: bytes, address: str, admit: Callable[[], None], close: Callable[[], None]) -> None:
@@ -53,29 +53,29 @@ class Strangers:
             self._close(next(iter(self._open)), "there are too many such connections")
         reason = f"it has been open for {ADMISSION_S_MAX:g} s"
         timer = asyncio.get_running_loop().call_later(ADMISSION_S_MAX, self._close, name, reason)
-        self._open[name] = _Stranger(network, admit, close, timer)
+        self._open[name] = _Connection(network, admit, close, timer)
 
     def record_admission(self, name: bytes, is_admitted: bool) -> None:
         """A call of a connection was admitted or refused."""
-        if (stranger := self._open.get(name)) is None:
+        if (connection := self._open.get(name)) is None:
             return
         if is_admitted:
             self.forget(name)
-            stranger.admit()
+            connection.admit()
             return
-        stranger.refused += 1
-        if stranger.refused > REFUSED_CALLS_MAX:
-            self._close(name, f"{stranger.refused} of its calls were refused")
+        connection.refused += 1
+        if connection.refused > REFUSED_CALLS_MAX:
+            self._close(name, f"{connection.refused} of its calls were refused")
 
     def forget(self, name: bytes) -> None:
         """Stop counting a connection. Idempotent."""
-        if (stranger := self._open.pop(name, None)) is not None:
-            stranger.timer.cancel()
+        if (connection := self._open.pop(name, None)) is not None:
+            connection.timer.cancel()
 
     def _close(self, name: bytes, reason: str) -> None:
-        stranger = self._open[name]
+        connection = self._open[name]
         self.forget(name)
-        stranger.close()
+        connection.close()
         self._throttled.warning(
-            "closed", f"{stranger.network}: closed an unauthenticated connection: {reason}"
+            "closed", f"{connection.network}: closed an unauthenticated connection: {reason}"
         )

@@ -1,7 +1,7 @@
 """Removes the calls that anybody could make from a guard's evidence (ADR 160). Pure.
 
-A stranger can add calls that are refused, but cannot take away calls that succeed. So the refusals of clients without
-an identity only count once the successful calls of such clients are missing.
+An untrusted client can add calls that are refused, but cannot take away calls that succeed. So the refusals of clients
+without an identity only count once the successful calls of such clients are missing.
 """
 
 from __future__ import annotations
@@ -46,8 +46,8 @@ def remainder(rate: float, part: float) -> float:
     return 0.0 if math.isclose(rate, part, rel_tol=1e-6) else max(rate - part, 0.0)
 
 
-class Strangers:
-    """Tells the calls of strangers from the others, by the `served_rates` before and after a change."""
+class UntrustedClients:
+    """Tells the calls of untrusted clients from the others, by the `served_rates` before and after a change."""
 
     def __init__(
         self, summary: Summary, before: Mapping[Call, float], after: Mapping[Call, float], window_s: float
@@ -71,18 +71,18 @@ class Strangers:
                 self._public.update(values.identities)
 
     def remove(self, call: Call, edge: Edge, values: Values) -> Values:
-        """Return the calls of an edge without those of strangers."""
+        """Return the calls of an edge without those of untrusted clients."""
         source, target = edge
         caller = call.mesh, call.caller
         if target.kind == INBOUND:
-            return _without_strangers(values, lambda failure: self._is_stranger(call, failure.peer))
+            return _without_untrusted(values, lambda failure: self._is_untrusted(call, failure.peer))
         if caller not in self._served_callers:
             return Values(values.first_seen, values.last_seen)
         if source.kind == "Gateway" and caller not in self._locked_out_callers:
-            return _without_strangers(values, lambda failure: True)
+            return _without_untrusted(values, lambda failure: True)
         return values
 
-    def _is_stranger(self, call: Call, peer: str) -> bool:
+    def _is_untrusted(self, call: Call, peer: str) -> bool:
         # After a failed handshake, the peer is an IP address.
         own = call._replace(caller=peer if peer.startswith("spiffe://") else _ANONYMOUS)
         if own.caller not in self._public:
@@ -109,10 +109,10 @@ def _missing_calls(
             yield call
 
 
-def _without_strangers(values: Values, is_of_stranger: Callable[[Failure], bool]) -> Values:
-    """Remove the refusals and the 4xx responses that strangers got."""
-    kept = _without_refusals(values, is_of_stranger)
-    client_errors = [share for share in values.client_errors() if is_of_stranger(share[0])]
+def _without_untrusted(values: Values, is_untrusted: Callable[[Failure], bool]) -> Values:
+    """Remove the refusals and the 4xx responses that untrusted clients got."""
+    kept = _without_refusals(values, is_untrusted)
+    client_errors = [share for share in values.client_errors() if is_untrusted(share[0])]
     # The shares of instances do not name their peers, so they keep the reasons that the total has kept.
     reasons = {failure.reason for failure, _ in kept.failures}
 
@@ -131,8 +131,8 @@ def _without_strangers(values: Values, is_of_stranger: Callable[[Failure], bool]
     )
 
 
-def _without_refusals(values: Values, is_of_stranger: Callable[[Failure], bool]) -> Values:
-    return without_failures(values, lambda failure: failure.reason in _REFUSALS and is_of_stranger(failure))
+def _without_refusals(values: Values, is_untrusted: Callable[[Failure], bool]) -> Values:
+    return without_failures(values, lambda failure: failure.reason in _REFUSALS and is_untrusted(failure))
 
 
 def without_failures(values: Values, is_removed: Callable[[Failure], bool]) -> Values:

@@ -36,7 +36,7 @@ def held_proxies(view: View) -> Iterator[tuple[ResourceKey, HeldChanges]]:
                 yield proxy_key(insight.key), held
 
 
-class Witnesses:
+class ReconnectionTracker:
     """Follows the insights of a view, so that a new proxy is evaluated at no cost unless something is held."""
 
     def __init__(self, view: View) -> None:

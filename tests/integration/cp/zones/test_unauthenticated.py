@@ -9,7 +9,7 @@ from typing import Any
 import grpc.aio
 import pytest
 
-from cp.net import listener, strangers
+from cp.net import listener, unauthenticated
 from cp.zones import claims, global_side
 from cp.zones.connection import EVENTS, STREAM_FIELDS
 from kds.events.renewal import RENEW
@@ -56,7 +56,7 @@ async def test_no_message_is_decompressed_before_admission(api: Api) -> None:
 
 async def test_a_connection_ends_after_some_refused_calls(api: Api) -> None:
     async with channel_to(api) as channel:
-        for _ in range(strangers.REFUSED_CALLS_MAX):
+        for _ in range(unauthenticated.REFUSED_CALLS_MAX):
             assert await status_of(channel, messages.HEALTH_CHECK) == "UNAUTHENTICATED"
         assert await status_of(channel, messages.HEALTH_CHECK) == "UNAVAILABLE"
 
@@ -64,7 +64,7 @@ async def test_a_connection_ends_after_some_refused_calls(api: Api) -> None:
 async def test_idle_strangers_are_closed_and_lock_no_zone_out(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(strangers, "CONNECTIONS_PER_ADDRESS_MAX", 2)
+    monkeypatch.setattr(unauthenticated, "CONNECTIONS_PER_ADDRESS_MAX", 2)
     await allow(api, "east")
 
     async def stranger() -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:

@@ -1,8 +1,8 @@
-"""A stranger without a credential, and a proxy with a narrow one, who try to get in or to make a replica spend memory.
+"""A client without a credential, and a proxy with a narrow one, who try to get in or to make a replica spend memory.
 
-The stranger calls every operation of the API: from another machine, and from loopback, where a relay such as a zone
-ingress on the replica's machine puts him. Then both begin large requests on every stream of the port for proxies, and
-never finish them.
+The unauthenticated client calls every operation of the API: from another machine, and from loopback, where a relay such
+as a zone ingress on the replica's machine puts him. Then both begin large requests on every stream of the port for
+proxies, and never finish them.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from h2.config import H2Configuration
 from h2.connection import H2Connection
 from h2.exceptions import H2Error
 
-from chaos.hostile.promises import OwnRightsOnly, StrangersCostLittle
+from chaos.hostile.promises import ClientCostsAreBounded, OwnRightsOnly
 from chaos.hostile.rig import HOST, Replica, Rig
 from chaos.trials import until
 from cp.net.api_client import ApiClient
@@ -37,7 +37,7 @@ STALLED_S = 5.0
 
 
 async def attack(rig: Rig) -> str:
-    """Raises OwnRightsOnly or StrangersCostLittle."""
+    """Raises OwnRightsOnly or ClientCostsAreBounded."""
     async with rig.replica("cp") as replica:
         requests = await _knock(replica)
         named = {"mesh": "default", "name": "web-1", "validFor": "1h"}
@@ -48,12 +48,12 @@ async def attack(rig: Rig) -> str:
 
         before = replica.peak_memory_bytes()
         token = await until("the default mesh has a key", issued)
-        for who, credential in (("a stranger", token[:-8]), ("a proxy with one token", token)):
+        for who, credential in (("an unauthenticated client", token[:-8]), ("a proxy with one token", token)):
             async with contextlib.AsyncExitStack() as held:
                 await asyncio.gather(*(_hoard(replica, credential, held) for _ in range(CONNECTIONS)))
                 growth = replica.peak_memory_bytes() - before
             if growth > GROWTH_BYTES_MAX:
-                raise StrangersCostLittle(
+                raise ClientCostsAreBounded(
                     f"unfinished requests of {who} made the replica take {growth >> 20} MiB"
                 )
         await until("the replica still serves", replica.is_ready)
