@@ -33,7 +33,7 @@ class Needed(NamedTuple):
     reason: str
 
 
-def needed_secrets(edit: Edit, config: Config) -> Iterator[Needed]:
+def needed_secrets(edit: Edit, config: Config, *, is_strict: bool = False) -> Iterator[Needed]:
     """Yield the secrets that an API user's write can disclose or use."""
     resource = edit.after or edit.before
     assert resource is not None
@@ -46,7 +46,12 @@ def needed_secrets(edit: Edit, config: Config) -> Iterator[Needed]:
             "only an administrator may edit a revocation list; use `raftmesh revoke` or `raftmesh readmit`"
         )
         yield Needed(ResourceKey("GlobalSecret", "", ""), reason)
-    for use in _uses_of_edit(edit, config):
+    context = Context(
+        reaches_egress=True,
+        admin_port=config.bootstrap_server.params.admin_port,
+        trusted_domains=config.access.trusted_domains if is_strict else ("*",),
+    )
+    for use in _uses_of_edit(edit, context):
         if kind := use.effect.secret_kind:
             yield Needed(ResourceKey(kind, mesh if kind == "Secret" else "", ""), use.reason)
 
@@ -64,8 +69,7 @@ def _changes_revocation_list(edit: Edit) -> bool:
     return any(revocation_list_name(secret.mesh) in (secret.name, secret.display_name) for secret in secrets)
 
 
-def _uses_of_edit(edit: Edit, config: Config) -> Iterator[Use]:
-    context = Context(reaches_egress=True, admin_port=config.bootstrap_server.params.admin_port)
+def _uses_of_edit(edit: Edit, context: Context) -> Iterator[Use]:
     before, after = edit
     if after is None:
         # A patch may protect what another patch exposes, so deleting it has the same effect.

@@ -19,6 +19,7 @@ from cp.auth import tokens
 from cp.auth.roles import Edit
 from cp.http_errors import Problem, bad_request, not_found, not_valid
 from cp.runtime.settings.schema import Config
+from cp.runtime.settings.security_profile import is_strict
 from cp.write import hooks
 from cp.write.checks import (
     DELETE,
@@ -148,7 +149,7 @@ class _Checker:
             self._authorize_secrets(edit)
 
     def _authorize_secrets(self, edit: Edit) -> None:
-        needed = needed_secrets(edit, self._config)
+        needed = needed_secrets(edit, self._config, is_strict=is_strict(self._config, self._context.view))
         for secret, reason in (*binding.needed_rights(self._context, edit), *needed):
             try:
                 self._allowed(KINDS[secret.kind], secret)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple
@@ -22,10 +23,12 @@ class Context(NamedTuple):
     Attributes:
         reaches_egress: Whether the resource can apply to a ZoneEgress. That of a namespace or another zone cannot.
         admin_port: The port of Envoy's admin interface.
+        trusted_domains: The domains whose DNS records no tenant controls; "*" for all.
     """
 
     reaches_egress: bool = False
     admin_port: int = 0
+    trusted_domains: tuple[str, ...] = ("*",)
 
 
 @dataclass(frozen=True, eq=False)
@@ -54,6 +57,33 @@ def _is_short(interval: str, context: Context) -> bool:
         return parse_ns(interval) < _INTERVAL_MS_MIN * 10**6
     except ValueError:
         return True
+
+
+def _unverified_hosts(spec: Any, context: Context) -> str:
+    """Return the endpoints of an external service that its author's DNS server could direct anywhere (ADR 185)."""
+    tls = spec.get("tls") or {}
+    verification = tls.get("verification") or {}
+    # With a CA of its choice, the author could accept the self-signed certificate of a local server.
+    if (
+        tls.get("enabled")
+        and verification.get("mode", "Secured") == "Secured"
+        and "caCert" not in verification
+    ):
+        return ""
+    return ", ".join(
+        f"{endpoint.get('address')}:{endpoint.get('port')}"
+        for endpoint in spec.get("endpoints") or ()
+        if _is_untrusted_name(endpoint.get("address") or "", context.trusted_domains)
+    )
+
+
+def _is_untrusted_name(address: str, domains: tuple[str, ...]) -> bool:
+    try:
+        ipaddress.ip_address(address)
+    except ValueError:
+        name = "." + address.lower().removesuffix(".")
+        return not any(domain == "*" or name.endswith("." + domain.lower().strip("*.")) for domain in domains)
+    return False
 
 
 def _ca_file(field: str) -> Condition:
@@ -90,6 +120,13 @@ ADMIN_PORT = Condition(
     "the port of Envoy's admin interface",
     "use another port",
     lambda port, context: port == context.admin_port,
+)
+UNVERIFIED_HOST = Condition(
+    effects.SHARED_HOSTS,
+    "in the strict profile, an endpoint's host name that could resolve to a local address",
+    "use an IP address, or TLS that the system's CAs verify, or have its domain added to access.trustedDomains",
+    _unverified_hosts,
+    only_if_new=True,
 )
 CA_FILES = (_ca_file("cert"), _ca_file("key"))
 # Unlike the files of a Mesh, these count even if they are unchanged, because the author chooses the trust domain.

@@ -48,7 +48,10 @@ KIND_EFFECTS: Mapping[str, Effect] = {
     kind: effect for effect, kinds in _KINDS_BY_EFFECT.items() for kind in kinds.split()
 }
 
-SPEC_CONDITIONS: Mapping[str, Declaration] = {"MeshOpenTelemetryBackend": (conditions.OTEL_VARIABLES,)}
+SPEC_CONDITIONS: Mapping[str, Declaration] = {
+    "MeshExternalService": (conditions.UNVERIFIED_HOST,),
+    "MeshOpenTelemetryBackend": (conditions.OTEL_VARIABLES,),
+}
 """Conditions on a whole spec, for effects that the absence of a field has."""
 
 _COUNT = (conditions.MANY_REPETITIONS,)

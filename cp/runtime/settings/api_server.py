@@ -183,9 +183,12 @@ class Access(Section, frozen=True):
 
     owner_budget_mib: the estimated memory that a namespace, service owner or mesh owner may add to another owner's
     proxy (docs/security/confinement.md).
+    trusted_domains: in the strict profile, the domains in which any user may name the endpoints of an external service
+    without verified TLS; `*` for all. List only those whose DNS records no tenant controls.
     """
 
     type: Literal["static", "rbac"] = "static"
     static: StaticAccess = StaticAccess()
     token_limits: TokenLimits = TokenLimits()
     owner_budget_mib: Count = DEFAULT_BUDGET_MIB
+    trusted_domains: tuple[str, ...] = ()

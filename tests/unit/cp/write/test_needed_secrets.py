@@ -2,15 +2,25 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 import pytest
 
+from chaos.memory.store import MemoryStore
+from cp.auth.access import Access
 from cp.auth.roles import Edit
+from cp.auth.users import ADMIN, User
+from cp.http_errors import Problem
+from cp.runtime.view.live import LiveView
 from cp.write.needed_secrets import needed_secrets
+from cp.write.operations import PutOp
+from cp.write.planner import plan
 from mesh.documents.codec import decode
+from mesh.view import View
 from tests.support.kubernetes.custom_resources import config_of
 from tests.support.mesh.kinds.documents import faults
+from tests.support.xds.envoy.worlds import mesh, view_of
 
 LOCAL_IPS = ("127.0.0.2", "0.0.0.0", "::", "::1", "::ffff:127.0.0.1", "169.254.0.1", "127.1", "0x7f000001")
 LOCAL_NAMES = ("localhost", "LocalHost.", "a.localhost", "localhost.localdomain", "ip6-loopback")
@@ -32,3 +42,28 @@ def test_a_local_endpoint_needs_an_administrator(address: str) -> None:
 def test_an_extension_does_not_switch_validation_off(address: str) -> None:
     document = external(address, extension={"type": "custom"})
     assert [fault.field for fault in faults(document)] == ["spec.endpoints[0].address"]
+
+
+def test_a_host_name_needs_verified_tls_a_trusted_domain_or_an_administrator() -> None:
+    config = config_of(
+        RAFTMESH_DEFAULTS_SECURITY_PROFILE="strict", RAFTMESH_ACCESS_TRUSTED_DOMAINS="corp.test"
+    )
+    access = Access(config, LiveView(MemoryStore()))
+    owner = User("jane", ("mesh-system:role:mesh-owner:default",))
+
+    def write(view: View, user: User, document: dict[str, Any]) -> View:
+        return plan(view, [PutOp(document)], config, allowed=partial(access.authorize_resource, user)).view
+
+    view = write(view_of([mesh()]), ADMIN, external("approved.test"))
+    for address in ("approved.test", "db.corp.test", "192.0.2.1"):
+        write(view, owner, external(address))
+    view = write(view, owner, external("own.test", tls={"enabled": True}))
+    for document in (
+        external("own.test"),
+        external("notcorp.test"),
+        external("own.test", tls={"enabled": True, "verification": {"mode": "SkipAll"}}),
+        external("own.test", tls={"enabled": True, "verification": {"caCert": {"secret": "own"}}}),
+    ):
+        with pytest.raises(Problem) as refused:
+            write(view, owner, document)
+        assert "access.trustedDomains" in refused.value.detail
