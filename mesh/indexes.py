@@ -202,6 +202,12 @@ def _charged_to_namespace(resource: Resource) -> Iterable[Parts]:
         yield resource.mesh, resource.zone, resource.namespace
 
 
+def _service_by_port_count(service: Resource) -> Iterable[Parts]:
+    """The services of a namespace by their number of ports, without those ports that its budget pays for."""
+    if service.namespace:
+        yield service.mesh, service.zone, service.namespace, str(min(len(service.spec.ports), FREE_PORTS))
+
+
 def _by_token(insight: Resource) -> Iterable[Parts]:
     credential = (getattr(insight.spec, "metadata", None) or {}).get(CREDENTIAL)
     if isinstance(credential, dict) and "registeredBytes" in credential:
@@ -252,6 +258,12 @@ INDEXES: Mapping[str, Index] = MappingProxyType(
                 ("mesh", "zone", "namespace"),
                 _POLICIES | {"MeshService"},
                 _charged_to_namespace,
+            ),
+            Index(
+                "service_by_port_count",
+                ("mesh", "zone", "namespace", "ports"),
+                frozenset({"MeshService"}),
+                _service_by_port_count,
             ),
             Index("by_zone", ("kind", "zone"), None, _by_zone),
         )

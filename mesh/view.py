@@ -214,6 +214,10 @@ class View:
         listed = self._entries.get((index, *parts), ())
         return listed if isinstance(listed, tuple) else tuple(key for key, _ in listed.ordered())
 
+    def count_listed(self, index: str, *parts: str) -> int:
+        """Return the length of the result of `lookup`, without sorting it."""
+        return len(self._entries.get((INDEXES[index].name, *parts), ()))
+
     def is_listed(self, index: str, *parts: str) -> bool:
         """Return whether `lookup` has a result, without sorting it."""
         return (INDEXES[index].name, *parts) in self._entries

@@ -203,10 +203,8 @@ class Copies:
 
     def _budget_refusal(self, resource: Resource, view: View) -> str:
         """Check the namespace's budget, counting the resources that may share a transaction with this one."""
-        pending = [
-            (key, other) for key, other in self._charged.items() if other.namespace == resource.namespace
-        ]
-        return namespace_refusal(view.with_changes(view.index, pending)[0], resource, self._config)
+        pending = [other for other in self._charged.values() if other.namespace == resource.namespace]
+        return namespace_refusal(view, resource, self._config, pending)
 
     def _hand_over(self, stored: Resource, view: View) -> Writes | None:
         if not all(self._graph.translation(each).hands_over for each in self._graph.claimants(stored.key)):

@@ -183,6 +183,7 @@ class Access(Section, frozen=True):
 
     owner_budget_mib: the estimated memory that a namespace, service owner or mesh owner may add to another owner's
     proxy (docs/security/confinement.md).
+    ports_per_namespace: in the strict profile, the most service ports that a namespace may have in one mesh.
     trusted_domains: in the strict profile, the domains in which any user may name the endpoints of an external service
     without verified TLS; `*` for all. List only those whose DNS records no tenant controls.
     """
@@ -191,4 +192,5 @@ class Access(Section, frozen=True):
     static: StaticAccess = StaticAccess()
     token_limits: TokenLimits = TokenLimits()
     owner_budget_mib: Count = DEFAULT_BUDGET_MIB
+    ports_per_namespace: Count = 2_000
     trusted_domains: tuple[str, ...] = ()

@@ -6,7 +6,7 @@ A write is refused if it raises its owner's usage above the budget. One that doe
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import lru_cache, partial
 
@@ -15,6 +15,7 @@ import msgspec
 from cp.auth.roles import Edit
 from cp.http_errors import Problem
 from cp.runtime.settings.schema import Config
+from cp.runtime.settings.security_profile import is_strict
 from cp.write.checks import Allowed
 from cp.write.enforcement.namespaces import is_of_tenant, namespace_owner
 from cp.write.plan import Plan, RequestedUpdate
@@ -64,8 +65,7 @@ def charge(plan: Plan, update: RequestedUpdate, allowed: Allowed) -> None:
 def needs_namespace_budget(resource: Resource, stored: Resource | None, config: Config) -> bool:
     """Return whether writing a resource from Kubernetes may raise the usage of a namespace that has a budget."""
     if MESH_SERVICE.owns(resource):
-        # Each further port gets a copy of the service's policies.
-        may_grow = len(resource.spec.ports) > max(len(stored.spec.ports) if stored else 0, 1)
+        may_grow = stored is None or len(resource.spec.ports) > len(stored.spec.ports)
     elif KINDS[resource.kind].is_policy and Meta(*resource.key, resource.labels).role is Role.PRODUCER:
         may_grow = stored is None or (stored.spec, stored.labels) != (resource.spec, resource.labels)
     else:
@@ -74,8 +74,21 @@ def needs_namespace_budget(resource: Resource, stored: Resource | None, config: 
     return may_grow and is_of_tenant(resource, config) and not is_trusted
 
 
-def namespace_refusal(view: View, resource: Resource, config: Config) -> str:
-    """Return why the budget of its namespace has no room for a resource; "" if it has."""
+def namespace_refusal(
+    view: View, resource: Resource, config: Config, pending: Sequence[Resource] = ()
+) -> str:
+    """Return why the budget of its namespace has no room for a resource; "" if it has.
+
+    Args:
+        pending: The namespace's other resources that are admitted, but may not be in the view yet.
+    """
+    if reason := _ports_refusal(view, resource, config, pending):
+        return reason
+    if not _uses_memory_budget(resource):
+        return ""
+    view, _ = view.with_changes(
+        view.index, [(other.key, other) for other in pending if _uses_memory_budget(other)]
+    )
 
     def usage(state: View) -> Usage:
         return _usage(
@@ -83,6 +96,37 @@ def namespace_refusal(view: View, resource: Resource, config: Config) -> str:
         )
 
     return _refusal(view, resource, usage, f'the namespace "{resource.namespace}"', config)
+
+
+def _uses_memory_budget(resource: Resource) -> bool:
+    # A policy is charged for one port even if its service is absent. Each further port gets a copy of it.
+    return not MESH_SERVICE.owns(resource) or len(resource.spec.ports) > 1
+
+
+def _ports_refusal(view: View, service: Resource, config: Config, pending: Sequence[Resource]) -> str:
+    """Return why a namespace has too many service ports, each of which is a cluster in other proxies (ADR 186)."""
+    if not MESH_SERVICE.owns(service) or not is_strict(config, view):
+        return ""
+    owner = (service.mesh, service.zone, service.namespace)
+    total = sum(
+        max(ports, 1) * view.count_listed("service_by_port_count", *owner, str(ports))
+        for ports in range(FREE_PORTS + 1)
+    )
+    for written in (service, *pending):
+        if MESH_SERVICE.owns(written) and written.mesh == service.mesh:
+            total += _counted_ports(written) - _counted_ports(view.get(*written.key))
+    limit = config.access.ports_per_namespace
+    if total <= limit:
+        return ""
+    return (
+        f'spec.ports: the namespace "{service.namespace}" would have {total} service ports, and its limit is {limit}; '
+        "delete some services, or ask an administrator to raise access.portsPerNamespace"
+    )
+
+
+def _counted_ports(service: Resource | None) -> int:
+    """A service without ports counts, too, because it has host names."""
+    return 0 if service is None else min(len(service.spec.ports) or 1, FREE_PORTS)
 
 
 # --- service owners and mesh owners --------------------------------------------------------------

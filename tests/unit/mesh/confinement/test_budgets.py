@@ -161,3 +161,18 @@ def test_a_mesh_owner_cannot_put_a_machine_into_a_namespace() -> None:
     written(EMPTY, owner_of(), dataplane("web"))
     labelled = dataplane("web") | {"labels": {K8S_NAMESPACE: "shop"}}
     assert "only pods may have" in refusal(written, EMPTY, owner_of(), labelled)
+
+
+def test_the_number_of_service_ports_in_a_namespace_is_limited() -> None:
+    def with_ports(name: str, namespace: str, count: int) -> Json:
+        return custom("MeshService", name, namespace, ports=[{"port": 80 + at} for at in range(count)])
+
+    limited = partial(
+        applied, RAFTMESH_DEFAULTS_SECURITY_PROFILE="strict", RAFTMESH_ACCESS_PORTS_PER_NAMESPACE="3"
+    )
+    full = limited(
+        EMPTY, with_ports("a", "guest", 1), with_ports("b", "guest", 1), with_ports("b", "guest", 2)
+    )
+    for further in (with_ports("c", "guest", 1), with_ports("a", "guest", 2)):
+        assert "access.portsPerNamespace" in refusal(limited, full, further)
+    limited(full, with_ports("a", "guest", 1), with_ports("c", "shop", 3), with_ports("c", SYSTEM, 4))
