@@ -131,7 +131,7 @@ def _destinations(
     profile = profile_of(
         ctx, settings, facts, Client(zone=client.zone), security, sets.outbound, quiet, source
     )
-    profile = replace(profile, tls_config=(), client_tags=(), direct=(), proxyless=True)
+    profile = replace(profile, tls_config=(), client_tags=(), namespace_tags=(), direct=(), proxyless=True)
     proxying = facts.redirection or TransparentProxy(0, 0, False)
     reach = reach_of(ctx, facts, settings, proxying, restricted=settings.restricts(client))
     declared = (

@@ -50,7 +50,7 @@ def resources_in(dump: Json) -> dict[str, str]:
 
 
 def _without_tags_header(route_config: Json) -> Json:
-    """Leave out the documented exception: with any MeshFaultInjection, all proxies of the mesh send their tags."""
+    """Leave out the documented exception: with a service owner's MeshFaultInjection, all proxies send their tags."""
     headers = route_config.get("request_headers_to_add", ())
     others = [header for header in headers if header["header"]["key"] != "x-kuma-tags"]
     return route_config | {"request_headers_to_add": others}

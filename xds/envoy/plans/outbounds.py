@@ -34,7 +34,7 @@ from xds.model.inputs.facts import MeshFacts, Pairs, destination
 from xds.model.inputs.kubernetes import Reach, has_pods, is_headless_address
 from xds.model.inputs.names import NOTHING
 from xds.model.inputs.policy_config import KindConfigs
-from xds.model.inputs.policy_sets import PolicySet, faults_exist
+from xds.model.inputs.policy_sets import PolicySet, fault_namespaces, faults_exist
 from xds.model.telemetry import TelemetrySource
 
 
@@ -80,6 +80,7 @@ def profile_of(
         direct=services_open_to(ctx, facts.mesh, facts.services),
         tls_config=policies.tls[0] if facts.inbounds else (),
         client_tags=facts.tags if faults_exist(ctx, facts.mesh, zone) else (),
+        namespace_tags=facts.tags if fault_namespaces(ctx, facts.mesh) else (),
     )
 
 

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from mesh import naming
+from mesh.kinds.services.service_key import ServiceKey
 from mesh.policy.fallbacks import CIRCUIT_BREAKER, INACTIVE
 from mesh.policy.matching.destination import may_be_tag, resolve_backend
 from mesh.policy.metadata import Meta, with_section
@@ -87,6 +88,7 @@ class Profile(msgspec.Struct, frozen=True, cache_hash=True):
     of the own zone even without a policy. kafka: whether Envoy supports the protocol. is_3_0: the rules of Kuma 3.0
     apply. log_dirs: in which policies may write logs.
     direct: the external services that name it as a client that connects to them itself.
+    namespace_tags: the tags that it sends only to the namespaces that inject faults by tags.
     proxyless: whether it is a gRPC library, and not Envoy.
     """
 
@@ -114,6 +116,7 @@ class Profile(msgspec.Struct, frozen=True, cache_hash=True):
     direct: tuple[str, ...] = ()
     caps_rto: bool = False  # see Client
     proxyless: bool = False
+    namespace_tags: Pairs = ()
 
 
 def cluster_name(facts: Destination, port: DestinationPort, profile: Profile) -> str:
@@ -142,12 +145,23 @@ class Backends:
             proxy=(),
             source=None,
             client_tags=(),
+            namespace_tags=(),
             kafka=False,
             lean_stats=False,
         )
         self._legacy = legacy
         self._items: dict[str, tuple[Item, ...]] = {}
         self._configs: dict[str, Callable[[], KindConfigs]] = {}
+        self._namespaces: set[str] = set()
+        self._has_multi_zone_service = False
+
+    def tags_to_send(self, profile: Profile) -> Pairs:
+        """Return the tags that a client sends with its requests to these backends."""
+        if profile.client_tags or not profile.namespace_tags:
+            return profile.client_tags
+        injects_faults = self._namespaces & policy_sets.fault_namespaces(self._ctx, profile.mesh)
+        # A multi-zone service can have members in any namespace.
+        return profile.namespace_tags if injects_faults or self._has_multi_zone_service else ()
 
     def configs_of(self, cluster: str) -> KindConfigs:
         """Return the policy configs for the destination of a cluster; none if it has not been added."""
@@ -161,6 +175,8 @@ class Backends:
     def add_port(self, facts: Destination, port: DestinationPort) -> str:
         """Return the cluster of one port of a destination."""
         name = cluster_name(facts, port, self._profile)
+        self._namespaces.add(facts.namespace)
+        self._has_multi_zone_service |= facts.kind == "MeshMultiZoneService"
         if name not in self._items:
             self._items[name] = backend_items(self._ctx, self._profile, facts.kind, facts.name, port.number)
             self._configs[name] = partial(
@@ -171,6 +187,7 @@ class Backends:
     def add_service(self, tags: Pairs) -> str:
         """Return the cluster for inbounds with these tags."""
         named = dict(tags)
+        self._namespaces.add(ServiceKey.from_tag(self._profile.mesh, named.get(SERVICE_TAG, "")).namespace)
         name = tagged_cluster_name(named, dict(self._profile.gateway or ()))
         if name not in self._items:
             self._items[name] = service_backend_items(self._ctx, self._profile, name, tags)

@@ -214,7 +214,7 @@ def _unplaced(
         if profile.proxy and is_traced_by_egress(ctx, profile, facts)
         else profile.proxy,
         source=_source(profile, policies, matched_routes),
-        client_tags=profile.client_tags,
+        client_tags=backends.tags_to_send(profile),
         kafka=profile.kafka and port.protocol == "kafka",
         counting=profile.counting,
         lean_stats=profile.lean_stats,
@@ -256,7 +256,7 @@ def service_items(
         configs=hooks.outbound_configs(policies),
         proxy=profile.proxy,
         source=_source(profile, policies, matched_routes),
-        client_tags=profile.client_tags,
+        client_tags=backends.tags_to_send(profile),
         kafka=profile.kafka and protocol == "kafka",
         counting=profile.counting,
         lean_stats=profile.lean_stats,

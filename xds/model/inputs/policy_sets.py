@@ -18,11 +18,11 @@ from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.policy.binding import BINDABLE_KINDS, PERMISSION, TLS, in_force, requiring_mtls
 from mesh.policy.matching.proxy import Proxy, proxy_in
 from mesh.policy.matching.targetref import consider
-from mesh.policy.metadata import Meta
+from mesh.policy.metadata import Meta, Role
 from mesh.policy.precedence import sort_policies
 from mesh.policy.values import elements, target_of
 from mesh.registry import POLICY_KINDS
-from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ZONE
+from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ZONE, Resource
 from mesh.work import spend
 from xds.engine import Context, derivation
 from xds.model.inputs import policy_config
@@ -194,11 +194,31 @@ def service_configs(ctx: Context, policies: PolicySet, service: str) -> KindConf
 
 @derivation
 def faults_exist(ctx: Context, mesh: str, zone: str) -> bool:
-    """Whether a MeshFaultInjection (also a shadow policy) may select a server: then all clients send their tags."""
-    terms = [target_term(policy) for policy in ctx.list("MeshFaultInjection", mesh)]
+    """Return whether a MeshFaultInjection may select a server of any namespace, so that all calls carry tags.
+
+    Shadow policies count, too.
+    """
+    terms = [
+        target_term(policy) for policy in ctx.list("MeshFaultInjection", mesh) if not _is_of_namespace(policy)
+    ]
     if not terms:
         return False
     return any(term is None or _may_exist(ctx, mesh, *term) for term in terms) or bool(other_zones(ctx, zone))
+
+
+@derivation
+def fault_namespaces(ctx: Context, mesh: str) -> frozenset[str]:
+    """Return the namespaces whose own MeshFaultInjections may choose callers by tags."""
+    policies = ctx.list("MeshFaultInjection", mesh)
+    return frozenset(
+        policy.namespace for policy in policies if _is_of_namespace(policy) and policy.spec.from_
+    )
+
+
+def _is_of_namespace(policy: Resource) -> bool:
+    """Return whether a policy selects only proxies of its own namespace."""
+    role = Meta(*policy.key, policy.labels).role
+    return bool(policy.namespace) and role in (Role.CONSUMER, Role.WORKLOAD_OWNER)
 
 
 def _may_exist(ctx: Context, mesh: str, key: str, value: str) -> bool:

@@ -3,12 +3,25 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from chaos.stored_resources import unvalidated
+from mesh.resource import K8S_NAMESPACE, POLICY_ROLE
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, HTTP_OUT, Sidecar, rules
-from tests.support.xds.envoy.worlds import policy
+from tests.support.xds.envoy.worlds import (
+    TRANSPARENT,
+    dataplane,
+    mesh,
+    mesh_service,
+    node,
+    policy,
+    view_of,
+)
 from xds.envoy.policies.faultinjection import kilobits, tags_header
+from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.types import LISTENER
 
 FAULTS = {
     "http": [
@@ -91,3 +104,17 @@ def test_an_interim_answer_ends_no_request() -> None:
     found = Sidecar(rules("MeshFaultInjection", {"http": [fault]})).manager(HTTP_IN)["httpFilters"]
     (injected,) = [each["typedConfig"] for each in found if each["name"].startswith("kri_mfi")]
     assert "abort" not in injected and "delay" in injected
+
+
+def test_the_faults_of_a_namespace_change_only_the_calls_to_it() -> None:
+    documents: list[Any] = [
+        mesh(),
+        dataplane("client", networking=TRANSPARENT),
+        mesh_service("web", vip="241.0.0.1") | {"labels": {K8S_NAMESPACE: "guest"}},
+        mesh_service("pay", vip="241.0.0.2") | {"labels": {K8S_NAMESPACE: "shop"}},
+        unvalidated(by_tags() | {"labels": {K8S_NAMESPACE: "guest", POLICY_ROLE: "workload-owner"}}),
+    ]
+    stream = DerivedConfigSource(view_of(documents)).connect(node("client"), lambda deltas: None)
+    listeners = stream.snapshot()[LISTENER]
+    assert b"x-kuma-tags" in listeners["outbound:241.0.0.1:80"].body
+    assert b"x-kuma-tags" not in listeners["outbound:241.0.0.2:80"].body
