@@ -47,6 +47,10 @@ class Route:
     configs: KindConfigs = ()
 
 
+FAILING_ROUTE = Route(CATCH_ALL_NAME, text_of(CATCH_ALL[0]), splits=())
+"""Responds to all requests with status 500."""
+
+
 def default_route(own: Split) -> Route:
     """Return the route of all requests to one destination."""
     return Route(CATCH_ALL_NAME, text_of(CATCH_ALL[0]), (own,))

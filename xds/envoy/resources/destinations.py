@@ -304,7 +304,11 @@ def routes_to(
     http = policy_config.raw_config("MeshHTTPRoute", policies) if is_http(protocol) else None
     if http is not None:
         rules = _rules(ctx, profile, policies, http, own, backends)
-        return routes.routes_of(rules, own, is_3_0=profile.is_3_0), None
+        http_routes = routes.routes_of(rules, own, is_3_0=profile.is_3_0)
+        if not http_routes and not profile.bind and not profile.proxyless:
+            # Without a listener, redirected calls would take the passthrough, in plain text and without policies.
+            return (routes.FAILING_ROUTE,), None
+        return http_routes, None
     tcp = policy_config.raw_config("MeshTCPRoute", policies)
     refs = (tcp["conf"].get("default") or {}).get("backendRefs") if tcp is not None else None
     splits = _splits(backends, tcp["origin"], refs) if tcp is not None and refs else None

@@ -1,0 +1,35 @@
+"""A service's route cannot make its callers leave the mesh."""
+
+from __future__ import annotations
+
+from tests.support.xds.envoy.worlds import (
+    TRANSPARENT,
+    dataplane,
+    mesh,
+    mesh_service,
+    node,
+    policy,
+    rendered,
+    view_of,
+)
+from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.types import LISTENER
+
+
+def test_a_route_to_an_unknown_port_fails_instead_of_passing_through() -> None:
+    web = {"kind": "MeshService", "name": "web"}
+    rule = {
+        "matches": [{"path": {"type": "PathPrefix", "value": "/"}}],
+        "default": {"backendRefs": [web | {"sectionName": "absent", "port": 80}]},
+    }
+    documents = [
+        mesh(),
+        dataplane("client", networking=TRANSPARENT),
+        mesh_service("web", vip="241.0.0.1"),
+        policy("MeshHTTPRoute", "broken", to=[{"targetRef": web, "rules": [rule]}]),
+    ]
+    stream = DerivedConfigSource(view_of(documents)).connect(node("client"), lambda deltas: None)
+    listener = rendered(stream.snapshot())[LISTENER]["outbound:241.0.0.1:80"]
+    manager = listener["filterChains"][0]["filters"][0]["typedConfig"]
+    (route,) = manager["routeConfig"]["virtualHosts"][0]["routes"]
+    assert route["directResponse"]["status"] == 500
