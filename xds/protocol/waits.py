@@ -98,6 +98,10 @@ class Waits:
 
     def first_response(self, subscription: Subscription, blocked: Blocked, now: float) -> bool:
         """Whether the first response of a type has to wait because a part of it does: Envoy is ready when it has it."""
+        if subscription.type_url == SECRET and subscription.owed:
+            # A proxyless runner subscribes to all secrets, and takes a response without a certificate for "no mTLS".
+            issued = self._snapshot.get(SECRET, _NOTHING)
+            return any(name not in issued for name in self.pending_secrets)
         is_partial = subscription.owed and blocked.found
         if is_partial and not subscription.lacks_secret:
             return True

@@ -261,6 +261,18 @@ def test_a_new_proxy_waits_a_little_for_its_certificate_and_then_gets_the_rest()
     )
 
 
+def test_the_first_response_with_all_secrets_waits_for_the_certificate() -> None:
+    assert (
+        Playbook(delta())
+        >> Issuing("cert")
+        >> Put(SDS, "ca@1")
+        >> Subscribe(SDS, "*")
+        >> Wait(DAY)
+        >> Put(SDS, "cert@1")
+        << Response(SDS, "ca@1 cert@1")
+    )
+
+
 # --- refused, and tried again ------------------------------------------------------------------
 
 
