@@ -8,6 +8,7 @@ from datetime import datetime
 from cp.auth.tokens import of_dataplanes, of_proxies, read_revocations
 from cp.enrollment.join_tokens import NO_NAME
 from mesh.analysis.diagnostic import Diagnostic, diagnostic
+from mesh.kinds.proxies.pods import POD_UID
 from mesh.kinds.security.revoked_instances import revoked_instances
 from mesh.proxies.credential import credential_in
 from mesh.proxies.types import INSIGHT_OF_KIND
@@ -25,6 +26,11 @@ def is_current(refusal: Refusal, reader: Reader, now_s: float) -> bool:
     """Return whether a refusal is recent, and the proxy has not been admitted since."""
     if abs(now_s - refusal.at_s) > REFUSAL_VALID_S:
         return False
+    if refusal.is_pod:
+        # The problem ends with its pod, even if a StatefulSet gives the name to another.
+        proxy = reader.get(*refusal.proxy)
+        if proxy is None or proxy.labels.get(POD_UID) != refusal.token_id:
+            return False
     insight = _insight(refusal, reader)
     if insight is None or not insight.spec.subscriptions:
         return True
@@ -38,7 +44,7 @@ def is_current(refusal: Refusal, reader: Reader, now_s: float) -> bool:
 def is_name_proven(refusal: Refusal, reader: Reader) -> bool:
     """Return whether the token belongs to the named proxy. Any holder of a token can claim another's name."""
     is_named = bool(refusal.proxy.mesh and refusal.token_name) and refusal.token_name == refusal.proxy.name
-    return is_named or credential_in(_insight(refusal, reader)).id == refusal.token_id
+    return refusal.is_pod or is_named or credential_in(_insight(refusal, reader)).id == refusal.token_id
 
 
 def _insight(refusal: Refusal, reader: Reader) -> Resource | None:
@@ -88,7 +94,8 @@ def describe_join_token(token_id: str, uses: JoinTokenUses) -> str:
 
 def _of_refusal(reader: Reader, refusal: Refusal, zone: str) -> Diagnostic:
     _, mesh, name = refusal.proxy
-    detail = f"{refusal.reason} (token {refusal.token_id}, from {refusal.address or 'this machine'})"
+    credential = "pod" if refusal.is_pod else "token"
+    detail = f"{refusal.reason} ({credential} {refusal.token_id}, from {refusal.address or 'this machine'})"
     is_revoked = read_revocations(reader, of_proxies(mesh)).covers(refusal.claims) or any(
         (entry.instance.zone, entry.instance.name) == (zone, name)
         for entry in revoked_instances(reader, mesh).values()

@@ -18,6 +18,7 @@ class Refusal(msgspec.Struct, frozen=True):
         token_name: The Dataplane or zone for which the token was issued, if any.
         is_join: It is a join token.
         address: The IP address of the client.
+        is_pod: It is a pod token. `token_id` is then the pod's UID, because the kubelet replaces its tokens.
     """
 
     proxy: ResourceKey
@@ -29,6 +30,7 @@ class Refusal(msgspec.Struct, frozen=True):
     address: str
     reason: str
     at_s: float
+    is_pod: bool = False
 
     @property
     def claims(self) -> dict[str, object]:

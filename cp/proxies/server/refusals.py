@@ -14,14 +14,16 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple
 
+from cp.auth.pod_tokens import PodToken, PodTokens, is_proxy_of, pod_token
 from cp.auth.token_keys import stream_verifier
-from cp.auth.tokens import ZONE, of_dataplanes, token_in, unverified_claims
+from cp.auth.tokens import ZONE, InvalidToken, of_dataplanes, token_in, unverified_claims
 from cp.enrollment.problems import is_current
 from cp.proxies.lifecycle.node_identity import key_of
 from cp.runtime.reconciliation.controller import Context, Controller, Placement
 from cp.runtime.reconciliation.reconciler import Result, Writes
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
+from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.records import REFUSAL
 from mesh.records.refusals import Refusal
 from mesh.resource import ResourceKey
@@ -51,14 +53,15 @@ class Refusals:
         on_noted: Is called with the suffix of each new one.
     """
 
-    def __init__(self, live: LiveView, config: Config) -> None:
+    def __init__(self, live: LiveView, config: Config, pods: PodTokens | None = None) -> None:
         self.pending: dict[str, Refusal] = {}
         self.on_noted: Callable[[str], object] = lambda suffix: None
         self._live = live
+        self._pods = pods
         authn = config.dp_server.authn
         self._of_dataplanes = stream_verifier(authn.dp_proxy.dp_token, "dpServer.authn.dpProxy.dpToken")
         self._of_zones = stream_verifier(authn.zone_proxy.zone_token, "dpServer.authn.zoneProxy.zoneToken")
-        # By mesh, so that the tokens of one cannot hide the refusals of another.
+        # By mesh or namespace, so that the tokens of one cannot hide the refusals of another.
         self._budgets: dict[str, TokenBucket] = {}
 
     @contextlib.contextmanager
@@ -74,11 +77,32 @@ class Refusals:
 
     def note(self, token: str, proxy: ResourceKey, address: str, reason: str) -> None:
         """Note a refusal, unless the token is forged or a limit is reached. The proxy is what the client claims."""
+        reason = _printable(reason.removeprefix("authentication failed: "))
+        if (pod := pod_token(token)) is not None:
+            refusal = self._pod_refusal(token, pod, address, reason)
+        else:
+            refusal = self._token_refusal(token, proxy, address, reason)
+        if refusal is None:
+            return
+        suffix = _owner_prefix(refusal) + _digest(refusal.token_id)
+        if suffix in self.pending or len(self.pending) >= RECORDS_PER_MESH_MAX:
+            return
+        budget = self._budgets.setdefault(
+            _owner_prefix(refusal), TokenBucket(WRITES_PER_S, 10 * WRITES_PER_S)
+        )
+        if _is_news(refusal, suffix, self._live.view) and budget.take(time.monotonic()):
+            log.warning(
+                "refused %r at %s: %s", refusal.proxy.name or "a new machine", address, refusal.reason
+            )
+            self.pending[suffix] = refusal
+            self.on_noted(suffix)
+
+    def _token_refusal(self, token: str, proxy: ResourceKey, address: str, reason: str) -> Refusal | None:
         claims = self._signed_claims(token)
         if not claims.get("jti"):
-            return
+            return None
         now_s = self._live.clock.now()
-        refusal = Refusal(
+        return Refusal(
             # The token decides in which mesh the problem appears.
             proxy=ResourceKey(proxy.kind, str(claims.get("Mesh") or ""), _printable(proxy.name)[:253]),
             token_id=str(claims["jti"])[:64],
@@ -87,19 +111,35 @@ class Refusals:
             is_join="Join" in claims,
             has_expired=isinstance(claims.get("exp"), int | float) and claims["exp"] < now_s,
             address=address,
-            reason=_printable(reason.removeprefix("authentication failed: ")),
+            reason=reason,
             at_s=now_s,
         )
-        suffix = _mesh_prefix(refusal.proxy.mesh) + _digest(refusal.token_id)
-        if suffix in self.pending or len(self.pending) >= RECORDS_PER_MESH_MAX:
-            return
-        budget = self._budgets.setdefault(refusal.proxy.mesh, TokenBucket(WRITES_PER_S, 10 * WRITES_PER_S))
-        if _is_news(refusal, suffix, self._live.view) and budget.take(time.monotonic()):
-            log.warning(
-                "refused %r at %s: %s", refusal.proxy.name or "a new machine", address, refusal.reason
-            )
-            self.pending[suffix] = refusal
-            self.on_noted(suffix)
+
+    def _pod_refusal(self, token: str, pod: PodToken, address: str, reason: str) -> Refusal | None:
+        # A pod without a stored proxy is gone or not known yet, or the Kubernetes source reports why it has none.
+        proxy = _proxy_of(pod, self._live.view) if self._is_genuine(token, pod) else None
+        if proxy is None:
+            return None
+        return Refusal(
+            proxy=proxy,
+            token_id=pod.uid,
+            token_name=proxy.name,
+            issued_s=None,
+            is_join=False,
+            has_expired=False,  # so that it is not offered for readmission
+            address=address,
+            reason=reason,
+            at_s=self._live.clock.now(),
+            is_pod=True,
+        )
+
+    def _is_genuine(self, token: str, pod: PodToken) -> bool:
+        if self._pods is None:
+            return False
+        try:
+            return self._pods.is_accepted(pod) or self._pods.is_signed(token, pod)
+        except InvalidToken:
+            return False
 
     def _signed_claims(self, token: str) -> Mapping[str, Any]:
         if not 0 < len(token) <= TOKEN_CHARS_MAX:
@@ -130,6 +170,15 @@ class RecordingAuthenticator(NamedTuple):
             await self.authenticator.admit(node, headers)
 
 
+def _proxy_of(pod: PodToken, view: View) -> ResourceKey | None:
+    """Return the stored proxy of a token's pod. The client may be refused for claiming another name or mesh."""
+    meshes = ("", *(mesh.name for mesh in view.list("Mesh")))
+    keys = (
+        ResourceKey(kind, mesh, f"{pod.pod}.{pod.namespace}") for kind in INSIGHT_OF_KIND for mesh in meshes
+    )
+    return next((key for key in keys if is_proxy_of(pod, view.get(*key))), None)
+
+
 def _is_news(refusal: Refusal, suffix: str, view: View) -> bool:
     known = REFUSAL.get(view, suffix)
     if known is None:
@@ -141,12 +190,15 @@ def _is_news(refusal: Refusal, suffix: str, view: View) -> bool:
 def _has_room(refusal: Refusal, suffix: str, view: View) -> bool:
     if REFUSAL.stored(view, suffix) is not None:
         return True
-    prefix = _mesh_prefix(refusal.proxy.mesh)
+    prefix = _owner_prefix(refusal)
     return sum(other.startswith(prefix) for other in REFUSAL.suffixes(view)) < RECORDS_PER_MESH_MAX
 
 
-def _mesh_prefix(mesh: str) -> str:
-    return f"{_digest(mesh)}."
+def _owner_prefix(refusal: Refusal) -> str:
+    """Return the prefix of the records that share a limit: those of a mesh's machines, or of a namespace."""
+    namespace = refusal.proxy.name.rpartition(".")[2]
+    owner = f"namespace/{namespace}" if refusal.is_pod else refusal.proxy.mesh
+    return f"{_digest(owner)}."
 
 
 def _digest(text: str) -> str:

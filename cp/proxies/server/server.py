@@ -78,7 +78,7 @@ class Proxies:
         self._config, self._store, self._live, self._connections = config, store, live, connections
         self._renewal = TokenRenewal(store, live, config, live.clock.now)
         self._admission = TokenAdmission(live, config, renews=self._renewal.renews, pods=pods)
-        self.refusals = Refusals(live, config)
+        self.refusals = Refusals(live, config, pods)
         self._tokens = ProxyTokens(TokenWatch(live, live.clock.now), self._admission.check)
         self._registrar = Registrar(
             config,

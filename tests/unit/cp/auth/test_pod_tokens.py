@@ -17,11 +17,13 @@ from chaos.memory.store import MemoryStore
 from cp.auth.pod_tokens import PAUSE_S, PROXY_WAIT_S, UNSIGNED_REVIEWS_PER_S, PodTokens
 from cp.auth.token_watch import TokenWatch
 from cp.auth.tokens import key_document
+from cp.enrollment.problems import admission_problems, current_refusals
+from cp.proxies.server.refusals import RecordingAuthenticator, Refusals
 from cp.proxies.server.stream_authorization import BootstrapAdmission, TokenAdmission
 from cp.proxies.server.token_watch import ProxyTokens
 from cp.runtime.view.live import LiveView
 from mesh.documents.codec import decode
-from mesh.records import KUBERNETES_COPIED, SERVICE_ACCOUNT_KEYS
+from mesh.records import KUBERNETES_COPIED, REFUSAL, SERVICE_ACCOUNT_KEYS
 from mesh.records.values import ServiceAccountKeys
 from mesh.resource import Resource, ResourceKey
 from tests.support.cp.proxies.server.stream_authorization import KEYS, NOW, PEM, token
@@ -56,6 +58,7 @@ class World:
         self.put(SERVICE_ACCOUNT_KEYS.resource(ServiceAccountKeys({"1": JWK}, ("https://kubernetes",))))
         pods = PodTokens(self.live, self._review)
         self.admission = TokenAdmission(self.live, settings(), lambda: float(NOW), pods=pods)
+        self.refusals = Refusals(self.live, settings(), pods)
 
     async def _review(self, text: str, audiences: tuple[str, ...]) -> Mapping[str, Any]:
         self.reviews += 1
@@ -235,5 +238,24 @@ def test_a_pod_waits_until_a_new_log_has_all_pods() -> None:
         assert not early.done()
         world.put(KUBERNETES_COPIED.resource("all"))
         assert await early == admitted
+
+    run(scenario())
+
+
+def test_a_refused_pod_is_a_problem_until_it_is_deleted() -> None:
+    async def scenario() -> None:
+        world = World()
+        recording = RecordingAuthenticator(world.admission, world.refusals)
+        # The first token is forged. The second is genuine, but its holder claims to be another pod.
+        for headers in (of_pod("db-1", key=OTHER_KEY), of_pod()):
+            with pytest.raises(StreamRefused):
+                await recording.admit(NodeInfo("default.db-1.shop"), headers)
+        ((suffix, refusal),) = world.refusals.pending.items()
+        world.put(REFUSAL.resource(refusal, suffix))
+        (problem,) = admission_problems(world.live.view, "default", refusal.at_s)
+        assert (problem.code, problem.name) == ("proxy-refused", "web-1.shop")
+        assert "not of db-1.shop" in problem.detail
+        world.put(None)
+        assert not list(current_refusals(world.live.view, refusal.at_s))
 
     run(scenario())
