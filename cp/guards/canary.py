@@ -19,6 +19,7 @@ from cp.guards.versions import LABEL, Ref, Versions, own_labels
 from mesh.admission.labels import ControlPlane, check_delete
 from mesh.documents.codec import to_document
 from mesh.documents.ownership import is_from_kubernetes
+from mesh.kinds.proxies.pods import parse_service_tag
 from mesh.records.guards import Content
 from mesh.registry import policies_with
 from mesh.resource import EFFECT, POLICY_ROLE, Resource, ResourceKey
@@ -70,7 +71,10 @@ def _of_namespace(route: Resource, view: View) -> Json:
     document = to_document(route)
     for target, rule in _rules(document):
         for ref in (target, *_refs(rule)):
-            if view.get("MeshService", route.mesh, f"{ref.get('name')}.{route.namespace}") is not None:
+            name = ref.get("name") or ""
+            # A producer never means a machine's service of that name, even while its own Service is absent.
+            is_confined = route.labels.get(POLICY_ROLE) == "producer" and not parse_service_tag(name)
+            if is_confined or view.get("MeshService", route.mesh, f"{name}.{route.namespace}") is not None:
                 ref.setdefault("namespace", route.namespace)
     return document
 

@@ -1,4 +1,4 @@
-"""Outbounds and routes that lead nowhere. They have no listener, so no Envoy counts a failure. Pure."""
+"""Outbounds and routes that lead nowhere. Most have no listener, so no Envoy counts a failure. Pure."""
 
 from __future__ import annotations
 
@@ -26,15 +26,17 @@ from cp.observability.traffic.names import Names
 from mesh.analysis.diagnostic import diagnostic
 from mesh.analysis.services import service_name as name_of_resource
 from mesh.kinds.proxies.dataplane_networking import Outbound
-from mesh.kinds.proxies.pods import name_in_zone
+from mesh.kinds.proxies.pods import name_in_zone, parse_service_tag
+from mesh.kinds.services.service_key import ServiceKey
 from mesh.policy.matching.destination import may_be_tag, resolve_backend
 from mesh.policy.matching.proxy import has_tags, item_of, proxy_in
+from mesh.policy.metadata import Role
 from mesh.policy.values import target_of
 from mesh.proxies.external_access import stand_in
 from mesh.proxies.layout import destinations_of, ports_of
 from mesh.reader import Reader
 from mesh.registry import ROUTE_KINDS
-from mesh.resource import DISPLAY_NAME, MESH, Resource
+from mesh.resource import DISPLAY_NAME, MESH, Resource, namespace_in
 from xds.envoy.resources.backends import service_protocol
 from xds.model.inputs.facts import destination, is_http
 from xds.model.routes import CATCH_ALL
@@ -56,7 +58,7 @@ def dead_ends(evidence: Evidence) -> Iterator[ProbableCause]:
     declared: dict[Edge, None] = {}
     for (source, _), (dataplane, outbound) in _declared(evidence).items():
         target, fault = _resolve(evidence, dataplane, outbound)
-        last_seen = called.get((target.mesh, target.name), 0.0)
+        last_seen = called.get((target.mesh, service_name(target)), 0.0)
         # The outbound of a tag has a listener in any case, so it is known whether it is used.
         is_unused = target.kind == TAGGED and evidence.traffic.now > last_seen + WANTED_S
         if not fault:
@@ -226,9 +228,7 @@ def _is_still_wanted(evidence: Evidence, source: Source, target: Target, last_se
         if each.change.type in ROUTE_KINDS and each.change.action != "created"
     )
     return not any(
-        target.name in (_name_in(ref) for rule in _rules(each.versions[0]) for ref in backends_of(rule))
-        for each in routes
-        if each.change.mesh == target.mesh
+        _has_backend(noted.versions[0], target) for noted in routes if noted.change.mesh == target.mesh
     )
 
 
@@ -268,7 +268,7 @@ def _resolve(evidence: Evidence, dataplane: Resource, outbound: Outbound) -> tup
         evidence, mesh, {"kind": ref.kind, "name": ref.name, "labels": ref.labels, "port": ref.port}, services
     )
     if not services:
-        return Target(ref.kind, mesh, name, zone=zone), fault
+        return Target(ref.kind, mesh, name, namespace_in(ref.labels or {}), zone=zone), fault
     first = services[0]
     return Target(ref.kind, mesh, first.display_name, first.namespace, ref.port or 0, first.zone), fault
 
@@ -328,11 +328,35 @@ def broken_route(
 def routed_to(reader: Reader, mesh: str, service: str) -> set[str]:
     """Return the names of the backends to which routes send the calls of a service. mesh: "" for all."""
     routes = (each for kind in ROUTE_KINDS for each in reader.list(kind) if mesh in ("", each.mesh))
-    entries = (entry for route in routes for entry in item_of(route).spec.get("to") or ())
-    rules = (
-        rule for each in entries if _name_in(each["targetRef"]) == service for rule in each.get("rules") or ()
-    )
-    return {_name_in(ref) for rule in rules for ref in backends_of(rule)}
+    backends: set[str] = set()
+    for route in routes:
+        for entry in item_of(route).spec.get("to") or ():
+            if _qualified_name_in(route, entry["targetRef"]) == service:
+                refs = (ref for rule in entry.get("rules") or () for ref in backends_of(rule))
+                backends.update(_qualified_name_in(route, ref) for ref in refs)
+    return backends
+
+
+def _qualified_name_in(route: Resource, ref: Json) -> str:
+    if parse_service_tag(_name_in(ref)):
+        return _name_in(ref)  # the topology names such a service by its whole tag
+    # A route of the system namespace names the services of machines without a namespace.
+    namespace = "" if item_of(route).meta.role is Role.SYSTEM else route.namespace
+    return ServiceKey.from_reference(route.mesh, ref, namespace).qualified_name
+
+
+def _has_backend(route: Resource, target: Target) -> bool:
+    """Return whether a route has a destination as a backend, and not only a namesake in another namespace."""
+    for rule in _rules(route):
+        for ref in backends_of(rule):
+            # Labels without a namespace select in all namespaces.
+            default_namespace = target.namespace if ref.get("labels") else route.namespace
+            namespace = ServiceKey.from_reference(route.mesh, ref, default_namespace).namespace
+            # Only the MeshServices of pods belong to tenants; a tag contains its namespace.
+            is_namesake = target.kind == "MeshService" and target.namespace not in ("", namespace)
+            if _name_in(ref) == service_name(target) or (_name_in(ref) == target.name and not is_namesake):
+                return True
+    return False
 
 
 def _name_in(ref: Json) -> str:

@@ -15,8 +15,10 @@ from cp.observability.traffic.edges import Edge, Source, Target, Values, edge_do
 from cp.observability.traffic.reachability import Reachability
 from cp.observability.traffic.summary import Summary
 from mesh.analysis.status.population import shape_of
+from mesh.documents.json_form import plain
 from mesh.indexes import target_term
 from mesh.kinds.proxies.pods import workload_of_service
+from mesh.kinds.services.service_key import ServiceKey
 from mesh.proxies.identity import caller_name
 from mesh.proxies.selection import dataplanes_of
 from mesh.registry import POLICY_KINDS
@@ -73,7 +75,7 @@ def proxies_to_examine(
     changed = [each for key, new in changes[:count_max] for each in (view.get(*key), new) if each is not None]
     named = {(each.mesh, name) for each in changed for name in _names_in(view, each)}
     ends = [
-        ([(source.mesh, source.name), (source.mesh, target.name)], values.rate)
+        ([(source.mesh, source.name), (source.mesh, target.service.qualified_name)], values.rate)
         for (source, target), values in summary.calls()
     ]
     ends.sort(key=lambda call: (-len(named.intersection(call[0])), -call[1]))
@@ -94,6 +96,11 @@ def proxies_to_examine(
 def _names_in(view: View, resource: Resource) -> Iterator[str]:
     """The names of the services that a resource may be about: all words of its spec, and those that it selects."""
     yield resource.display_name
+    yield ServiceKey.from_resource(resource).qualified_name
+    for entry in getattr(resource.spec, "to", None) or ():
+        yield ServiceKey.from_reference(
+            resource.mesh, plain(entry.target_ref), resource.namespace
+        ).qualified_name
     yield from re.findall(r"[\w.-]+", msgspec.json.encode(resource.spec).decode())[:_WORDS_MAX]
     if resource.kind in POLICY_KINDS and (term := target_term(resource)):
         keys = view.lookup("by_label", "Dataplane", resource.mesh, *term)

@@ -28,6 +28,7 @@ from cp.zones.queries.traffic_reports import Members, decode_report, encode_repo
 from kds.kuma.proxy_requests import CannotInspect
 from kds.link_status import permissions_of
 from mesh.kinds.proxies.zoneproxy import ZONE_INGRESS
+from mesh.kinds.services.service_key import ServiceKey
 from mesh.proxies.identity import zone_of_proxy
 from mesh.view import View
 
@@ -207,11 +208,7 @@ def _other_zones(view: View, own_zone: str) -> set[str]:
 
 def _zone_of(view: View, mesh: str, name: str, trust_domain: str, zones: Collection[str]) -> str:
     """The only one of the zones that a trust domain names, that has a service of this name, or that there is."""
-    offering = {
-        each.zone
-        for key in view.lookup("by_display_name", "MeshService", mesh, name)
-        if (each := view.get(*key))
-    }
+    offering = {service.zone for service in ServiceKey.from_tag(mesh, name).mesh_services(view)}
     offering |= {
         each.zone for key in view.lookup("dataplane_by_service", mesh, name) if (each := view.get(*key))
     }

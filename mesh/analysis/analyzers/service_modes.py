@@ -12,6 +12,7 @@ from mesh.errors import FieldError
 from mesh.kinds.mesh import MESH, Mesh
 from mesh.kinds.policy_structs import BackendRef
 from mesh.kinds.proxies.dataplane import Dataplane
+from mesh.kinds.services.service_key import ServiceKey
 from mesh.proxies.external_access import stand_in
 from mesh.proxies.selection import is_redirected
 from mesh.reader import Reader
@@ -101,7 +102,9 @@ def _tags_of_dataplane(reader: Reader, dataplane: Resource[Dataplane]) -> Proble
         )
     for number, outbound in enumerate(networking.outbound):
         is_of_mesh = (outbound.tags or {}).get(MESH_TAG, dataplane.mesh) == dataplane.mesh
-        if is_of_mesh and _is_only_remote(reader, dataplane.mesh, outbound.service, dataplane.zone):
+        if is_of_mesh and _is_only_remote(
+            reader, ServiceKey.from_tag(dataplane.mesh, outbound.service), dataplane.zone
+        ):
             yield (
                 "tags-between-zones",
                 f"has no endpoints for networking.outbound[{number}]: {outbound.service} runs in another zone, which "
@@ -113,7 +116,8 @@ def _tags_of_policy(reader: Reader, policy: Resource) -> Problems:
     for number, entry in enumerate(getattr(policy.spec, "to", None) or ()):
         target = entry.target_ref
         is_named = target.kind == "MeshService" and not target.labels and policy.origin == "global"
-        if is_named and _is_only_remote(reader, policy.mesh, target.name, policy.zone):
+        service = ServiceKey(policy.mesh, "", target.namespace or "", target.name or "")
+        if is_named and _is_only_remote(reader, service, policy.zone):
             yield (
                 "name-of-zone-service",
                 f"does not select the MeshService {target.name} with spec.to[{number}].targetRef.name: on Global, a "
@@ -121,7 +125,10 @@ def _tags_of_policy(reader: Reader, policy: Resource) -> Problems:
             )
     for path, ref in _backend_refs(policy):
         is_subset = ref.kind == "MeshServiceSubset"
-        if is_subset and len(zones := _zones_of(reader, policy.mesh, ref.name)) > 1:
+        if (
+            is_subset
+            and len(zones := _zones_of(reader, ServiceKey.from_tag(policy.mesh, ref.name or ""))) > 1
+        ):
             yield (
                 "tags-between-zones",
                 f"only reaches the caller's own zone with the MeshServiceSubset in {path}, although {ref.name} runs "
@@ -136,12 +143,11 @@ def _backend_refs(resource: Resource) -> Iterator[tuple[str, BackendRef]]:
             yield from ((f"spec.to[{number}]", ref) for ref in rule.default.backend_refs or ())
 
 
-def _is_only_remote(reader: Reader, mesh: str, service: str | None, zone: str) -> bool:
-    """Whether there are MeshServices of this name, but none in `zone` ("" for Global)."""
-    zones = _zones_of(reader, mesh, service)
+def _is_only_remote(reader: Reader, service: ServiceKey, zone: str) -> bool:
+    """Whether a service has MeshServices, but none in `zone` ("" for Global)."""
+    zones = _zones_of(reader, service)
     return bool(zones) and zones.isdisjoint({"", zone})
 
 
-def _zones_of(reader: Reader, mesh: str, service: str | None) -> set[str]:
-    keys = reader.lookup("by_display_name", "MeshService", mesh, service) if service else ()
-    return {found.zone for key in keys if (found := reader.get(*key)) is not None}
+def _zones_of(reader: Reader, service: ServiceKey) -> set[str]:
+    return {mesh_service.zone for mesh_service in service.mesh_services(reader)}

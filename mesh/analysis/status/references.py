@@ -9,7 +9,6 @@ from typing import Any, Literal, NamedTuple
 from mesh.analysis.status.population import backend_refs, backends_of
 from mesh.errors import closest
 from mesh.kinds.mesh import MESH
-from mesh.kinds.proxies.pods import parse_service_tag
 from mesh.kinds.security.rollout import rollout_of
 from mesh.kinds.services.service_key import ServiceKey
 from mesh.naming import EGRESS_SERVICE, domain_prefix, service_id
@@ -125,6 +124,8 @@ class References:
         reader, mesh = self._reader, MESH.get(self._reader, "", self._mesh)
         if ref["kind"] != "MeshService" or mesh is None or mesh.spec.mesh_services_mode == "Disabled":
             return False
+        if ServiceKey.from_reference(self._mesh, ref, "").namespace:
+            return False  # only the services of machines are generated from Dataplanes
         is_served = bool(reader.lookup("dataplane_by_service", self._mesh, name))
         return is_served and not ServiceKey(self._mesh, "", "", name).mesh_services(reader)
 
@@ -181,11 +182,15 @@ class References:
 
     def _may_be_remote(self, tags: Mapping[str, str]) -> bool:
         """Whether a client may be in another zone, of whose MeshServices only the names are known here."""
-        remote = {each.display_name for each in self._remote_services}
-        remote |= {each.value for service in self._remote_services for each in service.spec.identities or ()}
-        if (service := tags.get(SERVICE_TAG)) is None:
-            return bool(remote)
-        return service in remote or (parse_service_tag(service) or ("",))[0] in remote
+        tag = tags.get(SERVICE_TAG)
+        if tag is None:
+            return bool(self._remote_services)
+        client = ServiceKey.from_tag(self._mesh, tag)
+        return any(
+            client.includes(ServiceKey.from_resource(service))
+            or any(identity.value == tag for identity in service.spec.identities or ())
+            for service in self._remote_services
+        )
 
     def _tagged(self, tags: Mapping[str, str], path: str) -> Iterator[Missing]:
         if self._has_tags(tags):

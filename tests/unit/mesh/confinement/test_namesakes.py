@@ -9,14 +9,17 @@ import pytest
 
 from chaos.stored_resources import unvalidated
 from cp.api.resources.crud import find_by_kri
+from cp.diagnosis.calls import destinations
 from cp.guards.scope import scope_of
 from cp.observability.traffic.names import Names
+from cp.zones.queries.traffic import _zone_of
+from mesh.analysis.analyzers import service_modes
 from mesh.naming import kri_of
 from mesh.policy.matching.targetref import find_route
 from mesh.policy.metadata import Meta
 from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, POLICY_ROLE, ZONE, Resource
 from mesh.view import View
-from tests.support.xds.envoy.worlds import mesh, mesh_service, policy
+from tests.support.xds.envoy.worlds import dataplane, mesh, mesh_service, policy
 from xds.model.identity.permissions import _of_service
 from xds.model.identity.server_identities import service_ids
 
@@ -75,3 +78,21 @@ def test_a_route_of_a_namespace_does_not_attract_the_policies_of_others() -> Non
     assert find_route(view, of_platform, "split") is None
     assert find_route(view, of_platform, "split.guest") is not None
     assert find_route(view, replace(of_platform, labels=labels), "split") is not None
+
+
+@pytest.mark.parametrize(("tag", "is_remote"), [("pay", False), ("pay_guest_svc_80", True)])
+def test_a_namesake_does_not_place_a_service_in_its_zone(tag: str, is_remote: bool) -> None:
+    view = View.of([unvalidated(mesh(meshServices={"mode": "Exclusive"})), pay("guest")])
+    outbound = {"port": 9000, "tags": {"kuma.io/service": tag}}
+    caller = unvalidated(dataplane("web", networking={"outbound": [outbound]}))
+    assert bool(list(service_modes.problems_of(view, caller))) == is_remote
+    assert (_zone_of(view, "default", tag, "default", {"north", "west"}) == "west") == is_remote
+
+
+def test_diagnosis_follows_only_the_routes_of_the_service() -> None:
+    rule = {"default": {"backendRefs": [{"kind": "MeshService", "name": "till", "port": 80}]}}
+    to = [{"targetRef": {"kind": "MeshService", "name": "pay"}, "rules": [rule]}]
+    labels = {K8S_NAMESPACE: "guest", POLICY_ROLE: "producer"}
+    view = View.of([replace(unvalidated(policy("MeshTCPRoute", "split.guest", to=to)), labels=labels)])
+    assert destinations.routed_to(view, "default", "pay") == set()
+    assert destinations.routed_to(view, "default", "pay.guest") == {"till.guest"}
