@@ -17,6 +17,7 @@ from bench.harness import cpu_s
 from chaos.commands import cli_module
 from chaos.minimal_settings import LOOPBACK
 from dp.ports import free_ports
+from raftmesh.demo.launcher import replica_command
 
 READY_S = 300.0
 POLL_S = 0.005
@@ -101,7 +102,10 @@ class Checkout:
         began = time.perf_counter()
         with (self.home / "log").open("ab") as log:
             process = subprocess.Popen(
-                [*self.program, "cp", "run"], env=self.environment() | settings, cwd=self.home, stderr=log
+                replica_command(program=self.program),
+                env=self.environment() | settings,
+                cwd=self.home,
+                stderr=log,
             )
         try:
             wait_for(port, "/ready", process)

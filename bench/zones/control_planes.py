@@ -23,6 +23,7 @@ from bench.harness import cpu_s
 from chaos.commands import cli_module
 from chaos.minimal_settings import TAGGED_SERVICES
 from dp.ports import free_ports
+from raftmesh.demo.launcher import replica_command
 from tests.support.zones.postgres import Postgres, binary
 
 START_S = 120.0  # twelve may start at once
@@ -172,7 +173,7 @@ def _running(home: Path, name: str, program: str, settings: Mapping[str, str]) -
     environment = {"HOME": str(home), "PATH": os.environ["PATH"], **_COMMON, **own, **settings}
     environment |= {f"KUMA_{part}_PORT": str(port) for part, port in ports.items()}
     module = cli_module(Path(environment["PYTHONPATH"]))
-    command = [program, "run"] if program else [sys.executable, "-m", module, "cp", "run"]
+    command = [program, "run"] if program else replica_command(program=[sys.executable, "-m", module])
     log = home / "log"
     with open(log, "wb") as opened:
         process = subprocess.Popen(command, env=environment, stdout=opened, stderr=opened, cwd=home)

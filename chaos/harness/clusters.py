@@ -11,8 +11,6 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-import yaml
-
 from chaos.commands import run
 from chaos.harness.machines import THIS_BUILD, Machine
 from chaos.processes.namespaces import RAFT_PORT
@@ -21,6 +19,7 @@ from cp.auth.tokens import new_key, public_pem, sign, user_claims
 from cp.net.api_client import FAILURES, ApiClient
 from raftmesh.api.headers import REQUEST_ID_HEADER
 from raftmesh.api.transport.responses import ApiResponse
+from raftmesh.demo.launcher import replica_process
 from raftstore.net.certificates import create_ca, issue
 
 API_PORT, PROXY_PORT, KDS_PORT, DIAGNOSTICS_PORT = 5681, 5678, 5685, 5680
@@ -46,8 +45,10 @@ class Replica(Machine):
     async def start(self, *, wait: bool = True) -> None:
         """Start it; with `wait`, until it is ready. Raises RigFailed."""
         path = self.directory / "config.yaml"
-        path.write_text(yaml.safe_dump(self.settings))
-        await self.launch("cp", "run", "--config", str(path))
+        self.process = replica_process(
+            self.name, self.settings, path, log_path=self.process.log_path, program=self.command()
+        )
+        await self._start_process()
         if wait:
             await self.ready()
 

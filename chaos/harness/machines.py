@@ -7,7 +7,6 @@ import contextlib
 import os
 import signal
 import socket
-import sys
 from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 
@@ -15,10 +14,9 @@ from chaos.commands import COMMAND_S, run
 from chaos.fault_proxy import FaultProxy
 from chaos.processes.namespaces import DEVICE, Network
 from chaos.trials import until
+from raftmesh.demo.launcher import THIS_BUILD as THIS_BUILD
 from raftmesh.demo.processes import Process
 
-# Before the arguments of `raftmesh`.
-THIS_BUILD = (sys.executable, "-P", "-m", "raftmesh.cli")
 CONNECT_S = 1.0
 PROXY_UID = 5678
 
@@ -103,10 +101,13 @@ class Machine:
 
     async def launch(self, *arguments: str) -> None:
         """Start `raftmesh ARGUMENTS`, without waiting for it."""
+        self.process.command = self.command(*arguments)
+        await self._start_process()
+
+    async def _start_process(self) -> None:
         if self._is_unplugged:
             await self.network.unplug(self.number, undo=True)
             self._is_unplugged = False
-        self.process.command = self.command(*arguments)
         await self.process.start()
 
     def pids(self, text: str = "") -> list[int]:

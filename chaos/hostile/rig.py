@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import Any
 
 import grpc.aio
-import yaml
 
 from chaos.commands import run
 from chaos.trials import RigFailed, merged, path_of, until
@@ -23,6 +22,7 @@ from cp.auth.tokens import new_key, public_pem, sign, user_claims
 from cp.net.api_client import FAILURES, ApiClient
 from dp.ports import free_ports
 from raftmesh.api.transport.responses import ApiResponse
+from raftmesh.demo.launcher import THIS_BUILD, replica_process
 from raftmesh.demo.processes import Process, python
 from raftstore.net.certificates import create_ca, issue
 
@@ -122,12 +122,11 @@ class Rig:
         issue(certificates, name, [HOST, SIDE_DOOR, "127.0.0.1"])
         ports = dict(zip(PORTS, free_ports(len(PORTS)), strict=True))
         path = self.directory / f"{name}.yaml"
-        path.write_text(yaml.safe_dump(merged(self._settings(name, ports), settings or {})))
+        settings = merged(self._settings(name, ports), settings or {})
         program = (
-            ("chaos.hostile.broken_builds", self.build) if self.build and is_broken else ("raftmesh.cli",)
+            python("chaos.hostile.broken_builds", self.build) if self.build and is_broken else THIS_BUILD
         )
-        command = python(*program, "cp", "run", "--config", str(path))
-        process = Process(name, [*WITH_PARENT, *command], self.directory / f"{name}.log")
+        process = replica_process(name, settings, path, program=[*WITH_PARENT, *program])
         claims = user_claims("operator", ["mesh-system:admin"])
         token = sign(self._key, "rig", claims, int(time.time()), 86_400)
         await process.start()

@@ -13,8 +13,6 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any
 
-import yaml
-
 from chaos.commands import CommandFailed
 from chaos.processes.clocks import WallClock
 from chaos.processes.namespaces import RAFT_PORT, Network
@@ -24,7 +22,7 @@ from chaos.workload.replica_log import read_log
 from cp.auth import tokens
 from cp.auth.users import ADMIN, ADMIN_GROUP
 from cp.net.api_client import FAILURES, ApiClient
-from raftmesh.demo.processes import Process, python
+from raftmesh.demo.launcher import THIS_BUILD, replica_process
 from raftstore.net.certificates import create_ca, issue
 from raftstore.types import Commit
 
@@ -55,12 +53,12 @@ class Replica:
         environ = {"TMPDIR": str(self.run_dir), **self.clock.environ}
         if preload is not None:
             environ["LD_PRELOAD"] = str(preload)
-        settings = [f"{name}={value}" for name, value in environ.items()]
-        command = ["env", *settings, *python("raftmesh.cli", "cp", "run", "--config", str(config))]
-        self.process = Process(self.name, network.inside(number, command), self.log_path)
+        variables = [f"{name}={value}" for name, value in environ.items()]
+        # The variables are set inside the namespace, so that only the replica gets the preloaded library.
+        program = network.inside(number, ["env", *variables, *THIS_BUILD])
+        settings = self._settings(root / "certs", network, public_key)
+        self.process = replica_process(self.name, settings, config, log_path=self.log_path, program=program)
         self.run_dir.mkdir()
-        settings_ = self._settings(root / "certs", network, public_key)
-        config.write_text(yaml.safe_dump(settings_, sort_keys=False))
 
     def _settings(self, certs: Path, network: Network, public_key: str) -> dict[str, Any]:
         address = network.address(self.number)

@@ -12,9 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import yaml
-
-from raftmesh.demo.processes import Process, python
+from raftmesh.demo.launcher import replica_process
+from raftmesh.demo.processes import Process
 from raftstore.net.certificates import create_ca, issue
 
 HOST = "127.0.0.1"
@@ -83,9 +82,6 @@ class Cluster:
         else:
             config["dpServer"] = {"interface": HOST, "port": clients}
         path = self.directory / name / "config.yaml"
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_text(yaml.safe_dump(config, sort_keys=False))
-        command = python("raftmesh.cli", "cp", "run", "--config", str(path))
-        process = Process(name, command, self.directory / "logs" / f"{name}.log")
+        process = replica_process(name, config, path, log_path=self.directory / "logs" / f"{name}.log")
         scheme = "grpcs" if is_global else "https"
         return Replica(name, process, f"http://{HOST}:{api}", f"{scheme}://{HOST}:{clients}", path)

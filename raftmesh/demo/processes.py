@@ -46,6 +46,11 @@ class Process:
     def running(self) -> bool:
         return self._process is not None and self._process.returncode is None
 
+    async def wait(self) -> int:
+        """Wait until the process has ended, and return its exit status."""
+        assert self._process is not None, f"{self.name} was not started"
+        return await self._process.wait()
+
     async def kill(self) -> None:
         """Send SIGKILL to the process group."""
         await self._end(signal.SIGKILL)

@@ -20,6 +20,7 @@ from dp.dns.message import NO_SUCH_NAME, A, question_of, record, response, wire
 from mesh.naming import NO_DESTINATION_INBOUND
 from raftmesh.cli.migration.legacy.translation import translate
 from raftmesh.demo.client import Api
+from raftmesh.demo.launcher import replica_process
 from raftmesh.demo.processes import Process, python
 from raftmesh.demo.scenario import until
 from tests.support.packet_filters import needs_redirection
@@ -84,9 +85,7 @@ class Site:
         self.client = client
         self.server = server
         config = {"raft": {"dataDir": str(directory / "data")}, "defaults": {"meshServicesMode": "Disabled"}}
-        (directory / "cp.yaml").write_text(yaml.safe_dump(config))
-        command = python("raftmesh.cli", "cp", "run", "--config", str(directory / "cp.yaml"))
-        self.control_plane = Process("cp", command, directory / "cp.log")
+        self.control_plane = replica_process("cp", config, directory / "cp.yaml")
         service = python("raftmesh.demo.service", "--name", "backend", "--host", "0.0.0.0", "--port", "8080")
         self.application = Process("backend", server.command(*service), directory / "backend.log")
         client.resolv_conf.write_text("nameserver 127.0.0.53\n")

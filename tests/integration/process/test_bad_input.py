@@ -6,7 +6,6 @@ import asyncio
 import os
 import socket
 import ssl
-import sys
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -17,6 +16,7 @@ from chaos.tagged_demo import LocalMesh
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Replica
+from raftmesh.demo.launcher import replica_command
 from tests.support.process.fixtures import ready
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
@@ -89,7 +89,7 @@ async def test_garbage_on_each_port_hurts_nobody(mesh: LocalMesh, api: Api, tmp_
 async def start_and_fail(config: Path) -> tuple[int, str]:
     """Run a replica that must not start: its exit status and what it said."""
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "raftmesh.cli", "cp", "run", "--config", str(config)),
+        *replica_command(config),
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
     )

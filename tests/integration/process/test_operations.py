@@ -20,6 +20,7 @@ from chaos.tagged_demo import LocalMesh
 from dp.ports import free_ports
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import HOST, Replica
+from raftmesh.demo.launcher import replica_command, replica_process
 from raftmesh.demo.processes import Process, python
 from raftmesh.demo.scenario import until
 from raftstore.service.backup import read_backup
@@ -101,12 +102,8 @@ class Machines:
             "raft": {"electionTimeout": "300ms", **raft},
         }
         config = self.directory(name) / "config.yaml"
-        config.write_text(yaml.safe_dump(settings))
-        process = Process(
-            name,
-            python("raftmesh.cli", "cp", "run", "--config", str(config), *arguments),
-            self._mesh.directory / "logs" / f"{name}.log",
-        )
+        log_path = self._mesh.directory / "logs" / f"{name}.log"
+        process = replica_process(name, settings, config, *arguments, log_path=log_path)
         replica = Replica(name, process, f"http://{HOST}:{api}", f"https://{HOST}:{dp_server}", config)
         self.replicas.append(replica)
         return replica
@@ -358,10 +355,10 @@ async def test_a_corrupt_replica_says_so_and_is_rebuilt_by_a_flag(
     await api.put(first.api, path("before"), timeout_policy("before"))
     await broken.process.stop()
     damage(broken)
-    done = await raftmesh("cp", "run", "--config", str(broken.config_path))
+    done = await raftmesh(*replica_command(broken.config_path, program=()))
     told = [line for line in done.err.splitlines() if "--recover-from-peers" in line]
     assert done.status == os.EX_CONFIG and len(told) == 1 and told[0].startswith("Error: "), done.err
-    command = python("raftmesh.cli", "cp", "run", "--config", str(broken.config_path), "--recover-from-peers")
+    command = replica_command(broken.config_path, "--recover-from-peers")
     for attempt in range(2):  # the flag may stay: whole data is left alone
         again = Process(broken.name, command, broken.process.log_path)
         machines.replicas.append(Replica(broken.name, again, broken.api, broken.cp, broken.config_path))

@@ -13,7 +13,7 @@ import pytest
 
 from dp.ports import free_ports
 from raftmesh.cli import main
-from raftmesh.demo.processes import Process, python
+from raftmesh.demo.launcher import replica_process
 from tests.support.policies.harness import ENVIRON, HOST
 from tests.support.proxyless.harness import MTLS, GrpcMesh, xds
 from tests.support.waiting import eventually
@@ -33,16 +33,13 @@ class RestorableMesh(GrpcMesh):
         self.cp = f"https://{HOST}:{proxy_port}"
         environ = {
             **ENVIRON,
-            "RAFTMESH_API_SERVER_HTTP_PORT": api_port,
-            "RAFTMESH_DP_SERVER_PORT": proxy_port,
-            "RAFTMESH_GENERAL_WORK_DIR": self.directory / "cp",
-            "RAFTMESH_RAFT_DATA_DIR": self.directory / "data",
+            "RAFTMESH_API_SERVER_HTTP_PORT": str(api_port),
+            "RAFTMESH_DP_SERVER_PORT": str(proxy_port),
+            "RAFTMESH_GENERAL_WORK_DIR": str(self.directory / "cp"),
+            "RAFTMESH_RAFT_DATA_DIR": str(self.directory / "data"),
             "RAFTMESH_RAFT_NODE_ID": "cp",
         }
-        variables = [f"{name}={value}" for name, value in environ.items()]
-        self.replica = Process(
-            "cp", ["env", *variables, *python("raftmesh.cli", "cp", "run")], self.directory / "cp.log"
-        )
+        self.replica = replica_process("cp", {}, self.directory / "cp.yaml", environ=environ)
         self._stack.push_async_callback(self.replica.kill)
         self.session = await self._stack.enter_async_context(aiohttp.ClientSession())
         await self._start_replica()

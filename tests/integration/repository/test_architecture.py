@@ -325,6 +325,13 @@ def test_settings_are_loaded_in_one_place() -> None:
     assert _modules_with(prefixes, "mesh", "cp", "dp", "raftmesh") == {"mesh/formats/settings.py"}
 
 
+def test_one_module_launches_replicas() -> None:
+    """Use `MeshHarness`, or else `replica_process` (ADR 182)."""
+    launching = r'"cp",\s+"run"'
+    folders = ("raftmesh/demo", "chaos", "bench", "scripts", "tests")
+    assert _modules_with(launching, *folders) == {"raftmesh/demo/launcher.py"}
+
+
 def test_only_tests_of_benchmarks_import_them() -> None:
     """What tests and benchmarks share belongs in chaos/."""
     importers = _modules_with(r"(?m)^ *(from|import) bench\b", "tests")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import sys
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -14,6 +13,7 @@ import pytest
 
 from chaos.minimal_settings import TAGGED_SERVICES
 from dp.ports import free_ports
+from raftmesh.demo.launcher import replica_command
 
 START_TIMEOUT_S = 60.0
 _PORTS = (
@@ -51,7 +51,7 @@ def raftmesh_command(home: Path) -> tuple[list[str], dict[str, str]]:
         "RAFTMESH_RAFT_LISTEN": f"127.0.0.1:{port}",
         "RAFTMESH_DP_SERVER_INTERFACE": "127.0.0.1",
     }
-    return [sys.executable, "-m", "raftmesh.cli", "cp", "run"], settings | TAGGED_SERVICES
+    return replica_command(), settings | TAGGED_SERVICES
 
 
 @asynccontextmanager

@@ -16,7 +16,6 @@ from typing import Any
 import aiohttp
 import pytest
 import pytest_asyncio
-import yaml
 from aiohttp import web
 
 from chaos.tagged_demo import Cluster
@@ -26,7 +25,8 @@ from raftmesh.api.transport import local_token
 from raftmesh.cli.common import Connection
 from raftmesh.client.contexts import ControlPlane
 from raftmesh.demo import client
-from raftmesh.demo.processes import Process, python
+from raftmesh.demo.launcher import replica_process
+from raftmesh.demo.processes import Process
 from raftmesh.demo.scenario import until
 from tests.support.cli.arguments import parse_flags
 from tests.support.cli.running import Cli
@@ -74,9 +74,7 @@ async def replica(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Rep
         "monitoringAssignmentServer": {"enabled": False},
         "raft": {"dataDir": str(directory / "data"), "listen": f"{HOST}:{raft}"},
     }
-    (directory / "cp.yaml").write_text(yaml.safe_dump(settings))
-    command = python("raftmesh.cli", "cp", "run", "--config", str(directory / "cp.yaml"))
-    made = Replica(Process("cp", command, directory / "cp.log"), http, https, directory / "data")
+    made = Replica(replica_process("cp", settings, directory / "cp.yaml"), http, https, directory / "data")
     await made.process.start()
     try:
         async with client.Api() as api:

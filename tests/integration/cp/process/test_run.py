@@ -6,18 +6,18 @@ import asyncio
 import os
 import signal
 import socket
-import sys
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 import aiohttp
 import pytest
-import yaml
 
 from dp.ports import free_ports
+from raftmesh.demo.launcher import replica_process
+from raftmesh.demo.processes import Process
 from raftstore.net.certificates import create_ca, issue
 from tests.support.cp.process.run import store_of
 
@@ -32,7 +32,7 @@ class Replica:
     """One control plane as a process."""
 
     name: str
-    process: asyncio.subprocess.Process
+    process: Process
     base: str
     session: aiohttp.ClientSession
     log: Path
@@ -48,7 +48,7 @@ class Replica:
     async def ready(self) -> None:
         async with asyncio.timeout(READY_S):
             while True:
-                assert self.process.returncode is None, self.log.read_text()
+                assert self.process.running, self.log.read_text()
                 try:
                     if (await self.get("/ready"))[0] == 200:
                         return
@@ -57,8 +57,9 @@ class Replica:
                 await asyncio.sleep(0.05)
 
     async def stop(self, number: signal.Signals = signal.SIGTERM) -> int:
-        if self.process.returncode is None:
-            self.process.send_signal(number)
+        if self.process.running:
+            with suppress(ProcessLookupError):
+                os.kill(self.process.pid, number)  # not to its group: it must end its children itself
         return await asyncio.wait_for(self.process.wait(), STOP_S)
 
 
@@ -84,17 +85,11 @@ def settings(directory: Path, name: str, ports: list[int], **raft: Any) -> dict[
 
 async def start(directory: Path, session: aiohttp.ClientSession, config: dict[str, Any]) -> Replica:
     name = config["raft"]["nodeId"]
-    file = directory / f"{name}.yaml"
-    file.write_text(yaml.safe_dump(config))
-    log = directory / f"{name}.log"
-    with log.open("ab") as output:
-        process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-m", "raftmesh.cli", "cp", "run", "--config", str(file)),
-            stdout=output,
-            stderr=output,
-            env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
-        )
-    return Replica(name, process, f"http://127.0.0.1:{config['apiServer']['http']['port']}", session, log)
+    process = replica_process(name, config, directory / f"{name}.yaml")
+    await process.start()
+    return Replica(
+        name, process, f"http://127.0.0.1:{config['apiServer']['http']['port']}", session, process.log_path
+    )
 
 
 @asynccontextmanager
@@ -105,7 +100,7 @@ async def processes() -> AsyncIterator[tuple[aiohttp.ClientSession, list[Replica
         try:
             yield session, started
             for replica in started:
-                if replica.process.returncode is None:
+                if replica.process.running:
                     assert (await replica.get("/consistent"))[1]["differencesSinceStart"] == 0
         finally:
             for replica in started:

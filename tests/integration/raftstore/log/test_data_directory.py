@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from chaos.harness.machines import THIS_BUILD
+from raftmesh.demo.launcher import replica_command
 from raftstore.errors import Corrupt, DataDirInUse, WrongDataDir
 from raftstore.log import RealDisk, Wal, verify
 from raftstore.log.data_directory import DataDir, Meta, read_meta
@@ -120,7 +120,7 @@ def test_a_directory_of_cluster_version_1_is_refused_and_left_untouched(tmp_path
 def test_a_control_plane_writes_nothing_to_a_directory_that_it_refuses(tmp_path: Path) -> None:
     path = shutil.copytree(FIXTURES / "datadir-v1", tmp_path / "data")
     before = content_of(path)
-    command = [*THIS_BUILD, "cp", "run"]
+    command = replica_command()
     environ = {**os.environ, "RAFTMESH_RAFT_DATA_DIR": str(path)}
     ended = subprocess.run(command, env=environ, capture_output=True, text=True, timeout=120, check=False)
     assert ended.returncode != 0 and "`raftmesh cluster finish-upgrade`" in ended.stderr
