@@ -222,9 +222,9 @@ pairwise: setup opa ## as root, test all triples of destination, identity and po
 chaos: setup ## inject faults into real replicas, as root: [FAULT="name ..."] [ARGS="--replicas 5"]
 	$(BIN)/python -m chaos.processes $(FAULT:%=--fault %) $(ARGS)
 
-# If the machine does not support a stage (exit status 2), print a message and continue:
+# If the machine does not support a stage (exit status 2), print a message and continue, unless STRICT_CI is set:
 # $(call where_possible,stage,command)
-where_possible = status=0; $(2) || status=$$?; if [ $$status = 2 ]; then \
+where_possible = status=0; $(2) || status=$$?; if [[ $$status = 2 && -z "$(STRICT_CI)" ]]; then \
 	echo "*** $(1) IS SKIPPED: this machine does not support it, see the reason above ***"; exit 0; fi; exit $$status
 
 .PHONY: test-chaos
@@ -255,6 +255,10 @@ applications: setup opa ## as root, compare real software with and without the m
 # The programs of Kubernetes (docs/development/kubernetes-rig.md). If they cannot be installed, the tests are skipped.
 KUBE_TOOLS ?= $(abspath .venv-kubernetes)
 ON_KUBERNETES = export KUBE_TOOLS=$(KUBE_TOOLS); [ $$(id -u) != 0 ] || tests/support/kubernetes/cluster.sh tools /tmp;
+
+.PHONY: require-programs
+require-programs: setup opa ## as root, install OPA and Kubernetes, and fail if any program that the tests need is missing
+	@$(ON_KUBERNETES) $(BIN)/python -m tests.support.programs
 
 .PHONY: test-kubernetes
 test-kubernetes: setup opa

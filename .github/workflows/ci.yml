@@ -41,11 +41,25 @@ jobs:
       # The tests create network namespaces and file systems, and start a Docker daemon.
       options: --privileged --init
     steps:
-      - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends git ca-certificates
+      - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends git ca-certificates npm
       - uses: actions/checkout@v4
         with:
           # Upgrade tests run a former commit.
           fetch-depth: 0
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # The Makefile installs Kubernetes and OPA with it.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+          generate-run-shell: false
+      # Go and npm build the proxyless gRPC applications. Debian's Go is too old.
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: tests/support/proxyless/go/go.mod
+          cache: false
       - run: .ci/run ${{ github.event_name == 'schedule' && 'test-long' || '' }}
+        env:
+          # Fail, instead of skipping tests, if a program is missing or a stage cannot run.
+          STRICT_CI: "yes"

@@ -62,10 +62,17 @@ def _prepare(cluster: Kubernetes, wanted: str) -> None:
     file.write_text(wanted)
 
 
+def _skip_unless_strict(reason: str) -> None:
+    """Skip a test because no cluster can run here. The public CI must not pass without these tests."""
+    if os.environ.get("STRICT_CI"):
+        pytest.fail(reason)
+    pytest.skip(reason)
+
+
 @contextlib.contextmanager
 def _started(request: pytest.FixtureRequest, name: str, *, api_only: bool) -> Iterator[Kubernetes]:
     if reason := unavailable():
-        pytest.skip(reason)
+        _skip_unless_strict(reason)
     kept = os.environ.get("KUBE_CLUSTERS")
     directory = Path(kept, name).resolve() if kept else Path(tempfile.mkdtemp(prefix=f"kubernetes-{name}-"))
     cluster = Kubernetes(directory, api_only=api_only)
@@ -84,7 +91,7 @@ def _skipping_at_failure() -> Iterator[None]:
     try:
         yield
     except (CommandFailed, RigFailed) as error:
-        pytest.skip(f"Kubernetes does not work on this machine: {error}")
+        _skip_unless_strict(f"Kubernetes does not work on this machine: {error}")
 
 
 @contextlib.contextmanager

@@ -20,18 +20,13 @@ from chaos.commands import CommandFailed, missing, run
 from chaos.harness.machines import Machine
 from chaos.trials import RigFailed, until
 from tests.support.kubernetes.pods import Json, Pod, is_ready, session_in
+from tests.support.programs import CONDA_PROGRAMS
 
 SCRIPT = str(Path(__file__).with_name("cluster.sh"))
 BUSYBOX = "rig.test/busybox:1"
 START_S, POLL_S = 300.0, 0.5
 _OF_DEBIAN = ("containerd", "ctr", "runc", "busybox", "iptables", "ip", "openssl", "sysctl")
-_OF_TOOLS = (
-    *(
-        f"bin/kube{each}"
-        for each in ("-apiserver", "-controller-manager", "-scheduler", "-proxy", "let", "ctl")
-    ),
-    *("bin/etcd", "bin/coredns", "bin/helm", "lib/cni/bridge", "lib/cni/host-local", "lib/cni/loopback"),
-)
+_OF_TOOLS = CONDA_PROGRAMS["KUBE_TOOLS"]
 
 
 @cache
