@@ -189,6 +189,15 @@ agreement: setup ## compare inspection, configurations and peers in SEEDS=n rand
 mutation-checks: setup ## verify that the tests detect deliberately broken builds and servers
 	$(BIN)/python -m chaos.mutation_checks
 
+$(VENV)/.mutation: $(VENV)/.ready requirements/mutation.txt
+	$(BIN)/pip install --quiet --disable-pip-version-check --no-compile --require-hashes --no-deps -r requirements/mutation.txt
+	@touch $@
+
+.PHONY: mutation-testing
+mutation-testing: $(VENV)/.mutation ## mutate the safety-critical modules, and list the mutants that no unit test detects: [ARGS="'cp.restore.*'"]
+	$(BIN)/mutmut run $(ARGS)
+	$(BIN)/mutmut results
+
 .PHONY: renewal
 renewal: setup ## run a mesh with tokens of one minute for ten lifetimes, under load and with restarts
 	TOKEN_LIFETIME_S=60 TOKEN_LIFETIMES=10 $(BIN)/python -m pytest -s tests/integration/process/test_renewal.py

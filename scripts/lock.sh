@@ -5,6 +5,7 @@
 #   run.txt      run-time dependencies                   build.txt   build tools for the wheel
 #   develop.txt  the same, with test tools and linters   uv.txt      uv, which installs them
 #   release.txt  the tools of `make release`              docs.txt    the tools of `make docs`
+#   mutation.txt the tool of `make mutation-testing`, which is installed on top of develop.txt
 #
 # Each file is valid for all platforms and for Python 3.11 and newer: it contains conditions as markers, and the hashes
 # of all files of a version. pip can read it: `pip install --require-hashes --no-deps -r`.
@@ -22,8 +23,10 @@ lock develop "$@" --extra test pyproject.toml
 lock run "$@" --constraints requirements/develop.txt pyproject.toml
 "$venv/bin/python" -c 'import tomllib; print(*tomllib.load(open("pyproject.toml", "rb"))["build-system"]["requires"])' |
     lock build "$@" -
-for extra in docs release; do
-    "$venv/bin/python" -c 'import sys, tomllib; print(*tomllib.load(open("pyproject.toml", "rb"))["project"]["optional-dependencies"][sys.argv[1]], sep="\n")' $extra |
-        lock $extra "$@" -
-done
+extra() {
+    "$venv/bin/python" -c 'import sys, tomllib; print(*tomllib.load(open("pyproject.toml", "rb"))["project"]["optional-dependencies"][sys.argv[1]], sep="\n")' "$1"
+}
+extra docs | lock docs "$@" -
+extra release | lock release "$@" -
+extra mutation | lock mutation "$@" --constraints requirements/develop.txt -
 lock uv "$@" - <<<uv

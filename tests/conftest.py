@@ -13,7 +13,7 @@ import sys
 from collections.abc import Iterator
 
 import pytest
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, Phase, settings
 
 from chaos.minimal_settings import LOCALHOST_IS_ADMIN
 from cp.runtime.settings.schema import Config
@@ -32,6 +32,12 @@ _UNTIMED = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("same", _UNTIMED, derandomize=True)
 settings.register_profile("explore", _UNTIMED, print_blob=True)
 settings.load_profile("explore" if os.environ.get("RAFTMESH_EXPLORE") else "same")
+if "MUTANT_UNDER_TEST" in os.environ:
+    # Mutation testing repeats each test hundreds of times, and needs no minimal example of a failure.
+    settings.register_profile(
+        "mutants", settings.default, max_examples=10, phases=[Phase.explicit, Phase.generate]
+    )
+    settings.load_profile("mutants")
 
 
 _WITH_PROCESSES = {"process", "envoy", "compose"}
