@@ -27,6 +27,7 @@ import uvloop
 
 from bench.api.http_client import Connection, message
 from bench.harness import Report, percentile
+from chaos import builders
 
 GET = "/meshes/default/dataplanes/dp-00007"
 TIMEOUTS = "/meshes/default/meshtimeouts"
@@ -35,10 +36,7 @@ CONNECTIONS = 16
 
 
 def timeout(number: int) -> bytes:
-    default = {"connectionTimeout": f"{1 + number % 50}s"}
-    spec = {"targetRef": {"kind": "Mesh"}, "to": [{"targetRef": {"kind": "Mesh"}, "default": default}]}
-    name = f"t{number % 100}"
-    return json.dumps({"type": "MeshTimeout", "mesh": "default", "name": name, "spec": spec}).encode()
+    return json.dumps(builders.mesh_timeout(f"t{number % 100}", f"{1 + number % 50}s")).encode()
 
 
 def put_timeout(number: int) -> bytes:

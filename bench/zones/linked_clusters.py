@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import cache
 
+from chaos import builders
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource, transaction_of
 from cp.runtime.view.live import LiveView
@@ -25,9 +26,7 @@ def policy(name: int, value: int = 1) -> Resource:
 
 @cache
 def _policy(value: int) -> Resource:
-    to = [{"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": f"{value}ms"}}]
-    document = {"type": "MeshTimeout", "mesh": "default", "name": "timeout"}
-    return resource(document | {"spec": {"targetRef": {"kind": "Mesh"}, "to": to}}, is_global=True)
+    return resource(builders.mesh_timeout("timeout", f"{value}ms"), is_global=True)
 
 
 class BenchCluster:

@@ -8,6 +8,7 @@ import time
 
 from bench.xds.envoys import READ_BYTES, Envoy
 from bench.zones.control_planes import HOST, ControlPlane
+from chaos import builders
 
 MESH = "default"
 TIMEOUT_S = 60.0
@@ -15,9 +16,7 @@ TIMEOUT_S = 60.0
 
 def dataplane(name: str) -> dict[str, object]:
     """A proxy with one service."""
-    inbound = {"port": 8080, "tags": {"kuma.io/service": name, "kuma.io/protocol": "http"}}
-    networking = {"address": "127.0.0.1", "inbound": [inbound]}
-    return {"type": "Dataplane", "mesh": MESH, "name": name, "networking": networking}
+    return builders.dataplane(name, 8080, mesh=MESH, address="127.0.0.1", protocol="http")
 
 
 class Proxy:

@@ -15,6 +15,7 @@ from typing import Any
 
 import orjson
 
+from chaos import builders
 from chaos.fake_envoy import Connection, FakeEnvoy
 from chaos.hostile.rig import Replica
 from chaos.trials import DEADLINE_S
@@ -49,9 +50,17 @@ def resource(kind: str, mesh: str, name: str, spec: Json) -> Json:
 
 def dataplane(mesh: str, name: str, service: str, address: str, **networking: Any) -> Json:
     """An ordinary sidecar of a service, whose workload has the same name."""
-    inbound = {"port": PORT, "servicePort": 80, "tags": {SERVICE: service, "kuma.io/protocol": "http"}}
-    head = {"type": "Dataplane", "mesh": mesh, "name": name, "labels": {WORKLOAD: service}}
-    return head | {"networking": {"address": address, "inbound": [inbound], **networking}}
+    return builders.dataplane(
+        name,
+        PORT,
+        mesh=mesh,
+        address=address,
+        service=service,
+        protocol="http",
+        service_port=80,
+        labels={WORKLOAD: service},
+        networking=networking,
+    )
 
 
 def outbound(port: int, name: str, kind: str = "MeshService") -> Json:

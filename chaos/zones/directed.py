@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from chaos import virtual_time
+from chaos import builders, virtual_time
 from chaos.stored_resources import resource, transaction_of
 from chaos.zones.broken_links import RIGHT, Build
 from chaos.zones.cluster import REPLICAS
@@ -46,14 +46,7 @@ def run(
 
 def timeout(name: str, mesh: str = "default", value: str = "1s") -> Resource:
     """A policy of Global."""
-    to = [{"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": value}}]
-    document = {
-        "type": "MeshTimeout",
-        "mesh": mesh,
-        "name": name,
-        "spec": {"targetRef": {"kind": "Mesh"}, "to": to},
-    }
-    return resource(document, is_global=True)
+    return resource(builders.mesh_timeout(name, value, mesh=mesh), is_global=True)
 
 
 def _timeouts(world: World) -> Sequence[Resource]:
@@ -191,8 +184,7 @@ async def restored_with_older_states(world: World) -> None:
 
 
 def _proxy() -> Resource:
-    networking = {"address": "10.0.0.1", "inbound": [{"port": 80, "tags": {"kuma.io/service": "web"}}]}
-    return resource({"type": "Dataplane", "mesh": SECOND, "name": "web", "networking": networking}, ZONE)
+    return resource(builders.dataplane("web", mesh=SECOND, address="10.0.0.1"), ZONE)
 
 
 async def mesh_held_in_one_zone(world: World) -> None:

@@ -17,6 +17,7 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from chaos import builders
 from chaos.fake_envoy import Connection, FakeEnvoy
 from chaos.hostile.rig import HOST, PEER, Replica, Rig
 from chaos.hostile.zones.links import as_zone, metadata_of
@@ -115,15 +116,15 @@ def timeout(name: str, service: Service, seconds: int) -> Json:
 
 def dataplane(mesh: str, service: str, port: int, **networking: Any) -> Json:
     """The Dataplane of a zone's only instance of a service."""
-    inbound = [{"port": port, "tags": {SERVICE_TAG: service, "kuma.io/protocol": "http"}}]
-    networking = {"address": PEER, "inbound": inbound, **networking}
-    return {
-        "type": "Dataplane",
-        "mesh": mesh,
-        "name": service,
-        "labels": {ORIGIN: "zone"},
-        "networking": networking,
-    }
+    return builders.dataplane(
+        service,
+        port,
+        mesh=mesh,
+        address=PEER,
+        protocol="http",
+        labels={ORIGIN: "zone"},
+        networking=networking,
+    )
 
 
 def service_document(service: Service) -> Json:

@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from chaos import builders
 from chaos.fault_proxy import FaultProxy
 from chaos.hostile.samples import WRITTEN, sample
 from chaos.tagged_demo import Cluster
@@ -140,9 +141,7 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
 
 
 def _dataplane(name: str) -> dict[str, Any]:
-    inbound = {"port": 8080, "tags": {"kuma.io/service": "backend", "kuma.io/protocol": "http"}}
-    networking = {"address": "127.0.0.1", "inbound": [inbound]}
-    return {"type": "Dataplane", "mesh": "default", "name": name, "networking": networking}
+    return builders.dataplane(name, 8080, address="127.0.0.1", service="backend", protocol="http")
 
 
 async def test_nothing_is_lost_whoever_fails(world: World) -> None:

@@ -14,6 +14,7 @@ import pytest
 import pytest_asyncio
 import yaml
 
+from chaos import builders
 from chaos.tagged_demo import LocalMesh
 from dp.ports import free_ports
 from raftmesh import connect
@@ -110,9 +111,7 @@ async def test_with_if_match_no_update_is_lost(cluster: LocalMesh, api: Api) -> 
 
 
 def dataplane(mesh: str, name: str) -> dict[str, Any]:
-    inbound = {"port": 80, "tags": {"kuma.io/service": "web"}}
-    networking = {"address": "10.0.0.1", "inbound": [inbound]}
-    return {"type": "Dataplane", "mesh": mesh, "name": name, "networking": networking}
+    return builders.dataplane(name, mesh=mesh, address="10.0.0.1", service="web")
 
 
 async def test_a_mesh_is_deleted_or_joined_but_never_both(cluster: LocalMesh, api: Api) -> None:

@@ -16,7 +16,9 @@ DECLARED = tomllib.loads((ROOT / "pyproject.toml").read_text())
 RUN = DECLARED["project"]["dependencies"]
 TEST = DECLARED["project"]["optional-dependencies"]["test"]
 FILES = {"run": RUN, "develop": RUN + TEST, "build": DECLARED["build-system"]["requires"], "uv": ["uv"]}
-FILES |= {extra: DECLARED["project"]["optional-dependencies"][extra] for extra in ("docs", "mutation", "release")}
+FILES |= {
+    extra: DECLARED["project"]["optional-dependencies"][extra] for extra in ("docs", "mutation", "release")
+}
 _HASH = re.compile(r"--hash=sha256:[0-9a-f]{64}")
 
 

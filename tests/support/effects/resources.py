@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 from typing import Any
 
+from chaos import builders
 from tests.support.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, node, policy
 from xds.config_source import NodeInfo
 
@@ -22,8 +23,7 @@ NODES = (
 
 
 def _secret(name: str, text: str | bytes) -> Json:
-    data = base64.b64encode(text if isinstance(text, bytes) else text.encode()).decode()
-    return {"type": "Secret", "mesh": "default", "name": name, "data": data}
+    return builders.secret(name, text if isinstance(text, bytes) else text.encode())
 
 
 EDGE = {"kuma.io/service": "edge"}

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import time
 from pathlib import Path
 from typing import Any
@@ -10,6 +9,7 @@ from typing import Any
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
+from chaos import builders
 from cp.pki.certificates.x509 import Pair, new_ca
 from raftstore.net.certificate_parts import (
     certificate_builder,
@@ -56,7 +56,7 @@ def trust(domain: str, pem: bytes, name: str = "") -> Document:
 
 
 def secret(name: str, data: bytes) -> Document:
-    return {"type": "Secret", "mesh": "default", "name": name, "data": base64.b64encode(data).decode()}
+    return builders.secret(name, data)
 
 
 def sidecar(name: str, *outbound: Document, labelled: bool = True) -> Document:

@@ -4,15 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
+from chaos import builders
+
 
 def timeout_policy(name: str, seconds: int = 5) -> dict[str, Any]:
-    to = {"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": f"{seconds}s"}}
-    return {
-        "type": "MeshTimeout",
-        "mesh": "default",
-        "name": name,
-        "spec": {"targetRef": {"kind": "Mesh"}, "to": [to]},
-    }
+    return builders.mesh_timeout(name, f"{seconds}s")
 
 
 def path(name: str) -> str:

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from chaos import builders
 from chaos.stored_resources import resource, view_of
 from cp.isolation.offenders import find_culprit
 from cp.isolation.sandbox import Failed, Question
@@ -32,9 +33,7 @@ def mesh(name: str) -> Json:
 
 
 def dataplane(in_mesh: str, service: str, tags: dict[str, str]) -> Json:
-    inbound = {"port": 80, "tags": {"kuma.io/service": service, **tags}}
-    networking = {"address": "192.0.2.1", "inbound": [inbound]}
-    return {"type": "Dataplane", "mesh": in_mesh, "name": service, "networking": networking}
+    return builders.dataplane(service, mesh=in_mesh, address="192.0.2.1", tags=tags)
 
 
 @pytest.mark.slow

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from chaos import builders
 from chaos.stored_resources import transaction_of, unvalidated
 from tests.support.cp.worker import Api, ApiFactory
 
@@ -18,7 +19,7 @@ EXTERNAL = "/meshes/default/meshexternalservices/e"
 
 
 def secret(name: str, mesh: str = "default") -> dict[str, Any]:
-    return {"type": "Secret", "mesh": mesh, "name": name, "data": DATA}
+    return builders.secret(name, DATA, mesh=mesh)
 
 
 def external(**verification: Any) -> dict[str, Any]:

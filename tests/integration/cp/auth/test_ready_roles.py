@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import base64
 from typing import Any
 
 import pytest
 
+from chaos import builders
 from cp.auth.ready_roles import PREFIX
 from tests.support.cli.running import Cli, cli
 from tests.support.cp.auth.access import SETTINGS, apply, until_there, user
@@ -34,7 +34,7 @@ def route(destination: str, **default: Any) -> Json:
 
 
 def secret(mesh: str) -> Json:
-    return {"type": "Secret", "mesh": mesh, "name": "s", "data": base64.b64encode(b"marker").decode()}
+    return builders.secret("s", b"marker", mesh=mesh)
 
 
 def patch(mesh: str = "default") -> Json:

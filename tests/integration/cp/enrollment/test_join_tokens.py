@@ -13,6 +13,7 @@ from typing import Any
 import jwt
 import pytest
 
+from chaos import builders
 from cp.auth.proxy_claims import check_names
 from cp.auth.revocations import KEPT_S
 from cp.auth.token_keys import Verifier
@@ -37,8 +38,7 @@ ISSUER = {"RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_DP_TOKEN_ENABLE_ISSUER": "true"}
 
 
 def dataplane(name: str, service: str = "web", **fields: Any) -> dict[str, Any]:
-    networking = {"address": "10.0.0.8", "inbound": [{"port": 80, "tags": {"kuma.io/service": service}}]}
-    return {"type": "Dataplane", "mesh": "default", "name": name, "networking": networking} | fields
+    return builders.dataplane(name, address="10.0.0.8", service=service) | fields
 
 
 @dataclass

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from chaos import builders
 from chaos.memory.store import MemoryStore
 from cp.write.operations import DeleteOp, PutOp
 from cp.write.writer import Origin, ResourceWriter
@@ -32,13 +33,11 @@ KEY = "dataplane-token-signing-key-default-1"
 
 
 def secret(data: str = "AA==") -> dict[str, Any]:
-    return {"type": "Secret", "mesh": "default", "name": KEY, "data": data}
+    return builders.secret(KEY, data)
 
 
 def timeout(name: str, **labels: str) -> dict[str, Any]:
-    to = {"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": "1s"}}
-    spec = {"targetRef": {"kind": "Mesh"}, "to": [to]}
-    return {"type": "MeshTimeout", "mesh": "default", "name": name, "labels": labels, "spec": spec}
+    return builders.mesh_timeout(name, "1s", labels=labels)
 
 
 class LateStore(MemoryStore):

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
 import yaml
+
+from chaos import builders
 
 WEB = """type: Dataplane
 mesh: default
@@ -18,10 +19,7 @@ networking:
 
 
 def timeout(name: str, seconds: int = 7, **labels: str) -> str:
-    to = {"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": f"{seconds}s"}}
-    spec = {"targetRef": {"kind": "Mesh"}, "to": [to]}
-    document: dict[str, Any] = {"type": "MeshTimeout", "mesh": "default", "name": name, "spec": spec}
-    return yaml.safe_dump(document | ({"labels": labels} if labels else {}))
+    return yaml.safe_dump(builders.mesh_timeout(name, f"{seconds}s", labels=labels or None))
 
 
 def write(path: Path, *documents: str) -> str:

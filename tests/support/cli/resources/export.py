@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from chaos import builders
 from tests.support.cp.api.resources.dry_run import proxy, timeout
 
 KEY = "dGVzdAo="
@@ -11,7 +12,7 @@ MTLS = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin
 
 
 def secret(name: str, mesh: str = "default") -> dict[str, Any]:
-    return {"type": "Secret", "mesh": mesh, "name": name, "data": KEY}
+    return builders.secret(name, KEY, mesh=mesh)
 
 
 DOCUMENTS: list[dict[str, Any]] = [

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import base64
 from typing import Any
 
+from chaos import builders
 from cp.pki.certificates.x509 import new_ca
 
 NOW_S = 1_700_000_000.0
@@ -13,7 +13,7 @@ BACKEND = "mtls.backends[0].conf"
 
 
 def secret(name: str, data: bytes) -> dict[str, str]:
-    return {"type": "Secret", "mesh": "m", "name": name, "data": base64.b64encode(data).decode()}
+    return builders.secret(name, data, mesh="m")
 
 
 def mesh(cert: Any, key: Any, **mtls: Any) -> dict[str, Any]:

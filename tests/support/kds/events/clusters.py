@@ -9,6 +9,7 @@ from typing import Any
 
 from msgspec import structs
 
+from chaos import builders
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource, transaction_of
 from cp.runtime.view.live import LiveView
@@ -23,16 +24,11 @@ from raftstore.types import Delete, Key
 
 def timeout(name: str, value: str = "1s", mesh: str = "default", **labels: str) -> Resource:
     """A policy as Global writes it."""
-    to = [{"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": value}}]
-    document: dict[str, Any] = {"type": "MeshTimeout", "mesh": mesh, "name": name, "labels": labels}
-    spec = {"targetRef": {"kind": "Mesh"}, "to": to}
-    return resource(document | {"spec": spec}, is_global=True)
+    return resource(builders.mesh_timeout(name, value, mesh=mesh, labels=labels), is_global=True)
 
 
 def dataplane(name: str, port: int = 8080, zone: str = "east") -> Resource:
-    inbound = {"port": port, "tags": {"kuma.io/service": "web"}}
-    networking = {"address": "10.0.0.1", "inbound": [inbound]}
-    return resource({"type": "Dataplane", "mesh": "default", "name": name, "networking": networking}, zone)
+    return resource(builders.dataplane(name, port, address="10.0.0.1", service="web"), zone)
 
 
 MESH = resource({"type": "Mesh", "name": "default"}, is_global=True)

@@ -1,9 +1,15 @@
-"""Meshes for tests: resources as documents, views of them, and snapshots as JSON."""
+"""The xDS node of a proxy, and its snapshot as JSON."""
 
 from __future__ import annotations
 
 from typing import Any
 
+from chaos.builders import MTLS as MTLS
+from chaos.builders import TRANSPARENT as TRANSPARENT
+from chaos.builders import dataplane as dataplane
+from chaos.builders import mesh as mesh
+from chaos.builders import mesh_service as mesh_service
+from chaos.builders import policy as policy
 from chaos.stored_resources import resource as resource
 from chaos.stored_resources import view_of as view_of
 from tests.support.xds.envoy.collected import keep
@@ -12,53 +18,6 @@ from xds.config_source import NodeInfo
 from xds.types import Snapshot
 
 Json = dict[str, Any]
-
-
-def mesh(name: str = "default", **settings: Any) -> Json:
-    return {"type": "Mesh", "name": name, **settings}
-
-
-MTLS: Json = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin"}]}
-
-
-def dataplane(
-    name: str, port: int = 80, *, mesh: str = "default", address: str = "192.168.0.1", **more: Any
-) -> Json:
-    """A Dataplane with one inbound. more: `service`, `tags`, `service_port`, `networking`."""
-    service = more.get("service", name)
-    tags = {"kuma.io/service": service, **more.get("tags", {})}
-    inbound = {"port": port, "tags": tags}
-    if "service_port" in more:
-        inbound["servicePort"] = more["service_port"]
-    networking = {"address": address, "inbound": [inbound], **more.get("networking", {})}
-    return {"type": "Dataplane", "mesh": mesh, "name": name, "networking": networking}
-
-
-def mesh_service(
-    name: str, port: int = 80, protocol: str = "http", *, mesh: str = "default", vip: str = "", **spec: Any
-) -> Json:
-    """A MeshService that selects the inbounds of the service of that name."""
-    document: Json = {"type": "MeshService", "mesh": mesh, "name": name}
-    document["spec"] = {
-        "state": "Available",
-        "selector": {"dataplaneTags": {"kuma.io/service": name}},
-        "ports": [{"port": port, "targetPort": port, "appProtocol": protocol}],
-        "identities": [{"type": "ServiceTag", "value": name}],
-        **spec,
-    }
-    if vip:
-        document["status"] = {"vips": [{"ip": vip}]}
-    return document
-
-
-def policy(kind: str, name: str, *, mesh: str = "default", **spec: Any) -> Json:
-    """A policy; `from_` stands for `from`."""
-    if "from_" in spec:
-        spec["from"] = spec.pop("from_")
-    return {"type": kind, "mesh": mesh, "name": name, "spec": spec}
-
-
-TRANSPARENT: Json = {"transparentProxying": {"redirectPortInbound": 15006, "redirectPortOutbound": 15001}}
 
 
 def node(name: str, *, mesh: str = "default", **metadata: Any) -> NodeInfo:

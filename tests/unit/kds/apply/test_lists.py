@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from chaos import builders
 from kds.apply.batch import transactions
 from kds.apply.deletions import is_suspicious
 from kds.apply.lists import Message, ReceivedCopies, Result
@@ -19,12 +20,9 @@ MESH = decode({"type": "Mesh", "name": "default"})
 
 
 def timeout(name: str, zone: str = "east", *, mesh: str = "default", seconds: int = 5) -> Resource:
-    spec = {
-        "targetRef": {"kind": "Mesh"},
-        "to": [{"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": f"{seconds}s"}}],
-    }
-    found = decode({"type": "MeshTimeout", "mesh": mesh, "name": name, "spec": spec})
-    return replace(found, labels={ORIGIN: "zone", ZONE: zone})
+    return replace(
+        decode(builders.mesh_timeout(name, f"{seconds}s", mesh=mesh)), labels={ORIGIN: "zone", ZONE: zone}
+    )
 
 
 def view(*resources: Resource) -> View:

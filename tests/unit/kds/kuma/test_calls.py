@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from chaos import builders
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
 from cp.runtime.view.live import LiveView
@@ -31,9 +32,7 @@ MESH = {"type": "Mesh", "name": "default"}
 
 
 def timeout(name: str, seconds: int = 5) -> dict[str, object]:
-    rule = {"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": f"{seconds}s"}}
-    spec = {"targetRef": {"kind": "Mesh"}, "to": [rule]}
-    return {"type": "MeshTimeout", "mesh": "default", "name": name, "spec": spec}
+    return builders.mesh_timeout(name, f"{seconds}s")
 
 
 class Side:

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from chaos import builders
 from mesh.admission.inbound_state import states_without_effect, with_probed_states
 from mesh.documents.codec import decode
 from mesh.resource import Resource
@@ -14,8 +15,7 @@ PROBED = {"port": 80, "serviceProbe": {"tcp": {}}}
 
 
 def dataplane(*inbounds: dict[str, Any]) -> Resource:
-    networking = {"address": "10.0.0.1", "inbound": list(inbounds)}
-    return decode({"type": "Dataplane", "mesh": "default", "name": "a", "networking": networking})
+    return decode(builders.dataplane("a", address="10.0.0.1", networking={"inbound": list(inbounds)}))
 
 
 def states(written: Resource) -> list[tuple[str, bool | None]]:

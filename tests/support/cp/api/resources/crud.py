@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from chaos import builders
+
 TIMEOUT = {
     "type": "MeshTimeout",
     "name": "t1",
@@ -17,8 +19,4 @@ T1 = "/meshes/default/meshtimeouts/t1"
 
 
 def dataplane(name: str = "dp-1", **labels: str) -> dict[str, Any]:
-    inbound = [{"port": 1234, "tags": {"kuma.io/service": "web"}}]
-    document: dict[str, Any] = {"type": "Dataplane", "mesh": "default", "name": name}
-    if labels:
-        document["labels"] = labels
-    return document | {"networking": {"address": "10.1.2.1", "inbound": inbound}}
+    return builders.dataplane(name, 1234, address="10.1.2.1", service="web", labels=labels or None)

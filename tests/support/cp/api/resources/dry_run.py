@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from chaos import builders
 from tests.support.cp.api.resources.crud import TIMEOUT
 
 
@@ -13,6 +14,4 @@ def timeout(seconds: int) -> dict[str, Any]:
 
 
 def proxy(name: str, service: str, **networking: Any) -> dict[str, Any]:
-    inbound = [{"port": 8080, "tags": {"kuma.io/service": service}}]
-    body = {"address": "10.0.0.1", "inbound": inbound, **networking}
-    return {"type": "Dataplane", "mesh": "default", "name": name, "networking": body}
+    return builders.dataplane(name, 8080, address="10.0.0.1", service=service, networking=networking)

@@ -6,6 +6,7 @@ import asyncio
 import base64
 from typing import Any
 
+from chaos import builders
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
 from cp.pki.encryption.master_keys import new_master_key
@@ -20,7 +21,7 @@ DATA = base64.b64encode(b"a known password").decode()
 
 
 def secret(name: str, data: str = DATA) -> dict[str, Any]:
-    return {"type": "GlobalSecret", "name": name, "data": data}
+    return builders.secret(name, data, mesh="")
 
 
 def has_plain_text(log: MemoryStore) -> bool:

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from chaos import builders
 from chaos.stored_resources import unvalidated, view_of
 from cp.pki.certificates.ca_backends import Backend, backend_of, ca_settings, enabled_backend
 from cp.pki.certificates.x509 import InvalidCa, Pair
@@ -28,7 +29,7 @@ def with_backend(kind: str, conf: Any = None, *, more: Any = (), **fields: Any) 
 
 
 def secret(name: str, value: bytes) -> dict[str, str]:
-    return {"type": "Secret", "mesh": "m", "name": name, "data": base64.b64encode(value).decode()}
+    return builders.secret(name, value, mesh="m")
 
 
 def test_without_mtls_there_is_none() -> None:

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from chaos import builders
 from chaos.stored_resources import view_of
 from mesh.admission.validation import validate_delete
 from mesh.documents.codec import decode
@@ -13,7 +14,7 @@ from tests.support.mesh.kinds.documents import faults, only
 
 
 def secret(name: str, data: str = "eA==") -> dict[str, Any]:
-    return {"type": "Secret", "mesh": "default", "name": name, "data": data}
+    return builders.secret(name, data)
 
 
 def mesh(backend: dict[str, Any]) -> dict[str, Any]:
