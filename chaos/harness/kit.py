@@ -74,7 +74,10 @@ async def former_build(commit: str = FORMER) -> list[str]:
         await run("git", "-C", str(ROOT), "archive", f"--prefix={commit}/", f"--output={draft}/tar", commit)
         await run("tar", "-xf", f"{draft}/tar", "-C", str(draft))
         version = tomllib.loads((draft / commit / "pyproject.toml").read_text())["project"]["version"]
-        (draft / commit / f"raftmesh-{version}.dist-info").mkdir()  # from which it reads its release
+        # Without its version, a build behaves differently: a proxyless server never counts as starting.
+        distribution = draft / commit / f"raftmesh-{version}.dist-info"
+        distribution.mkdir()
+        (distribution / "METADATA").write_text(f"Metadata-Version: 2.1\nName: raftmesh\nVersion: {version}\n")
 
     tree = await _made(commit, extract)
     return ["env", f"--chdir={tree}", f"PYTHONPATH={tree}", sys.executable, "-m", cli_module(tree)]
