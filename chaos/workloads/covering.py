@@ -10,18 +10,23 @@ from chaos.workloads.dimensions import Case, Credential, Workload
 from chaos.workloads.features import FEATURES, UNSUPPORTED, Json
 
 
-def cases(faults: Iterable[str], workloads: Collection[Workload] = tuple(Workload)) -> list[Case]:
+def cases(
+    faults: Iterable[str],
+    workloads: Collection[Workload] = tuple(Workload),
+    features: Collection[str] = FEATURES,
+) -> list[Case]:
     """Return the covering array, which is always the same.
 
     Args:
         faults: The names of the rig's faults.
         workloads: The workloads that the rig can build.
+        features: The features that the rig can activate.
     """
     credentials = [
         credential for credential in Credential if any(_fits(credential, workload) for workload in workloads)
     ]
     factors: Json = {"fault": list(faults), "workload": list(workloads), "credential": credentials}
-    factors |= {feature: ["on", "off"] for feature in FEATURES}
+    factors |= {feature: ["on", "off"] for feature in features}
     constraints = []
     for workload in workloads:
         for feature in sorted(UNSUPPORTED.get(workload, ())):
@@ -31,7 +36,7 @@ def cases(faults: Iterable[str], workloads: Collection[Workload] = tuple(Workloa
                 constraints.append(_never(workload, "credential", credential))
     chosen = []
     for row in covertable.make(factors, constraints=constraints):
-        active = frozenset(feature for feature in FEATURES if row[feature] == "on")
+        active = frozenset(feature for feature in features if row[feature] == "on")
         chosen.append(Case(row["fault"], row["workload"], row["credential"], active))
     return sorted(chosen, key=str)
 

@@ -1,17 +1,24 @@
-"""The features that a case can have. Each is active on the path of its calls, but neither fails nor repeats one."""
+"""The features that a case can have. Each changes its proxies, but neither fails nor repeats a call."""
 
 from __future__ import annotations
 
+import base64
 from collections.abc import Collection, Mapping
 from typing import Any
 
 from chaos.workloads.dimensions import Workload
+from mesh.kinds.security.revoked_instances import Instance, RevokedInstance, revocation_list_name
+from mesh.resource import BINDING, DISPLAY_NAME
 
 Json = dict[str, Any]
 
 PORT = 10_000
 CACHE = "cache"
 IDENTITY = "MeshIdentity"
+BINDING_POLICY = "binding-policy"
+REVOKED_INSTANCE = "revoked-instance"
+MULTI_ZONE_SERVICE = "MeshMultiZoneService"
+TELEMETRY_BACKEND = "MeshOpenTelemetryBackend"
 
 _MESH = {"kind": "Mesh"}
 _BACKEND = {"kind": "MeshService", "name": "backend"}
@@ -76,7 +83,54 @@ POLICIES: Mapping[str, Json] = {
 }
 """The spec of one policy of each kind. `policies` adds the provider of the MeshJWT."""
 
-FEATURES = (*POLICIES, CACHE, IDENTITY)
+_REVOKED = RevokedInstance(Instance("default", "default", "stolen-1"))
+_COLLECTOR = {"kind": TELEMETRY_BACKEND, "labels": {"app": "collector"}}
+
+RESOURCES: Mapping[str, list[Json]] = {
+    BINDING_POLICY: [
+        {
+            "type": "MeshTrafficPermission",
+            "name": "binding",
+            "labels": {BINDING: "true"},
+            "spec": at_servers({"deny": [{"spiffeID": {"type": "Exact", "value": "spiffe://other/guest"}}]}),
+        }
+    ],
+    REVOKED_INSTANCE: [
+        {
+            "type": "Secret",
+            "name": revocation_list_name("default"),
+            "data": base64.b64encode(_REVOKED.encode().encode()).decode(),
+        }
+    ],
+    MULTI_ZONE_SERVICE: [
+        {
+            "type": MULTI_ZONE_SERVICE,
+            "name": "everywhere",
+            "spec": {
+                "selector": {"meshService": {"matchLabels": {DISPLAY_NAME: "backend"}}},
+                "ports": [{"port": PORT, "appProtocol": "http"}],
+            },
+        }
+    ],
+    TELEMETRY_BACKEND: [
+        {
+            "type": TELEMETRY_BACKEND,
+            "name": "collector",
+            "labels": _COLLECTOR["labels"],
+            "spec": {"endpoint": {"address": "127.0.0.1", "port": 4317}},
+        },
+        {
+            "type": "MeshAccessLog",
+            "name": "collector",
+            "spec": at_servers(
+                {"backends": [{"type": "OpenTelemetry", "openTelemetry": {"backendRef": _COLLECTOR}}]}
+            ),
+        },
+    ],
+}
+"""The resources of the other features, for the mesh and zone "default"."""
+
+FEATURES = (*POLICIES, *RESOURCES, CACHE, IDENTITY)
 
 UNSUPPORTED: Mapping[Workload, frozenset[str]] = {
     # These policies close its ports, and its runner has no cache (docs/traffic/proxyless.md).
@@ -93,3 +147,12 @@ def policies(features: Collection[str], jwt_provider: Json) -> dict[str, Json]:
     """
     specs = {**POLICIES, "MeshJWT": at_servers({"providers": [jwt_provider]})}
     return {kind: spec for kind, spec in specs.items() if kind in features}
+
+
+def other_resources(features: Collection[str]) -> list[Json]:
+    """Return the documents of the active features that are no kind of policy."""
+    documents = []
+    for feature, resources in RESOURCES.items():
+        if feature in features:
+            documents += [resource | {"mesh": "default"} for resource in resources]
+    return documents

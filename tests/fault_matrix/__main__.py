@@ -20,6 +20,7 @@ from chaos.workloads.covering import cases
 from chaos.workloads.dimensions import Case, Workload
 from chaos.workloads.features import FEATURES
 from tests.fault_matrix.faults import FAULTS
+from tests.fault_matrix.operations import OPERATIONS
 from tests.fault_matrix.scene import Scene
 from tests.support.packet_filters import can_redirect
 from tests.support.policies.opa import OPA
@@ -27,6 +28,7 @@ from tests.support.policies.opa import OPA
 CASE_S = 600.0
 # Pods need a cluster, so their cases are in tests/kubernetes/test_fault_matrix.py.
 WORKLOADS = [workload for workload in Workload if workload is not Workload.POD]
+ALL_FEATURES = (*FEATURES, *OPERATIONS)
 
 
 async def play(case: Case, commit: str, directory: Path) -> str:
@@ -40,7 +42,11 @@ async def play(case: Case, commit: str, directory: Path) -> str:
         exits.push_async_callback(rig.close)
         scene = Scene(rig, case, exits)
         await scene.start(fault.replicas, fault.token_lifetime_s)
-        await fault.play(scene)
+        async with contextlib.AsyncExitStack() as in_progress:
+            for name, operation in OPERATIONS.items():
+                if name in case.features:
+                    await in_progress.enter_async_context(operation(scene))
+            await fault.play(scene)
         await scene.check_changes_apply()
         return await rig.verdict()
 
@@ -58,12 +64,16 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args(arguments)
     options.cases = options.case or [
-        case for case in cases(FAULTS, WORKLOADS) if set(options.values) <= set(case.values)
+        case for case in cases(FAULTS, WORKLOADS, ALL_FEATURES) if set(options.values) <= set(case.values)
     ]
     if not options.cases:
         parser.error("no case has all these values; --list prints all")
     for case in options.cases:
-        if case.fault not in FAULTS or case.workload not in WORKLOADS or not case.features.issubset(FEATURES):
+        if (
+            case.fault not in FAULTS
+            or case.workload not in WORKLOADS
+            or not case.features.issubset(ALL_FEATURES)
+        ):
             parser.error(f"--case {case}: a value is unknown; --list prints all")
     return options
 

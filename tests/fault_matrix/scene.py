@@ -22,7 +22,16 @@ from chaos.outages.scenarios.restores import watch_until
 from chaos.processes.clocks import WallClock
 from chaos.trials import until
 from chaos.workloads.dimensions import Case, Credential, Workload
-from chaos.workloads.features import CACHE, IDENTITY, PORT, Json, at_servers, policies, route_rule
+from chaos.workloads.features import (
+    CACHE,
+    IDENTITY,
+    PORT,
+    Json,
+    at_servers,
+    other_resources,
+    policies,
+    route_rule,
+)
 from mesh.resource import PROXYLESS
 from tests.applications.deployment import SERVICE, resource
 from tests.support.mesh.gateways import mesh_gateway
@@ -294,6 +303,7 @@ class Scene:
         resources += [self._service("report"), self._service("mail")]
         specs = policies(self.case.features, ISSUER.provider())
         resources += [resource(kind, "feature", spec) for kind, spec in specs.items()]
+        resources += other_resources(self.case.features)
         if self.case.workload is Workload.GATEWAY:
             resources += _gateway_resources()
         return resources

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from chaos.workloads.dimensions import Case, Workload
-from chaos.workloads.features import IDENTITY, PORT, Json, policies
+from chaos.workloads.features import IDENTITY, PORT, Json, other_resources, policies
 from mesh.resource import PROXYLESS, SERVICE_TAG, WORKLOAD
 
 MESH = "default"
@@ -51,6 +51,7 @@ def resources(case: Case) -> list[Json]:
         mesh["mtls"] = _MTLS
     for kind, spec in policies(case.features, _JWT_PROVIDER).items():
         documents.append(_resource(kind, "feature", spec))
+    documents += other_resources(case.features)
     if case.workload is Workload.GATEWAY:
         documents += _gateway()
     if case.workload is Workload.POD:

@@ -19,7 +19,7 @@ from chaos.proxies.schedule import Schedule
 from chaos.proxies.world import World
 from chaos.trials import apply
 from chaos.workloads.dimensions import Workload
-from chaos.workloads.features import POLICIES
+from chaos.workloads.features import POLICIES, RESOURCES
 
 
 def test_a_dead_stream_does_not_undo_the_deregistration_of_its_successor() -> None:
@@ -46,7 +46,7 @@ def test_the_seeds_have_the_covering_array_of_all_dimensions() -> None:
 
 
 @pytest.mark.slow
-def test_each_row_of_the_policies_changes_the_configuration_of_a_proxy() -> None:
+def test_each_row_of_the_features_changes_the_configuration_of_a_proxy() -> None:
     case = plain()._replace(workload=Workload.REDIRECTED)
 
     async def rows_without_effect() -> list[str]:
@@ -54,10 +54,11 @@ def test_each_row_of_the_policies_changes_the_configuration_of_a_proxy() -> None
         await world.prepare(instances=1)
         kinds = []
         # In this order, the MeshTCPRoute is written before the MeshHTTPRoute that takes precedence.
-        for kind in reversed(list(POLICIES)):
+        for kind in (*reversed(list(POLICIES)), *RESOURCES):
             before = [copy.deepcopy(proxy.client.resources) for proxy in world.proxies]
-            _, policy = resources(case._replace(features=frozenset({kind})))
-            await world.write(world.cluster.workers[0], policy)
+            _, *documents = resources(case._replace(features=frozenset({kind})))
+            for document in documents:
+                await world.write(world.cluster.workers[0], document)
             await asyncio.sleep(2.0)
             if before == [proxy.client.resources for proxy in world.proxies]:
                 kinds.append(kind)

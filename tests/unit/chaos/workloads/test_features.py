@@ -1,10 +1,51 @@
-"""No policy can be added without running under faults."""
+"""No policy, kind or versioned feature can be added without running under faults."""
 
 from __future__ import annotations
 
-from chaos.workloads.features import POLICIES
-from mesh.registry import POLICY_KINDS
+from chaos.outages.trial import declared
+from chaos.workloads.dimensions import Workload
+from chaos.workloads.features import BINDING_POLICY, FEATURES, POLICIES, REVOKED_INSTANCE
+from mesh.features import Feature
+from mesh.registry import KINDS, POLICY_KINDS
+from tests.fault_matrix.operations import OPERATIONS
+
+EVERY_CASE = "every case"
+# No proxy's configuration depends on these, so a fault cannot turn them into a failed request.
+NOT_IN_PROXIES = {"AccessRole", "AccessRoleBinding", "MeshInsight", "ServiceInsight", "Workload"}
+# The row, workload or outage scenario of each kind and feature that has no row under its own name.
+COVERED_BY: dict[str | Feature, str] = {
+    "Config": EVERY_CASE,
+    "Dataplane": EVERY_CASE,
+    "DataplaneInsight": EVERY_CASE,
+    "GlobalSecret": EVERY_CASE,
+    "HostnameGenerator": Workload.REDIRECTED,
+    "Mesh": EVERY_CASE,
+    "MeshExternalService": "zone-listeners-stop",
+    "MeshGateway": Workload.GATEWAY,
+    "MeshService": EVERY_CASE,
+    "MeshTrust": "MeshIdentity",
+    "MeshZoneAddress": "zone-listeners-stop",
+    "Secret": EVERY_CASE,
+    "Zone": "zone-is-restored",
+    "ZoneEgress": "zone-proxies-stop",
+    "ZoneEgressInsight": "zone-proxies-stop",
+    "ZoneIngress": "zone-proxies-stop",
+    "ZoneIngressInsight": "zone-proxies-stop",
+    "ZoneInsight": "zone-is-restored",
+    "ZoneServices": "many-sets-of-tags",
+    Feature.BINDING_POLICIES: BINDING_POLICY,
+    Feature.FILTER_DISCOVERY: EVERY_CASE,
+    Feature.NAMED_QUERIES: "rolling-upgrade-and-back",
+    Feature.REVOKED_INSTANCES: REVOKED_INSTANCE,
+}
+REMEDY = "add a row to chaos/workloads/features.py or tests/fault_matrix/operations.py"
 
 
 def test_each_kind_of_policy_has_a_row() -> None:
     assert POLICIES.keys() == POLICY_KINDS.keys(), "add a row to POLICIES in chaos/workloads/features.py"
+
+
+def test_each_kind_and_feature_meets_faults() -> None:
+    rows = {EVERY_CASE, *FEATURES, *OPERATIONS, *Workload, *declared()}
+    subjects: list[str | Feature] = [*(KINDS.keys() - NOT_IN_PROXIES), *Feature]
+    assert [subject for subject in subjects if COVERED_BY.get(subject, subject) not in rows] == [], REMEDY

@@ -1,0 +1,46 @@
+"""The features that an operator starts under traffic, and that are still in progress when the fault occurs."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator
+
+import yaml
+
+from chaos.harness.mesh import MESH
+from chaos.workloads.features import at_servers
+from tests.applications.deployment import resource
+from tests.fault_matrix.scene import Scene
+
+_LONGER_THAN_A_CASE = "20m"
+
+
+@contextlib.asynccontextmanager
+async def rotation(scene: Scene) -> AsyncIterator[None]:
+    """Pause a CA rotation while proxies trust both CAs, and finish it after the fault."""
+    rotate = ("mesh", "rotate-ca", "--mesh", MESH, "--yes")
+    await scene.cluster.raftmesh(*rotate, "--until", "trust")
+    yield
+    await scene.cluster.raftmesh(*rotate)
+
+
+@contextlib.asynccontextmanager
+async def guard(scene: Scene) -> AsyncIterator[None]:
+    """Guard a harmless change."""
+    path = scene.caller.directory / "guarded.yaml"
+    path.write_text(
+        yaml.safe_dump(resource("MeshTimeout", "guarded", at_servers({"connectionTimeout": "9s"})))
+    )
+    await scene.cluster.raftmesh("apply", "-f", str(path), "--guard", _LONGER_THAN_A_CASE, "--no-wait")
+    yield
+
+
+@contextlib.asynccontextmanager
+async def canary(scene: Scene) -> AsyncIterator[None]:
+    """Send half of the calls to another service, which has the same server."""
+    steps = ("--steps", "50", "--interval", _LONGER_THAN_A_CASE)
+    await scene.cluster.raftmesh("canary", "backend", "--to", "report", *steps, "--no-wait")
+    yield
+
+
+OPERATIONS = {"rotation": rotation, "guard": guard, "canary": canary}
