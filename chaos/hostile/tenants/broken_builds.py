@@ -48,7 +48,7 @@ BROKEN = {
     "egress-calls-its-loopback": Build(
         "^mesh-owner MeshExternalService .*address",
         ("connection",),
-        {"mesh.formats.addresses:is_local": returns(False)},
+        {"mesh.confinement.conditions:is_local": returns(False)},
     ),
     "gateway-without-a-namespace": Build(
         '^namespace Pod .*{"kuma.io/gateway"',
