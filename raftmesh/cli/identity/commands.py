@@ -29,6 +29,7 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.cli.identity import beginnings, kubernetes
 from raftmesh.cli.identity.blockers import renamings
 from raftmesh.cli.identity.driver import TITLES, Driver, refuse_if_blocked, title_of
+from raftmesh.cli.identity.init import init
 from raftmesh.cli.identity.steps import (
     Document,
     MeshState,
@@ -63,6 +64,7 @@ def mesh_group() -> None:
     """Manage the identities, CAs and default policies of a mesh."""
 
 
+mesh_group.add_command(init)
 mesh_group.add_command(update_defaults)
 
 

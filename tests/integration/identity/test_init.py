@@ -1,0 +1,52 @@
+"""`raftmesh mesh init` begins a mesh with mTLS, and leaves a mesh that is in use alone."""
+
+from __future__ import annotations
+
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from tests.support.cli.running import Cli
+from tests.support.cp.worker import Api
+from tests.support.identity.documents import MTLS
+from tests.support.identity.harness import command, presented
+from tests.support.identity.traffic import NEW_ID, Migrating
+
+
+class Initialized(Migrating):
+    async def prepare(self) -> None:
+        assert await command(self.api, "init") == 0
+        await super().prepare()
+
+
+@pytest.mark.process
+@pytest.mark.envoy
+async def test_the_first_calls_have_mtls() -> None:
+    with tempfile.TemporaryDirectory(prefix="identity-") as directory:
+        mesh = Initialized(Path(directory))
+        try:
+            await mesh.start({"meshServices": {"mode": "Exclusive"}})
+            assert NEW_ID in (await presented(mesh.proxies["web"])).values()
+            assert (await mesh.request(mesh.inbounds["v1"])).status == 0
+        finally:
+            await mesh.close()
+
+
+async def test_a_mesh_is_created_once(api: Api, cli: Cli) -> None:
+    assert "has mTLS" in (await cli("mesh", "init", "--mesh=shop", api=api)).out
+    assert (await api.get("/meshes/shop/meshidentities")).json["total"] == 1
+    assert "nothing to do" in (await cli("mesh", "init", "--mesh=shop", api=api)).out
+
+
+async def test_a_mesh_in_use_is_refused(api: Api, cli: Cli) -> None:
+    networking = {"address": "10.0.0.1", "inbound": [{"port": 80, "tags": {"kuma.io/service": "web"}}]}
+    documents = [
+        {"type": "Mesh", "name": "encrypted", **MTLS},
+        {"type": "Mesh", "name": "running"},
+        {"type": "Dataplane", "mesh": "running", "name": "web", "networking": networking},
+    ]
+    await api.call("POST", "/transactions", documents)
+    for name in ("encrypted", "running"):
+        assert "migrate-identity" in (await cli("mesh", "init", f"--mesh={name}", api=api)).err
+    assert (await api.get("/meshidentities")).json["total"] == 0
