@@ -29,7 +29,7 @@ CONTROLLER_PACKAGES: tuple[str, ...] = (
 
 # At most one for each mode and kind of the API server (kube/source/translation.py).
 TRANSLATORS: tuple[Translator[Any], ...] = (
-    *custom_resources.OF_USERS,
+    *custom_resources.TRANSLATORS,
     translators.OF_PODS,
     translators.OF_SERVICES,
     routes.OF_HTTP_ROUTES,

@@ -30,7 +30,15 @@ from kube.gateway_api.objects import (
 from kube.gateway_api.services import Target, find_service, is_foreign, uses_tags
 from kube.pods.translators import SERVICES
 from kube.resources.conversion import missing_mesh
-from kube.source.translation import Condition, Inputs, Patch, Translation, Translator, with_conditions
+from kube.source.translation import (
+    Condition,
+    Inputs,
+    Lifecycle,
+    Patch,
+    Translation,
+    Translator,
+    with_conditions,
+)
 from mesh.admission.admit import admit_document
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, POLICY_ROLE, Resource, ResourceKey
@@ -220,7 +228,7 @@ def _translator(watch: Watch[Route]) -> Translator[Route]:
         translate=partial(translate, watch.kind.kind),
         reads=(SERVICES, NAMESPACES, GRANTS),
         report=report,
-        holds_deletions=True,
+        lifecycle=Lifecycle.CONFIGURATION,
     )
 
 

@@ -1,7 +1,7 @@
-"""The translators of Kuma's custom resources and Secrets, and the `status` that they get (ADR 107). Pure.
+"""Translates Kuma's custom resources and Secrets to mesh resources, and computes their Kubernetes status (ADR 107).
 
-What is read is validated again, since the webhook may not have seen it. While an object is invalid, its last valid
-version stays in force.
+Each object is validated again, because it may have bypassed the admission webhook. While an object is invalid, its last
+valid version stays in effect.
 """
 
 from __future__ import annotations
@@ -18,7 +18,15 @@ from kube.resources.conversion import Admitted, admit, author_of, is_left_by_kum
 from kube.resources.crds import CUSTOM_KINDS
 from kube.source.effects import EFFECTIVE, EFFECTS, ref_of
 from kube.source.grants import grant_refusal
-from kube.source.translation import Condition, Inputs, Patch, Translation, Translator, with_conditions
+from kube.source.translation import (
+    Condition,
+    Inputs,
+    Lifecycle,
+    Patch,
+    Translation,
+    Translator,
+    with_conditions,
+)
 from mesh.admission.admit import complete
 from mesh.admission.custom_resources import key_of, kind_of, labels_of
 from mesh.admission.defaults import default_policies
@@ -29,7 +37,7 @@ from mesh.documents.ownership import MIRROR
 from mesh.kinds.base import required
 from mesh.kinds.mesh import MESH
 from mesh.registry import ROUTE_KINDS
-from mesh.resource import ResourceKey
+from mesh.resource import Resource, ResourceKey
 
 ACCEPTED = "Accepted"
 # Kuma has created the default policies of this Mesh, as custom resources.
@@ -38,15 +46,21 @@ _LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 
 
 class Custom(NamedTuple):
-    """An object without the metadata that is large, or changes with every write."""
+    """A custom resource or Secret as it is kept in the watch cache.
+
+    Attributes:
+        document: The object's JSON, without metadata that is large or changes with every write.
+        author: Who last changed the object, for the audit history.
+    """
 
     document: Json
     author: str
 
 
-def kept_of(document: Json) -> Custom:
-    """Return what is kept of an object."""
-    author, metadata = author_of(document), document["metadata"]
+def _trim_for_cache(document: Json) -> Custom:
+    """Prepare an object for the watch cache: note its author, and strip bulky or volatile metadata in place."""
+    author = author_of(document)
+    metadata = document["metadata"]
     for name in ("managedFields", "resourceVersion"):
         metadata.pop(name, None)
     (metadata.get("annotations") or {}).pop(_LAST_APPLIED, None)
@@ -54,71 +68,119 @@ def kept_of(document: Json) -> Custom:
 
 
 def translate(obj: Custom, inputs: Inputs) -> Translation:
-    """Return the resource that an object stands for."""
-    document, config, reader = obj.document, inputs.config, inputs.reader
-    if is_left_by_kuma(document, config, reader):
+    """Validate a Kuma custom resource or Secret, and return the mesh resource to store for it, or why it is rejected.
+
+    Objects that a Kuma control plane generated, and Secrets that only back up our own keys, produce no resource.
+    """
+    document = obj.document
+    # The store gets such a resource from its real source, which a leftover must not override.
+    if is_left_by_kuma(document, inputs.config, inputs.reader):
         return Translation()
+    # A mirror is the backup of a stored secret. Editing or deleting it must not change the original.
     if document["kind"] == SECRET.kind and MIRROR in labels_of(document):
         return Translation(kept=(key_of(document, required(kind_of(document))),), hands_over=True)
-    admitted = admit(document, config, reader)
-    if admitted.resource is not None and (refusal := grant_refusal(admitted.resource, inputs)):
-        admitted = Admitted(admitted.key, None, "Refused", refusal)
-    if (resource := admitted.resource) is None:
-        # Objects and their Mesh arrive in any order, and a Secret has no condition to say so.
-        is_usual = admitted.reason == "MeshNotFound" and document["kind"] != SECRET.kind
-        events = () if is_usual else (Event(admitted.reason, admitted.message),)
-        # The last valid version of a route must not outlast its grants.
-        stored = reader.get(*admitted.key)
-        kept = () if stored is not None and grant_refusal(stored, inputs) else (admitted.key,)
-        return Translation(kept=kept, events=events, refusal=admitted.message, detail=admitted)
-    has_defaults = _HAS_DEFAULTS in (document["metadata"].get("annotations") or {})
-    defaults = default_policies(resource) if MESH.owns(resource) and not has_defaults else []
+
+    admitted = admit(document, inputs.config, inputs.reader)
+    resource = admitted.resource
+    if resource is None:
+        return _reject(document, admitted, inputs)
+    if refusal := grant_refusal(resource, inputs):
+        return _reject(document, Admitted(admitted.key, None, "Refused", refusal), inputs)
     return Translation(
         (resource,),
         author=obj.author,
-        initial=[complete(each, control_plane_of(config, reader)) for each in defaults],
+        initial=_initial_policies(document, resource, inputs),
         detail=admitted._replace(resource=None),
     )
 
 
+def _reject(document: Json, rejection: Admitted, inputs: Inputs) -> Translation:
+    """Return the result for a rejected Kubernetes object: report the reason, and keep its last valid version stored.
+
+    The exception is a stored route that has lost a required ReferenceGrant, which is not kept.
+    """
+    # Objects often arrive before their Mesh. That only deserves an Event for a Secret, which has no status to say so.
+    is_routine = rejection.reason == "MeshNotFound" and document["kind"] != SECRET.kind
+    events = () if is_routine else (Event(rejection.reason, rejection.message),)
+    # An invalid edit must not let a route outlast its grants.
+    stored = inputs.reader.get(*rejection.key)
+    has_lost_grant = stored is not None and bool(grant_refusal(stored, inputs))
+    kept = () if has_lost_grant else (rejection.key,)
+    return Translation(kept=kept, events=events, refusal=rejection.message, detail=rejection)
+
+
+def _initial_policies(document: Json, resource: Resource, inputs: Inputs) -> list[Resource]:
+    """Return the default policies to create with a Mesh; none for other kinds, or if Kuma has already created them."""
+    has_defaults = _HAS_DEFAULTS in (document["metadata"].get("annotations") or {})
+    if has_defaults or not MESH.owns(resource):
+        return []
+    return [
+        complete(policy, control_plane_of(inputs.config, inputs.reader))
+        for policy in default_policies(resource)
+    ]
+
+
 def report(obj: Custom, refusals: Mapping[ResourceKey, str], inputs: Inputs) -> Patch | None:
-    """Return the change of `status`, if it has one: conditions, and what the control plane has computed."""
+    """Return the merge patch that updates a custom resource's `status`, or None if no update is needed.
+
+    The status says whether the object was accepted and whether a policy affects any proxy. It also has the fields that
+    the control plane computes, such as a service's addresses.
+
+    Args:
+        obj: The custom resource.
+        refusals: The reason for each resource that passed validation but could not be stored.
+        inputs: Provides the validation result and the stored resource.
+    """
     admitted: Admitted | None = inputs.translation.detail
     if admitted is None:
         return None
-    key, generation = admitted.key, obj.document["metadata"].get("generation", 0)
-    before = status if isinstance(status := obj.document.get("status"), dict) else {}
+    key = admitted.key
     if key in refusals:
         admitted = Admitted(key, None, "Refused", refusals[key])
-    is_accepted = admitted.reason == ACCEPTED
-    conditions = [
-        Condition(ACCEPTED, is_accepted, admitted.reason, admitted.message or " ".join(admitted.warnings))
-    ]
-    if not is_accepted:
-        conditions.append(_for_kstatus(conditions[0]))
-    wanted: Json = {}
-    if is_accepted and (stored := inputs.reader.get(*key)) is not None:
-        wanted = _without_empty(plain(stored.status)) if stored.status is not None else {}
-        conditions += _conditions_in(wanted)
-        if key.kind in KINDS_WITH_EFFECT:
-            version, effect = inputs.get(EFFECTS, *ref_of(key)) or (0, None)
-            is_current = before.get("observedGeneration") == generation
-            if effect is not None and version == stored.version:
-                conditions.append(effect)
-            elif is_current:  # a new leader has not computed it yet
-                conditions += (each for each in _conditions_in(before) if each.type == EFFECTIVE)
-    wanted["conditions"] = with_conditions(before.get("conditions"), conditions, generation)
-    wanted["observedGeneration"] = generation
-    return None if wanted == before else Patch({"status": _difference(before, wanted)})
+    generation = obj.document["metadata"].get("generation", 0)
+    status = obj.document.get("status")
+    current = status if isinstance(status, dict) else {}
+
+    message = admitted.message or " ".join(admitted.warnings)
+    accepted = Condition(ACCEPTED, admitted.reason == ACCEPTED, admitted.reason, message)
+    conditions = [accepted]
+    desired: Json = {}
+    if not accepted.ok:
+        conditions.append(_kstatus_condition(accepted))
+    elif (stored := inputs.reader.get(*key)) is not None:
+        if stored.status is not None:
+            desired = _without_nulls(plain(stored.status))
+        conditions += _conditions_in(desired)
+        conditions += _effective_conditions(stored, current, generation, inputs)
+    desired["conditions"] = with_conditions(current.get("conditions"), conditions, generation)
+    desired["observedGeneration"] = generation
+    return None if desired == current else Patch({"status": _merge_patch(current, desired)})
 
 
-def _for_kstatus(accepted: Condition) -> Condition:
-    """Flux and Helm take an object for healthy unless it has one of these two conditions."""
+def _effective_conditions(stored: Resource, status: Json, generation: int, inputs: Inputs) -> list[Condition]:
+    """Return a list with the policy's `Effective` condition, or an empty list if none is known for its current spec."""
+    if stored.kind not in KINDS_WITH_EFFECT:
+        return []
+    version, computed = inputs.get(EFFECTS, *ref_of(stored.key)) or (0, None)
+    if computed is not None and version == stored.version:
+        return [computed]
+    # A new leader has not computed the condition yet. Keep the published one, so that it does not flap.
+    if status.get("observedGeneration") == generation:
+        return [condition for condition in _conditions_in(status) if condition.type == EFFECTIVE]
+    return []
+
+
+def _kstatus_condition(accepted: Condition) -> Condition:
+    """Return the extra condition for a rejected object: `Reconciling` if it waits for its Mesh, otherwise `Stalled`.
+
+    Flux and Helm follow the kstatus convention, and consider an object healthy unless it has one of the two.
+    """
     type_ = "Reconciling" if accepted.reason == "MeshNotFound" else "Stalled"
     return Condition(type_, True, accepted.reason, accepted.message)
 
 
 def _conditions_in(status: Json) -> Iterator[Condition]:
+    """Parse the `conditions` list of a Kubernetes status, skipping entries that are not JSON objects."""
     listed = status.get("conditions")
     for item in listed if isinstance(listed, list) else ():
         if isinstance(item, dict):
@@ -128,38 +190,43 @@ def _conditions_in(status: Json) -> Iterator[Condition]:
             )
 
 
-def _without_empty(value: Any) -> Any:
-    """A value without the nulls, which a merge patch cannot write."""
+def _without_nulls(value: Any) -> Any:
+    """Return a JSON value with null fields removed recursively, because null means deletion in a merge patch."""
     if not isinstance(value, dict):
         return value
-    return {name: _without_empty(each) for name, each in value.items() if each is not None}
+    return {name: _without_nulls(field) for name, field in value.items() if field is not None}
 
 
-def _difference(before: Any, wanted: Any) -> Any:
-    """The merge patch (RFC 7386) that leads to `wanted`."""
+def _merge_patch(before: Any, wanted: Any) -> Any:
+    """Return the JSON merge patch (RFC 7386) that turns `before` into `wanted`."""
     if not isinstance(before, dict) or not isinstance(wanted, dict):
         return wanted
-    changed = {
-        name: _difference(before.get(name), each) for name, each in wanted.items() if each != before.get(name)
-    }
-    return dict.fromkeys(before.keys() - wanted.keys()) | changed
+    patch = dict.fromkeys(before.keys() - wanted.keys())  # A null removes the field.
+    for name, value in wanted.items():
+        if value != before.get(name):
+            patch[name] = _merge_patch(before.get(name), value)
+    return patch
 
 
-def _of_kind(kind: ApiKind) -> tuple[Translator[Custom], ...]:
-    watch: Watch[Custom] = Watch(kind, dict, keep=kept_of)
-    translator = Translator(watch=watch, translate=translate, report=report, mode="any", holds_deletions=True)
+def _translators_for(kind: ApiKind) -> tuple[Translator[Custom], ...]:
+    """Return the translators for one CRD. A route kind gets one for each mode, as only zones watch ReferenceGrants."""
+    watch: Watch[Custom] = Watch(kind, dict, keep=_trim_for_cache)
+    translator = Translator(
+        watch=watch, translate=translate, report=report, mode="any", lifecycle=Lifecycle.CONFIGURATION
+    )
     if kind.kind not in ROUTE_KINDS:
         return (translator,)
     # Global has no tenants, and no right to read grants.
     return replace(translator, mode="global"), replace(translator, mode="zone", reads=(GRANTS,))
 
 
-def _kept_secret(document: Json) -> Custom | None:
-    return kept_of(document) if document.get("type") in SECRET_TYPES.values() else None
+def _trim_secret(document: Json) -> Custom | None:
+    """Prepare a Secret for the watch cache, or return None to ignore it if it does not have one of Kuma's types."""
+    return _trim_for_cache(document) if document.get("type") in SECRET_TYPES.values() else None
 
 
-SECRETS: Watch[Custom] = Watch(SECRET, dict, system_only=True, keep=_kept_secret)
-OF_USERS: tuple[Translator[Custom], ...] = (
-    *chain.from_iterable(map(_of_kind, CUSTOM_KINDS.values())),
-    Translator(watch=SECRETS, translate=translate, mode="any", holds_deletions=True),
+SECRETS: Watch[Custom] = Watch(SECRET, dict, system_only=True, keep=_trim_secret)
+TRANSLATORS: tuple[Translator[Custom], ...] = (
+    *chain.from_iterable(map(_translators_for, CUSTOM_KINDS.values())),
+    Translator(watch=SECRETS, translate=translate, mode="any", lifecycle=Lifecycle.CONFIGURATION),
 )

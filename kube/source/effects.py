@@ -1,7 +1,7 @@
-"""Whether the policies from Kubernetes have an effect (ADR 99), for their condition Effective.
+"""Computes the status condition `Effective`, which says whether a policy from Kubernetes affects any proxy (ADR 99).
 
-That depends on all proxies and policies of a mesh, so it cannot follow each change. It is computed in a thread, for a
-small share of the time. The condition has no numbers, so pods that come and go cause no writes to the API server.
+The result depends on all proxies and policies of a mesh, which is too expensive to compute after each change. So it is
+computed in a thread, with pauses. The condition contains no counts, so pod churn causes no writes to the API server.
 """
 
 from __future__ import annotations
@@ -17,38 +17,51 @@ from kube.source.translation import Condition
 from mesh.analysis.status.statuses import KINDS, Status, Statuses
 from mesh.documents.ownership import is_from_kubernetes
 from mesh.records.record import RECORD_KIND
-from mesh.resource import Resource, ResourceKey
+from mesh.resource import ResourceKey
 from mesh.view import Changes, View
 
 EFFECTIVE = "Effective"
-PAUSE_S_MIN, PAUSE_S_MAX, PAUSE_FACTOR = 1.0, 120.0, 100.0
+# The pause after a computation is its CPU time multiplied by this factor, within the bounds below.
+PAUSE_FACTOR = 100.0
+PAUSE_S_MIN = 1.0
+PAUSE_S_MAX = 120.0
 
 EFFECTS: Watch[tuple[int, Condition]] = Watch(ApiKind("", "", "", "effects"), None)
-"""For `Inputs.get`, by `ref_of`: the version of a stored policy, and its condition. No API server has this kind."""
+"""A pseudo-kind that lets status updates depend on computed conditions as they do on watched Kubernetes objects.
+
+Each entry holds the version of the policy that was evaluated, and its `Effective` condition.
+"""
 
 
 def ref_of(key: ResourceKey) -> Ref:
-    """Return under which identity EFFECTS has a policy."""
+    """Return the synthetic namespace and name under which a policy's `Effective` condition is cached."""
     return Ref(f"{key.kind}/{key.mesh}", key.name)
 
 
 class Effects:
-    """objects: those of EFFECTS. due_at: the time of the event loop before which they are not computed again."""
+    """A cache of each policy's `Effective` condition (whether it affects any proxy), refreshed at a limited rate.
+
+    Attributes:
+        objects: The cached conditions. Subscribers are notified of changes, as for a Kubernetes watch.
+        due_at: The earliest event-loop time at which the conditions may be recomputed.
+    """
 
     def __init__(self, config: Config) -> None:
         self.objects = Objects(EFFECTS)
         self.objects.replace(ALL_NAMESPACES, {})
         self.due_at = 0.0
-        self._mode, self._zone = config.mode, "" if config.mode == "global" else config.multizone.zone.name
+        self._mode = config.mode
+        self._zone = "" if config.mode == "global" else config.multizone.zone.name
 
     def may_change(self, changes: Changes) -> bool:
-        """Return whether a change of the log may change a condition."""
+        """Return whether these changes of stored resources could alter any policy's `Effective` condition."""
         if not len(self.objects):
+            # There are no conditions yet, so only a new policy matters.
             return any(key.kind in KINDS for key in changes.keys)
         return any(key.kind != RECORD_KIND and not key.kind.endswith("Insight") for key in changes.keys)
 
     def compute(self, view: View, now: float) -> float | Awaitable[None]:
-        """Compute all conditions, or return when that is due."""
+        """Return an awaitable that recomputes all `Effective` conditions or, if it is too early, the time to retry."""
         return self.due_at if now < self.due_at else self._compute(view)
 
     async def _compute(self, view: View) -> None:
@@ -58,19 +71,21 @@ class Effects:
         self.objects.replace(ALL_NAMESPACES, conditions)
 
     def _conditions(self, view: View) -> tuple[dict[Ref, tuple[str, tuple[int, Condition]]], float]:
-        began, statuses = time.thread_time(), Statuses(view, self._zone)
-        policies: list[Resource] = [
-            each for kind in KINDS for each in view.list(kind) if is_from_kubernetes(each, self._mode)
-        ]
-        conditions = {
-            ref_of(each.key): ("", (each.version, _condition(statuses.status(each, counts=False))))
-            for each in policies
-        }
+        """Return the `Effective` condition of every policy from Kubernetes, and the CPU seconds spent on them."""
+        began = time.thread_time()
+        statuses = Statuses(view, self._zone)
+        no_uid = ""
+        conditions = {}
+        for kind in KINDS:
+            for policy in view.list(kind):
+                if is_from_kubernetes(policy, self._mode):
+                    condition = _condition(statuses.status(policy, counts=False))
+                    conditions[ref_of(policy.key)] = (no_uid, (policy.version, condition))
         return conditions, time.thread_time() - began
 
 
 def _condition(status: Status) -> Condition:
-    message = " ".join(f"It {each.message}; {each.remedy}." for each in status.findings)
+    message = " ".join(f"It {finding.message}; {finding.remedy}." for finding in status.findings)
     return Condition(
         EFFECTIVE, None if status.state == "Unknown" else bool(status.affected), status.state, message
     )

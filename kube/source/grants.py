@@ -1,4 +1,4 @@
-"""ReferenceGrants for the backends of a namespace's MeshHTTPRoutes and MeshTCPRoutes (ADR 155). Pure."""
+"""Checks that a ReferenceGrant permits a MeshHTTPRoute or MeshTCPRoute to use another namespace's backend (ADR 155)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ from mesh.resource import Resource
 
 
 def grant_refusal(route: Resource, inputs: Inputs) -> str:
-    """Return why a route may not send the calls of other namespaces to its backends; "" if it may."""
+    """Return an error message if a route uses a backend in another namespace without a required ReferenceGrant.
+
+    Only routes that affect callers from other namespaces need grants. Return an empty string if the route is allowed.
+    """
     try:
         backends = backends_needing_grants(route, inputs.config)
     except NotConfined as error:
@@ -28,7 +31,10 @@ def grant_refusal(route: Resource, inputs: Inputs) -> str:
 
 
 def grant_warnings(route: Resource, config: Config) -> Iterator[str]:
-    """Yield the webhook's warnings for an admitted route. It cannot refuse: the grant may be applied next."""
+    """Yield an admission warning for each backend of a route that needs a ReferenceGrant, whether or not one exists.
+
+    The webhook only warns, because the grant may be applied right after the route.
+    """
     for field, backend in backends_needing_grants(route, config).items():
         yield _describe(field, route, backend)
 

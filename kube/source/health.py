@@ -1,4 +1,4 @@
-"""What keeps the log from following Kubernetes: as the record behind `GET /problems`, and as metrics."""
+"""Reports failures to sync from Kubernetes, in a stored status that `GET /problems` reads and in Prometheus metrics."""
 
 from __future__ import annotations
 
@@ -28,54 +28,69 @@ KINDS_NAMED_MAX = 10
 
 
 class Health:
-    """Computes the record during one period of leadership.
+    """Summarizes the leader's Kubernetes sync problems: API server failures, rejected objects and blocked deletions.
 
     Attributes:
-        unwritable: By what cannot be written, such as "meshes.kuma.io/status": the response of the API server.
-        due_at: When `status` may have another result by itself, in the time of the event loop.
+        unwritable: The API server's error for each target that we may not write, such as "meshes.kuma.io/status".
+        due_at: The event-loop time at which a recent failure will have lasted long enough to be reported, or None.
     """
 
     def __init__(self, cluster: Cluster, graph: Graph, copies: Copies, losses: Losses) -> None:
         self.unwritable: dict[str, str] = {}
         self.due_at: float | None = None
-        self._cluster, self._graph, self._copies, self._losses = cluster, graph, copies, losses
+        self._cluster = cluster
+        self._graph = graph
+        self._copies = copies
+        self._losses = losses
         self._began: dict[Cause, float] = {}
 
     def status(self, before: SourceStatus, now: float) -> SourceStatus:
-        """Return the present status. before: that in the log."""
+        """Return the current summary of Kubernetes sync problems, with long lists truncated.
+
+        Args:
+            before: The summary that was last stored, from which ongoing outages keep their start time.
+            now: The event-loop time.
+        """
+        previous_outages = {outage.cause: outage for outage in before.outages}
+        held = self._losses.held
         refused = list(self._refused())
+        first_refused = heapq.nsmallest(REFUSED_MAX, refused)
+        first_in_use = heapq.nsmallest(REFUSED_MAX, self._copies.in_use.items())
         return SourceStatus(
-            tuple(self._outages({each.cause: each for each in before.outages}, now)),
-            tuple(self._losses.held[kind] for kind in sorted(self._losses.held)),
-            self._losses.because if self._losses.held else "",
-            tuple(Problem(*truncate_problem(*each)) for each in heapq.nsmallest(REFUSED_MAX, refused)),
-            len(refused),
-            tuple(
-                Problem(*truncate_problem(*key, reason))
-                for key, reason in heapq.nsmallest(REFUSED_MAX, self._copies.in_use.items())
-            ),
+            outages=tuple(self._outages(previous_outages, now)),
+            held=tuple(held[kind] for kind in sorted(held)),
+            held_because=self._losses.because if held else "",
+            refused=tuple(Problem(*truncate_problem(*refusal)) for refusal in first_refused),
+            refused_count=len(refused),
+            in_use=tuple(Problem(*truncate_problem(*key, reason)) for key, reason in first_in_use),
         )
 
     def _outages(self, before: Mapping[Cause, Outage], now: float) -> Iterator[Outage]:
+        """Yield one outage for each cause of failing API server requests, omitting failures that have just begun."""
         failing: dict[Cause, dict[str, str]] = {}
-        for cause, what, message in self._failures():
-            failing.setdefault(cause, {})[what] = message
+        for cause, target, message in self._failures():
+            failing.setdefault(cause, {})[target] = message
         self._began = {cause: self._began.get(cause, now) for cause in failing}
         self.due_at = None
-        is_starting = any(not each.is_listed() and not each.problems for each in self._cluster.watched())
+        is_starting = any(
+            not objects.is_listed() and not objects.problems for objects in self._cluster.watched()
+        )
+
         for cause in sorted(failing.keys() | before.keys()):
-            was = before.get(cause)
-            if cause not in failing:
-                if is_starting:  # a new leader does not know yet
-                    yield before[cause]
+            if cause in failing:
+                report_at = self._began[cause] + REPORT_AFTER_S
+                if cause in before or now >= report_at:
+                    yield _outage(cause, failing[cause], before.get(cause))
                 else:
-                    log.info("Kubernetes: no longer %s", cause)
-            elif was is None and now < (due_at := self._began[cause] + REPORT_AFTER_S):
-                self.due_at = min(self.due_at or due_at, due_at)
+                    self.due_at = min(self.due_at or report_at, report_at)
+            elif is_starting:
+                # A new leader must not declare an outage over before its own watches have had a response.
+                yield before[cause]
             else:
-                yield _outage(cause, failing[cause], was)
+                log.info("Kubernetes: no longer %s", cause)
 
     def _failures(self) -> Iterator[tuple[Cause, str, str]]:
+        """Yield the cause, target and error message of each current failure to read from or write to the API server."""
         if (failure := self._cluster.failure) is not None:
             yield failure.cause, "anything", failure.message
         for objects in self._cluster.watched():
@@ -85,35 +100,46 @@ class Health:
                     yield failure.cause, f"{name} in {scope}" if scope else name, failure.message
                 elif not objects.watch.optional:
                     yield failure.cause, name, ""
-        yield from (("unwritable", what, message) for what, message in self.unwritable.items())
+        yield from (("unwritable", target, message) for target, message in self.unwritable.items())
 
     def _refused(self) -> Iterator[tuple[str, str, str, str]]:
-        """The kind, mesh, name and reason of each object that is not copied."""
+        """Yield the kind, mesh, name and reason of each Kubernetes object that could not be synced."""
         graph = self._graph
         for source, reason in graph.refusals.items():
             mesh = next((key.mesh for key in graph.translation(source).kept), "")
             yield source.kind, mesh, str(source.ref), reason
         for key, refusal in self._copies.refused.items():
             if (wanted := graph.wanted(key)) is not None:
-                yield wanted[0].kind, key.mesh, str(wanted[0].ref), f"{key.kind} {key.name}: {refusal.reason}"
+                source, _ = wanted
+                yield source.kind, key.mesh, str(source.ref), f"{key.kind} {key.name}: {refusal.reason}"
         for watch, objects in graph.objects.items():
             yield from ((watch.kind.kind, "", str(ref), reason) for ref, reason in objects.unreadable.items())
 
 
-def _outage(cause: Cause, messages: Mapping[str, str], was: Outage | None) -> Outage:
-    """An outage keeps its message while it concerns the same kinds, so that the record is not written at each retry."""
+def _outage(cause: Cause, messages: Mapping[str, str], previous: Outage | None) -> Outage:
+    """Build the status entry for API server requests that fail for one cause, and log a warning if the outage is new.
+
+    While the same kinds are affected, the previous entry is reused, so that varying error texts cause no store writes.
+
+    Args:
+        cause: Why the requests fail.
+        messages: The error message for each affected kind.
+        previous: The entry that was last stored for this cause, if any.
+    """
     names = sorted(messages)
     more = [f"{len(names) - KINDS_NAMED_MAX} more"] if len(names) > KINDS_NAMED_MAX else []
     kinds = () if cause == "unreachable" else (*names[:KINDS_NAMED_MAX], *more)
-    if was is not None and was.kinds == kinds:
-        return was
-    if was is None:
+    if previous is not None and previous.kinds == kinds:
+        return previous
+    if previous is None:
         log.warning("Kubernetes: %s: %s", cause, messages[names[0]] or ", ".join(kinds))
-    return Outage(cause, kinds, messages[names[0]], was.since if was else rfc3339(int(time.time()) * 1000))
+    return Outage(
+        cause, kinds, messages[names[0]], previous.since if previous else rfc3339(int(time.time()) * 1000)
+    )
 
 
 class WatchMetrics(Collector):
-    """The watches of one worker. Unlike the record, they need no quorum."""
+    """Exports the states and cache sizes of this process's Kubernetes watches to Prometheus, even without a quorum."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
@@ -126,9 +152,12 @@ class WatchMetrics(Collector):
             sizes[name] += len(objects)
             for scope in objects.scopes:
                 failure = objects.problems.get(scope) or self._cluster.failure
-                states[
-                    name, failure.cause if failure else "watching" if objects.is_listed(scope) else "listing"
-                ] += 1
+                if failure:
+                    states[name, failure.cause] += 1
+                elif objects.is_listed(scope):
+                    states[name, "watching"] += 1
+                else:
+                    states[name, "listing"] += 1
         watches = GaugeMetricFamily(
             "kubernetes_watches",
             "Watches of the API server, by state: listing, watching, unreachable, forbidden or absent.",

@@ -1,16 +1,17 @@
-"""Decides about the resources whose objects a list lacks, though none was seen being deleted (ADR 107).
+"""Decides whether to delete stored resources whose Kubernetes objects vanished without a DELETED event (ADR 107).
 
-Nothing is decided about a kind or namespace that cannot be read. Otherwise, what comes and goes with workloads is
-deleted. So is what users have written, unless kds/apply/deletions.py suspects a loss; then it is held until it is
-applied again, or the operator confirms.
+Nothing is deleted while the kind or namespace cannot be read. Otherwise, resources of workloads are deleted at once.
+So is configuration, unless there are signs of data loss (kds/apply/deletions.py). Then the deletion is *held*: the
+resource stays in effect until its object is applied again, or an operator confirms the deletion.
 
-A restored etcd looks like one in which the newest objects were deleted, and its revision soon passes the old one. So
-after each new copy the leader raises a counter, first in a ConfigMap and then in the log. If the ConfigMap has less
-than the log, the API server is behind.
+A restored etcd looks as if the newest objects were deleted, and its revision soon passes the old one. To detect this,
+the leader increments a counter after it has synced new configuration, first in a ConfigMap and then in its own store.
+If the ConfigMap has the lower value, etcd was restored.
 """
 
 from __future__ import annotations
 
+import enum
 import hashlib
 import logging
 from collections.abc import Iterable, Mapping, Sequence
@@ -24,7 +25,7 @@ from kube.api.client import Api
 from kube.api.objects import CONFIG_MAP
 from kube.source.copies import Copies, FromKubernetes
 from kube.source.graph import Graph
-from kube.source.translation import Translator
+from kube.source.translation import Lifecycle, Translator
 from mesh.documents.ownership import SOURCE_KIND, source_namespace
 from mesh.records import KUBERNETES_CONFIRMED, KUBERNETES_POSITION, KUBERNETES_STATUS
 from mesh.records.kubernetes import SourceStatus
@@ -41,12 +42,21 @@ _UNWATCHED = "their CRD is absent, or their namespace is no longer watched"
 _MANY = "too many are missing at once, so they may have been lost"
 
 
+class _RestoreCheck(enum.Enum):
+    """The result of checking whether the Kubernetes cluster's etcd was restored from a backup."""
+
+    NOT_DETECTED = enum.auto()
+    RESTORED = enum.auto()
+
+
 class Losses:
-    """See the module. translators: all, by the kind of their objects.
+    """Approves or blocks the deletion of stored resources whose Kubernetes objects vanished without a DELETED event.
+
+    It also maintains the counter, in a ConfigMap and in the store, that reveals a restore of etcd.
 
     Attributes:
-        held: By the kind of resource.
-        because: Why they are held.
+        held: The deletions that await an operator's confirmation, by resource kind. A new leader inherits them.
+        because: The reason for blocking them, as it is shown to the operator.
     """
 
     def __init__(
@@ -58,131 +68,201 @@ class Losses:
         view: View,
     ) -> None:
         before = KUBERNETES_STATUS.get(view) or SourceStatus()
-        self.held = {each.kind: each for each in before.held}
+        self.held = {deletions.kind: deletions for deletions in before.held}
         self.because = before.held_because
-        self._config, self._graph, self._copies, self._translators = config, graph, copies, translators
-        self._marked = 0  # how many of the created copies the counter covers
+        self._config = config
+        self._graph = graph
+        self._copies = copies
+        self._translators = translators
+        # The value of `copies.created` at the last increment of the counter.
+        self._counted = 0
 
     async def allow_deletions(self, api: Api, view: View) -> list[ResourceKey]:
-        """Allow the deletions that are not in doubt, and return their keys. Raises ApiFailure."""
+        """Approve the safe deletions among the resources whose Kubernetes objects vanished, and return their keys.
+
+        Deletions that suggest data loss are recorded in `held` instead, for an operator to confirm.
+
+        Raises:
+            ApiFailure: The ConfigMap that reveals an etcd restore could not be read.
+        """
+        # An object that is not translated yet may produce a resource that looks orphaned now.
         if self._graph.outdated:
             return []
-        unseen = {(source.kind, source.ref.namespace) for source in self._graph.undecided}
-        for watch, objects in self._graph.objects.items():
-            unseen.update((watch.kind.kind, ref.namespace) for ref in objects.unreadable)
-        stored = filter(None, (view.get(*key) for key in sorted(self._copies.missing)))
-        missing = [each for each in stored if self._is_known(each, unseen)]
-        of_workloads = [each.key for each in missing if not self._is_of_user(each)]
-        if of_workloads:  # the caller comes back for the rest, which may need the API server
-            return self._allow(of_workloads, by_user=False)
-        is_new = any(each.kind not in self.held for each in missing)
-        is_behind = is_new and await self._shortfall(api, view) > 0
-        if self._graph.outdated:  # the caller comes back when they are translated
+        missing = self._find_orphans(view)
+        workloads = [stored.key for stored in missing if not self._is_configuration(stored)]
+        if workloads:
+            # Dead endpoints must not wait for a request to the API server. The caller comes back for the rest.
+            return self._allow(workloads, Lifecycle.WORKLOAD)
+
+        restore = _RestoreCheck.NOT_DETECTED
+        # Kinds that are already held stay held, so they need no request.
+        has_new_kind = any(stored.kind not in self.held for stored in missing)
+        if has_new_kind and await self._counter_lag(api, view) > 0:
+            restore = _RestoreCheck.RESTORED
+        # Objects may have arrived during the request, so check both conditions again.
+        if self._graph.outdated:
             return []
-        missing = [each for each in missing if each.key in self._copies.missing]
-        return self._allow(self._without_held(missing, view, is_behind=is_behind), by_user=True)
+        missing = [stored for stored in missing if stored.key in self._copies.missing]
 
-    def is_marked(self) -> bool:
-        """Return whether the counter covers all copies."""
-        return self._marked == self._copies.created
+        self._update_held(missing, view, restore)
+        approved = [stored.key for stored in missing if stored.kind not in self.held]
+        return self._allow(approved, Lifecycle.CONFIGURATION)
 
-    async def mark(self, api: Api, view: View) -> Writes | None:
-        """Raise the counter in the API server if that is due, and return the write for the log. Raises ApiFailure."""
-        created, is_marked = self._copies.created, self.is_marked()
-        shortfall = await self._shortfall(api, view)
-        if self._is_in_doubt() if shortfall > 0 else is_marked:
-            return None
-        if shortfall > 0:
+    def is_counter_current(self) -> bool:
+        """Return True if no new configuration was synced since the counter that detects etcd restores last rose."""
+        return self._counted == self._copies.created
+
+    async def advance_counter(self, api: Api, view: View) -> Writes | None:
+        """Increment the ConfigMap counter that detects etcd restores, if new configuration was synced.
+
+        After a restore, the counter is instead brought up to date once no resources are missing any more.
+
+        Returns:
+            The write that saves the same value in the control plane's store, or None if the counter was left alone.
+
+        Raises:
+            ApiFailure: The ConfigMap could not be read or written.
+        """
+        # Resources that are created during the requests below need an increment of their own.
+        created = self._copies.created
+        is_current = self.is_counter_current()
+        lag = await self._counter_lag(api, view)
+        if lag > 0:
+            # The lower counter is the only evidence of the restore, so keep it while a decision may depend on it.
+            if self._may_have_orphans():
+                return None
             log.warning("the API server is behind the log: %s; nothing is missing any more", _BEHIND)
-        position = (KUBERNETES_POSITION.get(view) or 0) - min(shortfall, 0) + 1
+        elif is_current:
+            return None
+
+        in_store = KUBERNETES_POSITION.get(view) or 0
+        in_config_map = in_store - lag
+        position = max(in_store, in_config_map) + 1
+        # The ConfigMap is written first. In the other order, a crash in between would look like a restore.
         metadata = {"name": POSITION, "namespace": self._config.system_namespace}
         await api.apply(CONFIG_MAP, {"metadata": metadata, "data": {"position": str(position)}})
 
-        def note() -> None:
-            self._marked = created
+        def on_applied() -> None:
+            self._counted = created
 
-        write, precondition = (
-            put_of(KUBERNETES_POSITION.resource(position)),
-            require_unchanged(view, KUBERNETES_POSITION.key()),
+        write = put_of(KUBERNETES_POSITION.resource(position))
+        precondition = require_unchanged(view, KUBERNETES_POSITION.key())
+        return Writes(
+            (write,), (precondition,), "follows Kubernetes", is_progress=True, on_applied=on_applied
         )
-        return Writes((write,), (precondition,), "follows Kubernetes", is_progress=True, on_applied=note)
 
-    async def _shortfall(self, api: Api, view: View) -> int:
-        """By how much the counter in the API server is less than that in the log."""
-        if not (logged := KUBERNETES_POSITION.get(view)):
+    async def _counter_lag(self, api: Api, view: View) -> int:
+        """Return the counter in our store minus its copy in the ConfigMap. A positive result means etcd was restored.
+
+        A missing or malformed ConfigMap counts as zero. If the store has no counter yet, the result is zero.
+        """
+        in_store = KUBERNETES_POSITION.get(view)
+        if not in_store:
             return 0
-        found = await api.get(CONFIG_MAP, self._config.system_namespace, POSITION) or {}
-        text = (found.get("data") or {}).get("position", "")
-        return logged - (int(text) if text.isdecimal() and len(text) < 16 else 0)
+        config_map = await api.get(CONFIG_MAP, self._config.system_namespace, POSITION) or {}
+        text = (config_map.get("data") or {}).get("position", "")
+        # The length limit keeps an edited ConfigMap from pushing the counter beyond a 64-bit integer.
+        is_valid = text.isdecimal() and len(text) < 16
+        return in_store - (int(text) if is_valid else 0)
 
-    def _is_in_doubt(self) -> bool:
-        """Whether it may yet matter that the API server is behind."""
-        watched = (objects for objects in self._graph.objects.values() if len(objects))
-        return bool(self._copies.missing or self._graph.outdated or any(each.problems for each in watched))
+    def _may_have_orphans(self) -> bool:
+        """Return whether any stored resource lacks its Kubernetes object, or may yet turn out to.
 
-    def _is_known(self, stored: Resource, unseen: set[tuple[str, str]]) -> bool:
-        """Whether all objects from which a resource could come have been read and translated."""
-        kind, namespace = stored.labels[SOURCE_KIND], source_namespace(stored)
-        if (translator := self._translators.get(kind)) is None:
+        The latter is possible while translations are pending, or a watch with cached objects is failing.
+        """
+        if self._copies.missing or self._graph.outdated:
+            return True
+        return any(objects.problems for objects in self._graph.objects.values() if len(objects))
+
+    def _find_orphans(self, view: View) -> list[Resource]:
+        """Return the stored resources whose Kubernetes objects are known to be absent, rather than just unreadable."""
+        # An object that could not be decoded or translated may produce any resource of its kind and namespace.
+        unreadable = {(source.kind, source.ref.namespace) for source in self._graph.undecided}
+        for watch, objects in self._graph.objects.items():
+            unreadable.update((watch.kind.kind, ref.namespace) for ref in objects.unreadable)
+        candidates = filter(None, (view.get(*key) for key in sorted(self._copies.missing)))
+        return [stored for stored in candidates if self._is_source_fully_read(stored, unreadable)]
+
+    def _is_source_fully_read(self, stored: Resource, unreadable: set[tuple[str, str]]) -> bool:
+        """Return whether every Kubernetes object that could produce this resource has been listed and translated.
+
+        Args:
+            stored: A resource that was synced from Kubernetes.
+            unreadable: The (kind, namespace) pairs in which some object could not be decoded or translated.
+        """
+        kind = stored.labels[SOURCE_KIND]
+        namespace = source_namespace(stored)
+        translator = self._translators.get(kind)
+        if translator is None:
+            # This kind is no longer synced, so there is no list to wait for.
             return True
         objects = self._graph.objects.get(translator.watch)
-        if objects is None or not objects.is_listed(namespace) or (kind, namespace) in unseen:
+        if objects is None or not objects.is_listed(namespace) or (kind, namespace) in unreadable:
             return False
-        failure = None if (scope := objects.scope_of(namespace)) is None else objects.problems.get(scope)
+        scope = objects.scope_of(namespace)
+        failure = None if scope is None else objects.problems.get(scope)
+        # The cache of a failing watch may be stale. Only a missing CRD proves that there are no objects.
         return failure is None or failure.cause == "absent"
 
-    def _is_of_user(self, stored: Resource) -> bool:
+    def _is_configuration(self, stored: Resource) -> bool:
+        """Return whether a resource came from user-written configuration, rather than a workload such as a Pod."""
         translator = self._translators.get(stored.labels[SOURCE_KIND])
-        return translator is None or translator.holds_deletions
+        # An unknown kind gets the more careful treatment.
+        return translator is None or translator.lifecycle is Lifecycle.CONFIGURATION
 
     def _is_watched(self, stored: Resource) -> bool:
+        """Return whether a working watch covers the Kubernetes kind and namespace that this resource came from."""
         translator = self._translators.get(stored.labels[SOURCE_KIND])
         if translator is None:
             return False
         objects = self._graph.objects[translator.watch]
-        return (
-            scope := objects.scope_of(source_namespace(stored))
-        ) is not None and scope not in objects.problems
+        scope = objects.scope_of(source_namespace(stored))
+        return scope is not None and scope not in objects.problems
 
-    def _without_held(self, missing: Sequence[Resource], view: View, *, is_behind: bool) -> list[ResourceKey]:
-        """Update `held`, and return the keys of the others."""
+    def _update_held(self, missing: Sequence[Resource], view: View, restore: _RestoreCheck) -> None:
+        """Decide for which kinds deleting these orphaned resources needs an operator's confirmation, and record why."""
         by_kind: dict[str, list[Resource]] = {}
-        for absent in missing:
-            by_kind.setdefault(absent.kind, []).append(absent)
-        unwatched = {each.kind for each in missing if not self._is_watched(each)}
+        for stored in missing:
+            by_kind.setdefault(stored.kind, []).append(stored)
+        # Removing a CRD, or a namespace from the watch list, must not silently remove its policies.
+        unwatched = {stored.kind for stored in missing if not self._is_watched(stored)}
         rules = FromKubernetes(self._config, view)
-        deletion_check = MassDeletionCheck(rules, self.held.keys() | unwatched)
-        deletion_check.is_behind = is_behind
-        present = {kind: sum(map(self._is_of_user, rules.owned(kind, view))) for kind in by_kind}
+        check = MassDeletionCheck(rules, self.held.keys() | unwatched)
+        check.is_behind = restore is _RestoreCheck.RESTORED
+
+        present = {kind: sum(map(self._is_configuration, rules.owned(kind, view))) for kind in by_kind}
         for kind, gone in by_kind.items():
-            if (
-                len(gone) > DELETIONS_MAX
-            ):  # the list of an API server is never merely incomplete, as a peer's may be
+            # Unlike a peer, the API server never sends an incomplete list, so a few missing objects are not suspicious.
+            if len(gone) > DELETIONS_MAX:
                 left = present[kind] - len(gone)
-                deletion_check.count(
-                    kind, present=present[kind], missing=len(gone), received=left, is_empty=False
-                )
+                check.count(kind, present=present[kind], missing=len(gone), received=left, is_empty=False)
+
+        # A kind that cannot be read at the moment keeps its earlier decision.
         undecided = {key.kind for key in self._copies.missing} - by_kind.keys()
-        held = {kind: each for kind, each in self.held.items() if kind in undecided}
+        held = {kind: deletions for kind, deletions in self.held.items() if kind in undecided}
         confirmed = (KUBERNETES_CONFIRMED.get(view) or "").split()
+        # Meshes come last, because they are held if any other kind is.
         for kind, gone in sorted(by_kind.items(), key=lambda item: item[0] == "Mesh"):
             digest = _digest(gone)
-            if deletion_check.holds(kind, gone, view, len(gone) if digest in confirmed else 0):
-                names = tuple(name_of(each.key) for each in gone[:NAMES_MAX])
+            allowed = len(gone) if digest in confirmed else 0
+            if check.holds(kind, gone, view, allowed):
+                names = tuple(name_of(stored.key) for stored in gone[:NAMES_MAX])
                 held[kind] = Held(kind, len(gone), present[kind], names, digest=digest)
-        if held.keys() - self.held.keys():
-            self.because = _BEHIND if is_behind else _UNWATCHED if unwatched else _MANY
-        self.held = held
-        return [each.key for each in missing if each.kind not in held]
 
-    def _allow(self, keys: list[ResourceKey], *, by_user: bool) -> list[ResourceKey]:
+        if held.keys() - self.held.keys():
+            if restore is _RestoreCheck.RESTORED:
+                self.because = _BEHIND
+            else:
+                self.because = _UNWATCHED if unwatched else _MANY
+        self.held = held
+
+    def _allow(self, keys: list[ResourceKey], lifecycle: Lifecycle) -> list[ResourceKey]:
         for key in keys:
-            self._copies.allow_deletion(key, by_user=by_user)
+            self._copies.allow_deletion(key, lifecycle)
         return keys
 
 
 def _digest(resources: Iterable[Resource]) -> str:
-    """Identifies these deletions, so that a confirmation applies to no others."""
-    return hashlib.sha256(repr([(*each.key, each.created_ms) for each in resources]).encode()).hexdigest()[
-        :16
-    ]
+    """Hash the keys and creation times of resources, so that an operator's confirmation deletes exactly these."""
+    identities = [(*resource.key, resource.created_ms) for resource in resources]
+    return hashlib.sha256(repr(identities).encode()).hexdigest()[:16]

@@ -1,4 +1,4 @@
-"""How objects of the API server become resources of the log: the declaration of a translator (ADR 106). Pure.
+"""The interface of translators: pure functions that compute mesh resources from one Kubernetes object (ADR 106).
 
     def translate(service: Service, inputs: Inputs) -> Translation:
         namespace = inputs.get(NAMESPACES, "", service.metadata.namespace)
@@ -7,11 +7,12 @@
     TRANSLATOR = Translator(watch=SERVICES, translate=translate, reads=(NAMESPACES,))
 
 Add it to TRANSLATORS in kube/components.py. Every read through `inputs` is recorded, and an object is translated again
-exactly when it, or something that it has read, changes. A resource exists as long as some object yields it.
+exactly when it, or something that it has read, changes. A resource exists as long as some object produces it.
 """
 
 from __future__ import annotations
 
+import enum
 import time
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -29,18 +30,28 @@ U = TypeVar("U")
 MESSAGE_CHARS_MAX = 4_096
 
 
+class Lifecycle(enum.Enum):
+    """Whether the Kubernetes objects of a kind are configuration that users write, or come and go with workloads."""
+
+    # Such as policies. They are synced first, and their unexplained disappearance may need an operator's confirmation.
+    CONFIGURATION = enum.auto()
+    # Such as Pods and Services. Their resources are deleted without confirmation, because their addresses are gone.
+    WORKLOAD = enum.auto()
+
+
 class Translation(NamedTuple):
-    """What one object yields.
+    """The result of translating one Kubernetes object: the mesh resources to store for it, and any problems.
 
     Attributes:
-        resources: Complete, with their final names and labels.
-        kept: Keys whose stored resources stay as they are, because the object is invalid at the moment.
-        hands_over: The `kept` resources belong to the log from now on.
-        events: About the object; each is written when it first appears.
-        author: Who has changed the object, for the history; "" for the control plane.
-        refusal: Why the object has no effect, for the list of problems.
-        initial: Written together with a resource that is created, unless they exist. They belong to the log.
-        detail: Anything that `report` needs; see `Inputs.translation`.
+        resources: The desired resources, with their final names and labels.
+        kept: The keys of stored resources to leave unchanged, for example because the object is currently invalid.
+        events: Kubernetes Events about the object. Each is emitted unless the previous translation had it, too.
+        author: Who last changed the object, for the audit history; empty if that is unknown.
+        refusal: Why the object was rejected, for operators; empty if it was accepted.
+        initial: Resources to create once, along with a new desired resource, such as the default policies of a Mesh.
+            They never overwrite existing resources, and Kubernetes does not manage them afterwards.
+        hands_over: Whether Kubernetes stops managing the `kept` resources, so that they outlive the object.
+        detail: Any data that the translator wants to pass to its own `report` function.
     """
 
     resources: Sequence[Resource] = ()
@@ -54,23 +65,35 @@ class Translation(NamedTuple):
 
 
 class Patch(NamedTuple):
-    """A JSON merge patch of an object. subresource: "" for the object itself."""
+    """A JSON merge patch to send to the Kubernetes API server for one object.
+
+    Attributes:
+        body: The content of the patch.
+        subresource: The subresource to patch, or an empty string for the object itself.
+    """
 
     body: Json
     subresource: str = "status"
 
 
 class NotListed(Exception):
-    """An input has not been listed yet. The object keeps what it has, and is translated when the list has come."""
+    """Raised when a translator reads a Kubernetes kind whose initial LIST has not completed.
+
+    The object's previous translation stays in effect, and it is translated again once the list has arrived.
+    """
 
 
 class Inputs:
-    """What a translator may read. namespace: "" for kinds of the cluster. Methods raise NotListed.
+    """Gives a translator read access to cached Kubernetes objects and stored mesh resources, and records each read.
+
+    The translator runs again when anything that it has read changes. For cluster-scoped kinds, pass an empty namespace.
+    Reading a kind whose initial LIST has not completed raises `NotListed`.
 
     Attributes:
-        reader: Reads the log.
-        translation: For `report`, what the object has yielded.
-        dependencies: What has been read; kube/source/graph.py has the same keys for changes.
+        config: The control plane's settings.
+        reader: Reads the stored mesh resources.
+        translation: While an object's status is computed, the result of translating that object.
+        dependencies: The recorded reads, as keys that kube/source/graph.py matches against later changes.
     """
 
     def __init__(self, config: Config, view: Reader, objects: Mapping[Watch[Any], Objects[Any]]) -> None:
@@ -81,22 +104,29 @@ class Inputs:
         self._objects = objects
 
     def get(self, watch: Watch[U], namespace: str, name: str) -> U | None:
-        """Return an object, or None."""
+        """Return a cached Kubernetes object, or None if it does not exist, and record a dependency on it either way."""
         self.dependencies.add((watch, namespace, name))
         return self._listed(watch, namespace).get(namespace, name)
 
     def lookup(self, watch: Watch[U], namespace: str, index: str, value: Hashable) -> list[U]:
-        """Return the objects of a namespace that an index has under a value, sorted by name."""
+        """Return a namespace's cached objects that have `value` in the named index, sorted by name.
+
+        The query is recorded, so the calling translator runs again when its result changes.
+        """
         self.dependencies.add((watch, namespace, index, value))
         return self._listed(watch, namespace).lookup(namespace, index, value)
 
     def values(self, watch: Watch[U], namespace: str | None = None) -> list[U]:
-        """Return the objects of a namespace, or of all, sorted. The caller runs again whenever any of them changes."""
+        """Return all cached objects of a watched kind in one namespace, or in all if it is None, in sorted order.
+
+        The calling translator runs again whenever such an object is created, changed or deleted.
+        """
         self.dependencies.add((watch, namespace))
         return self._listed(watch, namespace).values(namespace)
 
     def _listed(self, watch: Watch[U], namespace: str | None) -> Objects[U]:
         objects = self._objects[watch]
+        # An incomplete cache would make existing objects look deleted.
         if not objects.is_listed(namespace):
             self.dependencies.add(watch)
             raise NotListed(watch.kind.full_name)
@@ -104,10 +134,11 @@ class Inputs:
 
 
 class _RecordingReader:
-    """Implements Reader, and notes the keys of `mesh.view.Changes` on which its results depend."""
+    """Reads stored mesh resources, and records each query so that the caller can be rerun when its result changes."""
 
     def __init__(self, view: Reader, dependencies: set[Hashable]) -> None:
-        self._view, self._dependencies = view, dependencies
+        self._view = view
+        self._dependencies = dependencies
 
     def get(self, kind: str, mesh: str, name: str) -> Resource | None:
         self._dependencies.add(ResourceKey(kind, mesh, name))
@@ -124,17 +155,18 @@ class _RecordingReader:
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class Translator(Generic[T]):
-    """Turns the objects of one watch into resources. Its functions are pure.
+    """Declares how the Kubernetes objects of one kind become mesh resources. All of its functions must be pure.
 
     Attributes:
-        translate: (object, inputs) -> what it yields.
-        reads: The other watches that `translate` and `report` read.
-        merge: (yielded resource, the stored one or None) -> the resource to store, with the fields that controllers
-            write. By default, it has the stored status, the services of a ZoneIngress, and the label `serving`.
-        report: (object, why resources of it are not stored, inputs) -> what the object lacks, or None. It is called
-            when all of its resources are stored or refused.
-        holds_deletions: Users write these objects, so resources that a list lacks may be held for the operator
-            (kds/apply/deletions.py). What comes and goes with workloads is never held.
+        watch: The kind to watch.
+        translate: Computes the desired resources for one object.
+        reads: The other watched kinds that `translate` and `report` read.
+        merge: Combines a desired resource with the stored one, if any, to preserve fields that other controllers write.
+            The default is `with_computed_fields` in kube/source/copies.py.
+        report: Computes the patch for the object's status, or None if it is up to date. It is called once each of the
+            object's resources is stored or rejected, and receives the reasons for the rejections.
+        mode: The control-plane mode in which the translator runs.
+        lifecycle: Whether the objects are configuration, which is protected against accidental loss, or workloads.
     """
 
     watch: Watch[T]
@@ -143,11 +175,18 @@ class Translator(Generic[T]):
     merge: Callable[[Resource, Resource | None], Resource] | None = None
     report: Callable[[T, Mapping[ResourceKey, str], Inputs], Patch | None] | None = None
     mode: Literal["zone", "global", "any"] = "zone"
-    holds_deletions: bool = False
+    lifecycle: Lifecycle = Lifecycle.WORKLOAD
 
 
 class Condition(NamedTuple):
-    """An item of `status.conditions`. ok: None for Unknown. reason: one word in UpperCamelCase."""
+    """An entry for a Kubernetes object's `status.conditions`, without its timestamp and generation.
+
+    Attributes:
+        type: The condition's type, such as `Accepted`.
+        ok: The condition's status; None stands for `Unknown`.
+        reason: A machine-readable cause in UpperCamelCase.
+        message: An explanation for people.
+    """
 
     type: str
     ok: bool | None
@@ -156,15 +195,20 @@ class Condition(NamedTuple):
 
 
 def with_conditions(old: object, conditions: Iterable[Condition], generation: int) -> list[Json]:
-    """Return `status.conditions` with exactly these conditions. It equals the old list if nothing has changed."""
-    before = (
-        {each.get("type"): each for each in old if isinstance(each, dict)} if isinstance(old, list) else {}
-    )
+    """Build a `status.conditions` list, keeping the `lastTransitionTime` of each condition whose status is unchanged.
+
+    Args:
+        old: The object's current `status.conditions`. Malformed content is ignored.
+        conditions: The desired conditions. Old conditions of other types are dropped.
+        generation: The value for `observedGeneration`.
+    """
+    old_entries = old if isinstance(old, list) else []
+    old_by_type = {entry.get("type"): entry for entry in old_entries if isinstance(entry, dict)}
     result = []
     for condition in conditions:
         status = "Unknown" if condition.ok is None else str(condition.ok)
-        was = before.get(condition.type, {})
-        since = was.get("lastTransitionTime") if was.get("status") == status else None
+        previous = old_by_type.get(condition.type, {})
+        since = previous.get("lastTransitionTime") if previous.get("status") == status else None
         result.append(
             {
                 "type": condition.type,

@@ -21,7 +21,7 @@ from kube.api.cache import Failure, Objects
 from kube.api.cluster import Cluster
 from kube.api.objects import NAMESPACE, ApiKind, Event, Json, Ref, Watch
 from kube.source.controller import CONTROLLER, FORBIDDEN_WAIT_S, Translators
-from kube.source.translation import Inputs, Patch, Translation, Translator
+from kube.source.translation import Inputs, Lifecycle, Patch, Translation, Translator
 from mesh.admission.labels import ControlPlane
 from mesh.documents.codec import decode
 from mesh.records import KUBERNETES_CONFIRMED, KUBERNETES_COPIED, KUBERNETES_STATUS
@@ -69,8 +69,8 @@ def report(obj: Obj, refusals: Mapping[ResourceKey, str], inputs: Inputs) -> Pat
 
 TRANSLATORS = Translators(
     (
-        Translator(watch=MESHES, translate=translate, holds_deletions=True),
-        Translator(watch=POLICIES, translate=translate, report=report, holds_deletions=True),
+        Translator(watch=MESHES, translate=translate, lifecycle=Lifecycle.CONFIGURATION),
+        Translator(watch=POLICIES, translate=translate, report=report, lifecycle=Lifecycle.CONFIGURATION),
         Translator(watch=PODS, translate=translate, reads=(TEAMS,)),
     )
 )
