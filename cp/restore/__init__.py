@@ -1,1 +1,12 @@
-"""Keeps a control plane that may know less than its proxies from telling them so (docs/adr/0070)."""
+"""Keep a restored control plane from sending outdated configuration to running proxies (ADR 70).
+
+After a restore from a backup, a quorum recovery or a start with empty storage, the proxies may have a newer
+configuration than the control plane. Such a proxy is *held*: it stays connected, but xDS updates are withheld.
+
+    epoch             identifies each unbroken history of the Raft log
+    comparison        finds the resources that an update would change
+    reconnections     tracks which proxies have reconnected since the restore
+    hold              decides for one proxy which updates are withheld
+    holds             applies these decisions to the xDS streams of a worker
+    lost_revocations  recovers token revocations from the zones
+"""

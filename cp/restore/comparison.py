@@ -1,18 +1,19 @@
-"""Compares what a proxy of an earlier epoch has with what this control plane would send it. Pure.
+"""Compare the xDS resources that a proxy got before a restore with those that it would be sent now.
 
-Versions are hashes, so a difference does not show which side is newer. Therefore every difference counts, except for
-what differs after any restore: the proxy's own certificates, those of its admin interface, and which destinations
-it has loaded on demand (ADR 169).
+Resource versions are hashes, so a difference does not show which side is newer. Therefore every difference counts,
+except for those that follow any restore: the proxy's own certificates, those of its admin interface, and the set of
+destinations that it has loaded on demand (ADR 169). This module does no I/O.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Set
+from collections.abc import Collection, Iterator, Set
+from itertools import chain
 from typing import Any, NamedTuple
 
 from cp.proxies.lifecycle.node_identity import is_proxyless_node
-from cp.restore.reconnections import Address
+from cp.restore.reconnections import Address, HoldReason
 from mesh.kinds.observability.insights import HeldChanges
 from mesh.naming import admin_name
 from mesh.proxies.types import SERVER_LISTENER
@@ -27,8 +28,12 @@ from xds.protocol.sotw import SOME
 from xds.types import CHECKED, CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE, SECRET, Encoded, Snapshot
 
 # Changes are written to the log, and a proxy chooses the names of those that would be removed.
-CHANGES_MAX, NAME_CHARS_MAX = 8, 120
-_WORDS = {
+CHANGES_MAX = 8
+NAME_CHARS_MAX = 120
+_CA_PREFIXES = ("mesh_ca:", "system_trust_bundle", "system_mtls_ca")
+_INBOUND_PREFIXES = ("inbound:", "self_inbound")
+# The xDS types in the order in which their differences are reported, the most serious first.
+_TYPE_NAMES = {
     SECRET: "secret",
     LISTENER: "listener",
     FILTER: "filter",
@@ -41,58 +46,72 @@ _IN_USE = (0, 1)  # envoy.config.core.v3.HealthStatus: UNKNOWN, HEALTHY
 
 
 class Difference(NamedTuple):
-    """change: what would happen to the proxy's resource; see xds.protocol.subscription.Change."""
+    """One xDS resource that an update would change in a proxy.
+
+    Attributes:
+        type_url: The resource's xDS type.
+        name: The resource's name, or SOME if a state-of-the-world stream does not reveal which resource differs.
+        change: "added", "replaced" or "removed"; or "switched" for a cluster that only starts or stops health-checking
+            the endpoints that have lost contact with the control plane.
+    """
 
     type_url: str
     name: str
     change: str
 
     def __str__(self) -> str:
-        word = _WORDS[self.type_url]
-        what = f"some {word}s" if self.name == SOME else f"{word} {self.name[:NAME_CHARS_MAX]!a}"
-        if self.type_url == SECRET and self.name.startswith(
-            ("mesh_ca:", "system_trust_bundle", "system_mtls_ca")
-        ):
-            what = f"the trusted CA ({what})"
-        elif self.type_url in (LISTENER, FILTER, ROUTE) and self.name.startswith(
-            ("inbound:", "self_inbound")
-        ):
-            what += " (permissions, mTLS and other inbound policies)"
-        return f"{what} would be {self.change}"
+        type_name = _TYPE_NAMES[self.type_url]
+        subject = f"some {type_name}s" if self.name == SOME else f"{type_name} {self.name[:NAME_CHARS_MAX]!a}"
+        if self.type_url == SECRET and self.name.startswith(_CA_PREFIXES):
+            subject = f"the trusted CA ({subject})"
+        elif self.type_url in (LISTENER, FILTER, ROUTE) and self.name.startswith(_INBOUND_PREFIXES):
+            subject += " (permissions, mTLS and other inbound policies)"
+        return f"{subject} would be {self.change}"
 
 
 def differences(
     session: Session, snapshot: Snapshot, certificates: Collection[str], unloaded: Set[str] = frozenset()
 ) -> list[Difference]:
-    """Return all differences, the gravest types first.
+    """List the xDS resources that sending a snapshot would change in a proxy, secrets and listeners first.
 
     Args:
-        certificates: The names of the proxy's own.
-        unloaded: The resource names of the destinations that the proxy would newly load on demand.
+        session: The proxy's xDS stream, which knows the resource versions that the proxy has.
+        snapshot: The configuration that the restored control plane would send.
+        certificates: The names of the SDS secrets with the proxy's own certificates. These are ignored.
+        unloaded: The resources of on-demand destinations that the proxy has not loaded. Adding them is ignored.
     """
     result = []
-    for type_url in _WORDS:
+    for type_url in _TYPE_NAMES:
         changes = session.differences(type_url)
-        if changes is None:  # its request may be on the way
-            changes = dict.fromkeys(_expected(session, type_url, snapshot), "added")
+        if changes is None:
+            # The proxy's request for this type may be on its way. Assuming equality would release it too early.
+            changes = dict.fromkeys(_expected_subscriptions(session, type_url, snapshot), "added")
         for name, change in sorted(changes.items()):
-            is_own = type_url == SECRET and name in certificates
-            if not is_own and (type_url, name) not in _ADMIN:
-                result.append(Difference(type_url, name, change))
-    return [difference for difference in result if not _is_learned(difference, session, snapshot, unloaded)]
+            is_own_certificate = type_url == SECRET and name in certificates
+            if is_own_certificate or (type_url, name) in _ADMIN:
+                # Certificates are issued anew, so they differ even if the backup is current.
+                continue
+            difference = Difference(type_url, name, change)
+            if not _is_from_on_demand_loading(difference, session, snapshot, unloaded):
+                result.append(difference)
+    return result
 
 
-def _is_learned(difference: Difference, session: Session, snapshot: Snapshot, unloaded: Set[str]) -> bool:
-    """Return whether a difference only follows from the calls and look-ups of the workload."""
+def _is_from_on_demand_loading(
+    difference: Difference, session: Session, snapshot: Snapshot, unloaded: Set[str]
+) -> bool:
+    """Return whether an xDS difference only reflects which destinations the proxy has loaded on demand.
+
+    Such a difference follows from the application's connections and DNS queries, not from a lost configuration change.
+    """
     type_url, name, change = difference
     if type_url == CLUSTER and name.startswith(demand_requests.PREFIX):
         return True
     if change == "added":
         return name in unloaded or listener_of(name) in unloaded or _is_newly_dialed(difference, session)
-    if (type_url, change) == (LISTENER, "replaced") and name in (
-        dynamic_config.NAME,
-        dynamic_config.UNIFIED_NAME,
-    ):
+    serves_dns_table = type_url == LISTENER and name in (dynamic_config.NAME, dynamic_config.UNIFIED_NAME)
+    if serves_dns_table and change == "replaced":
+        # The table changes with the loaded destinations. The other settings in this listener must be equal.
         before = session.versions(LISTENER).get(name, "")
         return dynamic_config.has_same_settings(
             before, snapshot[LISTENER][name].version, loads_more=bool(unloaded)
@@ -101,16 +120,17 @@ def _is_learned(difference: Difference, session: Session, snapshot: Snapshot, un
 
 
 def _is_newly_dialed(added: Difference, session: Session) -> bool:
-    """Return whether a proxyless application asks for the listener of a destination that it does not have yet."""
+    """Return whether an added resource is a client listener that a proxyless gRPC application has just requested."""
     node = session.status.node
     if node is None or not is_proxyless_node(node) or added.type_url != LISTENER:
         return False
     has_subscribed = session.has(LISTENER, added.name) is not None
+    # A server listener contains permissions, which may be outdated.
     return has_subscribed and not added.name.startswith(SERVER_LISTENER % "")
 
 
-def _expected(session: Session, type_url: str, snapshot: Snapshot) -> list[str]:
-    """The resources that a proxy may still ask for, of a type to which it has not subscribed."""
+def _expected_subscriptions(session: Session, type_url: str, snapshot: Snapshot) -> list[str]:
+    """Return the resources that a proxy is expected to request, of an xDS type to which it has not yet subscribed."""
     names = snapshot.get(type_url, ())
     node = session.status.node
     if node is None or not is_proxyless_node(node):
@@ -121,43 +141,69 @@ def _expected(session: Session, type_url: str, snapshot: Snapshot) -> list[str]:
 
 
 def _is_needed(type_url: str, name: str, snapshot: Snapshot) -> bool:
-    """Whether a proxy with the clusters and listeners of a snapshot asks for a resource."""
-    refers = Blocked({name: 0.0})
-    users = (each for kind in (CLUSTER, LISTENER) for each in snapshot.get(kind, {}).values())
-    return type_url in (CLUSTER, LISTENER) or any(map(refers, users))
+    """Return whether Envoy would request a resource: it is a cluster or listener, or one of those refers to it."""
+    if type_url in (CLUSTER, LISTENER):
+        return True
+    refers_to_resource = Blocked({name: 0.0})
+    referrers = chain(snapshot.get(CLUSTER, {}).values(), snapshot.get(LISTENER, {}).values())
+    return any(map(refers_to_resource, referrers))
 
 
-def routes_to_reconnected_proxies(assignment: Encoded | None, absent: Set[Address]) -> bool:
-    """Whether an assignment leads requests somewhere, and to none of the absent addresses unless they pass a check."""
-    if assignment is None:
+def routes_to_reconnected_proxies(assignment: Encoded, unconfirmed: Set[Address]) -> bool:
+    """Return whether an EDS assignment is safe to send after a restore: it has endpoints, and only live ones are used.
+
+    Args:
+        assignment: A ClusterLoadAssignment.
+        unconfirmed: The addresses that are known only from the backup. They may appear at a failover priority, or in a
+            cluster with active health checks.
+    """
+    endpoints = list(_usable_endpoints(assignment))
+    if not endpoints:
+        # It would take away the endpoints that the proxy is using.
         return False
-    message: Any = msg("envoy.config.endpoint.v3.ClusterLoadAssignment").FromString(assignment.body)
-    used = [
-        (locality.priority, each.endpoint.address.socket_address)
-        for locality in message.endpoints
-        for each in locality.lb_endpoints
-        if each.health_status in _IN_USE
-    ]
     if assignment.name.endswith(CHECKED):
-        return any((socket.address, socket.port_value) not in absent for _, socket in used)
-    best = min((priority for priority, _ in used), default=None)
-    return best is not None and not any(
-        (socket.address, socket.port_value) in absent for priority, socket in used if priority == best
-    )
+        # Health checks keep requests away from dead endpoints, so one live endpoint is enough.
+        return any(address not in unconfirmed for _, address in endpoints)
+    first_priority = min(priority for priority, _ in endpoints)
+    return all(address not in unconfirmed for priority, address in endpoints if priority == first_priority)
+
+
+def _usable_endpoints(assignment: Encoded) -> Iterator[tuple[int, Address]]:
+    """Yield the priority and address of each endpoint in an EDS assignment whose health status allows traffic."""
+    message: Any = msg("envoy.config.endpoint.v3.ClusterLoadAssignment").FromString(assignment.body)
+    for locality in message.endpoints:
+        for lb_endpoint in locality.lb_endpoints:
+            if lb_endpoint.health_status in _IN_USE:
+                socket = lb_endpoint.endpoint.address.socket_address
+                yield locality.priority, (socket.address, socket.port_value)
 
 
 def describe_changes(
-    reason: str, differences: list[Difference], session: Session, *, renews: bool
+    reason: HoldReason, differences: list[Difference], session: Session, *, renews: bool
 ) -> HeldChanges:
-    """The differences for an insight. Proxies that have the same, and would lose the same, get the same token."""
-    decisive = [each for each in differences if each.type_url != ENDPOINT] or differences
-    versions = {type_url: session.versions(type_url) for type_url in {each.type_url for each in decisive}}
-    lost = [(*each, versions[each.type_url].get(each.name, "")) for each in decisive]
-    # Of a state-of-the-world client only the fact that they differ is known.
-    whose = (
-        session.status.node.id
-        if session.status.node and any(each.name == SOME for each in differences)
-        else ""
+    """Summarize withheld xDS changes for the proxy's status, with an ID by which an operator can confirm them.
+
+    Args:
+        renews: Whether the proxy still gets new certificates while the changes are withheld.
+    """
+    return HeldChanges(
+        reason=reason.value,
+        token=_confirmation_id(differences, session),
+        changes=tuple(str(difference) for difference in differences[:CHANGES_MAX]),
+        count=len(differences),
+        renews=renews,
     )
-    token = hashlib.sha256(repr((whose, lost)).encode()).hexdigest()[:12]
-    return HeldChanges(reason, token, tuple(map(str, differences[:CHANGES_MAX])), len(differences), renews)
+
+
+def _confirmation_id(differences: list[Difference], session: Session) -> str:
+    """Hash the resource versions that a proxy would lose, so that one confirmation covers all proxies in that state."""
+    # Endpoints change while proxies reconnect, which must not invalidate the confirmation of other changes.
+    decisive = [difference for difference in differences if difference.type_url != ENDPOINT] or differences
+    type_urls = {difference.type_url for difference in decisive}
+    versions = {type_url: session.versions(type_url) for type_url in type_urls}
+    lost = [(type_url, name, change, versions[type_url].get(name, "")) for type_url, name, change in decisive]
+    # A state-of-the-world client does not reveal which resources differ, so it must not share a confirmation.
+    node = session.status.node
+    is_opaque = any(difference.name == SOME for difference in differences)
+    node_id = node.id if node and is_opaque else ""
+    return hashlib.sha256(repr((node_id, lost)).encode()).hexdigest()[:12]

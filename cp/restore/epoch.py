@@ -1,7 +1,8 @@
-"""The restore epoch of a cluster: one unbroken history of its log.
+"""Identify the restore epoch: one unbroken history of the cluster's Raft log.
 
-A restore, a recovery and an empty start each begin a new one. Its id is random, because the same backup may be restored
-twice. The record is named after the range of indexes (docs/adr/0022), so that of a backup does not count.
+A restore from a backup, a quorum recovery and a start with empty storage each begin a new epoch. Its ID is random,
+because the same backup may be restored twice. Each restore also moves the log to a new range of indexes (ADR 22). The
+ID is stored under the number of that range, so an ID that came with the backup is ignored.
 """
 
 from __future__ import annotations
@@ -19,34 +20,44 @@ from mesh.records.values import Epoch
 from mesh.view import View
 from raftstore.limits import RESTORE_EPOCH_GAP
 
-# Tokens of 12 characters each; a record may have 1 MiB.
+# The most confirmations in an epoch's record. Each has 12 characters, and a record may have 1 MiB.
 CONFIRMED_MAX = 50_000
 
 
 def first_index(view: View) -> int:
-    """Return the index below which everything was written in an earlier epoch."""
+    """Return the Raft log index at which the latest restore began. Lower indexes were written before it."""
     return view.index - view.index % RESTORE_EPOCH_GAP
 
 
 def epoch_number(view: View) -> str:
-    """Return the suffix of the record of the present epoch."""
+    """Return the number of the Raft log's current index range, which grows with each restore.
+
+    Records that are valid only until the next restore have this number in their names.
+    """
     return str(view.index // RESTORE_EPOCH_GAP)
 
 
 def epoch_of(view: View) -> Epoch:
-    """Return the present epoch."""
+    """Return the record of the period since the latest restore: its random ID, and the operator's confirmations.
+
+    The ID is empty until a replica has written the record.
+    """
     return RESTORE_EPOCH.get(view, epoch_number(view)) or Epoch()
 
 
 def awaits_keys(config: Config, reader: Reader) -> bool:
-    """Return whether Kubernetes Secrets may have keys that the log lacks; new ones would take their place."""
+    """Return whether key generation must wait until existing keys have been read back from Kubernetes Secrets.
+
+    After a restore, those Secrets may contain keys that the Raft log lacks. New keys would replace them.
+    """
+    # Only replicas in a StatefulSet back their keys up in Secrets.
     if not config.raft.stateful_set.name or not isinstance(reader, View):
         return False
     return KEYS_RESTORED.stored(reader, epoch_number(reader)) is None
 
 
 def new_epoch(reader: Reader) -> Iterator[Need]:
-    """Yield the record of the present epoch, if it is absent."""
+    """Yield a request to store a random ID for the Raft log's history, if it has had none since the last restore."""
     if isinstance(reader, View) and not epoch_of(reader).id:
         yield Need("id of the restore epoch", "", partial(_with_new_id, epoch_number(reader)))
 

@@ -1,140 +1,235 @@
-"""What one stream is not sent, and until when. Pure.
+"""Decide which xDS updates are withheld from one proxy after a restore, and when it is released.
 
-    the proxy                        is sent                                  until
-    differs (it has a configuration  its certificates and witnessed           the configuration is equal,
-    of an earlier epoch)             endpoints, if it trusts the same CAs     or an operator confirms
-    differs only in endpoints        everything but those, and their          they are equal or witnessed,
-                                     clusters                                 or an operator confirms
-    waits (it has no configuration)  nothing                                  the running proxies agree with the log
+| the proxy | is sent | until |
+|---|---|---|
+| has a different configuration | its certificates and safe endpoints, if it trusts the same CAs | it is equal |
+| differs only in endpoints | everything except those endpoints and their clusters | they are equal or safe |
+| has no configuration yet | nothing | the running proxies agree with the restored state |
 
-Endpoints are *witnessed* if proxies have had the time to reconnect, and requests would only go to those that did.
-It also counts as a difference of endpoints if a cluster begins or ceases to check unreachable ones (ADR 65).
+An operator can also release a proxy by confirming its changes. Endpoints are *safe* once proxies have had time to
+reconnect, and requests would only go to those that did. A cluster that only starts or stops health-checking unreachable
+endpoints (ADR 65) counts as a difference in endpoints. This module does no I/O.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Set
+from enum import Enum, auto
 from typing import NamedTuple
 
 from cp.restore.comparison import Difference, describe_changes, differences, routes_to_reconnected_proxies
-from cp.restore.reconnections import DIFFERS, ENDPOINTS, WAITS, ReconnectionTracker
+from cp.restore.reconnections import HoldReason, ReconnectionTracker
 from mesh.kinds.observability.insights import HeldChanges
 from mesh.resource import ResourceKey
 from xds.protocol.clusters import endpoints_of
 from xds.protocol.session import Session
 from xds.protocol.sotw import SOME
-from xds.types import CHECKED, CLUSTER, ENDPOINT, SECRET, Snapshot
+from xds.types import CHECKED, CLUSTER, ENDPOINT, SECRET, Encoded, Snapshot
 
 
-class Facts(NamedTuple):
-    """confirmed: tokens of held changes. has_waited: running proxies have had the time to reconnect.
-    has_given_up: those that have not are no longer waited for."""
+class Phase(Enum):
+    """How long a restored control plane has been waiting for running proxies to reconnect.
+
+    Attributes:
+        RECONNECTING: Envoy's longest retry interval has not passed yet.
+        AWAITING_STRAGGLERS: Proxies have had time to reconnect, but missing ones are still waited for.
+        SETTLED: Missing proxies are no longer waited for.
+    """
+
+    RECONNECTING = auto()
+    AWAITING_STRAGGLERS = auto()
+    SETTLED = auto()
+
+
+class RestoreState(NamedTuple):
+    """The cluster's progress after a restore, which decides whether withheld xDS updates may be sent.
+
+    Attributes:
+        reconnections: Knows which proxies have reconnected.
+        confirmed: The IDs of the withheld changes that an operator has confirmed.
+        phase: How long the control plane has been waiting for proxies.
+    """
 
     reconnections: ReconnectionTracker
     confirmed: Set[str]
-    has_waited: bool
-    has_given_up: bool
+    phase: Phase
 
     def expects_proxies(self, mesh: str) -> bool:
-        """Return whether proxies that were connected when the backup was made may still return."""
-        return not self.has_given_up and self.reconnections.unreturned(mesh) > 0
+        """Return whether the control plane still waits for proxies that were connected when the backup was made."""
+        return self.phase is not Phase.SETTLED and self.reconnections.awaited_count(mesh) > 0
 
     def confirms(self, held: HeldChanges, mesh: str) -> bool:
-        """Whether an operator's confirmation applies now. It waits for the proxies that are about to return, so that
-        their endpoints are not lost, and a whole mesh changes its CA at once."""
-        return held.token in self.confirmed and self.has_waited and not self.expects_proxies(mesh)
+        """Return whether an operator has confirmed withheld changes, and they may be sent now.
+
+        A confirmation takes effect only after the mesh's proxies have had time to reconnect. That way their endpoints
+        are not lost, and the whole mesh changes its CA at once.
+        """
+        if self.phase is Phase.RECONNECTING:
+            return False
+        return held.token in self.confirmed and not self.expects_proxies(mesh)
+
+    def is_safe(self, assignment: Encoded) -> bool:
+        """Return whether proxies have had time to reconnect, and an EDS assignment routes only to those that did."""
+        if self.phase is Phase.RECONNECTING:
+            # The first instances that reconnect would get the traffic of all.
+            return False
+        return routes_to_reconnected_proxies(assignment, self.reconnections.unconfirmed_addresses())
+
+
+class _Withheld(Enum):
+    """The part of a proxy's xDS updates that is withheld. It only ever narrows, from CONFIGURATION to ENDPOINTS."""
+
+    CONFIGURATION = auto()
+    ENDPOINTS = auto()
 
 
 class RunningProxy:
-    """The hold of a proxy with a configuration of an earlier epoch.
+    """Withholds xDS updates from a proxy that was configured before the restore, and may be ahead of the backup.
 
     Attributes:
-        unloaded: See `comparison.differences`.
+        key: The proxy's resource, such as its Dataplane.
+        unloaded: The resources of on-demand destinations that the proxy has not loaded. Adding them is harmless.
     """
 
     def __init__(self, key: ResourceKey, session: Session) -> None:
-        self.unloaded: Set[str] = frozenset()
         self.key = key
+        self.unloaded: Set[str] = frozenset()
         self._session = session
-        self._passed: set[tuple[str, str]] = set()  # while the configuration differs
-        self._endpoints: set[str] | None = None  # afterwards: the assignments that are still withheld
+        self._withheld = _Withheld.CONFIGURATION
+        # While the configuration is withheld, these (type URL, name) pairs are sent nevertheless.
+        self._exempt: set[tuple[str, str]] = set()
+        # Afterwards, only these are withheld.
+        self._assignments: set[str] = set()
         self._clusters: set[str] = set()
 
     def is_withheld(self, type_url: str, name: str) -> bool:
-        """See xds.protocol.session.IsWithheld."""
-        if self._endpoints is None:
-            return (type_url, name) not in self._passed
+        """Return whether the xDS stream must neither update nor remove this resource for now."""
+        if self._withheld is _Withheld.CONFIGURATION:
+            return (type_url, name) not in self._exempt
         if type_url == ENDPOINT:
-            return name.removesuffix(CHECKED) in self._endpoints
+            return name.removesuffix(CHECKED) in self._assignments
         return type_url == CLUSTER and name in self._clusters
 
-    def evaluate(self, snapshot: Snapshot, certificates: Collection[str], facts: Facts) -> HeldChanges | None:
-        """Return what is still held; None if nothing is. certificates: the names of the proxy's own."""
-        everything = differences(self._session, snapshot, certificates, self.unloaded)
-        changes = [each for each in everything if each.change != "switched"]
-        assignments = {name.removesuffix(CHECKED): each for name, each in snapshot.get(ENDPOINT, {}).items()}
-        differing = {each.name.removesuffix(CHECKED) for each in changes if each.type_url == ENDPOINT}
-        unconfirmed = {
-            name
-            for name in differing
-            if not (
-                facts.has_waited
-                and routes_to_reconnected_proxies(
-                    assignments.get(name), facts.reconnections.absent_addresses()
-                )
-            )
-        }
-        passed = {(SECRET, name) for name in certificates}
-        passed |= {(ENDPOINT, name + end) for name in differing - unconfirmed for end in ("", CHECKED)}
-        unconfirmed.intersection_update(assignments)
-        held: HeldChanges | None
-        if self._endpoints is None and any(each.type_url != ENDPOINT for each in changes):
-            renews = not any(each.type_url == SECRET for each in changes)
-            self._passed = passed if renews else set()
-            held = describe_changes(DIFFERS, changes, self._session, renews=renews)
-        elif self._endpoints is None and unconfirmed and Difference(CLUSTER, SOME, "switched") in everything:
-            # A state-of-the-world client would lose the clusters that a response leaves out, and we lack its version.
-            self._passed, held = passed, self._described(unconfirmed)
-        else:
-            held = self._hold_endpoints(unconfirmed, snapshot)
-        return None if held is None or facts.confirms(held, self.key.mesh) else held
+    def evaluate(
+        self, snapshot: Snapshot, certificates: Collection[str], state: RestoreState
+    ) -> HeldChanges | None:
+        """Compare the proxy with the restored configuration, and update which resources are withheld from it.
 
-    def _hold_endpoints(self, unconfirmed: set[str], snapshot: Snapshot) -> HeldChanges | None:
-        """Once an assignment has been equal or witnessed, its changes are news."""
-        names = self._endpoints = unconfirmed if self._endpoints is None else unconfirmed & self._endpoints
-        if not names:
+        Args:
+            snapshot: The configuration that the control plane would send.
+            certificates: The names of the SDS secrets with the proxy's own certificates.
+
+        Returns:
+            The changes that are still withheld, or None if the proxy can be sent everything.
+        """
+        held = self._compare(snapshot, certificates, state)
+        if held is None or state.confirms(held, self.key.mesh):
             return None
-        # Envoy waits for the endpoints of a cluster that it is sent.
-        used = ((name, endpoints_of(each.body) or "") for name, each in snapshot.get(CLUSTER, {}).items())
-        self._clusters = {name for name, assignment in used if self.is_withheld(ENDPOINT, assignment)}
-        return self._described(names)
+        return held
 
-    def _described(self, assignments: Set[str]) -> HeldChanges:
-        left = [Difference(ENDPOINT, name, "replaced") for name in sorted(assignments)]
-        return describe_changes(ENDPOINTS, left, self._session, renews=True)
+    def _compare(
+        self, snapshot: Snapshot, certificates: Collection[str], state: RestoreState
+    ) -> HeldChanges | None:
+        all_differences = differences(self._session, snapshot, certificates, self.unloaded)
+        changes = [difference for difference in all_differences if difference.change != "switched"]
+        safe, unsafe = _classify_assignments(changes, snapshot, state)
+        if self._withheld is _Withheld.ENDPOINTS:
+            # A resource that was equal or safe once has caught up, so its later changes are new and must be sent.
+            return self._hold_endpoints(unsafe & self._assignments, snapshot)
+
+        changed_types = {difference.type_url for difference in changes}
+        if changed_types - {ENDPOINT}:
+            # If the trusted CAs differ, the proxy's peers would reject a certificate from the restored CA.
+            renews = SECRET not in changed_types
+            self._exempt = _exempt_resources(certificates, safe) if renews else set()
+            return describe_changes(HoldReason.DIFFERS, changes, self._session, renews=renews)
+        if unsafe and Difference(CLUSTER, SOME, "switched") in all_differences:
+            # Single clusters cannot be withheld from a state-of-the-world client: it deletes those that a response
+            # omits, and we cannot repeat the version that it has.
+            self._exempt = _exempt_resources(certificates, safe)
+            return self._describe_endpoints(unsafe)
+        return self._hold_endpoints(unsafe, snapshot)
+
+    def _hold_endpoints(self, assignments: set[str], snapshot: Snapshot) -> HeldChanges | None:
+        """Withhold only these EDS assignments and their clusters. Return a summary, or None if there are none."""
+        self._withheld = _Withheld.ENDPOINTS
+        self._assignments = assignments
+        if not assignments:
+            return None
+        # An updated cluster would stay warming while its endpoints are withheld.
+        self._clusters = {
+            name
+            for name, cluster in snapshot.get(CLUSTER, {}).items()
+            if self.is_withheld(ENDPOINT, endpoints_of(cluster.body) or "")
+        }
+        return self._describe_endpoints(assignments)
+
+    def _describe_endpoints(self, assignments: Set[str]) -> HeldChanges:
+        changes = [Difference(ENDPOINT, name, "replaced") for name in sorted(assignments)]
+        return describe_changes(HoldReason.ENDPOINTS, changes, self._session, renews=True)
+
+
+def _classify_assignments(
+    changes: list[Difference], snapshot: Snapshot, state: RestoreState
+) -> tuple[set[str], set[str]]:
+    """Split the changed EDS assignments into those that are safe to send, and those that may lead to dead endpoints.
+
+    An assignment that would be removed is in neither set.
+    """
+    changed = {name.removesuffix(CHECKED) for type_url, name, _ in changes if type_url == ENDPOINT}
+    assignments = {
+        name.removesuffix(CHECKED): assignment for name, assignment in snapshot.get(ENDPOINT, {}).items()
+    }
+    changed.intersection_update(assignments)
+    safe = {name for name in changed if state.is_safe(assignments[name])}
+    return safe, changed - safe
+
+
+def _exempt_resources(certificates: Collection[str], safe_assignments: Set[str]) -> set[tuple[str, str]]:
+    """Return the type URLs and names of the certificates and endpoints that are sent while all else is withheld."""
+    exempt = {(SECRET, name) for name in certificates}
+    for name in safe_assignments:
+        exempt.add((ENDPOINT, name))
+        exempt.add((ENDPOINT, name + CHECKED))
+    return exempt
 
 
 class NewProxy:
-    """The hold of a proxy without a configuration. before: what was held when it last ran. has_cache: its runner has a
-    configuration of an earlier epoch, with which it starts if it gets no response."""
+    """Withholds the first configuration from a proxy that starts after a restore, while it may be outdated.
+
+    Args:
+        key: The proxy's resource, such as its Dataplane.
+        before: The changes that were withheld from this proxy before it restarted, if any.
+        has_cache: Whether the proxy has a configuration from before the restore on its disk. It starts from that if
+            the control plane does not respond.
+    """
 
     def __init__(self, key: ResourceKey, before: HeldChanges | None, *, has_cache: bool = False) -> None:
         self.key = key
         self._has_cache = has_cache
-        self._before = before if before is not None and before.reason == DIFFERS else None
+        self._before = before if before is not None and before.reason == HoldReason.DIFFERS else None
 
     def is_withheld(self, type_url: str, name: str) -> bool:
-        """See xds.protocol.session.IsWithheld."""
+        """Return True for every xDS resource: a starting proxy is sent nothing until it is released."""
         return True
 
-    def evaluate(self, snapshot: Snapshot, certificates: Collection[str], facts: Facts) -> HeldChanges | None:
-        """Return what it waits for; None if it need not."""
+    def evaluate(
+        self, snapshot: Snapshot, certificates: Collection[str], state: RestoreState
+    ) -> HeldChanges | None:
+        """Return why a starting proxy must still wait for its first configuration, or None if it can be sent."""
         if self._has_cache:
-            return self._before or HeldChanges(WAITS, "", ("starts from the cache of its runner",), 1)
-        if self._before is not None:  # a restart is no confirmation
-            return None if facts.confirms(self._before, self.key.mesh) else self._before
-        if facts.expects_proxies(self.key.mesh):
-            doubt = "proxies that were connected before the restore have not returned yet"
+            # The cache may be newer than the backup. The proxy reconnects with it, and is compared then.
+            return self._before or _waiting("starts from the cache of its runner")
+        if self._before is not None:
+            # Restarting a proxy must not bypass the operator's confirmation.
+            return None if state.confirms(self._before, self.key.mesh) else self._before
+        if state.expects_proxies(self.key.mesh):
+            # Only running proxies can show that the backup is outdated.
+            reason = "proxies that were connected before the restore have not returned yet"
         else:
-            doubt = facts.reconnections.staleness_reason(self.key)
-        return HeldChanges(WAITS, "", (f"gets no configuration: {doubt}",), 1) if doubt else None
+            reason = state.reconnections.staleness_reason(self.key)
+        return _waiting(f"gets no configuration: {reason}") if reason else None
+
+
+def _waiting(message: str) -> HeldChanges:
+    return HeldChanges(reason=HoldReason.WAITS.value, changes=(message,), count=1)

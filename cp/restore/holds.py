@@ -1,7 +1,8 @@
-"""Holds the streams of one worker whose proxies may know more than the log: the asyncio shell of hold.py.
+"""Withhold updates on a worker's xDS streams after a restore, and release them when hold.py allows it.
 
-A held proxy is admitted and registered like any other, so that its callers' endpoints become complete. Everything that
-decides is in the proxy's versions or in the log, so a hold outlasts its stream and the restart of any replica.
+An affected proxy is authenticated and registered like any other, so that it appears among its callers' endpoints. Each
+decision depends only on the proxy's resource versions and on the Raft log. It therefore survives a reconnect, and the
+restart of any replica.
 """
 
 from __future__ import annotations
@@ -14,8 +15,8 @@ from cp.limits import RECONNECT_S, UNRETURNED_S_MAX
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.lifecycle.presence import insight_key
 from cp.restore.epoch import epoch_of
-from cp.restore.hold import Facts, NewProxy, RunningProxy
-from cp.restore.reconnections import DIFFERS, ReconnectionTracker, last_held
+from cp.restore.hold import NewProxy, Phase, RestoreState, RunningProxy
+from cp.restore.reconnections import HoldReason, ReconnectionTracker, last_held
 from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
 from cp.runtime.view.live import LiveView
 from mesh.kinds.observability.insights import HeldChanges
@@ -30,17 +31,25 @@ from xds.types import LISTENER, SECRET
 
 log = logging.getLogger(__name__)
 
-LOOK_S = 0.25
-# Seconds between two comparisons of a stream while the view does not change: its requests and its certificate may.
-IDLE_LOOK_S = 2.0
-# Seconds for which streams are compared at every look after a change, and a new one may lack its certificate.
-YOUNG_S = 3.0
+# The shortest pause between two comparisons of the held streams.
+CHECK_INTERVAL_S = 0.25
+# The additional pause while no resource changes. A stream's subscriptions and certificate may change nevertheless.
+IDLE_INTERVAL_S = 2.0
+# For how long after a change the short pause applies.
+ACTIVE_S = 3.0
+# For how long the comparison of a new stream waits for its certificate to be issued.
+CERTIFICATE_WAIT_S = 3.0
 
 
 class Holds:
-    """An observer of streams (xds.server.stream.Observer); register it after `connections`. CONTROLLER checks them.
+    """Observes a worker's xDS streams, and withholds updates from proxies that may be ahead of a restored backup.
 
-    certificate_names: the names of the secrets with a proxy's own certificates. relearn: see MeshSources.relearn.
+    Args:
+        live: The worker's copy of all resources.
+        connections: The worker's connected proxies. It must be registered as a stream observer before this object.
+        certificate_names: Returns the names of the SDS secrets with a proxy's own certificates.
+        relearn: Takes a proxy's mesh, stream handle and listener names. It records the on-demand destinations that the
+            backup lacks, and returns the resources of those that the proxy has not loaded.
     """
 
     def __init__(
@@ -60,32 +69,31 @@ class Holds:
         self._confirmed: frozenset[str] = frozenset()
         self._held: dict[Stream, RunningProxy | NewProxy] = {}
         self._opened_at: dict[Stream, float] = {}
-        self._current_at: float | None = None  # since when proxies can reconnect
+        self._serving_since: float | None = None  # since when proxies can reconnect
         self._changed_at = 0.0
         self._enqueue: Callable[[], object] = lambda: None
         self._follow_epoch(live.view)
         live.subscribe(self._follow)
 
     def __len__(self) -> int:
-        """The number of held streams."""
+        """Return the number of xDS streams on which updates are being withheld."""
         return len(self._held)
 
     def stream_opened(self, stream: Stream) -> None:
+        """Start withholding updates on a new xDS stream if the restored configuration may be outdated for its proxy."""
         assert stream.node is not None
-        session, view = stream.session, self._live.view
+        session = stream.session
         mesh, _, name = stream.node.id.partition(".")
         key = ResourceKey(KIND_OF_TYPE.get(type_in(stream.node.metadata), "Dataplane"), mesh, name)
         if session.presented_epochs and self._epoch.id not in session.presented_epochs:
-            session.set_epoch(min(session.presented_epochs))  # it stays recognisable until it is released
+            # The proxy keeps its old epoch ID until it is released, so any replica holds it again after a reconnect.
+            session.set_epoch(min(session.presented_epochs))
             self._hold(stream, RunningProxy(key, session))
             return
         session.set_epoch(self._epoch.id)
         if not session.is_resumed:
-            cached = str(stream.node.metadata.get(CACHED_EPOCHS, "")).split()
-            before = last_held(view.get(*insight_key(key)), view)
-            hold = NewProxy(key, before, has_cache=bool(cached) and self._epoch.id not in cached)
-            if hold.evaluate({}, (), self._facts()) is not None:
-                self._hold(stream, hold)
+            cached_epochs = str(stream.node.metadata.get(CACHED_EPOCHS, "")).split()
+            self._check_new_proxy(stream, key, cached_epochs)
 
     def stream_effect(self, stream: Stream, effect: Effect) -> None:
         return
@@ -95,24 +103,42 @@ class Holds:
         self._opened_at.pop(stream, None)
 
     def attach(self, context: Context) -> Holds:
-        """Become the state of the controller, which starts once the view is current."""
-        self._current_at = self._current_at or context.started_at
+        """Connect this object to its periodic controller, and start timing the wait for proxies to reconnect.
+
+        The controller starts once the worker has caught up with the Raft log, because no proxy is served before that.
+        """
+        self._serving_since = self._serving_since or context.started_at
         self._enqueue = context.enqueue
         return self
 
     async def reconcile(self, key: None, view: View, now: float) -> float | None:
-        """Check the held streams, and release those that can be."""
+        """Check each xDS stream with withheld updates again, and send the updates that have become safe.
+
+        Returns:
+            The event-loop time of the next check, or None if nothing is withheld any more.
+        """
         for stream, hold in list(self._held.items()):
             if not stream.closed:
                 self._evaluate(stream, hold)
                 await asyncio.sleep(0)
-        await asyncio.sleep(max(LOOK_S, self._clock() - now))  # at most half of the worker's time
+        # Pause for as long as the comparisons took, so that they use at most half of the worker's time.
+        await asyncio.sleep(max(CHECK_INTERVAL_S, self._clock() - now))
         if not self._held:
             return None
-        return self._clock() + (IDLE_LOOK_S if self._clock() > self._changed_at + YOUNG_S else 0.0)
+        is_idle = self._clock() > self._changed_at + ACTIVE_S
+        return self._clock() + (IDLE_INTERVAL_S if is_idle else 0.0)
+
+    def _check_new_proxy(self, stream: Stream, key: ResourceKey, cached_epochs: list[str]) -> None:
+        view = self._live.view
+        held_before = last_held(view.get(*insight_key(key)), view)
+        has_cache = bool(cached_epochs) and self._epoch.id not in cached_epochs
+        hold = NewProxy(key, held_before, has_cache=has_cache)
+        if hold.evaluate({}, (), self._restore_state()) is not None:
+            self._hold(stream, hold)
 
     def _hold(self, stream: Stream, hold: RunningProxy | NewProxy) -> None:
-        self._held[stream], self._opened_at[stream] = hold, self._clock()
+        self._held[stream] = hold
+        self._opened_at[stream] = self._clock()
         stream.session.withhold(hold.is_withheld)
         self._notify()
 
@@ -121,37 +147,47 @@ class Holds:
         self._enqueue()
 
     def _follow(self, view: View, changes: Changes, commit: Commit | None) -> None:
-        self._reconnections.changed(view, changes.keys)
+        self._reconnections.update(view, changes.keys)
         self._follow_epoch(view)
         if self._held:
             self._notify()
 
     def _follow_epoch(self, view: View) -> None:
-        before, self._epoch = self._epoch, epoch_of(view)
+        before = self._epoch
+        self._epoch = epoch_of(view)
         if self._epoch is not before:
             self._confirmed = frozenset(self._epoch.confirmed)
-        if self._epoch.id != before.id:  # the first proxies of a new cluster may be there before its record
-            for stream in (each.stream for each in self._connections if each.stream not in self._held):
-                stream.session.set_epoch(self._epoch.id)
-                stream.flush()
+        if self._epoch.id == before.id:
+            return
+        # The first proxies of a new cluster may connect before its epoch ID is written.
+        for connection in self._connections:
+            if connection.stream not in self._held:
+                connection.stream.session.set_epoch(self._epoch.id)
+                connection.stream.flush()
 
-    def _facts(self) -> Facts:
-        waited_s = 0.0 if self._current_at is None else self._clock() - self._current_at
-        return Facts(
-            self._reconnections, self._confirmed, waited_s >= RECONNECT_S, waited_s >= UNRETURNED_S_MAX
-        )
+    def _restore_state(self) -> RestoreState:
+        waited_s = 0.0 if self._serving_since is None else self._clock() - self._serving_since
+        if waited_s < RECONNECT_S:
+            phase = Phase.RECONNECTING
+        elif waited_s < UNRETURNED_S_MAX:
+            phase = Phase.AWAITING_STRAGGLERS
+        else:
+            phase = Phase.SETTLED
+        return RestoreState(self._reconnections, self._confirmed, phase)
 
     def _evaluate(self, stream: Stream, hold: RunningProxy | NewProxy) -> None:
         snapshot = stream.snapshot()
+        # A proxy that was released without an epoch ID would not be recognized after the next restore.
         if snapshot is None or not self._epoch.id:
             return
         certificates = self._certificate_names(hold.key)
         is_issued = all(name in snapshot.get(SECRET, ()) for name in certificates)
-        if not is_issued and self._clock() < self._opened_at[stream] + YOUNG_S:
-            return  # the CA comes with the certificate, and would seem to be removed
+        if not is_issued and self._clock() < self._opened_at[stream] + CERTIFICATE_WAIT_S:
+            # The trusted CA arrives with the certificate, and would seem to be removed until then.
+            return
         if isinstance(hold, RunningProxy):
             hold.unloaded = self._relearn(hold.key.mesh, stream.handle, stream.session.versions(LISTENER))
-        held = hold.evaluate(snapshot, certificates, self._facts())
+        held = hold.evaluate(snapshot, certificates, self._restore_state())
         if held is None:
             del self._held[stream]
             stream.session.set_epoch(self._epoch.id)
@@ -160,16 +196,18 @@ class Holds:
         self._report(stream, held)
 
     def _report(self, stream: Stream, held: HeldChanges | None) -> None:
+        """Publish a proxy's withheld changes in its status, and log when withholding starts, ends or changes reason."""
         connection = self._connections.of(stream.peer)
         if connection is None or (held is not None and held == connection.held):
             return
-        before, connection.held = connection.held, held
+        before = connection.held
+        connection.held = held
         self._connections.report_soon(stream.node_id)
         if held is None:
             log.info("proxy %s: changes are no longer held", stream.node_id)
         elif before is None or before.reason != held.reason:
             log.log(
-                logging.WARNING if held.reason == DIFFERS else logging.INFO,
+                logging.WARNING if held.reason == HoldReason.DIFFERS else logging.INFO,
                 "proxy %s: changes are held after a restore or an empty start: %s; see `raftmesh cluster held`",
                 stream.node_id,
                 held.changes[0],

@@ -1,7 +1,11 @@
-"""Revocations of zone tokens that a restored Global has lost, and that its zones still know (ADR 69). Pure.
+"""Keep zone tokens revoked after the global control plane was restored from an older backup (ADR 69).
 
-Global refuses such a token for as long as a zone holds the newer list. A zone may lie, so only its first report after
-the restore counts, only if the backup knows the zone, and not against a zone that the operator has let in by name.
+The zones still have the newer revocation list, and report it. The global control plane refuses the tokens on that list
+for as long as a zone keeps it. A compromised zone could lie to lock others out, so three limits apply:
+
+- Only a zone's first report after the restore counts.
+- It counts only if the zone is in the backup.
+- It does not count against a zone that an operator has since admitted by name.
 """
 
 from __future__ import annotations
@@ -21,25 +25,42 @@ from mesh.view import View
 
 
 def with_first_report(status: LinkStatus, before: LinkStatus | None, view: View) -> LinkStatus:
-    """Return the status of a connected zone with the revocations that count. before: the recorded status."""
+    """Return a zone's connection status, keeping only the token revocations of its first report after a restore.
+
+    Args:
+        status: The status that the zone reports now.
+        before: The status that the global control plane has stored for the zone.
+    """
     epoch = epoch_of(view.index)
     if before is not None and before.revoked_epoch == epoch:
-        holds = any(each.kind == "GlobalSecret" for each in status.held_by_peer)
-        return replace(status, revoked=before.revoked if holds else "", revoked_epoch=epoch)
-    if status.peer_epoch is None:  # it has not compared yet
+        # A later report cannot add revocations. It ends them once the zone has accepted Global's revocation list.
+        keeps_own_list = any(held.kind == "GlobalSecret" for held in status.held_by_peer)
+        return replace(status, revoked=before.revoked if keeps_own_list else "", revoked_epoch=epoch)
+    if status.peer_epoch is None:
+        # The zone has not compared its resources with Global's yet, so its first report is still to come.
         return status
+    # A zone that joined after the restore cannot know of earlier revocations.
     zone = ZONE.get(view, "", status.zone)
     is_in_backup = zone is not None and epoch_of(zone.version) < epoch
     return replace(status, revoked=status.revoked if is_in_backup else "", revoked_epoch=epoch)
 
 
 def zone_reporting_revocation(view: View, zone: str, claims: Mapping[str, Any]) -> str:
-    """Return a zone that reports the revocation of a token of `zone`; "" if none does."""
+    """Return the name of a zone that knows a token as revoked although the restored backup does not, or "".
+
+    Args:
+        zone: The zone that presents the token to the global control plane.
+        claims: The token's verified claims.
+    """
     epoch = epoch_of(view.index)
     if not epoch:
+        # This cluster was never restored, so its own revocation list is complete.
         return ""
     takeover = takeover_of(view, zone)
     if takeover is not None and not takeover.restored and is_current(view, ZONE_TAKEOVER.key(zone)):
+        # An operator has admitted this zone since the restore, which overrules a false report.
         return ""
-    reports = (each for each in LINK_STATUS.values(view) if each.revoked and each.revoked_epoch == epoch)
-    return next((each.zone for each in reports if parse(each.revoked.encode()).covers(claims)), "")
+    for link in LINK_STATUS.values(view):
+        if link.revoked and link.revoked_epoch == epoch and parse(link.revoked.encode()).covers(claims):
+            return link.zone
+    return ""

@@ -1,8 +1,13 @@
-"""Which proxies of all workers are held after a restore, and which have not returned, according to the log. Pure."""
+"""Track which proxies have reconnected since a restore, and from which of them xDS updates are withheld.
+
+The source is each proxy's insight, the status resource in which every replica records its xDS streams. So the result
+covers the whole cluster. This module does no I/O.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from enum import StrEnum
 
 from cp.proxies.lifecycle.presence import PROXIES, belongs_to_proxy, insight_key, is_open, newest, proxy_key
 from cp.restore.epoch import first_index
@@ -15,21 +20,41 @@ from mesh.records import LINK_STATUS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 
-DIFFERS, ENDPOINTS, WAITS = "differs", "endpoints", "waits"
-
 Address = tuple[str, int]
 
 
+class HoldReason(StrEnum):
+    """The reason why xDS updates are withheld from a proxy after a restore. The values are stored in its status.
+
+    Attributes:
+        DIFFERS: The proxy's configuration differs from the restored one in more than endpoints.
+        ENDPOINTS: Only its endpoints differ.
+        WAITS: The proxy has just started, and must wait for its first configuration.
+    """
+
+    DIFFERS = "differs"
+    ENDPOINTS = "endpoints"
+    WAITS = "waits"
+
+
 def last_held(insight: Resource | None, view: View) -> HeldChanges | None:
-    """The held changes in the last status that was reported for a proxy in this epoch, also on an earlier stream."""
+    """Return the xDS changes that were last reported as withheld from a proxy since the restore, or None.
+
+    Args:
+        insight: The proxy's status resource. Its closed streams count too, so the result survives a reconnect.
+    """
+    # An insight from the backup could only describe a hold after an earlier restore.
     if insight is None or insight.version < first_index(view):
         return None
-    statuses = (each.status for each in reversed(insight.spec.subscriptions))
-    return next((each.held for each in statuses if each is not None and each.last_update_time), None)
+    for stream in reversed(insight.spec.subscriptions):
+        if stream.status is not None and stream.status.last_update_time:
+            held: HeldChanges | None = stream.status.held
+            return held
+    return None
 
 
 def held_proxies(view: View) -> Iterator[tuple[ResourceKey, HeldChanges]]:
-    """Yield the connected proxies of this cluster that are held."""
+    """Yield each connected proxy from which xDS updates are withheld after a restore, with those updates."""
     for kind in PROXIES:
         for insight in view.list(kind):
             if is_open(newest(insight)) and (held := last_held(insight, view)):
@@ -37,81 +62,138 @@ def held_proxies(view: View) -> Iterator[tuple[ResourceKey, HeldChanges]]:
 
 
 class ReconnectionTracker:
-    """Follows the insights of a view, so that a new proxy is evaluated at no cost unless something is held."""
+    """Tracks which proxies have not reconnected since a restore, and which came back with a different configuration.
+
+    It is updated incrementally, so checking a new proxy costs almost nothing unless updates are being withheld.
+    """
 
     def __init__(self, view: View) -> None:
         self._view = view
         self._differing: set[ResourceKey] = set()
-        # By mesh: connected when the backup was made, and neither reported nor given up since.
-        self._unreturned: dict[str, set[ResourceKey]] = {}
-        self._absent: tuple[int, frozenset[Address]] | None = None
-        self.changed(view, [each.key for kind in PROXIES for each in view.list(kind)])
+        self._awaited_by_mesh: dict[str, set[ResourceKey]] = {}
+        self._unconfirmed_addresses: frozenset[Address] = frozenset()
+        self._unconfirmed_at_index: int | None = None
+        self.update(view, [insight.key for kind in PROXIES for insight in view.list(kind)])
 
-    def changed(self, view: View, keys: Iterable[ResourceKey]) -> None:
-        """Process a change of the view."""
+    def update(self, view: View, keys: Iterable[ResourceKey]) -> None:
+        """Refresh the connection state of each proxy whose status resource is among the changed `keys`."""
         self._view = view
-        for key in (each for each in keys if each.kind in PROXIES):
-            insight, proxy = view.get(*key), proxy_key(key)
-            last, held = newest(insight), last_held(insight, view)
-            if held is not None and held.reason == DIFFERS and is_open(last):
-                self._differing.add(proxy)
-            else:
-                self._differing.discard(proxy)
-            if insight is not None and is_open(last) and insight.version < first_index(view):
-                self._unreturned.setdefault(key.mesh, set()).add(proxy)
-            elif last is None or not is_open(last) or (last.status and last.status.last_update_time):
-                self._unreturned.get(key.mesh, set()).discard(proxy)
+        for key in keys:
+            if key.kind in PROXIES:
+                insight = view.get(*key)
+                self._update_differing(proxy_key(key), insight)
+                self._update_awaited(proxy_key(key), insight)
 
-    def unreturned(self, mesh: str) -> int:
-        """Return how many proxies of a mesh ("": of all) may still be running with a newer configuration."""
-        return sum(len(keys) for name, keys in self._unreturned.items() if mesh in ("", name))
+    def awaited_count(self, mesh: str) -> int:
+        """Count the proxies that were connected when the backup was made, and have not reported since the restore.
+
+        Args:
+            mesh: The mesh whose proxies are counted, or "" for all proxies.
+        """
+        return sum(len(keys) for name, keys in self._awaited_by_mesh.items() if mesh in ("", name))
 
     def staleness_reason(self, key: ResourceKey) -> str:
-        """Return why the configuration of a new proxy is probably older than that of the running ones; "" if it is not.
+        """Return why the restored configuration is probably outdated for a starting proxy, or "" if it is not.
 
-        Services are counted, not proxies: one that lies speaks for its own service only.
+        The evidence is that running proxies have reconnected with a different configuration. Services are counted
+        rather than proxies, so that a compromised service cannot block others by running many instances.
         """
-        if not any(each.mesh == key.mesh for each in self._differing):
+        if not any(proxy.mesh == key.mesh for proxy in self._differing):
             return ""
-        view, is_held = self._view, dict[str, bool]()
-        for proxy in view.list(key.kind, key.mesh):
-            insight = view.get(*insight_key(proxy.key))
-            held = last_held(insight, view)
-            if proxy.key != key and _has_returned(insight, view) and not (held and held.reason == WAITS):
-                service = _service_of(proxy)
-                is_held[service] = is_held.get(service, True) and proxy.key in self._differing
-        own = view.get(*key)
-        if own is not None and is_held.get(_service_of(own)):
+        differs_by_service = self._differs_by_service(key)
+        starting = self._view.get(*key)
+        if starting is not None and differs_by_service.get(_service_of(starting)):
             return "all other instances of its service are held"
-        count = sum(is_held.values())
-        return "most services of its mesh are held" if count > 1 and 2 * count > len(is_held) else ""
+        differing = sum(differs_by_service.values())
+        # One service is never a majority, even if no other has reconnected yet.
+        if differing > 1 and 2 * differing > len(differs_by_service):
+            return "most services of its mesh are held"
+        return ""
 
-    def absent_addresses(self) -> frozenset[Address]:
-        """The endpoints that only the backup vouches for: of proxies that have not returned, and of other zones until
-        Global has been heard."""
+    def unconfirmed_addresses(self) -> frozenset[Address]:
+        """Return the endpoint addresses that are known only from the backup, and so may be dead.
+
+        They belong to proxies that have not reconnected since the restore, and to the ingresses of other zones until
+        this zone has reconnected to the global control plane.
+        """
+        if self._unconfirmed_at_index != self._view.index:
+            self._unconfirmed_addresses = self._find_unconfirmed_addresses()
+            self._unconfirmed_at_index = self._view.index
+        return self._unconfirmed_addresses
+
+    def _update_differing(self, proxy: ResourceKey, insight: Resource | None) -> None:
+        held = last_held(insight, self._view)
+        if held is not None and held.reason == HoldReason.DIFFERS and is_open(newest(insight)):
+            self._differing.add(proxy)
+        else:
+            self._differing.discard(proxy)
+
+    def _update_awaited(self, proxy: ResourceKey, insight: Resource | None) -> None:
+        stream = newest(insight)
+        is_from_backup = insight is not None and insight.version < first_index(self._view)
+        if is_from_backup and is_open(stream):
+            self._awaited_by_mesh.setdefault(proxy.mesh, set()).add(proxy)
+            return
+        # A new stream alone does not end the wait: only its first status says whether the proxy is held.
+        has_reported = stream is not None and stream.status and stream.status.last_update_time
+        if has_reported or not is_open(stream):
+            self._awaited_by_mesh.get(proxy.mesh, set()).discard(proxy)
+
+    def _differs_by_service(self, starting: ResourceKey) -> dict[str, bool]:
+        """Return for each service whether all its reconnected proxies differ from the restored configuration.
+
+        Args:
+            starting: A proxy that is left out. Only proxies of its mesh and kind are considered.
+        """
         view = self._view
-        if self._absent is None or self._absent[0] != view.index:
-            absent, present = set[Address](), set[Address]()
-            heard = _has_heard_global(view)
-            for proxy in (each for kind in PROXIES.values() for each in view.list(kind)):
-                insight = view.get(*insight_key(proxy.key))
-                if insight is None:
-                    is_there = heard or proxy.kind != "ZoneIngress" or proxy.version >= first_index(view)
-                else:  # a held proxy may listen elsewhere than an operator wrote before the backup
-                    is_as_stored = proxy.key not in self._differing or belongs_to_proxy(proxy, insight)
-                    is_there = is_as_stored and _has_returned(insight, view)
-                (present if is_there else absent).update(_addresses(proxy, view))
-            self._absent = view.index, frozenset(absent - present)
-        return self._absent[1]
+        differs: dict[str, bool] = {}
+        for proxy in view.list(starting.kind, starting.mesh):
+            insight = view.get(*insight_key(proxy.key))
+            if proxy.key == starting or not _has_reconnected(insight, view):
+                continue
+            held = last_held(insight, view)
+            if held is not None and held.reason == HoldReason.WAITS:
+                # It has no configuration, so it is no evidence either way.
+                continue
+            service = _service_of(proxy)
+            differs[service] = differs.get(service, True) and proxy.key in self._differing
+        return differs
+
+    def _find_unconfirmed_addresses(self) -> frozenset[Address]:
+        confirmed: set[Address] = set()
+        unconfirmed: set[Address] = set()
+        has_global = _has_reconnected_to_global(self._view)
+        for kind in PROXIES.values():
+            for proxy in self._view.list(kind):
+                addresses = confirmed if self._is_confirmed(proxy, has_global=has_global) else unconfirmed
+                addresses.update(_addresses(proxy, self._view))
+        # A running proxy may have taken over the address of one that is gone.
+        return frozenset(unconfirmed - confirmed)
+
+    def _is_confirmed(self, proxy: Resource, *, has_global: bool) -> bool:
+        insight = self._view.get(*insight_key(proxy.key))
+        if insight is None:
+            # The ingresses of other zones never connect here, so only Global can confirm them.
+            is_ingress_from_backup = proxy.kind == "ZoneIngress" and proxy.version < first_index(self._view)
+            return has_global or not is_ingress_from_backup
+        if proxy.key in self._differing and not belongs_to_proxy(proxy, insight):
+            # An operator wrote this resource, and may have changed its ports after the backup.
+            return False
+        return _has_reconnected(insight, self._view)
 
 
-def _has_returned(insight: Resource | None, view: View) -> bool:
+def _has_reconnected(insight: Resource | None, view: View) -> bool:
     return insight is not None and is_open(newest(insight)) and insight.version >= first_index(view)
 
 
-def _has_heard_global(view: View) -> bool:
-    records = ((each, LINK_STATUS.stored(view, each.zone)) for each in LINK_STATUS.values(view))
-    return all(link.connected and record and record.version >= first_index(view) for link, record in records)
+def _has_reconnected_to_global(view: View) -> bool:
+    """Return whether this zone has connected to the global control plane since the restore, or has none."""
+    for link in LINK_STATUS.values(view):
+        record = LINK_STATUS.stored(view, link.zone)
+        # A record from the backup may say "connected", too.
+        if not link.connected or record is None or record.version < first_index(view):
+            return False
+    return True
 
 
 def _service_of(proxy: Resource) -> str:
@@ -119,8 +201,8 @@ def _service_of(proxy: Resource) -> str:
         return proxy.kind
     networking = required(proxy.spec.networking)
     tagged = (networking.gateway,) if networking.gateway else networking.inbound
-    services = sorted({name for each in tagged if (name := (each.tags or {}).get("kuma.io/service"))})
-    return " ".join(services) or proxy.labels.get("kuma.io/workload", proxy.name)
+    services = {(section.tags or {}).get("kuma.io/service", "") for section in tagged} - {""}
+    return " ".join(sorted(services)) or proxy.labels.get("kuma.io/workload", proxy.name)
 
 
 def _addresses(proxy: Resource, view: View) -> Iterator[Address]:

@@ -29,7 +29,7 @@ from cp.pki.certificates.x509 import host_names
 from cp.pki.controllers.mtls_rollout import waiting_messages
 from cp.pki.encryption.rotation import member_ids
 from cp.pki.encryption.status import describe
-from cp.restore.reconnections import DIFFERS, held_proxies
+from cp.restore.reconnections import HoldReason, held_proxies
 from cp.runtime.settings.loader import check as check_settings
 from cp.runtime.settings.schema import Config
 from cp.runtime.settings.security_profile import is_strict
@@ -234,7 +234,7 @@ def _held_changes(view: View) -> Iterator[Check]:
     """The proxies that are not sent their configuration after a restore (cp/restore/)."""
     if proxies := list(held_proxies(view)):
         text = f"changes are held for {some_of([key.name for key, _ in proxies])} after a restore or an empty start"
-        is_urgent = any(held.reason == DIFFERS and not held.renews for _, held in proxies)
+        is_urgent = any(held.reason == HoldReason.DIFFERS and not held.renews for _, held in proxies)
         text += ", and certificates are not renewed" if is_urgent else ""
         yield Check(
             "held changes", "error" if is_urgent else "warning", f"{text}; see `raftmesh cluster held`"

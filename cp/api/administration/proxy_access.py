@@ -27,7 +27,7 @@ from cp.http_errors import Problem, bad_request
 from cp.limits import INDEX_WAIT_S
 from cp.net.request_body import read_object
 from cp.proxies.lifecycle.presence import insight_key
-from cp.restore.reconnections import DIFFERS, held_proxies
+from cp.restore.reconnections import HoldReason, held_proxies
 from cp.runtime.provenance import request_id
 from cp.runtime.settings.external_services import external_backends
 from cp.runtime.settings.federation import is_federated
@@ -300,7 +300,7 @@ def enforcement_warnings(view: View, mesh: str, dataplane: Resource | None) -> I
     if stored is None:
         return
     # A ZoneEgress has no mesh, and refuses the instances of all.
-    if any(key.mesh in (mesh, "") and held.reason == DIFFERS for key, held in held_proxies(view)):
+    if any(key.mesh in (mesh, "") and held.reason == HoldReason.DIFFERS for key, held in held_proxies(view)):
         yield "servers whose changes are held after a restore get no new revocation; see `raftmesh cluster held`"
     identity = identity_for(view, dataplane) if dataplane else None
     backend = stored.spec.enabled_ca

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Literal
 
 from cp.proxies.lifecycle.presence import is_open, newest
-from cp.restore.reconnections import DIFFERS
+from cp.restore.reconnections import HoldReason
 from cp.services.proxies import one_behind
 from mesh.kinds.base import required
 from mesh.kinds.proxies.dataplane import DATAPLANE
@@ -50,7 +50,7 @@ def held_proxies(state: MeshState, rollout: Rollout) -> list[str]:
     them, because it creates another CA than they have."""
     streams = ((each.display_name, newest(each)) for each in _insights(state, rollout))
     holds = ((name, each.status.held) for name, each in streams if each and is_open(each) and each.status)
-    return [name for name, hold in holds if hold is not None and hold.reason == DIFFERS]
+    return [name for name, hold in holds if hold is not None and hold.reason == HoldReason.DIFFERS]
 
 
 def failure_message(identity: Resource) -> str:

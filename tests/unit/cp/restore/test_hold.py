@@ -10,7 +10,7 @@ import pytest
 from chaos.fake_envoy import FakeEnvoy
 from cp.proxies.lifecycle.applied_steps import is_past
 from cp.restore.epoch import epoch_of, new_epoch
-from cp.restore.hold import Facts, NewProxy, RunningProxy
+from cp.restore.hold import NewProxy, Phase, RestoreState, RunningProxy
 from cp.restore.reconnections import ReconnectionTracker
 from dp.proxyless.cache import Cache, Client
 from dp.proxyless.messages import DeltaResponse, Request
@@ -65,8 +65,12 @@ def derived(documents: Iterable[Json]) -> Snapshot:
     return snapshot
 
 
-def facts(documents: Iterable[Json], *confirmed: str, has_waited: bool = True) -> Facts:
-    return Facts(ReconnectionTracker(view_of(list(documents))), set(confirmed), has_waited, False)
+def facts(documents: Iterable[Json], *confirmed: str, has_waited: bool = True) -> RestoreState:
+    return RestoreState(
+        ReconnectionTracker(view_of(list(documents))),
+        set(confirmed),
+        Phase.AWAITING_STRAGGLERS if has_waited else Phase.RECONNECTING,
+    )
 
 
 def exchange(session: Session, envoy: FakeEnvoy, requests: Iterable[bytes] = ()) -> None:
@@ -268,8 +272,8 @@ def restored(view: View) -> View:
 def test_a_new_proxy_waits_for_those_of_the_backup_but_not_for_ever() -> None:
     reconnections = ReconnectionTracker(restored(view_of([*BASE, backend(1), insight("backend-1")])))
     hold = NewProxy(WEB, None)
-    assert hold.evaluate({}, (), Facts(reconnections, set(), True, False))
-    assert hold.evaluate({}, (), Facts(reconnections, set(), True, True)) is None
+    assert hold.evaluate({}, (), RestoreState(reconnections, set(), Phase.AWAITING_STRAGGLERS))
+    assert hold.evaluate({}, (), RestoreState(reconnections, set(), Phase.SETTLED)) is None
 
 
 def test_a_restart_is_no_confirmation() -> None:
