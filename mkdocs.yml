@@ -127,9 +127,20 @@ nav:
   - CHANGELOG.md
 - Internals:
   - design/README.md
+  - design/writes.md
+  - design/store.md
+  - design/xds.md
+  - design/proxies.md
+  - design/controllers.md
+  - design/zones.md
+  - design/kubernetes.md
+  - design/security.md
+  - design/traffic.md
   - design/*
+  - design/guarantees.md
   - Development:
     - CONTRIBUTING.md
     - development/*
   - Decision records:
+    - adr/README.md
     - adr/*

@@ -28,7 +28,10 @@ def on_files(files: Any, config: Any) -> None:
 
 
 def on_page_markdown(markdown: str, page: Any, **_: Any) -> str:
-    """Point links to the pages from the top of the repository at their places on the site."""
+    """Keep decision records out of the search, and adjust links to the pages from the top of the repository."""
+    # The records would crowd out the current pages. Their titles can still be found, through their index.
+    if re.match(r"adr/\d", page.file.src_uri):
+        page.meta["search"] = {"exclude": True}
     up = "../" * page.file.src_uri.count("/")
     return re.sub(rf"\]\({re.escape(up)}\.\./(?={'|'.join(TOP_PAGES)})", f"]({up}", markdown)
 

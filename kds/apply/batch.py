@@ -265,7 +265,7 @@ def _validate(new: Resource, value: bytes) -> Refused | None:
 
 
 def _delete_private_key(batch: Batch, update: Update) -> None:
-    """An earlier release sent the private key that signs dataplane tokens. Its public part replaces it."""
+    """On receiving a token-signing public key, delete its stored private key, so this zone cannot sign with it."""
     if (private := replaced_by(update.resource, batch.get)) is not None:
         batch.delete(private)
 

@@ -9,6 +9,7 @@ from scripts.reference import (
     combinations,
     commands,
     confinement,
+    decisions,
     differences,
     kinds,
     kuma_flags,
@@ -51,6 +52,7 @@ def pages() -> dict[Path, str]:
     }
     note = f"<!-- Made from the declarations by `{COMMAND}`. Do not edit. -->"
     by_path = {FOLDER / name: paragraphs for name, paragraphs in (made | kinds.pages()).items()}
+    by_path[decisions.FOLDER / "README.md"] = decisions.page()
     return chart.files(COMMAND) | {
         path: "\n\n".join(filter(None, [note, *paragraphs])) + "\n" for path, paragraphs in by_path.items()
     }

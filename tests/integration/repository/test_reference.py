@@ -18,7 +18,7 @@ def test_the_pages_are_up_to_date() -> None:
     wanted = pages()
     present = {path: path.read_text() for path in (*FOLDER.rglob("*.md"), *wanted) if path.exists()}
     stale = sorted(path.name for path in wanted | present if wanted.get(path) != present.get(path))
-    assert not stale, f"run `{COMMAND}`, and commit docs/reference"
+    assert not stale, f"run `{COMMAND}`, and commit the result"
 
 
 def test_every_setting_is_explained() -> None:
