@@ -8,7 +8,7 @@ import logging
 from cp.auth.open_access import grants, log_level, summary
 from cp.runtime.background_tasks import BackgroundTasks
 from cp.runtime.settings.schema import Config
-from mesh.admission.effects import stored_without_effect
+from mesh.analysis.analyzers.ignored_fields import stored_without_effect
 from mesh.view import View
 
 log = logging.getLogger(__name__)

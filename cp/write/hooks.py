@@ -2,30 +2,26 @@
 
 for each operation       VALIDATE       the errors of a put, beyond those that admission finds; VALIDATE_DELETE
                                         those of a deletion
-                         WARN           the warnings of a put
                          AFTER_PUT      further writes of the same transaction
                          BEFORE_DELETE  the same for a deletion, which these hooks may also refuse
-once, on the result      CHECK          refuses the whole transaction, or adds preconditions and warnings
-for the response         ADVISE         warnings that depend on the state after the whole transaction
+once, on the result      CHECK          refuses the whole transaction, or adds preconditions
+
+Warnings come from analyzers; see cp/write/analysis.py.
 """
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import replace
 from itertools import islice
 
-from cp.auth.roles import ROLE_KINDS
 from cp.http_errors import not_valid
 from cp.limits import INLINE_WORK_MAX
 from cp.runtime.settings.data_source_files import file_errors
 from cp.runtime.settings.external_services import unusable_ca_errors
-from cp.write import denied_traffic, lost_identities
+from cp.write import lost_identities
 from cp.write.checks import DELETE, PROCESS
 from cp.write.enforcement import binding, unenforced
-from cp.write.kuma_zones import not_for_kuma
-from cp.write.operations import Result
 from cp.write.plan import Plan, RequestedUpdate, WriteContext
 from cp.write.provided_cas import ca_errors
 from dp.opa import find_opa, rego
@@ -33,30 +29,23 @@ from mesh import write_hooks
 from mesh.admission.admit import complete
 from mesh.admission.defaults import default_policies
 from mesh.admission.validation import validate_delete
-from mesh.analysis.analyzers import permissions, protocols, service_modes, service_ports
-from mesh.analysis.analyzers.log_files import log_file_warnings
-from mesh.analysis.analyzers.opa import opa_warnings
-from mesh.analysis.analyzers.outbounds import unreachable_outbounds
-from mesh.analysis.diagnostic import CODES
+from mesh.analysis.analyzers import service_modes
 from mesh.confinement.format_syntax import format_errors
 from mesh.documents.json_form import plain
 from mesh.errors import FieldError
 from mesh.kinds.security.meshopa import KIND as MESH_OPA
 from mesh.kinds.security.meshopa import is_sandboxed
 from mesh.kinds.security.revoked_instances import REVOKED_INSTANCES_MAX, parse_instances, revocation_list_name
-from mesh.kinds.traffic import meshglobalratelimit
 from mesh.kinds.zone import ZONE_INSIGHT
 from mesh.limits import ERRORS_MAX
 from mesh.policy.binding import BINDABLE_KINDS
 from mesh.policy.proxyless import mesh_refusal
-from mesh.proxies.external_access import is_unreachable
 from mesh.reader import Reader
 from mesh.records import IDENTITY_ARRIVALS, ZONE_REMOVAL
 from mesh.registry import POLICY_KINDS
 from mesh.resource import PROXYLESS, Resource, is_proxyless
-from mesh.view import View
 from mesh.work import spend
-from mesh.write_hooks import ALL_KINDS, Hooks
+from mesh.write_hooks import Hooks
 from raftstore.types import Absent, Key
 from xds.envoy.policies import proxypatch_values
 
@@ -66,7 +55,7 @@ ZONE_CONNECTED = FieldError(
     "zone", "unable to delete Zone, Zone CP is still connected, please shut it down first"
 )
 
-# --- validating and warning --------------------------------------------------------------------
+# --- validating --------------------------------------------------------------------------------
 
 
 def _mesh_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
@@ -115,15 +104,6 @@ def _revocation_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[
     stored_count = len(parse_instances(secret.mesh, previous.spec.value())) if previous else 0
     if len(parse_instances(secret.mesh, secret.spec.value())) > max(REVOKED_INSTANCES_MAX, stored_count):
         yield FieldError("data", f"must list at most {REVOKED_INSTANCES_MAX} revoked instances; remove some")
-
-
-def _role_warnings(plan: Plan, role: Resource) -> Iterator[str]:
-    if plan.config.access.type == "static":
-        yield f"access.type is static: {role.kind} has no effect; set it to rbac"
-
-
-def _kuma_warnings(plan: Plan, resource: Resource) -> Iterable[str]:
-    return not_for_kuma(resource, plan.view) if plan.is_global and not plan.own else ()
 
 
 # --- adding writes -----------------------------------------------------------------------------
@@ -210,42 +190,6 @@ def _check_identities(plan: Plan) -> None:
         plan.depend_on(key)
     for mesh in sorted({key.mesh or key.name for key in issuers}):
         plan.put(IDENTITY_ARRIVALS.resource("written", mesh))
-    plan.warn(lost_identities.identity_warnings(plan.unidentified))
-
-
-# --- advising ----------------------------------------------------------------------------------
-
-
-def _egress_advice(service: Resource, after: Reader) -> Iterator[str]:
-    if is_unreachable(after, service):
-        yield f"no proxy can reach it; {CODES['no-egress'][1]}"
-
-
-def _port_advice(proxy: Resource, after: View) -> Iterator[str]:
-    for code, name, text in service_ports.problems_of(after, proxy):
-        yield service_ports.format_warning(name, text, CODES[code][1])
-
-
-def _mode_advice(resource: Resource, after: View) -> Iterator[str]:
-    for code, text in service_modes.problems_of(after, resource):
-        yield f'{resource.kind} "{resource.display_name}" {text}; {CODES[code][1]}'
-
-
-def with_warnings(results: Iterable[Result], after: View, *, is_single: bool = False) -> Iterator[Result]:
-    """Return the results with the warnings of ADVISE, and one for each mesh that now denies all traffic.
-
-    Args:
-        after: The state after the whole transaction, so that one may enable mTLS and allow traffic.
-        is_single: For a PUT or DELETE, where a permission can only follow. Like Kuma, do not warn of its absence
-            while the mesh has no proxies.
-    """
-    warned: set[str] = set()
-    for result in results:
-        written = result.resource
-        added = [text for hook in ADVISE.of(written.kind) for text in hook(written, after)] if written else []
-        if not is_single or after.count("Dataplane", result.key.mesh or result.key.name):
-            added += denied_traffic.denial_warning(result, after, warned)
-        yield replace(result, warnings=(*result.warnings, *added)) if added else result
 
 
 # --- the tables --------------------------------------------------------------------------------
@@ -261,13 +205,6 @@ VALIDATE: Hooks[Callable[[WriteContext, RequestedUpdate], Iterable[FieldError]]]
 )
 VALIDATE_DELETE: Hooks[Callable[[Resource, Reader], Iterable[FieldError]]] = Hooks(
     ("Secret", validate_delete)
-)
-WARN: Hooks[Callable[[Plan, Resource], Iterable[str]]] = Hooks(
-    (ROLE_KINDS, _role_warnings),
-    ("MeshProxyPatch", lambda _, patch: proxypatch_values.warnings(patch.spec)),
-    (ALL_KINDS, lambda plan, policy: log_file_warnings(policy, plan.config.defaults.access_log_dirs)),
-    (("Dataplane", "MeshExternalService"), lambda plan, resource: unreachable_outbounds(resource, plan.view)),
-    (ALL_KINDS, _kuma_warnings),
 )
 AFTER_PUT: Hooks[Callable[[Plan, RequestedUpdate], None]] = Hooks(
     ("Mesh", _add_default_policies),
@@ -285,15 +222,4 @@ CHECK: Hooks[Callable[[Plan], None]] = Hooks(
     ("MeshOPA", _check_rego),
     (unenforced.KINDS, unenforced.check_enforceable),
     (lost_identities.KINDS, _check_identities),
-    (permissions.KINDS, lambda plan: plan.warn(denied_traffic.mismatch_warnings(plan.results, plan.view))),
-    (protocols.KINDS, lambda plan: plan.warn(denied_traffic.misfit_warnings(plan.results, plan.view))),
-)
-ADVISE: Hooks[Callable[[Resource, View], Iterable[str]]] = Hooks(
-    ("MeshIdentity", lost_identities.identity_advice),
-    ("MeshTrust", lost_identities.trust_advice),
-    ("MeshExternalService", _egress_advice),
-    ("MeshOPA", opa_warnings),
-    ("Dataplane", _port_advice),
-    (meshglobalratelimit.KIND.name, meshglobalratelimit.service_advice),
-    (service_modes.KINDS, _mode_advice),
 )

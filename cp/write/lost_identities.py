@@ -14,10 +14,12 @@ from collections.abc import Iterable, Iterator
 from functools import cache, partial
 from typing import NamedTuple
 
+from mesh.analysis.context import AnalysisContext
+from mesh.analysis.diagnostic import Diagnostic, about
+from mesh.analysis.registry import Category, Needs, analyzer, verbatim
 from mesh.errors import FieldError
-from mesh.formats.pem import certificates_in
 from mesh.kinds.base import required
-from mesh.kinds.security.meshidentity import MESH_IDENTITY, MeshIdentity, MeshTrust
+from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.proxies.coverage import (
     Gap,
     allows_plain_text,
@@ -158,32 +160,23 @@ def plain_text_errors(
             )
 
 
-def identity_warnings(found: Iterable[Unidentified]) -> dict[ResourceKey, list[str]]:
-    """Sentences for the author of each cause."""
-    grouped: dict[tuple[ResourceKey, Gap], list[str]] = {}
-    for unidentified in found:
-        grouped.setdefault((unidentified.cause, unidentified.gap), []).append(unidentified.proxy.display_name)
-    warnings: dict[ResourceKey, list[str]] = {}
-    for (cause, gap), names in grouped.items():
+@analyzer(
+    "no-identity",
+    inputs=KINDS,
+    on_delete=True,
+    needs=Needs.RELATED,
+    category=Category.NOTICE,
+    wording=verbatim,
+)
+def check_lost_identities(cause: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Name the proxies that a write leaves without an identity."""
+    names_by_gap: dict[Gap, list[str]] = {}
+    for proxy, gap in required(context.write).unidentified.get(cause.key, ()):
+        names_by_gap.setdefault(gap, []).append(proxy.display_name)
+    for gap, names in names_by_gap.items():
         effect = "plain text" if gap.is_plain else "no certificate"
-        warnings.setdefault(cause, []).append(f"{effect} for {some_of(names)}: {gap.reason}")
-    return warnings
-
-
-def identity_advice(identity: Resource[MeshIdentity], after: Reader) -> Iterator[str]:
-    """Warn about a MeshIdentity beside Mesh.mtls, which Kuma does not."""
-    if identity.spec.provider and has_mesh_ca(after, identity.mesh):
-        yield (
-            "requests may fail while proxies change to this identity, and those that stay with Mesh.mtls accept any "
-            "trusted server; `raftmesh mesh migrate-identity` avoids both"
-        )
-
-
-def trust_advice(trust: Resource[MeshTrust], after: Reader) -> Iterator[str]:
-    """Warn about the bundles of a MeshTrust that have no effect, which Kuma does not."""
-    for position, bundle in enumerate(trust.spec.ca_bundles):
-        if not certificates_in(required(bundle.pem).value.encode()):
-            yield f"spec.caBundles[{position}].pem.value: is not a certificate and has no effect"
+        warning = f"{effect} for {some_of(names)}: {gap.reason}"
+        yield about(cause, "no-identity", "leaves proxies without an identity", warning)
 
 
 def _has_identities(before: Reader, after: Reader, mesh: str) -> bool:

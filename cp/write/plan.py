@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Sequence
+from dataclasses import dataclass
 
 from cp.http_errors import Problem
 from cp.runtime.settings.schema import Config
 from cp.write.checks import control_plane_of
 from cp.write.lost_identities import Unidentified
 from cp.write.operations import Operation, PutOp, Result, locate_problem
-from mesh.admission.admit import AdmissionResult
+from mesh.admission.admit import AdmissionResult, Sent
 from mesh.reader import Reader
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
@@ -75,6 +75,7 @@ class Plan(WriteContext):
         self._required: set[Precondition] = set()
         self.writes: list[Write] = []
         self.results: list[Result] = []
+        self.sent: dict[ResourceKey, Sent] = {}
         self.unidentified: list[Unidentified] = []
         self.expected: dict[int, ResourceKey] = {}
         self._view = base
@@ -119,12 +120,6 @@ class Plan(WriteContext):
         self.writes.append(DeleteScope(Scope(None, mesh)))
         kinds = (kind.name for kind in KINDS.values() if kind.scope == "mesh")
         self._changed += [(each.key, None) for kind in kinds for each in view.list(kind, mesh)]
-
-    def warn(self, warnings: Mapping[ResourceKey, Sequence[str]]) -> None:
-        """Add warnings to the results with these keys."""
-        self.results = [
-            replace(each, warnings=(*each.warnings, *warnings.get(each.key, ()))) for each in self.results
-        ]
 
     def located(self, problem: Problem, position: int) -> Problem:
         """Return the error of the operation at a position; it names the operation if there are several."""

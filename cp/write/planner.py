@@ -21,6 +21,7 @@ from cp.http_errors import Problem, bad_request, not_found, not_valid
 from cp.runtime.settings.schema import Config
 from cp.runtime.settings.security_profile import is_strict
 from cp.write import hooks
+from cp.write.analysis import context_of_plan, with_warnings
 from cp.write.checks import (
     DELETE,
     PROCESS,
@@ -40,8 +41,10 @@ from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result, in_o
 from cp.write.plan import Plan, RequestedUpdate, WriteContext
 from mesh.admission.admit import admit_document, complete
 from mesh.admission.labels import check_delete, only_sent
+from mesh.analysis.registry import Needs
 from mesh.documents.codec import decode
 from mesh.errors import FieldError
+from mesh.kinds.base import required
 from mesh.reader import Reader
 from mesh.redaction import HIDDEN, hidden_fields
 from mesh.registry import KINDS
@@ -90,6 +93,10 @@ def plan(
     write_plan.results = [results[position] for position in range(len(operations))]
     for check in hooks.CHECK.of_any({result.key.kind for result in write_plan.results}):
         check(write_plan)
+    # Nobody would read the warnings about the control plane's own writes.
+    if not own:
+        context = context_of_plan(write_plan)
+        write_plan.results = with_warnings(write_plan.results, context, Needs.DOCUMENT, Needs.RELATED)
     for mesh, key in (signing_keys or {}).items():
         planner.add_signing_key(mesh, key)
     return write_plan
@@ -189,10 +196,10 @@ class _Planner(_Checker):
         self._require_record(resource.key, operation.expect, previous)
         budgets.charge(self._plan, update, self._allowed)
         self._plan.put(resource)
-        warnings = [text for warn in hooks.WARN.of(resource.kind) for text in warn(self._plan, resource)]
+        self._plan.sent[resource.key] = required(update.admitted.sent)
         for hook in hooks.AFTER_PUT.of(resource.kind):
             hook(self._plan, update)
-        return Result(resource.key, previous is None, resource, (*update.admitted.warnings, *warnings))
+        return Result(resource.key, previous is None, resource)
 
     def add_signing_key(self, mesh: str, key: bytes) -> None:
         """Write a signing key in the same transaction, so that tokens for the mesh's proxies can be issued at once."""

@@ -13,6 +13,7 @@ from cp.auth.roles import Edit
 from cp.http_errors import Problem
 from cp.runtime.settings.federation import is_federated
 from cp.runtime.settings.schema import Config
+from cp.write.analysis import document_warnings
 from cp.write.checks import MESH_NOT_FOUND, PROCESS, Allowed
 from cp.write.enforcement.namespaces import namespace_owner
 from cp.write.operations import PutOp
@@ -64,7 +65,7 @@ def admit(obj: Json, config: Config, reader: Reader) -> Admitted:
         return Admitted(
             key, None, "Invalid" if problem.status == 400 else "Refused", describe(problem, key.kind)
         )
-    return Admitted(key, update.resource, warnings=update.admitted.warnings)
+    return Admitted(key, update.resource, warnings=tuple(document_warnings(update, config, reader)))
 
 
 def rights_of(obj: Json, config: Config) -> Allowed:

@@ -11,6 +11,7 @@ import time
 from collections.abc import Awaitable
 
 from cp.runtime.settings.schema import Config
+from cp.write.analysis import analysis_context
 from kube.api.cache import ALL_NAMESPACES, Objects
 from kube.api.objects import ApiKind, Ref, Watch
 from kube.source.translation import Condition
@@ -50,8 +51,7 @@ class Effects:
         self.objects = Objects(EFFECTS)
         self.objects.replace(ALL_NAMESPACES, {})
         self.due_at = 0.0
-        self._mode = config.mode
-        self._zone = "" if config.mode == "global" else config.multizone.zone.name
+        self._config = config
 
     def may_change(self, changes: Changes) -> bool:
         """Return whether these changes of stored resources could alter any policy's `Effective` condition."""
@@ -73,13 +73,13 @@ class Effects:
     def _conditions(self, view: View) -> tuple[dict[Ref, tuple[str, tuple[int, Condition]]], float]:
         """Return the `Effective` condition of every policy from Kubernetes, and the CPU seconds spent on them."""
         began = time.thread_time()
-        statuses = Statuses(view, self._zone)
+        statuses = Statuses(analysis_context(self._config, view))
         no_uid = ""
         conditions = {}
         for kind in KINDS:
             for policy in view.list(kind):
-                if is_from_kubernetes(policy, self._mode):
-                    condition = _condition(statuses.status(policy, counts=False))
+                if is_from_kubernetes(policy, self._config.mode):
+                    condition = _condition(statuses.status(policy))
                     conditions[ref_of(policy.key)] = (no_uid, (policy.version, condition))
         return conditions, time.thread_time() - began
 

@@ -10,10 +10,9 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 from cp.api.context import Context
-from cp.api.resources.consequences import Review, complete_review
+from cp.diagnosis.consequences import review_write
 from cp.http_errors import Problem
 from cp.write.checks import MESH_NOT_FOUND, control_plane_of
-from cp.write.hooks import with_warnings
 from cp.write.operations import DeleteOp, Operation, PutOp
 from cp.write.plan import Plan
 from cp.write.planner import plan
@@ -164,8 +163,7 @@ class ResourceWebhooks:
 
     async def _review(self, request: Request, made: Plan) -> list[str]:
         """The warnings of `apply`. Who calls whom is only told to a client that is known to be the API server."""
-        review = Review(list(with_warnings(made.results, made.view, is_single=True)))
-        await complete_review(lambda mesh: True, self._context, made, review)
+        review = await review_write(lambda mesh: True, self._context, made, made.results, is_single=True)
         is_operator = request.namespace in ("", self._config.system_namespace)
         if request.is_verified and is_operator:
             return list(review.warnings_document().get("warnings", ()))

@@ -8,16 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 
-from mesh.admission import between_zones, kuma_versions, labels, removed_forms, sizes
+from mesh.admission import kuma_versions, labels, sizes
 from mesh.admission.backend_settings import with_backend_settings
-from mesh.admission.effects import selecting_by_tags, without_effect
-from mesh.admission.inbound_state import states_without_effect, with_probed_states
+from mesh.admission.inbound_state import with_probed_states
 from mesh.admission.labels import ControlPlane
-from mesh.admission.validation import outbound_namespace_errors, validate, warnings
+from mesh.admission.validation import outbound_namespace_errors, validate
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid
 from mesh.kinds.mesh import MESH, Mesh
@@ -33,6 +32,13 @@ from mesh.resource import SERVING, ZONE_TAG, Resource
 Step = Literal["request", "document", "resource"]
 
 
+class Sent(NamedTuple):
+    """A client's document, and its decoded form before the control plane adds its own fields."""
+
+    document: Mapping[str, Any]
+    decoded: Resource
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AdmissionResult:
     """The result of admitting a document.
@@ -44,7 +50,7 @@ class AdmissionResult:
     step: the first step that found errors, which determines the title of the response: "document" (decoding, and the
     labels as they were sent), "resource" (comparison with the stored resource, and validation), or "request" for a
     label error that Kuma reports as a malformed request.
-    warnings: sentences for the author of an accepted document.
+    sent: the client's input, for the analyzers that warn its author.
     """
 
     resource: Resource | None = None
@@ -52,7 +58,7 @@ class AdmissionResult:
     faults: tuple[FieldError, ...] = ()
     refusal: str = ""
     step: Step = "document"
-    warnings: tuple[str, ...] = ()
+    sent: Sent | None = None
 
 
 def admit_document(
@@ -106,19 +112,7 @@ def admit_document(
         previous=previous,
         faults=tuple(errors),
         step=step,
-        warnings=()
-        if errors or own
-        else (
-            *warnings(resource),
-            *kuma_versions.edit_warnings(resource, previous),
-            *kuma_versions.warnings(document, resource, version),
-            *(removed_forms.warnings(decoded) if version == "3.0" else ()),
-            *without_effect(resource),
-            *KINDS[resource.kind].pattern_warnings(resource),
-            *selecting_by_tags(resource, before),
-            *between_zones.warnings(resource, control_plane, before),
-            *states_without_effect(decoded, resource, are_probed=control_plane.probes_services),
-        ),
+        sent=Sent(document, decoded),
     )
 
 

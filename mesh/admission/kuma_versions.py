@@ -14,7 +14,6 @@ from mesh.documents.codec import unknown_fields
 from mesh.errors import FieldError
 from mesh.formats.dns_names import label_1035_errors
 from mesh.kinds.mesh import MESH, KumaVersion, Mesh
-from mesh.kinds.observability.meshmetric import MeshMetric
 from mesh.kinds.security.meshidentity import SpiffeId
 from mesh.kinds.traffic.meshpassthrough import MeshPassthrough
 from mesh.reader import Reader
@@ -102,19 +101,6 @@ def _domains_without_port(passthrough: MeshPassthrough) -> Iterator[FieldError]:
 def unknown(document: Mapping[str, Any]) -> Iterator[FieldError]:
     """Yield the fields of a decoded document that its kind does not have."""
     yield from (FieldError(path, "unknown field") for path in unknown_fields(document))
-
-
-def warnings(document: Mapping[str, Any], resource: Resource, version: KumaVersion) -> Iterator[str]:
-    """Yield what is accepted without an effect."""
-    yield from (f"{path}: {WITHOUT_EFFECT}" for path in unknown_fields(document))
-    if isinstance(resource.spec, MeshMetric) and version == "2.14":
-        for index, backend in enumerate(resource.spec.default.backends or ()):
-            tls = backend.prometheus.tls if backend.prometheus else None
-            if tls is not None and tls.mode == "ActiveMTLSBackend":
-                yield (
-                    f"spec.default.backends[{index}].prometheus.tls.mode: ActiveMTLSBackend has no effect in a mesh of "
-                    'Kuma 2.14: metrics are served without TLS; use ProvidedTLS, or compatibility: "3.0" in the Mesh'
-                )
 
 
 def _sent_labels(document: Mapping[str, Any]) -> Mapping[str, Any]:

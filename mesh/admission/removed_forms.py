@@ -39,11 +39,6 @@ _FIELDS: Mapping[str, tuple[str, ...]] = {
 }
 
 
-def warnings(resource: Resource) -> Iterator[str]:
-    """Yield the removed forms that a decoded document has."""
-    yield from (f"{path}: {reason}; it stays in effect here" for path, reason in find_removed_forms(resource))
-
-
 def find_removed_forms(resource: Resource) -> Iterator[tuple[str, str]]:
     """(path, reason) of each removed form in a resource."""
     kind = KINDS[resource.kind]

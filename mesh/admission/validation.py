@@ -18,7 +18,6 @@ from mesh.formats.dns_names import is_1123_subdomain, label_1035_errors
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.security import secrets
-from mesh.kinds.security.accessrole import ACCESS_ROLE, AccessRole
 from mesh.limits import ERRORS_MAX, NAME_CHARS_MAX
 from mesh.reader import NoResources, Reader
 from mesh.registry import KINDS
@@ -105,18 +104,4 @@ def warnings(resource: Resource) -> list[str]:
                 f"Invalid {resource.kind} resource name: '{chosen_name(resource)}'. It does not conform to the DNS "
                 f"format (RFC 1035). This is deprecated. Errors: {', '.join(errors)}"
             )
-    if ACCESS_ROLE.owns(resource):
-        result += _role_warnings(resource.spec)
     return [*result, *KINDS[resource.kind].warn(resource)]
-
-
-def _role_warnings(role: AccessRole) -> Iterator[str]:
-    """Rules that grant nothing. An unknown kind is not an error: the role may come from another version."""
-    for number, rule in enumerate(role.rules):
-        for at, name in enumerate(rule.types):
-            if name not in KINDS:
-                yield f"rules[{number}].types[{at}]: unknown kind {name[:60]!r}; the rule grants nothing for it"
-            elif rule.mesh and KINDS[name].scope == "global":
-                yield f"rules[{number}].mesh: {name} is not in a mesh; remove 'mesh', or the rule grants nothing for it"
-        if any(each.sources or each.destinations for each in rule.when):
-            yield f"rules[{number}].when: no kind has 'sources' or 'destinations'; such a qualifier never matches"

@@ -10,7 +10,8 @@ from collections.abc import Iterator, Mapping
 from itertools import islice
 from typing import NamedTuple
 
-from mesh.analysis.diagnostic import Diagnostic, Direction, Severity, Subject
+from mesh.analysis.codes import Severity
+from mesh.analysis.diagnostic import Diagnostic, Direction, Subject
 from mesh.naming import NO_DESTINATION_INBOUND
 
 Statistics = Mapping[str, int]

@@ -375,7 +375,7 @@ _OLD_FROM = "'from' field is deprecated, use 'rules' instead"
 
 
 def warnings(resource: Resource, *, old_from: str = _OLD_FROM, old_targets: bool = True) -> Iterator[str]:
-    """Warnings about old forms (kinds of targets, `from`, addresses of collectors), and about parts without effect.
+    """Warnings about old forms (kinds of targets, `from`, addresses of collectors).
 
     old_from: the warning about `from`. old_targets: whether the legacy target kinds are deprecated for this policy.
     """
@@ -385,7 +385,6 @@ def warnings(resource: Resource, *, old_from: str = _OLD_FROM, old_targets: bool
         yield _OLD_KINDS[ref.kind].format(ref.kind)
     if getattr(spec, "from_", ()):
         yield old_from
-    yield from _without_effect(spec)
     if any(_names_collector(config) for config in defaults_of(spec)):
         yield (
             "openTelemetry.endpoint is deprecated, use openTelemetry.backendRef with a "
@@ -393,7 +392,8 @@ def warnings(resource: Resource, *, old_from: str = _OLD_FROM, old_targets: bool
         )
 
 
-def _without_effect(spec: Any) -> Iterator[str]:
+def ineffective_lists(spec: Any) -> Iterator[str]:
+    """Yield a warning if a policy has no entries, or has inbound entries for a gateway."""
     lists = {
         name: getattr(spec, f"{name}_" if name == "from" else name, None) for name in ("to", "from", "rules")
     }

@@ -7,7 +7,6 @@ from typing import Any
 
 from aiohttp import web
 
-from cp.api.administration.zone_links import known_links
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
 from cp.api.requests.scope import is_scoped
@@ -28,6 +27,7 @@ from cp.auth.rights import Right, Scope
 from cp.net.responses import json_response
 from cp.runtime.metrics import CONTENT_TYPE
 from cp.runtime.settings.loader import redact_settings
+from cp.zones.links import known_links
 from mesh.documents.codec import rfc3339
 from mesh.features import cluster_version
 from mesh.kinds.base import Kind

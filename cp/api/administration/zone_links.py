@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterator
 from typing import Any
 
 import msgspec
@@ -18,11 +17,10 @@ from cp.auth.rights import Right
 from cp.http_errors import Problem, not_found, not_valid
 from cp.net.request_body import read_object
 from cp.net.responses import json_response
-from cp.runtime.settings.federation import is_federated
-from cp.runtime.settings.schema import Config
 from cp.write.operations import Expect, Operation, PutOp
 from cp.zones.admission import is_zone_name
-from cp.zones.claims import is_connected, waiting_rival
+from cp.zones.claims import is_connected
+from cp.zones.links import known_links, why_waiting
 from kds.events.limits import PROBLEMS_MAX
 from kds.link_status import (
     allowed_deletions,
@@ -34,14 +32,11 @@ from kds.link_status import (
     read_allowed,
 )
 from kds.rules.sharing import list_withheld
-from kds.takeover import CONFIRMED, takeover_of, why_refused
+from kds.takeover import CONFIRMED, takeover_of
 from mesh.errors import FieldError
-from mesh.kinds.zone import ZONE
-from mesh.reader import Reader
 from mesh.records import (
     CONFIRMATION,
     CONFIRMATION_FOR_ZONE,
-    LINK_STATUS,
     ZONE_HOLDER,
     ZONE_PERMISSIONS,
     ZONE_TAKEOVER,
@@ -185,11 +180,6 @@ def document_of(link: LinkStatus, view: View) -> dict[str, Any]:
     }
 
 
-def why_waiting(view: View, zone: str) -> str:
-    """Return why Global does not serve a zone until the operator confirms, with the remedy; "" if it does."""
-    return why_refused(view, zone) or waiting_rival(view, zone)
-
-
 def _changed(before: Permissions, body: dict[str, Any]) -> Permissions:
     """The permissions with the fields of a request. Raises Problem."""
     fields = msgspec.to_builtins(before)
@@ -235,17 +225,3 @@ def _network_error(text: str) -> str:
         if network.prefixlen
         else f"{text} matches every address; specify the networks of the zone's control plane"
     )
-
-
-def known_links(config: Config, reader: Reader) -> Iterator[LinkStatus]:
-    """On Global the link of every zone, in a zone its own, sorted by zone; also those that never were connected.
-
-    A zone that has left Global has none.
-    """
-    if config.mode == "global":
-        known = {zone.name: LinkStatus(zone.name) for zone in ZONE.list(reader)}
-        known |= {link.zone: link for link in LINK_STATUS.values(reader)}
-        yield from (known[zone] for zone in sorted(known))
-    elif is_federated(config, reader):
-        name = config.multizone.zone.name
-        yield LINK_STATUS.get(reader, name) or LinkStatus(name)

@@ -25,8 +25,8 @@ from cp.api.requests.parameters import seconds
 from cp.api.requests.quota import Quota
 from cp.api.routing import route
 from cp.api.schemas import DURATION, NUMBER, TEXT, describe_media, query
-from cp.api.summaries.topology import topology_for
 from cp.auth.rights import Right, Scope
+from cp.diagnosis.diagnostician import topology_for
 from cp.http_errors import Problem, bad_parameter
 from cp.observability.tap import messages
 from cp.observability.tap.messages import Batch, Filter, Poll, merge

@@ -17,8 +17,8 @@ from cp.api.requests.kinds import allowed_for, may_see_proxies
 from cp.api.requests.parameters import flag, seconds
 from cp.api.routing import JsonReply, route
 from cp.api.schemas import DURATION, FLAG, TEXT, TIME, one_of, query
-from cp.api.summaries.topology import own_zone
 from cp.auth.rights import Right, Scope
+from cp.diagnosis.worker import own_zone
 from cp.http_errors import Problem, bad_parameter, not_found
 from cp.observability.traffic.coverage import coverage_document, gaps
 from cp.observability.traffic.documents import by_importance, call_documents, gaps_document

@@ -14,6 +14,7 @@ from cp.api.routing import route
 from cp.api.schemas import READ, SELECTION
 from cp.auth.rights import Right, Scope
 from cp.http_errors import bad_parameter
+from cp.write.analysis import analysis_context
 from mesh.analysis.status.statuses import KINDS as KINDS_WITH_STATUS
 from mesh.analysis.status.statuses import Status, Statuses
 from mesh.registry import KINDS
@@ -50,7 +51,7 @@ async def list_statuses(request: web.Request, context: Context) -> StatusList:
         for resource in view.list(listed, each)
         if name in ("", resource.name) and may_see(request, context, KINDS[listed], resource.key)
     ]
-    statuses = Statuses(view, "" if context.config.mode == "global" else context.config.multizone.zone.name)
+    statuses = Statuses(analysis_context(context.config, view, counts_proxies=True))
     async with context.state(asyncio.Lock):  # more threads would only compete with the event loop
         items = await asyncio.to_thread(lambda: [statuses.status(each) for each in resources])
     return StatusList(len(items), items)

@@ -6,7 +6,10 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from cp.diagnosis.inputs import ClusterState
+from mesh.analysis.codes import CODES
 from mesh.analysis.diagnostic import Diagnostic, diagnostic
+from mesh.analysis.registry import Needs, analyzer
 from mesh.reader import Reader
 from mesh.records import KUBERNETES_STATUS
 from mesh.records.kubernetes import SourceStatus
@@ -17,6 +20,13 @@ _OUTAGES = {
     "absent": "has no CRD for {kinds}",
     "unwritable": "does not let the control plane write {kinds}",
 }
+
+
+@analyzer(*(code for code in CODES if code.startswith("kubernetes-")), needs=Needs.CLUSTER)
+def check_kubernetes(state: ClusterState) -> Iterator[Diagnostic]:
+    """Report why the stored resources differ from the objects in Kubernetes."""
+    if state.config.on_kubernetes:
+        yield from kubernetes_problems(state.view, state.zone)
 
 
 def kubernetes_problems(reader: Reader, zone: str) -> Iterator[Diagnostic]:

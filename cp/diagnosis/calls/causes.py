@@ -26,7 +26,7 @@ from cp.diagnosis.calls.evidence import (
 from cp.diagnosis.calls.symptom import ASK_ITS_ZONE, Symptom
 from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED
 from cp.observability.traffic.failures import CALLER, TIMEOUTS, Reason, describe, grpc_name
-from cp.write.denied_traffic import denies_everything
+from mesh.analysis.analyzers.denied_traffic import denies_everything
 from mesh.analysis.diagnostic import diagnostic
 from mesh.kinds.security.revoked_instances import revoked_instances
 from mesh.policy.fallbacks import is_fallback_policy

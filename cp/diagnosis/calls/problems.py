@@ -36,7 +36,8 @@ from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Edge,
 from cp.observability.traffic.failures import TIMEOUTS, Failure, Reason
 from cp.observability.traffic.limits import SLOW_MS
 from cp.observability.traffic.summary import Summary
-from mesh.analysis.diagnostic import Diagnostic, FailingCall, Severity, by_urgency
+from mesh.analysis.codes import Severity
+from mesh.analysis.diagnostic import Diagnostic, FailingCall, by_urgency
 from mesh.registry import KINDS
 
 # Shares of the calls between two services. A single failure says little about its share.

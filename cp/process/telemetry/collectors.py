@@ -12,7 +12,7 @@ from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from cp.api.context import Context
-from cp.api.summaries.expirations import expirations
+from cp.diagnosis.expirations import expirations
 from cp.pki.certificates.issuer import Issuer
 from cp.runtime.settings.schema import Config
 

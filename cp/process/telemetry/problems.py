@@ -12,9 +12,10 @@ from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from cp.api.context import Context
-from cp.api.summaries.problems import WINDOW_S, Diagnostician
-from cp.api.summaries.topology import diagnose_links
+from cp.api.summaries.problems import diagnostician_of
 from cp.diagnosis.analyzers.kubernetes import kubernetes_problems
+from cp.diagnosis.analyzers.zones import diagnose_links
+from cp.diagnosis.diagnostician import WINDOW_S
 from cp.observability.traffic.edges import Query
 from cp.runtime.reconciliation.leadership import Leadership
 from mesh.analysis.diagnostic import Diagnostic, by_urgency
@@ -67,7 +68,7 @@ class ProblemMetrics(Collector):
             config, view = context.config, context.live.view
             of_kubernetes = kubernetes_problems(view, "") if config.on_kubernetes else ()
             return by_urgency([*diagnose_links(config, view), *of_kubernetes]), False
-        problems = await context.state(Diagnostician, context).now()
+        problems = await diagnostician_of(context).now()
         return problems.listed, problems.failing >= max(OUTAGE_EDGES, problems.calls / 2)
 
     def _is_in_charge(self) -> bool:

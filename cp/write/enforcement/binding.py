@@ -12,12 +12,17 @@ from cp.http_errors import Problem, not_valid
 from cp.write.checks import PROCESS
 from cp.write.needed_secrets import Needed
 from cp.write.plan import Plan, RequestedUpdate, WriteContext
-from mesh.analysis.diagnostic import CODES
+from mesh.analysis.analyzers.matching import population_of
+from mesh.analysis.codes import CODES
+from mesh.analysis.context import AnalysisContext
+from mesh.analysis.diagnostic import Diagnostic, about
+from mesh.analysis.registry import Category, Needs, analyzer, verbatim
 from mesh.analysis.status.binding import assumed_bindings, compare, conflicts_at
 from mesh.analysis.status.population import Population
 from mesh.errors import FieldError
 from mesh.features import Feature
 from mesh.indexes import target_term
+from mesh.kinds.base import required
 from mesh.limits import STATUS_FINDINGS_MAX
 from mesh.policy.binding import BINDABLE_KINDS, PASSTHROUGH, binding_policies, describe, requiring_mtls
 from mesh.policy.matching.proxy import item_of
@@ -36,9 +41,9 @@ _ASSIGNED_LABELS = (K8S_NAMESPACE, ZONE, ENV)
 _FIELD = f'labels["{BINDING}"]'
 
 
-def _enforced(context: WriteContext, mesh: str) -> list[Item]:
+def _enforced(context: WriteContext | AnalysisContext, mesh: str) -> list[Item]:
     """Return the binding policies that restrict writes here. A zone's policies must not block those of Global."""
-    lowest = Authority.GLOBAL if context.config.mode == "global" else Authority.ZONE
+    lowest = Authority.GLOBAL if context.control_plane.mode == "global" else Authority.ZONE
     policies = binding_policies(context.view, mesh)
     return [policy for policy in policies if policy.meta.authority >= lowest and not policy.meta.shadow]
 
@@ -122,7 +127,7 @@ def check_mtls(plan: Plan) -> None:
 
 
 def check_policies(plan: Plan) -> None:
-    """Refuse a policy that would weaken a binding one, and warn the author of a binding one of its consequences."""
+    """Refuse a policy that would weaken a binding one."""
     populations: dict[str, Population] = {}
     for position, result in enumerate(plan.results):
         policy = result.resource
@@ -138,8 +143,6 @@ def check_policies(plan: Plan) -> None:
         if errors := _weakening_errors(population, policy, binding):
             detail = f"{errors[0].field}: {errors[0].reason}"
             raise plan.located(Problem(403, "Forbidden", detail, errors), position)
-        if is_binding(policy.labels):
-            plan.warn({policy.key: [*_selector_warnings(policy), *_overruled(population, policy, binding)]})
 
 
 def _weakening_errors(population: Population, stored: Resource, binding: Sequence[Item]) -> list[FieldError]:
@@ -151,11 +154,28 @@ def _weakening_errors(population: Population, stored: Resource, binding: Sequenc
         conflicts = conflicts_at(policy, assumed_bindings(population.reader, policy, binding), None)
     else:
         conflicts = list(compare(population, stored, binding).conflicts)
-    remedy = CODES["weakens-binding"][1]
+    remedy = CODES["weakens-binding"].remedy
     return [
         FieldError(field, f"would weaken {describe(meta)}; {remedy}")
         for field, meta in conflicts[:STATUS_FINDINGS_MAX]
     ]
+
+
+@analyzer(
+    "binding-side-effect",
+    inputs=BINDABLE_KINDS,
+    needs=Needs.RELATED,
+    category=Category.NOTICE,
+    wording=verbatim,
+)
+def check_binding_side_effects(policy: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report the policies that a binding policy overrules, and a selector that workload owners can evade."""
+    if not is_binding(policy.labels) or required(context.write).leaves_unchanged(policy):
+        return
+    if binding := _enforced(context, policy.mesh):
+        population = context.shared(population_of, policy.mesh)
+        for warning in (*_selector_warnings(policy), *_overruled(population, policy, binding)):
+            yield about(policy, "binding-side-effect", "has a side effect", warning)
 
 
 def _selector_warnings(policy: Resource) -> Iterator[str]:

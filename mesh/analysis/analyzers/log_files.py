@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from mesh.analysis.diagnostic import Diagnostic, diagnostic
+from mesh.analysis.context import AnalysisContext
+from mesh.analysis.diagnostic import Diagnostic, about, diagnostic
+from mesh.analysis.registry import Category, Needs, analyzer, verbatim
 from mesh.analysis.topology import Topology
 from mesh.formats.log_formats import log_dirs_of, may_write_log
 from mesh.kinds.policy_checks import defaults_of
@@ -26,14 +28,16 @@ def log_files(resource: Resource) -> list[str]:
     return sorted({path for config in defaults_of(resource.spec) for path in kind.log_files(config)})
 
 
-def log_file_warnings(resource: Resource, default_dirs: Sequence[str]) -> Iterator[str]:
-    """Warnings for the author of a policy. default_dirs: the setting `defaults.accessLogDirs`."""
-    for path in log_files(resource):
-        if not may_write_log(path, default_dirs):
-            yield (
+@analyzer("log-not-written", inputs=_KINDS, needs=Needs.DOCUMENT, category=Category.NOTICE, wording=verbatim)
+def check_log_paths(policy: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report a log file outside the directories that all proxies may write."""
+    for path in log_files(policy):
+        if not may_write_log(path, context.log_dirs):
+            warning = (
                 f"{path} is only written by proxies whose runner has an --access-log-dir that contains it; "
                 "for others, add its directory to the setting defaults.accessLogDirs, or use /dev/stdout"
             )
+            yield about(policy, "log-not-written", "names a file that proxies may not write", warning)
 
 
 def unwritten_logs(

@@ -4,8 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from mesh.analysis.diagnostic import CODES, Diagnostic, diagnostic
+from msgspec.structs import replace
+
+from mesh.analysis.context import AnalysisContext
+from mesh.analysis.diagnostic import Diagnostic, about, diagnostic
+from mesh.analysis.registry import Category, Needs, analyzer, verbatim
 from mesh.analysis.topology import Topology
+from mesh.kinds.base import required
 from mesh.kinds.policy_checks import top_kind
 from mesh.kinds.policy_structs import REQUESTS
 from mesh.kinds.security.meshopa import AGENT_FEATURE, KIND, MeshOPA, sources_of
@@ -19,35 +24,66 @@ NAMED_MAX = 3
 _UNCHECKED = "does not check traffic that is not HTTP to an inbound or a builtin gateway"
 
 
-def opa_warnings(policy: Resource[MeshOPA], after: Reader) -> Iterator[str]:
-    """Yield the warnings for the author of a MeshOPA."""
+@analyzer("opa-secret-missing", inputs=[KIND.name], needs=Needs.VIEW, wording=verbatim)
+def check_opa_secrets(policy: Resource[MeshOPA], context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report a MeshOPA that refers to a Secret that does not exist."""
     for path, source in sources_of(policy.spec.default):
-        if source.secret_name and after.get("Secret", policy.mesh, source.secret_name) is None:
-            yield f'{path}: the Secret "{source.secret_name}" does not exist; all requests are denied until it does'
-    without_agent, unchecked = _gaps(after, policy)
-    subject = f'MeshOPA "{policy.display_name}"'
+        name = source.secret_name
+        if name and context.view.get("Secret", policy.mesh, name) is None:
+            warning = f'{path}: the Secret "{name}" does not exist; all requests are denied until it does'
+            yield about(policy, "opa-secret-missing", "lacks a Secret", warning)
+
+
+@analyzer("opa-absent", inputs=[KIND.name], needs=Needs.VIEW, category=Category.NOTICE)
+def check_selected_opa_agents(policy: Resource[MeshOPA], context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Name the proxies that a written MeshOPA selects, and that have no OPA."""
+    without_agent, _ = context.shared(_shared_gaps, policy.key)
     for outcome in sorted(set(without_agent.values())):
-        names = _some([key.name for key, each in without_agent.items() if each == outcome])
-        yield f"{subject} selects proxies without OPA, which {outcome} all requests: {names}; {CODES['opa-absent'][1]}"
-    if unchecked:
-        yield f"{subject} {_without_http(policy)}: {_some(unchecked)}; {CODES['opa-without-http'][1]}"
+        names = _some([key.name for key in without_agent if without_agent[key] == outcome])
+        yield about(
+            policy, "opa-absent", f"selects proxies without OPA, which {outcome} all requests: {names}"
+        )
 
 
-def undecided_requests(reader: Reader, topology: Topology) -> Iterator[Diagnostic]:
-    """Yield where MeshOPAs cannot decide. The author of a label has chosen what happens without HTTP."""
-    absent = {}
-    for policy in KIND.list(reader):
-        without_agent, unchecked = _gaps(reader, policy)
+@analyzer("opa-without-http", inputs=[KIND.name], needs=Needs.VIEW)
+def check_opa_ports(policy: Resource[MeshOPA], context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report the ports that a MeshOPA leaves open, because they do not serve HTTP."""
+    if ports := _unintended_gaps(policy, context):
+        yield about(policy, "opa-without-http", f"{_UNCHECKED}: {_some(ports)}")
+
+
+@analyzer("opa-without-http", inputs=[KIND.name], needs=Needs.VIEW, category=Category.ADVICE)
+def check_accepted_opa_ports(policy: Resource[MeshOPA], context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Name the ports without HTTP that the author of a MeshOPA has chosen to close, or to leave open."""
+    _, unchecked = context.shared(_shared_gaps, policy.key)
+    if unchecked and not _unintended_gaps(policy, context):
+        message = f"{_without_http(policy)}: {_some(unchecked)}"
+        yield replace(about(policy, "opa-without-http", message), severity="info")
+
+
+def proxies_without_opa(context: AnalysisContext, topology: Topology) -> Iterator[Diagnostic]:
+    """Yield a diagnostic for each connected proxy that a MeshOPA selects, and that has no OPA."""
+    messages = {}
+    for policy in KIND.list(context.view):
+        without_agent, _ = context.shared(_shared_gaps, policy.key)
         for key, outcome in without_agent.items():
-            absent[key] = f"has no OPA for MeshOPA {policy.display_name}, and will {outcome} all requests"
-        is_chosen = is_binding(policy.labels) or policy.labels.get(ALLOW_UNENFORCED) == "true"
-        # One for the whole mesh also selects proxies that receive nothing.
-        gaps = _with_port(unchecked) if top_kind(policy.spec.target_ref) == "Mesh" else unchecked
-        if gaps and not is_chosen:
-            yield diagnostic("opa-without-http", (*policy.key, policy.zone), f"{_UNCHECKED}: {_some(gaps)}")
-    for key, message in absent.items():
+            messages[key] = f"has no OPA for MeshOPA {policy.display_name}, and will {outcome} all requests"
+    for key, message in messages.items():
         if (proxy := topology.proxies.get(key)) is not None:
             yield diagnostic("opa-absent", (*key, proxy.zone), message)
+
+
+def _unintended_gaps(policy: Resource[MeshOPA], context: AnalysisContext) -> list[str]:
+    # With one of these labels, the author has chosen what happens to other protocols.
+    if is_binding(policy.labels) or policy.labels.get(ALLOW_UNENFORCED) == "true":
+        return []
+    _, unchecked = context.shared(_shared_gaps, policy.key)
+    # A policy for the whole mesh also selects proxies that receive no traffic.
+    return _with_port(unchecked) if top_kind(policy.spec.target_ref) == "Mesh" else unchecked
+
+
+def _shared_gaps(context: AnalysisContext, key: ResourceKey) -> tuple[dict[ResourceKey, str], list[str]]:
+    return _gaps(context.view, required(context.view.get(*key)))
 
 
 def open_ports(reader: Reader, policy: Resource[MeshOPA]) -> str:

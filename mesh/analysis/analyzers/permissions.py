@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from functools import cache
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from mesh.admission.labels import PROXY_TYPE
+from mesh.analysis.context import AnalysisContext
+from mesh.analysis.diagnostic import Diagnostic, about
+from mesh.analysis.registry import Needs, analyzer
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
 from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS
@@ -22,69 +24,72 @@ from mesh.reader import Reader
 from mesh.resource import SERVICE_TAG, Resource, is_binding
 
 PERMISSION = "MeshTrafficPermission"
-KINDS = frozenset({PERMISSION, "MeshTLS", "MeshIdentity", "Mesh"})
-"""The kinds on which the findings of this module depend."""
 
 
-class Mismatch(NamedTuple):
-    """code: of diagnostics.CODES. message: a predicate of the policy."""
+@analyzer(
+    "policy-without-mtls",
+    "permission-by-tags",
+    "denial-of-old-id",
+    "policy-at-gateway",
+    "denial-in-permissive-mode",
+    "denial-of-external-service",
+    "denial-by-label",
+    inputs=[PERMISSION, "MeshTLS"],
+    affected_by=["Mesh", "MeshIdentity"],
+    needs=Needs.RELATED,
+)
+def check_enforcement(policy: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report a permission or TLS mode that the mesh's certificates or proxies cannot enforce as it is written."""
+    if policy.labels.get("kuma.io/effect") == "shadow":
+        return
+    has_ca, has_identities = context.shared(_issuers, policy.mesh)
+    if has_identities and policy.kind == PERMISSION:
+        yield from _with_identities(policy)
+    if not restricts(policy):
+        return
+    if not has_ca and not has_identities:
+        yield about(policy, "policy-without-mtls", "has no effect, because its mesh has no mTLS")
+        return
+    yield from _at_gateways(policy, context)
+    if policy.kind == PERMISSION:
+        yield from _in_permissive_mode(policy, context)
+        yield from _at_external_services(policy, context)
+        if not has_identities:
+            yield from _by_labels(policy, context)
 
-    policy: Resource
-    code: str
-    message: str
 
-
-def mismatches(reader: Reader, mesh: str, among: Sequence[Resource] | None = None) -> Iterator[Mismatch]:
-    """Yield the policies of a mesh that its certificates or proxies cannot enforce as they are written. among: the
-    MeshTrafficPermissions and MeshTLS policies to look at; None: all."""
-    has_ca = has_mesh_ca(reader, mesh)
-    has_ids = has_issuing_identity(reader, mesh)
-    restricting = []
-    for policy in (*reader.list(PERMISSION, mesh), *reader.list("MeshTLS", mesh)) if among is None else among:
-        if policy.labels.get("kuma.io/effect") == "shadow":
-            continue
-        if not has_ca and not has_ids and restricts(policy):
-            yield Mismatch(policy, "policy-without-mtls", "has no effect, because its mesh has no mTLS")
-        elif has_ids and policy.kind == PERMISSION:
-            yield from _with_identities(policy)
-        if (has_ca or has_ids) and restricts(policy):
-            restricting.append(policy)
-    denials = [policy for policy in restricting if policy.kind == PERMISSION]
-    yield from _at_gateways(reader, mesh, restricting)
-    if denials:
-        yield from _in_permissive_mode(reader, mesh, denials)
-        yield from _at_external_services(reader, mesh, denials)
-    if not has_ids:
-        yield from _by_labels(reader, mesh, denials)
+def _issuers(context: AnalysisContext, mesh: str) -> tuple[bool, bool]:
+    """Return whether Mesh.mtls issues certificates, and whether a MeshIdentity does."""
+    return has_mesh_ca(context.view, mesh), has_issuing_identity(context.view, mesh)
 
 
 def restricts(policy: Resource) -> bool:
     """Return whether a MeshTrafficPermission denies a client, or a MeshTLS is strict."""
     spec = policy.spec
     if MESH_TLS.owns(policy):
-        return any(each.default.mode == "Strict" for each in (*spec.rules, *spec.from_))
-    return any(each.default.action == "Deny" for each in spec.from_) or any(
+        return any(entry.default.mode == "Strict" for entry in (*spec.rules, *spec.from_))
+    return any(entry.default.action == "Deny" for entry in spec.from_) or any(
         rule.default.deny for rule in spec.rules
     )
 
 
-def _with_identities(policy: Resource) -> Iterator[Mismatch]:
+def _with_identities(policy: Resource) -> Iterator[Diagnostic]:
     spec = policy.spec
-    actions = {each.default.action for each in spec.from_ if each.target_ref.kind != "Mesh"}
+    actions = {entry.default.action for entry in spec.from_ if entry.target_ref.kind != "Mesh"}
     if actions:
         effect = "it denies all of them" if "Deny" in actions else "it allows none of them"
         message = f"selects clients by tags, which the certificates of a MeshIdentity do not have: {effect}"
-        yield Mismatch(policy, "permission-by-tags", message)
+        yield about(policy, "permission-by-tags", message)
     denied = [
-        each.spiffe_id.value for rule in spec.rules for each in rule.default.deny or () if each.spiffe_id
+        entry.spiffe_id.value for rule in spec.rules for entry in rule.default.deny or () if entry.spiffe_id
     ]
-    old = [each for each in denied if each.startswith(domain_prefix(policy.mesh))]
+    old = [entry for entry in denied if entry.startswith(domain_prefix(policy.mesh))]
     if old and old == denied:
         message = (
             f"denies {old[0]}, an ID of Mesh.mtls: a client with a MeshIdentity is only denied while this zone "
             "knows its Dataplane or its MeshService"
         )
-        yield Mismatch(policy, "denial-of-old-id", message)
+        yield about(policy, "denial-of-old-id", message)
 
 
 def _is_for_all(policy: Resource) -> bool:
@@ -92,93 +97,110 @@ def _is_for_all(policy: Resource) -> bool:
     return target["kind"] == "Mesh" and target.get("proxyTypes") != ["Gateway"]
 
 
-def _at_gateways(reader: Reader, mesh: str, policies: Sequence[Resource]) -> Iterator[Mismatch]:
-    """A policy for all proxies is not meant for the clients of gateways, unless these are in other meshes."""
-    gateways = list(_gateways(reader, mesh)) if policies else []
-    for policy in policies:
-        item, is_for_all = item_of(policy), _is_for_all(policy)
-        for name, proxy, is_cross_mesh in gateways:
-            is_meant = not is_for_all or (is_cross_mesh and policy.kind == PERMISSION)
-            if is_meant and consider(reader, item, proxy).selected:
-                what = "the cross-mesh listeners of " if is_for_all else ""
-                yield Mismatch(policy, "policy-at-gateway", f"has no effect at {what}the gateway {name}")
-                break
+class _Gateway(NamedTuple):
+    name: str
+    proxy: Proxy
+    is_cross_mesh: bool
 
 
-def _gateways(reader: Reader, mesh: str) -> Iterator[tuple[str, Proxy, bool]]:
-    """The builtin gateways, also those without a proxy: (name, proxy, whether it has a cross-mesh listener)."""
-    for gateway in MESH_GATEWAY.list(reader, mesh):
-        is_cross_mesh = (
-            any(each.cross_mesh for each in gateway.spec.conf.listeners) if gateway.spec.conf else False
-        )
+def _at_gateways(policy: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    item = item_of(policy)
+    is_for_all = _is_for_all(policy)
+    for gateway in context.shared(_gateways, policy.mesh):
+        # A policy for all proxies is not meant for the clients of a gateway, unless they are in other meshes.
+        is_meant = not is_for_all or (gateway.is_cross_mesh and policy.kind == PERMISSION)
+        if is_meant and consider(context.view, item, gateway.proxy).selected:
+            part = "the cross-mesh listeners of " if is_for_all else ""
+            yield about(policy, "policy-at-gateway", f"has no effect at {part}the gateway {gateway.name}")
+            return
+
+
+def _gateways(context: AnalysisContext, mesh: str) -> list[_Gateway]:
+    """Return the builtin gateways of a mesh, including those that have no proxy yet."""
+    view = context.view
+    gateways = []
+    for gateway in MESH_GATEWAY.list(view, mesh):
+        listeners = gateway.spec.conf.listeners if gateway.spec.conf else ()
+        is_cross_mesh = any(listener.cross_mesh for listener in listeners)
         for selector in gateway.spec.selectors:
             proxy = gateway_proxy(Meta("Dataplane", mesh, "", {}), item_of(gateway), "", selector.match or {})
-            yield gateway.display_name, proxy, is_cross_mesh
-    for key in sorted(reader.lookup("by_label", "Dataplane", mesh, PROXY_TYPE, "gateway")):
-        if (dataplane := reader.get(*key)) is not None and dataplane.spec.is_builtin_gateway:
-            yield dataplane.display_name, proxy_in(reader, dataplane), False
+            gateways.append(_Gateway(gateway.display_name, proxy, is_cross_mesh))
+    for key in sorted(view.lookup("by_label", "Dataplane", mesh, PROXY_TYPE, "gateway")):
+        dataplane = view.get(*key)
+        if dataplane is not None and dataplane.spec.is_builtin_gateway:
+            gateways.append(_Gateway(dataplane.display_name, proxy_in(view, dataplane), is_cross_mesh=False))
+    return gateways
 
 
-def _in_permissive_mode(reader: Reader, mesh: str, denials: Sequence[Resource]) -> Iterator[Mismatch]:
-    """Judged by the targets of the policies as they are written, without looking at proxies."""
-    modes = [
-        (policy, config.mode)
-        for policy in MESH_TLS.list(reader, mesh)
-        if policy.labels.get("kuma.io/effect") != "shadow"
-        for config in policy.spec.configs
-        if config.mode
-    ]
-    resource = MESH.get(reader, "", mesh)
+def _in_permissive_mode(denial: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Compare the targets of the policies as they are written, without matching them against proxies."""
+    modes, is_open = context.shared(_tls_modes, denial.mesh)
+    permissive = (policy for policy, mode in modes if mode == "Permissive")
+    if is_binding(denial.labels):
+        applies = any(is_binding(policy.labels) for policy in permissive)
+    elif _is_for_all(denial):
+        applies = is_open or any(not _is_for_all(policy) for policy in permissive)
+    else:
+        own_modes = {mode for policy, mode in modes if policy.spec.target_ref == denial.spec.target_ref}
+        applies = "Permissive" in own_modes if own_modes else is_open
+    if applies:
+        message = "does not deny clients without TLS, which permissive mode accepts"
+        yield about(denial, "denial-in-permissive-mode", message)
+
+
+def _tls_modes(context: AnalysisContext, mesh: str) -> tuple[list[tuple[Resource, str]], bool]:
+    """Return each MeshTLS with the mode that it sets, and whether the mesh accepts plain text by default."""
+    modes: list[tuple[Resource, str]] = []
+    for policy in MESH_TLS.list(context.view, mesh):
+        if policy.labels.get("kuma.io/effect") != "shadow":
+            modes += [(policy, config.mode) for config in policy.spec.configs if config.mode]
+    if any(_is_for_all(policy) for policy, _ in modes):
+        return modes, allows_plain_text(context.view, mesh)
+    resource = MESH.get(context.view, "", mesh)
     backend = resource.spec.enabled_ca if resource is not None else None
-    by_default = backend is not None and backend.mode == "PERMISSIVE"
-    is_open = allows_plain_text(reader, mesh) if any(_is_for_all(each) for each, _ in modes) else by_default
-    for denial in denials:
-        if is_binding(denial.labels):
-            applies = any(mode == "Permissive" and is_binding(policy.labels) for policy, mode in modes)
-        elif _is_for_all(denial):
-            applies = is_open or any(mode == "Permissive" and not _is_for_all(each) for each, mode in modes)
-        else:
-            own = {mode for each, mode in modes if each.spec.target_ref == denial.spec.target_ref}
-            applies = "Permissive" in own if own else is_open
-        if applies:
-            message = "does not deny clients without TLS, which permissive mode accepts"
-            yield Mismatch(denial, "denial-in-permissive-mode", message)
+    return modes, backend is not None and backend.mode == "PERMISSIVE"
 
 
-def _at_external_services(reader: Reader, mesh: str, denials: Sequence[Resource]) -> Iterator[Mismatch]:
-    names = sorted(each.display_name for each in MESH_EXTERNAL_SERVICE.list(reader, mesh))
-    resource = MESH.get(reader, "", mesh)
+def _at_external_services(denial: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    names = context.shared(_external_service_names, denial.mesh)
+    target = target_of(item_of(denial))
+    name = (target.get("tags") or {}).get(SERVICE_TAG) or target.get("name") or ""
+    is_external = name in names and not context.view.lookup("dataplane_by_service", denial.mesh, name)
+    if is_external and target["kind"] != "Dataplane":
+        message = f"does not apply to the external service {name}: it selects proxies"
+        yield about(denial, "denial-of-external-service", message)
+    elif names and _is_for_all(denial) and _has_open_egress(context.view, denial.mesh):
+        message = f"does not apply at a ZoneEgress, which lets all proxies call {names[0]}"
+        yield about(denial, "denial-of-external-service", message)
+
+
+def _external_service_names(context: AnalysisContext, mesh: str) -> list[str]:
+    return sorted(service.display_name for service in MESH_EXTERNAL_SERVICE.list(context.view, mesh))
+
+
+def _has_open_egress(view: Reader, mesh: str) -> bool:
+    resource = MESH.get(view, "", mesh)
     routing = resource.spec.routing if resource is not None else None
-    is_closed = routing is not None and routing.default_forbid_mesh_external_service_access
-    is_open = names and not is_closed and has_mesh_ca(reader, mesh) and ZONE_EGRESS.list(reader, "")
-    for denial in denials:
-        target = target_of(item_of(denial))
-        name = (target.get("tags") or {}).get(SERVICE_TAG) or target.get("name")
-        if (
-            name in names
-            and target["kind"] != "Dataplane"
-            and not reader.lookup("dataplane_by_service", mesh, name)
-        ):
-            message = f"does not apply to the external service {name}: it selects proxies"
-            yield Mismatch(denial, "denial-of-external-service", message)
-        elif is_open and _is_for_all(denial):
-            message = f"does not apply at a ZoneEgress, which lets all proxies call {names[0]}"
-            yield Mismatch(denial, "denial-of-external-service", message)
+    if routing is not None and routing.default_forbid_mesh_external_service_access:
+        return False
+    return has_mesh_ca(view, mesh) and bool(ZONE_EGRESS.list(view, ""))
 
 
-def _by_labels(reader: Reader, mesh: str, denials: Sequence[Resource]) -> Iterator[Mismatch]:
-    """Certificates contain the tags of a proxy, but not its labels."""
-
-    @cache
-    def missed(key: str, value: str) -> str:
-        labelled = set(reader.lookup("by_label", "Dataplane", mesh, key, value))
-        untagged = labelled and labelled.difference(reader.lookup("dataplane_by_tag", mesh, key, value))
-        return min(untagged).name if untagged else ""
-
-    for denial in denials:
-        clients = (each.target_ref for each in denial.spec.from_ if each.default.action == "Deny")
-        for key, value in (pair for ref in clients for pair in (ref.tags or {}).items()):
-            if key != SERVICE_TAG and (name := missed(key, value)):
+def _by_labels(denial: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Find a denied client that has the tag only as a label. Certificates contain tags, but no labels."""
+    clients = (entry.target_ref for entry in denial.spec.from_ if entry.default.action == "Deny")
+    for client in clients:
+        for key, value in (client.tags or {}).items():
+            if key != SERVICE_TAG and (name := context.shared(_first_untagged, denial.mesh, key, value)):
                 message = f"does not deny {name}, which has {key}={value} as a label, not as a tag"
-                yield Mismatch(denial, "denial-by-label", message)
-                break
+                yield about(denial, "denial-by-label", message)
+                return
+
+
+def _first_untagged(context: AnalysisContext, mesh: str, key: str, value: str) -> str:
+    """Return the name of the first Dataplane that has a label but not the same tag, or ""."""
+    labelled = set(context.view.lookup("by_label", "Dataplane", mesh, key, value))
+    if not labelled:
+        return ""
+    untagged = labelled.difference(context.view.lookup("dataplane_by_tag", mesh, key, value))
+    return min(untagged).name if untagged else ""

@@ -6,11 +6,13 @@ whatever it fits. A setting is reported if it fits none of the selected ports.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any
 
-from mesh.analysis.analyzers.permissions import Mismatch
+from mesh.analysis.context import AnalysisContext
+from mesh.analysis.diagnostic import Diagnostic, about
+from mesh.analysis.registry import Needs, analyzer
 from mesh.indexes import target_term
 from mesh.kinds.policy_structs import BYTES, REQUESTS
 from mesh.kinds.proxies.dataplane_networking import Inbound
@@ -35,12 +37,23 @@ KINDS = frozenset(policies_with(lambda kind: kind.protocols or kind.needs_http))
 _OF_LISTENERS = KINDS - {"MeshHealthCheck"}
 
 
-def misfits(reader: Reader, policies: Iterable[Resource]) -> Iterator[Mismatch]:
-    """Yield the entries of these policies, which are of KINDS, that have no effect on what they select."""
-    for stored in policies:
-        policy = item_of(stored)
-        for code, message in () if policy.meta.shadow else _misfits(reader, stored, policy):
-            yield Mismatch(stored, code, message)
+@analyzer(
+    "other-protocol",
+    "needs-http",
+    "no-builtin-gateway",
+    "tags-of-other-zones",
+    "idle-at-gateway",
+    "gateway-not-covered",
+    "destination-at-gateway",
+    inputs=KINDS,
+    needs=Needs.RELATED,
+)
+def check_protocols(policy: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report the entries of a policy that cannot apply to the traffic that they select."""
+    item = item_of(policy)
+    if not item.meta.shadow:
+        for code, message in _misfits(context.view, policy, item):
+            yield about(policy, code, message)
 
 
 def _misfits(reader: Reader, stored: Resource, policy: Item) -> Iterator[tuple[str, str]]:

@@ -1,10 +1,15 @@
-"""What proxyless gRPC workloads cannot follow: of policies, and of the settings of their mesh (ADR 133)."""
+"""Analyzers of the policies and mesh settings that proxyless gRPC workloads cannot follow (ADR 133)."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from mesh.analysis.diagnostic import Diagnostic, diagnostic
+from msgspec.structs import replace
+
+from mesh.admission.defaults import is_default_policy
+from mesh.analysis.context import AnalysisContext
+from mesh.analysis.diagnostic import Diagnostic, about
+from mesh.analysis.registry import Needs, analyzer
 from mesh.kinds.mesh import MESH, Mesh
 from mesh.kinds.proxies.pods import RESERVED_PORT
 from mesh.kinds.security.meshidentity import MESH_TRUST
@@ -15,12 +20,21 @@ from mesh.policy.proxyless import mesh_refusal, unfollowed
 from mesh.proxies.coverage import has_mesh_ca, intended_identity
 from mesh.reader import Reader
 from mesh.registry import POLICY_KINDS
-from mesh.resource import PROXYLESS, Resource
+from mesh.resource import PROXYLESS, Resource, is_proxyless
 
 NAMES_SHOWN = 3
 
 
-def unfollowed_at(reader: Reader, policy: Resource) -> Iterator[tuple[str, str]]:
+@analyzer("proxyless-ignored", "proxyless-closed", inputs=POLICY_KINDS, needs=Needs.PROXIES)
+def check_proxyless_policies(policy: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report the settings that the selected proxyless workloads cannot follow."""
+    for code, message in _unsupported_settings(context.view, policy):
+        problem = about(policy, code, message)
+        is_expected = is_default_policy(policy.kind, policy.mesh, policy.display_name)
+        yield replace(problem, severity="info") if is_expected else problem
+
+
+def _unsupported_settings(reader: Reader, policy: Resource) -> Iterator[tuple[str, str]]:
     """Yield (code, message) if a policy selects proxyless workloads that cannot follow it."""
     if not (workloads := _workloads(reader, policy.mesh)):
         return
@@ -45,12 +59,13 @@ def unfollowed_at(reader: Reader, policy: Resource) -> Iterator[tuple[str, str]]
         yield "proxyless-ignored", f"has no effect{where} at {who}"
 
 
-def unsupported_workloads(reader: Reader) -> Iterator[Diagnostic]:
-    """Yield the proxyless workloads whose calls fail, or are not protected, for another reason than a policy."""
-    for mesh in MESH.list(reader):
-        for workload in _workloads(reader, mesh.name):
-            for message in _diagnose_workload(reader, mesh, workload):
-                yield diagnostic("proxyless-unsupported", (*workload.key, workload.zone), message)
+@analyzer("proxyless-unsupported", inputs=["Dataplane"], needs=Needs.VIEW)
+def check_proxyless_workload(workload: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report a proxyless workload whose certificates or ports gRPC does not support."""
+    mesh = MESH.get(context.view, "", workload.mesh) if is_proxyless(workload.labels) else None
+    if mesh is not None:
+        for message in _diagnose_workload(context.view, mesh, workload):
+            yield about(workload, "proxyless-unsupported", message)
 
 
 def _diagnose_workload(reader: Reader, mesh: Resource[Mesh], workload: Resource) -> Iterator[str]:

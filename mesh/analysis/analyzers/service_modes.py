@@ -8,6 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from mesh.analysis.context import AnalysisContext
+from mesh.analysis.diagnostic import Diagnostic, about
+from mesh.analysis.registry import Needs, analyzer
 from mesh.errors import FieldError
 from mesh.kinds.mesh import MESH, Mesh
 from mesh.kinds.policy_structs import BackendRef
@@ -26,16 +29,33 @@ KINDS = ("Mesh", "Dataplane", *POLICY_KINDS)
 Problems = Iterator[tuple[str, str]]
 
 
-def problems_of(reader: Reader, resource: Resource) -> Problems:
-    """(code of mesh/analysis/diagnostic.py, predicate) for each such reference of a resource of KINDS."""
-    mesh = MESH.get(reader, "", resource.mesh or resource.name)
-    mode = mesh.spec.mesh_services_mode if mesh is not None else ""
+@analyzer(
+    "mesh-services-disabled",
+    "reachable-services-ignored",
+    "tags-between-zones",
+    "name-of-zone-service",
+    inputs=KINDS,
+    needs=Needs.VIEW,
+)
+def check_service_references(resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report the references to services that do not fit `meshServices.mode` of their mesh."""
+    mode = context.shared(mesh_services_mode, resource.mesh or resource.name)
     if mode == "Disabled":
-        yield from _without_mesh_services(reader, resource)
+        problems = _without_mesh_services(context.view, resource)
     elif mode == "Exclusive" and resource.kind == "Dataplane":
-        yield from _tags_of_dataplane(reader, resource)
+        problems = _tags_of_dataplane(context.view, resource)
     elif mode == "Exclusive" and resource.kind != "Mesh":
-        yield from _tags_of_policy(reader, resource)
+        problems = _tags_of_policy(context.view, resource)
+    else:
+        return
+    for code, message in problems:
+        yield about(resource, code, message)
+
+
+def mesh_services_mode(context: AnalysisContext, name: str) -> str:
+    """Return `meshServices.mode` of a mesh, or "" if the mesh does not exist."""
+    mesh = MESH.get(context.view, "", name)
+    return mesh.spec.mesh_services_mode if mesh is not None else ""
 
 
 def doomed_services(reader: Reader, mesh: Resource[Mesh]) -> list[Resource]:

@@ -4,49 +4,58 @@ those of its first instance (cp/services/services.py)."""
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import islice
 
+from mesh.analysis.analyzers.service_modes import mesh_services_mode
+from mesh.analysis.context import AnalysisContext
+from mesh.analysis.diagnostic import Diagnostic, diagnostic
+from mesh.analysis.registry import Needs, analyzer
 from mesh.formats.dns_names import is_1035_label
-from mesh.kinds.mesh import MESH
+from mesh.kinds.base import required
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.kinds.services.service_key import ServiceKey
 from mesh.proxies.selection import is_selected
-from mesh.reader import Reader
 from mesh.resource import ENV, MANAGED_BY, Resource
 
 _PREFIX = "service "
 
 
 def is_about_service(warning: str) -> bool:
-    """Return whether a warning of a write comes from `problems_of`."""
+    """Return whether a warning of a write comes from `check_service_ports`."""
     return warning.startswith(_PREFIX)
 
 
-def problems_of(reader: Reader, dataplane: Resource) -> Iterator[tuple[str, str, str]]:
-    """(code, service, predicate) for each service of a Dataplane that has such an inbound."""
-    mesh = MESH.get(reader, "", dataplane.mesh)
-    if (
-        mesh is None
-        or mesh.spec.mesh_services_mode == "Disabled"
-        or dataplane.labels.get(ENV) == "kubernetes"
+def _service_warning(dataplane: Resource, problem: Diagnostic) -> str:
+    return f"{_PREFIX}{problem.name} {problem.message}; {problem.remedy}"
+
+
+@analyzer(
+    "invalid-service-name", "port-conflict", inputs=["Dataplane"], needs=Needs.VIEW, wording=_service_warning
+)
+def check_service_ports(dataplane: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report the inbounds to which no generated MeshService leads."""
+    mesh = dataplane.mesh
+    # The MeshServices of pods are generated from Kubernetes Services.
+    if dataplane.labels.get(ENV) == "kubernetes" or context.shared(mesh_services_mode, mesh) in (
+        "",
+        "Disabled",
     ):
         return
     for service, ports in _ports(dataplane).items():
+        subject = ("Service", mesh, service, dataplane.zone)
         if not is_1035_label(service):
-            if not any(is_selected(each, dataplane) for each in MESH_SERVICE.list(reader, dataplane.mesh)):
-                yield "invalid-service-name", service, "gets no MeshService, as its name is not a DNS label"
-        elif (served := _served_ports(reader, dataplane, service)) and (others := ports - served):
-            where = f"port {_listed(others)} at Dataplane {dataplane.display_name}, but {_listed(served)} elsewhere"
-            yield (
-                "port-conflict",
-                service,
-                f"has {where}; its MeshService uses only the ports of the first Dataplane by name",
+            if not any(is_selected(stored, dataplane) for stored in MESH_SERVICE.list(context.view, mesh)):
+                message = "gets no MeshService, as its name is not a DNS label"
+                yield diagnostic("invalid-service-name", subject, message)
+            continue
+        served = context.shared(_served_ports, mesh, dataplane.zone, service)
+        if served and not ports <= served:
+            message = (
+                f"has port {_listed(ports - served)} at Dataplane {dataplane.display_name}, but {_listed(served)} "
+                "elsewhere; its MeshService uses only the ports of the first Dataplane by name"
             )
-
-
-def format_warning(service: str, predicate: str, remedy: str) -> str:
-    """Return one of the `problems_of` a Dataplane, for its author."""
-    return f"{_PREFIX}{service} {predicate}; {remedy}"
+            yield diagnostic("port-conflict", subject, message)
 
 
 def _listed(ports: set[int]) -> str:
@@ -61,17 +70,17 @@ def _ports(dataplane: Resource[Dataplane]) -> dict[str, set[int]]:
     return ports
 
 
-def _served_ports(reader: Reader, dataplane: Resource, service: str) -> set[int]:
-    """The ports that the other instances of a service give its MeshService; none if there is no other instance, or if
-    an operator has written the MeshService."""
-    instances = (reader.get(*key) for key in reader.lookup("dataplane_by_service", dataplane.mesh, service))
-    others = (
-        each for each in instances if each and each.key != dataplane.key and each.zone == dataplane.zone
-    )
-    first = next(others, None)
-    if first is None:
+def _served_ports(context: AnalysisContext, mesh: str, zone: str, service: str) -> set[int]:
+    """Return the ports that the generated MeshService of a service has, or will have.
+
+    The set is empty if no conflict is possible: there is only one instance, or an operator wrote the MeshService.
+    """
+    view = context.view
+    instances = (required(view.get(*key)) for key in view.lookup("dataplane_by_service", mesh, service))
+    first_two = list(islice((instance for instance in instances if instance.zone == zone), 2))
+    if len(first_two) < 2:
         return set()
-    for stored in ServiceKey(dataplane.mesh, "", "", service).mesh_services(reader):
-        if stored.zone in ("", dataplane.zone):
-            return {each.port for each in stored.spec.ports or ()} if MANAGED_BY in stored.labels else set()
-    return _ports(first).get(service, set()) if first.name < dataplane.name else set()
+    for stored in ServiceKey(mesh, "", "", service).mesh_services(view):
+        if stored.zone in ("", zone):
+            return {port.port for port in stored.spec.ports or ()} if MANAGED_BY in stored.labels else set()
+    return _ports(first_two[0]).get(service, set())

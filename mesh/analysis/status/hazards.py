@@ -17,7 +17,7 @@ from mesh.admission.kuma_defaults import (
     PER_TRY_TIMEOUT,
 )
 from mesh.analysis.analyzers.protocols import of_destination
-from mesh.analysis.diagnostic import CODES
+from mesh.analysis.codes import CODES
 from mesh.analysis.status.overrides import Element, Rivalry, elements_of, selects_all
 from mesh.formats.durations import parse_s
 from mesh.kinds.base import required
@@ -285,7 +285,7 @@ class Hazards:
 
 
 def _chosen(code: str, message: str) -> Hazard:
-    return Hazard(code, message, CODES[code][1], is_chosen=True)
+    return Hazard(code, message, CODES[code].remedy, is_chosen=True)
 
 
 def _value(merged: _Merged, path: str) -> Any:

@@ -380,7 +380,6 @@ MESH_IDENTITY = Kind(
     status_type=MeshIdentityStatus,
     kds=Kds.GLOBAL_TO_ZONES | Kds.ZONE_TO_GLOBAL,
     validate=validate_identity,
-    warn=warn_identity,
     example="""
         # Issue certificates from a generated CA. Calls are denied until a MeshTrafficPermission allows them.
         name: main

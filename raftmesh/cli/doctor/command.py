@@ -15,16 +15,11 @@ import os
 import shutil
 import sys
 import time
-from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
 import click
 
-from mesh.documents.codec import decode
-from mesh.errors import BadRequest, Invalid
-from mesh.kinds.base import no_warnings
-from mesh.registry import POLICY_KINDS
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.doctor import bundle, pods, problems, proxies, replicas
@@ -34,14 +29,12 @@ from raftmesh.cli.kinds import kind_of
 from raftmesh.cli.names import complete_names, mesh_option, stored_name
 from raftmesh.cli.output import Progress, is_terminal, pluralize, show
 from raftmesh.cli.parameters import DURATION, PATH, TABLE, output_option
-from raftmesh.client.client import Client, path_of
 from raftmesh.client.contexts import ControlPlane
 from raftmesh.client.errors import Unreachable
 
 PROXIES = {"dataplane": "Dataplane", "zoneingress": "ZoneIngress", "zoneegress": "ZoneEgress"}
 OF_SERVICES = ("service", "call")
 RETRY_S = 0.5
-SAVED_MB_MIN = 10  # for each proxy: about as much as one needs that has few destinations
 
 
 def _complete_proxy(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
@@ -196,21 +189,14 @@ def _of_cluster(
         newest = max(answered, key=lambda each: answered[each].status.applied_index)
         try:
             listed = problems.of_meshes(newest, mesh)
-            results = [each for each in results if not _is_listed(each, listed)] + listed
-            results += [*_check_patterns(newest, mesh), *pods.of_cluster(newest, mesh)]
-            results += _check_loading(newest, mesh)
-            results += problems.chosen_hazards(newest, mesh)
-            results += problems.missing_outlier_detection(newest, mesh)
+            # A replica also reports a disconnected zone, for `doctor replicas`.
+            codes = {row.name for row in listed}
+            results = [row for row in results if row.name not in codes] + listed
+            results += pods.of_cluster(newest, mesh)
         except CommandError as error:
             results.append(_unanswered(mesh or "meshes", "proxies", error))
-    return results
-
-
-def _is_listed(check: CheckResult, listed: list[CheckResult]) -> bool:
-    """Whether a replica's check says what the list of problems does. `doctor replicas` has only the former."""
-    is_of_link = check.name == "zones" and "is not connected" in check.message
-    code = "traffic-denied" if check.name == "traffic" else "zone-disconnected" if is_of_link else None
-    return any(each.name == code for each in listed)
+    # All replicas report the same about the members of their cluster.
+    return list(dict.fromkeys(results))
 
 
 def _unanswered(where: str, name: str, error: CommandError, status: Status = "error") -> CheckResult:
@@ -225,7 +211,8 @@ def _unanswered(where: str, name: str, error: CommandError, status: Status = "er
 def _of_file(path: Path) -> tuple[str, list[CheckResult]]:
     """The URL of the API in a settings file ("" if it is invalid), and its checks. As for `raftmesh cp run`, the
     environment takes precedence. Imports are late, because they load most of the server."""
-    from cp.api.administration.checks import checks_of_settings
+    from cp.diagnosis.inputs import Host
+    from cp.diagnosis.runner import analyze_host, to_check
     from cp.runtime.settings.loader import load
     from mesh.formats.settings import SettingsError
     from mesh.view import View
@@ -237,47 +224,8 @@ def _of_file(path: Path) -> tuple[str, list[CheckResult]]:
     results = [CheckResult(str(path), "settings", "warning", each) for each in loaded.warnings]
     results += (
         CheckResult(str(path), each.name, each.status, each.message)
-        for each in checks_of_settings(loaded.config, View.empty())
+        for each in map(to_check, analyze_host(Host(loaded.config, View.empty())))
     )
     http = loaded.config.api_server.http
     host = "localhost" if http.interface in ("", "auto", "0.0.0.0", "::") else http.interface
     return f"http://[{host}]:{http.port}" if ":" in host else f"http://{host}:{http.port}", results
-
-
-def _check_patterns(client: Client, mesh: str) -> Iterator[CheckResult]:
-    """Yield a warning for each regular expression that Envoy cannot use, in the readable policies (ADR 78).
-
-    mesh: "" for all. Raises CommandError.
-    """
-    for kind in (each for each in POLICY_KINDS.values() if each.pattern_warnings is not no_warnings):
-        try:
-            documents = client.items(path_of(kind, mesh) if mesh else f"/{kind.path}")
-        except CommandError as error:
-            if error.status != 403:
-                raise
-            continue
-        for document in documents:
-            try:
-                policy = decode(document)
-            except (Invalid, BadRequest):  # from a newer release
-                continue
-            for warning in kind.pattern_warnings(policy):
-                where = f"{policy.mesh}/{policy.name}"
-                yield CheckResult(where, "invalid-regex", "warning", f"{kind.name} {policy.name}: {warning}")
-
-
-def _check_loading(client: Client, mesh: str) -> Iterator[CheckResult]:
-    """Yield a warning for each large mesh whose proxies load all of it (ADR 118).
-
-    mesh: "" for all. Raises CommandError.
-    """
-    for estimate in client.call("GET", "/loading", missing_ok=True).body.get("items", ()):
-        if mesh in ("", estimate["mesh"]) and estimate["proxies"] and estimate["savedMb"] >= SAVED_MB_MIN:
-            proxies = pluralize(estimate["proxies"], "proxy", "proxies")
-            message = (
-                f"all {estimate['destinations']:,} destinations are loaded by {proxies}; set "
-                f"`networking.outbound.loading: OnDemand` in the Mesh to save roughly {estimate['savedMb']:,} MB "
-                f"in each, {estimate['savedMb'] * estimate['proxies']:,} MB in all; "
-                "see `raftmesh docs traffic/on-demand`"
-            )
-            yield CheckResult(estimate["mesh"], "loads-all", "warning", message)

@@ -8,9 +8,7 @@ from typing import Any
 from urllib.parse import quote
 
 from mesh.analysis.diagnostic import Change, Diagnosis, Diagnostic, FailingCall
-from mesh.analysis.status import hazards
 from mesh.errors import closest
-from mesh.policy.fallbacks import CIRCUIT_BREAKER
 from raftmesh.cli.doctor.results import CheckResult, decode_response
 from raftmesh.cli.tables import age
 from raftmesh.client.client import Client
@@ -81,35 +79,12 @@ def of_meshes(client: Client, mesh: str) -> list[CheckResult]:
     """Return the rows of all problems. mesh: "" for all. Raises CommandError."""
     if mesh:
         client.call("GET", f"/meshes/{quote(mesh, safe='')}")
-    rows = rows_of(fetch_problems(client, mesh=mesh))
-    return rows or [
-        CheckResult(mesh or "meshes", "proxies", "ok", "no problems with proxies, services or calls")
-    ]
-
-
-def chosen_hazards(client: Client, mesh: str) -> Iterator[CheckResult]:
-    """Yield a row that is ok for each policy whose author has chosen to repeat requests or to cut streams."""
-    for kind in hazards.KINDS:
-        response = client.call("GET", "/statuses", params={"type": kind, "mesh": mesh}, missing_ok=True)
-        for status in response.body["items"] if response.status != 404 else ():
-            for finding in status["findings"]:
-                if finding["code"] in hazards.HAZARD_CODES and finding["severity"] == "info":
-                    message = f"{kind} {status['name']} {finding['message']}"
-                    yield CheckResult(f"{status['mesh']}/{status['name']}", finding["code"], "ok", message)
-
-
-def missing_outlier_detection(client: Client, mesh: str) -> Iterator[CheckResult]:
-    """Yield a row with advice for each mesh in which no policy decides on outlier detection. mesh: "" for all."""
-    for document in client.list("Mesh"):
-        name = document["name"]
-        if mesh not in ("", name) or CIRCUIT_BREAKER in document.get("skipCreatingInitialPolicies", ()):
-            continue
-        entries = (
-            to for policy in client.list(CIRCUIT_BREAKER, mesh=name) for to in policy["spec"].get("to", ())
+    rows = rows_of(fetch_problems(client, mesh=mesh, advice="true"))
+    if all(row.status == "ok" for row in rows):
+        rows.insert(
+            0, CheckResult(mesh or "meshes", "proxies", "ok", "no problems with proxies, services or calls")
         )
-        if not any("outlierDetection" in entry.get("default", {}) for entry in entries):
-            message = f"callers keep using a bad instance; run raftmesh mesh update-defaults --mesh {name}"
-            yield CheckResult(name, "no-outlier-detection", "ok", message)
+    return rows
 
 
 def of_service(client: Client, mesh: str, service: str, caller: str = "") -> list[CheckResult]:

@@ -39,7 +39,10 @@ def examine(client: Client) -> Replica:
             return Replica(status.id, "unknown", status, None, [_log_check(client, status.id)])
         raise
     where = response.id
-    results = [CheckResult(where, each.name, each.status, each.message) for each in response.checks]
+    results = [
+        CheckResult(CLUSTER if check.name == "members" else where, check.name, check.status, check.message)
+        for check in response.checks
+    ]
     results.append(clock_check(response, before_s, time.time()))
     if status.has_quorum:
         results.append(_log_check(client, where))
@@ -97,18 +100,6 @@ def _differences(values: Sequence[tuple[str, object]]) -> str:
 
 
 def _members(members: Sequence[ClusterMember], asked: set[str]) -> Iterator[CheckResult]:
-    voters = sum(each.role not in ("observer", "removed") for each in members)
-    pending = [each.id for each in members if each.wanted in ("voter", "removed")]
-    if pending:
-        remedy = "start the new replica, or abandon the change with `raftmesh cluster remove`"
-        yield CheckResult(
-            CLUSTER, "members", "warning", f"a change of {', '.join(pending)} is pending; {remedy}"
-        )
-    elif voters and voters % 2 == 0:
-        message = f"{voters} voters tolerate no more failures than {voters - 1}"
-        yield CheckResult(
-            CLUSTER, "members", "warning", f"{message}; add one with `raftmesh cluster token --voter`"
-        )
     if others := [each.id for each in members if each.connected and each.id not in asked]:
         remedy = "add their API addresses to the context, or with --cp-address"
         yield CheckResult(CLUSTER, "members", "warning", f"not checked: {', '.join(others)}; {remedy}")

@@ -26,7 +26,7 @@ import pytest
 import yaml
 
 from dp.ports import free_port
-from mesh.analysis.diagnostic import CODES
+from mesh.analysis.codes import CODES
 from raftmesh.demo.processes import Process
 from tests.support.cli.running import Cli
 from tests.support.diagnosis.outages import HIDDEN, OUTAGES, Steps
@@ -49,6 +49,8 @@ COMMANDS_FOR_ONE_IN = 8  # of the problems; for the others, the request that the
 ENVOYS_NAMES = re.compile(r"kri_|localhost[_:]\d|_msvc_|-[0-9a-f]{16}\b|upstream_|self_inbound")
 
 # Staging an outage may drain a listener, and that stays listed for minutes.
+# The checks of a replica have no general remedy.
+PROBLEM_CODES = {name for name, code in CODES.items() if code.remedy}
 DRAINED = "connections-drained"
 
 Named = tuple[str, str, str]
@@ -242,7 +244,7 @@ async def check_doctor(catalogue: Catalogue, cli: Cli) -> list[Any]:
         return ran.status, [
             each
             for each in json.loads(ran.out)
-            if each["status"] != "ok" and each["name"] in CODES.keys() - {DRAINED}
+            if each["status"] != "ok" and each["name"] in PROBLEM_CODES - {DRAINED}
         ]
 
     faults = []

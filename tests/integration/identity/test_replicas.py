@@ -10,8 +10,8 @@ import pytest
 import yaml
 
 from chaos.tagged_demo import LocalMesh
-from cp.write.denied_traffic import allow_all
 from dp.ports import free_ports
+from mesh.analysis.analyzers.denied_traffic import allow_all
 from raftmesh.demo.client import Api
 from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic

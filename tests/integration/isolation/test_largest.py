@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from chaos.stored_resources import unvalidated
-from cp.api.administration.checks import size_checks
+from cp.diagnosis.analyzers.replica import _oversized
 from cp.http_errors import Problem
 from cp.limits import DOCUMENT_NODES_MAX, INLINE_WORK_MAX
 from cp.net.request_body import check_document
@@ -200,7 +200,7 @@ def test_what_is_stored_may_be_written_again_but_not_grow_and_doctor_names_it() 
     view = world().with_changes(2, [(stored.key, stored)])[0]
     assert (refusal(passthrough(1_002), view), refusal(passthrough(1_001), view)) == ("", "")
     assert "has 1003 items" in refusal(passthrough(1_003), view)
-    assert [check.message.partition(" in ")[0] for check in size_checks(view)] == ["MeshPassthrough p"]
+    assert [check.message.partition(" in ")[0] for check in _oversized(view)] == ["MeshPassthrough p"]
 
 
 def test_the_documents_of_a_request_share_the_limit_of_values() -> None:

@@ -21,7 +21,7 @@ from cp.proxies.lifecycle.connections import Connections
 from cp.runtime.metrics import Metrics
 from cp.runtime.view.live import LiveView
 from cp.services import controller as generators
-from mesh.analysis.analyzers.proxy_state import failed_resources
+from mesh.analysis.proxy_state import failed_resources
 from mesh.documents.codec import to_json, unknown_fields
 from mesh.limits import ORDINARY_PORTS, WORK_MAX
 from mesh.quarantine.failures import failures, recorded_failures

@@ -19,12 +19,17 @@ from cp.services.core import Generators
 from cp.write.operations import PutOp
 from cp.write.planner import plan
 from cp.write.writer import allow_everything
-from mesh.analysis.analyzers.proxy_state import unenforced_policies
+from mesh.analysis.diagnostic import Diagnostic
+from mesh.analysis.registry import Needs
+from mesh.analysis.runner import analyze_resource
 from mesh.documents.codec import decode_value, to_json
 from mesh.policy.inspection import attachments, documents
 from mesh.view import View
 from mesh.work import Meter, Overrun, run_metered
 from tests.support.effects.observed import CONFIG, ZONE
+from tests.support.mesh.analysis.running import (
+    context_of,
+)
 from xds.config_source import NodeInfo
 from xds.engine.turns import Breakers
 from xds.envoy.proxies.mesh_sources import MeshSources
@@ -85,7 +90,7 @@ def serve(loop: Loop, view: View, nodes: Sequence[NodeInfo]) -> Breakers:
     for node in nodes:
         loop.step("derivation", partial(sources.connect, node, lambda deltas: None))
         loop.run("derivation")
-    loop.step("troubles", lambda: list(unenforced_policies(view)))
+    loop.step("troubles", lambda: _related_problems(view))
     for inspection in _inspections(view, nodes):
         loop.step("inspection", partial(_refusable, inspection))
     return breakers
@@ -108,3 +113,8 @@ def _refusable(inspection: Callable[[], object]) -> None:
         run_metered(Meter("inspection"), inspection)
     except Overrun:
         return
+
+
+def _related_problems(view: View) -> list[list[Diagnostic]]:
+    context = context_of(view)
+    return [analyze_resource(stored, context, Needs.RELATED) for stored in view.unordered()]

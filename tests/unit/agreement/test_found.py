@@ -18,6 +18,9 @@ from tests.agreement.fleet import Proxy, find, proxies_of, settled
 from tests.agreement.inspection import Inspector
 from tests.agreement.policies import DEFAULTS, FIRST_MARKER, markers
 from tests.agreement.worlds import GLOBAL, KUBERNETES, World, in_namespace, local
+from tests.support.mesh.analysis.running import (
+    planner_warnings,
+)
 from tests.support.zones import documents
 from tests.support.zones.documents import IDENTITY, TRANSPARENT, Json, dataplane, of
 from xds.types import CLUSTER, LISTENER
@@ -210,7 +213,8 @@ OUTBOUND = [{"port": 1, "tags": {"kuma.io/service": "cart", "version": "v1"}}]
 def test_a_write_warns(document: Json, control_plane: ControlPlane, text: str) -> None:
     def warns(where: ControlPlane) -> Any:
         view = View.of([resource({"type": "Mesh", "name": MESH}), resource(WEB)])
-        return any(text in each for each in admit_document(document, where, view).warnings)
+        is_valid = not admit_document(document, where, view).faults
+        return is_valid and any(text in each for each in planner_warnings(document, where, view))
 
     assert warns(control_plane)
     assert not warns(ControlPlane(mode="zone", zone="east"))
@@ -221,5 +225,5 @@ def test_an_external_service_with_the_kri_of_another_is_warned_of() -> None:
     for zone, is_warned in (("east", True), ("west", False)):
         copy = external() | {"name": "bank-copy", "labels": labels | {"kuma.io/zone": zone}}
         view = View.of([resource({"type": "Mesh", "name": MESH}), resource(copy)])
-        found = admit_document(local(external()), ZONE, view).warnings
+        found = planner_warnings(local(external()), ZONE, view)
         assert any("cannot tell apart" in each for each in found) == is_warned

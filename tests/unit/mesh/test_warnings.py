@@ -9,6 +9,7 @@ import pytest
 from chaos.hostile.samples import sample
 from mesh.admission.validation import warnings
 from mesh.documents.codec import decode
+from mesh.kinds.policy_checks import ineffective_lists
 from mesh.registry import KINDS
 
 Json = dict[str, Any]
@@ -53,16 +54,18 @@ def test_a_gateway_of_an_export_is_no_reason_for_a_warning() -> None:
     assert policy("MeshPassthrough", targetRef={"kind": "MeshSubset", "tags": {"a": "b"}}) == []
 
 
-def test_parts_without_effect() -> None:
+@pytest.mark.parametrize(
+    ("kind", "spec", "field"),
+    [
+        ("MeshRetry", {"targetRef": MESH}, "'to'"),
+        ("MeshCircuitBreaker", {"targetRef": {"kind": "MeshGateway", "name": "g"}, "from": TO}, "'from'"),
+    ],
+)
+def test_parts_without_effect(kind: str, spec: Json, field: str) -> None:
     """A policy that does nothing is accepted, as by Kuma, and says so."""
-    (warning,) = policy("MeshRetry", targetRef=MESH)
+    (warning,) = ineffective_lists(decode({"type": kind, "mesh": "default", "name": "p", "spec": spec}).spec)
     assert "no effect" in warning
-    assert "'to'" in warning
-    (_, warning) = policy(
-        "MeshCircuitBreaker", targetRef={"kind": "MeshGateway", "name": "g"}, **{"from": TO}
-    )
-    assert "no effect" in warning
-    assert "'from'" in warning
+    assert field in warning
 
 
 @pytest.mark.parametrize("kind", ["MeshSubset", "MeshService"])

@@ -9,7 +9,9 @@ from pathlib import Path
 import pytest
 
 from chaos.stored_resources import transaction_of
-from cp.api.administration.checks import certificate_check, replica_checks
+from cp.diagnosis.analyzers.host import certificate_check
+from cp.diagnosis.analyzers.replica import check_members, check_quorum
+from cp.diagnosis.runner import snapshot_replica
 from raftmesh.api.cluster import ReplicaChecks
 from raftmesh.cli.doctor.replicas import clock_check
 from raftstore.net.certificates import create_ca
@@ -73,7 +75,7 @@ async def test_a_settings_file_is_checked_before_the_first_start(cli: Cli, tmp_p
 @pytest.mark.parametrize(
     ("days", "status", "said"),
     [
-        (0, "ok", "valid until"),
+        (0, "info", "valid until"),
         (80, "warning", "expires in 20 days"),
         (95, "error", "expires in 5"),
         (101, "error", "has expired"),
@@ -83,13 +85,13 @@ def test_certificates_expire(tmp_path: Path, days: int, status: str, said: str) 
     create_ca(tmp_path, days=100)
     then = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=days, minutes=-1)
     found = certificate_check(tmp_path / "ca.pem", "raft.tlsDir", then)
-    assert (found.status, said in found.message) == (status, True), found
+    assert (found.severity, said in found.message) == (status, True), found
 
 
 def test_a_file_that_is_no_certificate(tmp_path: Path) -> None:
     (tmp_path / "x.pem").write_text("nothing")
     for name in ("x.pem", "missing.pem"):
-        assert certificate_check(tmp_path / name, "general.tlsCertFile", NOW).status == "error"
+        assert certificate_check(tmp_path / name, "general.tlsCertFile", NOW).severity == "error"
 
 
 def status_of(*members: Member, has_quorum: bool = True, read_only_reason: str = "") -> Status:
@@ -99,14 +101,33 @@ def status_of(*members: Member, has_quorum: bool = True, read_only_reason: str =
     )  # fmt: skip
 
 
-def test_replicas_that_are_not_reached_and_a_full_disk() -> None:
+async def test_replicas_that_are_not_reached_and_a_full_disk(api: Api) -> None:
     one, two = Member("cp-1", "a:1", "leader", True), Member("cp-2", "b:1", "follower", False)
-    assert [each.status for each in replica_checks(status_of(one))] == ["ok"]
-    (lost,) = replica_checks(status_of(one, two))
-    assert lost.status == "error" and "cp-2 at b:1" in lost.message
-    found = list(replica_checks(status_of(one, two, has_quorum=False, read_only_reason="disk full")))
-    assert [each.status for each in found] == ["error"] * 3
+    assert [each.severity for each in check_quorum(snapshot_replica(api.worker.context, status_of(one)))] == [
+        "info"
+    ]
+    (lost,) = check_quorum(snapshot_replica(api.worker.context, status_of(one, two)))
+    assert lost.severity == "error" and "cp-2 at b:1" in lost.message
+    found = list(
+        check_quorum(
+            snapshot_replica(
+                api.worker.context, status_of(one, two, has_quorum=False, read_only_reason="disk full")
+            )
+        )
+    )
+    assert [each.severity for each in found] == ["error"] * 3
     assert "disk full" in found[-1].message
+
+
+async def test_the_number_of_voters(api: Api) -> None:
+    def faults(fourth: Member) -> list[str]:
+        voters = [Member(name, "", "follower", True) for name in "abc"]
+        replica = snapshot_replica(api.worker.context, status_of(*voters, fourth))
+        return [problem.message.partition(";")[0] for problem in check_members(replica)]
+
+    assert faults(Member("d", "", "observer", True)) == []
+    assert faults(Member("d", "", "follower", True)) == ["4 voters tolerate no more failures than 3"]
+    assert faults(Member("d", "", "observer", True, wanted="voter")) == ["a change of d is pending"]
 
 
 def test_clocks_that_differ() -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 import yaml
 
-from cp.write.denied_traffic import allow_all
+from mesh.analysis.analyzers.denied_traffic import allow_all
 from tests.support.cp.worker import Api
 from tests.support.cp.write.denied_traffic import SHOP
 

@@ -10,7 +10,7 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
 from chaos.stored_resources import value_of
-from cp.api.resources import consequences
+from cp.diagnosis import consequences
 from kube.api.client import ApiFailure
 from kube.api.objects import ApiKind
 from kube.resources.conversion import admit

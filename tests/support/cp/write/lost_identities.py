@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from chaos.stored_resources import view_of
 from cp.runtime.settings.loader import load
-from cp.write.hooks import with_warnings
+from cp.write.analysis import context_of_plan, with_warnings
 from cp.write.operations import Operation
 from cp.write.plan import Plan
 from cp.write.planner import plan
 from cp.write.writer import allow_everything
+from mesh.analysis.registry import Needs
 from tests.support.identity.documents import Document
 
 
@@ -17,4 +18,8 @@ def planned(stored: list[Document], *operations: Operation) -> Plan:
 
 
 def warned(made: Plan) -> str:
-    return "; ".join(text for each in with_warnings(made.results, made.view) for text in each.warnings)
+    return "; ".join(
+        text
+        for each in with_warnings(made.results, context_of_plan(made), Needs.VIEW)
+        for text in each.warnings
+    )

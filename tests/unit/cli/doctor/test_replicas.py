@@ -41,9 +41,3 @@ def test_two_clusters_in_one_context() -> None:
     a, b, _ = cluster(*VOTERS)
     other = b._replace(status=msgspec.structs.replace(b.status, cluster_id="d"))
     assert faults(a, other) == ["these are different clusters: a has c, b has d"]
-
-
-def test_the_number_of_voters() -> None:
-    assert faults(*cluster(*VOTERS, member("d", "observer"))) == []
-    assert faults(*cluster(*VOTERS, member("d"))) == ["4 voters tolerate no more failures than 3"]
-    assert faults(*cluster(*VOTERS, member("d", "observer", "voter"))) == ["a change of d is pending"]

@@ -8,8 +8,11 @@ import pytest
 
 from chaos.stored_resources import view_of
 from cp.write.operations import PutOp
-from mesh.analysis.analyzers.proxy_state import mismatched_references
+from mesh.analysis.analyzers.service_modes import check_service_references
 from tests.support.cp.write.lost_identities import planned, warned
+from tests.support.mesh.analysis.running import (
+    diagnostics_of,
+)
 
 Json = dict[str, Any]
 BY_TAG = {"port": 9000, "tags": {"kuma.io/service": "backend"}}
@@ -71,7 +74,7 @@ def test_a_reference_that_does_not_fit_the_mode_is_reported(
     stored: list[Json], written: Json, remedy: str
 ) -> None:
     made = planned(stored, PutOp(written))
-    found = list(mismatched_references(made.view))
+    found = list(diagnostics_of(made.view, check_service_references))
     assert [remedy in each.remedy for each in found] == ([True] if remedy else [])
     assert all(each.remedy in warned(made) for each in found)
 
@@ -89,4 +92,4 @@ def test_a_name_on_global_does_not_select_the_service_of_a_zone(target: Json, co
         "spec": {"to": [{"targetRef": target, "default": {"idleTimeout": "1s"}}]},
     }
     view = view_of([mesh("Exclusive"), backend(), policy], "default")
-    assert [each.code for each in mismatched_references(view)] == codes
+    assert [each.code for each in diagnostics_of(view, check_service_references)] == codes

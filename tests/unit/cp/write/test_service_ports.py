@@ -6,10 +6,14 @@ from typing import Any
 
 import pytest
 
-from cp.write.hooks import with_warnings
+from cp.write.analysis import context_of_plan, with_warnings
 from cp.write.operations import PutOp
-from mesh.analysis.analyzers.proxy_state import unserved_inbounds
+from mesh.analysis.analyzers.service_ports import check_service_ports
+from mesh.analysis.registry import Needs
 from tests.support.cp.write.lost_identities import planned
+from tests.support.mesh.analysis.running import (
+    diagnostics_of,
+)
 
 Json = dict[str, Any]
 GENERATED = {"kuma.io/managed-by": "meshservice-generator"}
@@ -48,6 +52,13 @@ def test_an_inbound_without_traffic_is_reported(
 ) -> None:
     mesh = {"type": "Mesh", "name": "default", "meshServices": {"mode": mode}}
     made = planned([mesh, *stored], PutOp(written))
-    warnings = [each for result in with_warnings(made.results, made.view) for each in result.warnings]
-    for found in ([each for each in warnings if "MeshService" in each], list(unserved_inbounds(made.view))):
+    warnings = [
+        each
+        for result in with_warnings(made.results, context_of_plan(made), Needs.VIEW)
+        for each in result.warnings
+    ]
+    for found in (
+        [each for each in warnings if "MeshService" in each],
+        list(diagnostics_of(made.view, check_service_ports)),
+    ):
         assert [text in str(each) for each in found] == ([True] if text else [])

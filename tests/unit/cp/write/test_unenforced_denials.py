@@ -10,15 +10,18 @@ from cp.runtime.settings.loader import load
 from cp.write.operations import PutOp
 from cp.write.planner import plan
 from cp.write.writer import allow_everything
-from mesh.analysis.analyzers.opa import undecided_requests
-from mesh.analysis.analyzers.proxy_state import unenforced_policies
-from mesh.analysis.topology import Topology
+from mesh.analysis.analyzers.opa import check_opa_ports
+from mesh.analysis.analyzers.permissions import check_enforcement
+from mesh.analysis.analyzers.protocols import check_protocols
 from mesh.features import version_record
 from mesh.records import STRICT_PROFILE
 from mesh.view import View
 from tests.support.cp.write.lost_identities import planned, warned
 from tests.support.cp.write.unenforced_denials import ALL, BANK, BY_LABEL, EDGE, PROXY, gateway
 from tests.support.identity.documents import MTLS, PERMISSIVE, Document, mesh, of_mesh, sidecar
+from tests.support.mesh.analysis.running import (
+    diagnostics_of,
+)
 from tests.support.policies.binding import UNENFORCED
 
 BY_TAG = {"kind": "MeshSubset", "tags": EDGE}
@@ -54,7 +57,9 @@ def denial(target: Document = ALL, **tags: str) -> Document:
 )
 def test_a_denial_with_a_gap_is_reported(stored: list[Document], policy: Document, code: str) -> None:
     made = planned([mesh(**MTLS), *stored], PutOp(policy))
-    assert [each.code for each in unenforced_policies(made.view)] == [code] * bool(code)
+    assert [each.code for each in diagnostics_of(made.view, check_enforcement, check_protocols)] == [
+        code
+    ] * bool(code)
     assert ('"written"' in warned(made)) == bool(code)
 
 
@@ -87,7 +92,10 @@ def test_only_the_strict_profile_refuses_a_policy_that_is_not_enforced(
 
     upgraded = View.of([*view_of([mesh(), sidecar("db")], "default"), version_record()])
     stored = after(upgraded, PutOp(policy))
-    assert [*unenforced_policies(stored), *undecided_requests(stored, Topology())]
+    assert [
+        *diagnostics_of(stored, check_enforcement, check_protocols),
+        *diagnostics_of(stored, check_opa_ports),
+    ]
     new = View.of([*upgraded, STRICT_PROFILE.resource(True)])
     with pytest.raises(Problem) as refused:
         after(new, PutOp(policy))

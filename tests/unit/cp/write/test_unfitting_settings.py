@@ -5,10 +5,14 @@ from __future__ import annotations
 import pytest
 
 from cp.write.operations import PutOp
-from mesh.analysis.analyzers.proxy_state import unenforced_policies
+from mesh.analysis.analyzers.permissions import check_enforcement
+from mesh.analysis.analyzers.protocols import check_protocols
 from tests.support.cp.write.lost_identities import planned
 from tests.support.cp.write.unenforced_denials import ALL, BANK, BY_LABEL, PROXY, gateway
 from tests.support.identity.documents import Document, mesh, of_mesh, sidecar
+from tests.support.mesh.analysis.running import (
+    diagnostics_of,
+)
 from tests.support.xds.envoy.worlds import view_of
 
 PORTS = [
@@ -61,7 +65,9 @@ def rules(kind: str, top: Document, config: Document) -> Document:
 )
 def test_a_setting_that_fits_nothing_is_reported(policy: Document, code: str) -> None:
     made = planned([mesh(), SHOP, BANK, sidecar("db"), gateway(), PROXY], PutOp(policy))
-    assert [each.code for each in unenforced_policies(made.view)] == [code] * bool(code)
+    assert [each.code for each in diagnostics_of(made.view, check_enforcement, check_protocols)] == [
+        code
+    ] * bool(code)
     assert any('"written" has no effect' in each for each in made.results[0].warnings) == bool(code)
 
 
@@ -78,13 +84,17 @@ def test_faults_of_a_zone_by_tags_are_reported_if_other_zones_can_call(origin: s
     )
     address = of_mesh("MeshZoneAddress", "public", address="192.0.2.1", port=10001)
     view = view_of([mesh(), address, policy | {"labels": {"kuma.io/origin": origin}}])
-    assert [each.code for each in unenforced_policies(view)] == ["tags-of-other-zones"] * is_warned
+    assert [each.code for each in diagnostics_of(view, check_enforcement, check_protocols)] == [
+        "tags-of-other-zones"
+    ] * is_warned
 
 
 def test_an_idle_timeout_for_the_destinations_of_a_tcp_listener_is_reported() -> None:
     edge = gateway() | {"conf": {"listeners": [{"port": 3306, "protocol": "TCP"}]}}
     made = planned([mesh(), edge], PutOp(to("MeshTimeout", ALL, {"idleTimeout": "1s"}, AT_GATEWAY)))
-    assert [each.code for each in unenforced_policies(made.view)] == ["idle-at-gateway"]
+    assert [each.code for each in diagnostics_of(made.view, check_enforcement, check_protocols)] == [
+        "idle-at-gateway"
+    ]
 
 
 @pytest.mark.parametrize(

@@ -6,10 +6,12 @@ from typing import Any
 
 import pytest
 
-from mesh.admission.admit import admit_document
-from mesh.admission.effects import stored_without_effect
 from mesh.admission.labels import ControlPlane
+from mesh.analysis.analyzers.ignored_fields import stored_without_effect
 from mesh.view import View
+from tests.support.mesh.analysis.running import (
+    planner_warnings,
+)
 from tests.support.xds.envoy.worlds import dataplane, mesh, policy, view_of
 
 TLS = {"mode": "TERMINATE", "certificates": [{"secret": "tls"}], "options": {}}
@@ -25,9 +27,8 @@ def gateway(name: str, *listeners: dict[str, Any]) -> dict[str, Any]:
 
 def told(document: dict[str, Any], view: View | None = None) -> list[str]:
     """The paths without an effect."""
-    admitted = admit_document(document, ControlPlane(mode="zone"), view)
-    assert not admitted.faults
-    return [each.partition(": ")[0] for each in admitted.warnings if "has no effect" in each]
+    warnings = planner_warnings(document, ControlPlane(mode="zone"), view)
+    return [each.partition(": ")[0] for each in warnings if "has no effect" in each]
 
 
 def test_each_place_is_named() -> None:

@@ -7,8 +7,10 @@ from typing import Any
 import pytest
 
 from chaos.stored_resources import view_of
-from mesh.admission.admit import admit_document
 from mesh.admission.labels import ControlPlane
+from tests.support.mesh.analysis.running import (
+    planner_warnings,
+)
 
 ALL = {"targetRef": {"kind": "Mesh"}, "default": {"idleTimeout": "1s"}}
 API = {"kind": "MeshService", "name": "api"}
@@ -45,7 +47,6 @@ def spec(**fields: Any) -> dict[str, Any]:
 def test_removed_forms_are_named(line: str, kind: str, fields: dict[str, Any], named: list[str]) -> None:
     mesh = {"type": "Mesh", "name": "default", "compatibility": line}
     document = {"type": kind, "mesh": "default", "name": "x", **fields}
-    admitted = admit_document(document, ControlPlane(mode="zone", zone="east"), view_of([mesh]))
-    assert not admitted.faults
-    found = sorted(each.partition(":")[0] for each in admitted.warnings if "Kuma 3.0" in each)
+    warnings = planner_warnings(document, ControlPlane(mode="zone", zone="east"), view_of([mesh]))
+    found = sorted(each.partition(":")[0] for each in warnings if "Kuma 3.0" in each)
     assert found == (named if line == "3.0" else [])

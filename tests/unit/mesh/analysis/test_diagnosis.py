@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from chaos.stored_resources import unvalidated, view_of
-from mesh.analysis.analyzers.proxy_state import diagnose_topology, missing_identities, untrusted_zones
 from mesh.analysis.diagnostic import by_urgency
+from mesh.analysis.proxy_state import diagnose_topology, missing_identities, untrusted_zones
 from mesh.analysis.topology import topology_of
 from mesh.view import View
 from tests.support.certificates import make_certificate

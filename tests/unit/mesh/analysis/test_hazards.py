@@ -6,11 +6,19 @@ from typing import Any
 
 import pytest
 
+from cp.diagnosis.analyzers.mesh_defaults import check_implicit_timeout
+from cp.diagnosis.inputs import ClusterState
+from cp.runtime.settings.schema import Config
 from mesh.admission.defaults import default_documents
 from mesh.admission.kuma_defaults import kuma_default_policies
 from mesh.analysis.status.hazards import HAZARD_CODES
-from mesh.analysis.status.statuses import Statuses, ineffective_policies
+from mesh.analysis.status.statuses import Statuses
+from mesh.analysis.topology import Topology
 from mesh.view import View
+from tests.support.mesh.analysis.running import (
+    context_of,
+    matching_problems,
+)
 from tests.support.xds.envoy.worlds import Json, dataplane, mesh, mesh_service, policy, resource
 
 NEW = default_documents("default", is_3_0=False)
@@ -71,10 +79,9 @@ def route(method: str) -> Json:
 def test_a_policy_is_judged_with_what_it_inherits(
     present: list[Json], written: Json, once: list[str], lasting: list[str]
 ) -> None:
-    statuses = Statuses(world(*present, written), "")
-    for is_written, expected in ((True, once + lasting), (False, lasting)):
-        warnings = statuses.warnings(resource(written), is_written=is_written) or ()
-        assert {finding.code for finding in warnings if finding.code in HAZARD_CODES} == set(expected)
+    findings = Statuses(context_of(world(*present, written), "")).status(resource(written)).findings
+    hazards = {finding.code: finding.severity for finding in findings if finding.code in HAZARD_CODES}
+    assert hazards == dict.fromkeys(once, "info") | dict.fromkeys(lasting, "warning")
 
 
 @pytest.mark.parametrize(
@@ -95,6 +102,8 @@ def test_a_policy_is_judged_with_what_it_inherits(
     ],
 )
 def test_only_kumas_defaults_are_problems(policies: list[Json], expected: dict[str, str]) -> None:
-    problems = list(ineffective_policies(world(*policies), ""))
+    view = world(*policies)
+    state = ClusterState(Config(), view, context_of(view, ""), Topology(), 0)
+    problems = [*matching_problems(view, ""), *check_implicit_timeout(state)]
     assert {problem.name: problem.code for problem in problems} == expected
     assert all(problem.severity == "warning" and "update-defaults" in problem.remedy for problem in problems)

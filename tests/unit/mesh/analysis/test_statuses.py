@@ -11,9 +11,13 @@ import pytest
 from cp.runtime.settings.schema import Config
 from cp.write.impact import Derivation
 from mesh.admission.defaults import default_policies
-from mesh.analysis.status.statuses import KINDS, Status, Statuses, ineffective_policies
+from mesh.analysis.status.statuses import KINDS, Status, Statuses
 from mesh.documents.codec import to_document
 from mesh.view import View
+from tests.support.mesh.analysis.running import (
+    context_of,
+    matching_problems,
+)
 from tests.support.xds.envoy.worlds import (
     MTLS,
     TRANSPARENT,
@@ -106,13 +110,11 @@ EDGE = {
 def status_of(view: View, document: Json, zone: str = "default") -> Status:
     stored = view.get(document["type"], "default", document["name"])
     assert stored is not None
-    return Statuses(view, zone).status(stored)
+    return Statuses(context_of(view, zone)).status(stored)
 
 
 def warnings_in(view: View, zone: str = "default") -> str:
-    return "\n".join(
-        f"{each.name} {each.message}; {each.remedy}" for each in ineffective_policies(view, zone)
-    )
+    return "\n".join(f"{each.name} {each.message}; {each.remedy}" for each in matching_problems(view, zone))
 
 
 @pytest.mark.parametrize(
@@ -223,7 +225,9 @@ def test_a_route_from_global_is_reported_where_it_breaks_calls() -> None:
 
 def test_a_status_that_is_too_costly_is_unknown() -> None:
     view = world(timeout("t"))
-    assert {Statuses(view, "default", 5).status(each).state for each in view.list("MeshRetry")} == {"Unknown"}
+    assert {
+        Statuses(context_of(view, "default"), 5).status(each).state for each in view.list("MeshRetry")
+    } == {"Unknown"}
 
 
 def random_policy(chance: random.Random, name: str) -> Json:
@@ -245,7 +249,7 @@ def test_a_policy_affects_the_proxies_that_would_change_without_it(seed: int) ->
     mode, outbound = chance.choice([("Disabled", BY_TAG), ("Exclusive", BY_TAG), ("Exclusive", BY_REF)])
     job = dataplane("job", networking=TRANSPARENT if mode == "Exclusive" else {"outbound": [BY_TAG]})
     view = world(job, *policies, mode=mode, outbound=outbound)
-    derivation, statuses = Derivation(view, Config()), Statuses(view, "default")
+    derivation, statuses = Derivation(view, Config()), Statuses(context_of(view, "default"))
     for stored in (each for kind in KINDS for each in view.list(kind) if len(each.name) == 1):
         changed, status = (
             derivation.impact([(stored.key, None)], ["default"]).proxies,

@@ -34,6 +34,9 @@ from tests.support.identity.documents import (
     secret,
     sidecar,
 )
+from tests.support.mesh.analysis.running import (
+    context_of,
+)
 from tests.support.policies.binding import WITHOUT_RBAC, binding
 from tests.support.policies.opa import modules
 from tests.support.policies.tokens import Issuer
@@ -129,7 +132,7 @@ def test_a_stored_policy_says_in_its_status_that_it_is_overruled(case: str) -> N
     platform, weakening, _ = CASES[case]
     written = planned([sidecar("web"), weakening], PutOp(binding(platform)))
     assert f'"{weakening["name"]}" is overruled' in " ".join(written.results[0].warnings)
-    statuses = Statuses(written.view, "default")
+    statuses = Statuses(context_of(written.view, "default"))
     status = statuses.status(written.view.get(weakening["type"], "default", weakening["name"]))
     assert (status.state, status.affected, status.findings[0].code) == ("Overridden", 0, "weakens-binding")
     assert '"platform"' in status.findings[0].message

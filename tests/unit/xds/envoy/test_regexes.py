@@ -14,13 +14,15 @@ import pytest
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorSet
 
 import xds
-from mesh.admission.admit import admit_document
 from mesh.admission.labels import ControlPlane
 from mesh.documents.codec import decode
 from mesh.errors import Invalid
 from mesh.formats import regexes
 from mesh.registry import KINDS
 from tests.support.effects.changes import leaves
+from tests.support.mesh.analysis.running import (
+    planner_warnings,
+)
 from tests.support.xds.envoy.envoy_check import validate
 from tests.support.xds.envoy.policies.samples import SAMPLES, WORLD
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, HTTP_OUT, Json, Sidecar, route, to
@@ -65,9 +67,7 @@ WARNED = {
 
 
 def warnings_of(document: Json) -> tuple[str, ...]:
-    admitted = admit_document(document, ControlPlane(mode="zone"))
-    assert not admitted.faults
-    return admitted.warnings
+    return planner_warnings(document, ControlPlane(mode="zone"))
 
 
 @pytest.mark.parametrize("field", WARNED)

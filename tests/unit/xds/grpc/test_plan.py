@@ -13,6 +13,9 @@ from mesh.policy.proxyless import unfollowed
 from mesh.registry import POLICY_KINDS
 from mesh.resource import PROXYLESS
 from tests.support.identity.documents import root
+from tests.support.mesh.analysis.running import (
+    context_of,
+)
 from tests.support.xds.envoy.worlds import MTLS, dataplane, mesh, mesh_service, node, policy, view_of
 from xds import proto
 from xds.encode import LocalityEndpoints, encode_assignment, endpoint_rest, socket_endpoint_frame
@@ -60,7 +63,7 @@ def test_a_policy_for_the_listeners_of_gateways_does_not_concern_a_proxyless_wor
     default = yaml.safe_load(POLICY_KINDS["MeshJWT"].example)["spec"]["rules"][0]["default"]
     view = world(policy("MeshJWT", "tried", to=[{"targetRef": {"kind": "Mesh"}, "default": default}]))
     assert sent(view) == sent(world())
-    findings = Statuses(view, "").status(view.get("MeshJWT", "default", "tried")).findings
+    findings = Statuses(context_of(view, "")).status(view.get("MeshJWT", "default", "tried")).findings
     assert not [each for each in findings if "proxyless" in each.code]
 
 
@@ -73,7 +76,11 @@ def test_each_kind_is_followed_or_named_and_a_security_policy_closes_the_server(
         spec["rules"] = [{"default": {"tlsCiphers": ["ECDHE-RSA-AES128-GCM-SHA256"]}}]
     view = world(policy(kind, "tried", **spec))
     resource = view.get(kind, "default", "tried")
-    codes = [each.code for each in Statuses(view, "").status(resource).findings if "proxyless" in each.code]
+    codes = [
+        each.code
+        for each in Statuses(context_of(view, "")).status(resource).findings
+        if "proxyless" in each.code
+    ]
     filters = proto.to_json(proto.parse(proto.msg_of_url(LISTENER), sent(view)[LISTENER][SERVER].body))
     last = filters["filterChains"][0]["filters"][0]["typedConfig"]["httpFilters"][-2]["typedConfig"]
     if not unfollowed(item_of(resource)):

@@ -110,6 +110,6 @@ async def test_monitoring_sees_what_needs_attention(on_global: Api) -> None:
     assert 'zone_link_lag_events{zone="east"} 4.0' in text
     assert 'zone_link_deletions_held{zone="east"} 23.0' in text
     checks = (await on_global.get("/cluster/checks")).json["checks"]
-    east, west = [each for each in checks if each["name"] in ("zones", "held changes")]
+    east, west = [each for each in checks if each["name"] in ("zones", "zone-disconnected", "held changes")]
     assert (east["status"], west["status"]) == ("warning", "warning")
     assert "raftmesh zone status east" in east["message"] and "no route" in west["message"]

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from cp.api.resources import consequences
+from cp.diagnosis import consequences
 from tests.support.cp.observability.traffic.zone import API, DOCUMENTS, Zone, allowing, load, routed
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.xds.envoy.worlds import MTLS, Json, dataplane, mesh, mesh_service

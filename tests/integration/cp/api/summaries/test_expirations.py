@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from chaos.stored_resources import view_of
-from cp.api.summaries.expirations import _of_proxies, diagnose_expirations
 from cp.auth.tokens import sign
+from cp.diagnosis.expirations import _of_proxies, diagnose_expirations
 from cp.pki.certificates.x509 import new_ca
 from raftmesh.demo.scenario import until
 from tests.support.cli.running import Cli, cli

@@ -18,8 +18,10 @@ from cp.observability.traffic.failures import DESTINATION, Failure, Reason
 from cp.observability.traffic.summary import Summary
 from cp.runtime.view.history import Entry
 from mesh.admission.defaults import default_documents
-from mesh.analysis.analyzers.proxy_state import diagnose_topology, unreachable_external_services
-from mesh.analysis.diagnostic import CODES, Change, Diagnostic
+from mesh.analysis.analyzers.outbounds import check_egress
+from mesh.analysis.codes import CODES
+from mesh.analysis.diagnostic import Change, Diagnostic
+from mesh.analysis.proxy_state import diagnose_topology
 from mesh.analysis.topology import topology_of
 from mesh.documents.codec import rfc3339
 from mesh.resource import CANARY, DISPLAY_NAME, LEAVING, PROXYLESS, ZONE
@@ -32,6 +34,9 @@ from tests.support.mesh.analysis.documents import (
     mesh_service,
     proxy,
     timeout,
+)
+from tests.support.mesh.analysis.running import (
+    diagnostics_of,
 )
 from tests.support.paths import ROOT
 
@@ -100,7 +105,7 @@ def problems(
         noted,
         drained,
     )
-    return diagnose(evidence, [*diagnose_topology(topology, NOW), *unreachable_external_services(view)])
+    return diagnose(evidence, [*diagnose_topology(topology, NOW), *diagnostics_of(view, check_egress)])
 
 
 def brief(found: list[Diagnostic]) -> list[str]:

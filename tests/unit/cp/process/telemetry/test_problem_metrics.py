@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from cp.api.summaries.problems import Problems
+from cp.diagnosis.diagnostician import Problems
 from cp.process.telemetry import problems
 from cp.runtime.settings.schema import Config
 from tests.support.virtualtime import run

@@ -22,7 +22,7 @@ from cp.proxies.lifecycle.registration import Registrar
 from cp.proxies.server.stream_authorization import TokenAdmission
 from cp.proxies.server.token_watch import ProxyTokens
 from cp.runtime.settings.loader import load
-from mesh.analysis.analyzers.proxy_state import diagnose_topology
+from mesh.analysis.proxy_state import diagnose_topology
 from mesh.analysis.topology import topology_of
 from mesh.documents.codec import decode
 from mesh.proxies.types import TYPE_OF_KIND

@@ -6,6 +6,9 @@ import pytest
 
 from mesh.admission.admit import admit_document
 from mesh.admission.labels import ControlPlane
+from tests.support.mesh.analysis.running import (
+    planner_warnings,
+)
 from tests.support.mesh.kinds.policies.verdicts import VERDICTS, Verdict
 
 ZONE = ControlPlane(mode="zone", zone="default")
@@ -19,7 +22,7 @@ def test_verdict(verdict: Verdict) -> None:
     if verdict.refused is None:
         assert not named
         for words in verdict.warnings:
-            assert any(words in warning for warning in admitted.warnings), admitted.warnings
+            assert any(words in warning for warning in planner_warnings(verdict.document, ZONE))
     else:
         assert named
         assert named >= verdict.refused

@@ -9,9 +9,12 @@ import pytest
 
 from mesh.admission.admit import admit_document
 from mesh.admission.labels import ControlPlane
-from mesh.analysis.analyzers.protocols import misfits
+from mesh.analysis.analyzers.protocols import check_protocols
 from mesh.kinds.security.jwks import signing_keys
 from mesh.quarantine.substitutes import substitutes
+from tests.support.mesh.analysis.running import (
+    context_of,
+)
 from tests.support.policies.tokens import FIXED_JWKS, Issuer
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, TCP_IN, Sidecar, client, rules, to
 from tests.support.xds.envoy.worlds import MTLS, dataplane, mesh, policy, resource, view_of
@@ -119,8 +122,8 @@ def test_closing_a_port_is_reported() -> None:
         for section in ({}, {"sectionName": "8080"})
     )
     view = view_of([mesh(), client()])
-    assert [each.code for each in misfits(view, [resource(whole)])] == ["needs-http"]
-    assert not list(misfits(view, [resource(one_port)]))
+    assert [each.code for each in check_protocols(resource(whole), context_of(view))] == ["needs-http"]
+    assert not list(check_protocols(resource(one_port), context_of(view)))
 
 
 def test_a_policy_that_is_set_aside_allows_nothing() -> None:

@@ -6,8 +6,11 @@ from typing import Any
 
 import pytest
 
-from mesh.analysis.analyzers.proxy_state import unreachable_external_services
+from mesh.analysis.analyzers.outbounds import check_egress
 from mesh.naming import hashed_sni, identify
+from tests.support.mesh.analysis.running import (
+    diagnostics_of,
+)
 from tests.support.xds.envoy.worlds import (
     MTLS,
     TRANSPARENT,
@@ -257,7 +260,7 @@ def test_only_named_clients_connect_directly_and_get_the_key(
     found = rendered(DerivedConfigSource(view, zone="z").connect(node("web"), lambda deltas: None).snapshot())
     assert (found[CLUSTER]["default_api__z_extsvc_80"]["type"] == "STATIC") == is_direct
     assert (SECRET in found or "the-marker" in str(found)) == (has_key and is_direct)
-    assert bool(list(unreachable_external_services(view))) == (not label and not is_direct)
+    assert bool(list(diagnostics_of(view, check_egress))) == (not label and not is_direct)
 
 
 @pytest.mark.parametrize(

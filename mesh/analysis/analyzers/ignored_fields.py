@@ -1,4 +1,4 @@
-"""What a document contains without an effect, as sentences for its author."""
+"""Analyzers of fields that are accepted, but have no effect."""
 
 from __future__ import annotations
 
@@ -9,14 +9,79 @@ from typing import Any
 
 import msgspec
 
+from mesh.admission import kuma_versions
+from mesh.admission.inbound_state import states_without_effect
+from mesh.analysis.context import AnalysisContext
+from mesh.analysis.diagnostic import Diagnostic, about
+from mesh.analysis.registry import Category, Needs, analyzer, verbatim
+from mesh.kinds.base import required
+from mesh.kinds.policy_checks import ineffective_lists
 from mesh.kinds.without_effect import EXCEPTIONS, FIELDS
 from mesh.reader import Reader
-from mesh.registry import KINDS
+from mesh.registry import KINDS, POLICY_KINDS
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, Resource
 
 # Keys that Dataplanes have as tags only.
 _TAGS_ONLY = (SERVICE_TAG, PROTOCOL_TAG)
 _NUMBER = re.compile(r"\[[0-9]+\]")
+_IGNORED = "has a field without effect"
+_KINDS_WITH_SELECTORS = (*POLICY_KINDS, "MeshService", "MeshIdentity")
+
+
+@analyzer("ignored-field", inputs=FIELDS, needs=Needs.DOCUMENT, category=Category.ADVICE, wording=verbatim)
+def check_ignored_fields(resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report the fields that are only accepted for compatibility with Kuma."""
+    for warning in without_effect(resource):
+        yield about(resource, "ignored-field", _IGNORED, warning)
+
+
+@analyzer(
+    "ignored-field", inputs=POLICY_KINDS, needs=Needs.DOCUMENT, category=Category.ADVICE, wording=verbatim
+)
+def check_policy_entries(policy: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report a policy without entries, and inbound entries for a gateway."""
+    for warning in ineffective_lists(policy.spec):
+        yield about(policy, "ignored-field", "lacks entries that apply", warning)
+
+
+@analyzer(
+    "ignored-field", inputs=["MeshMetric"], needs=Needs.DOCUMENT, category=Category.ADVICE, wording=verbatim
+)
+def check_metrics_tls(policy: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report a TLS mode for metrics that a mesh ignores while it is compatible with Kuma 2.14."""
+    if kuma_versions.kuma_version_of(policy, context.view, context.control_plane.compatibility) != "2.14":
+        return
+    for index, backend in enumerate(policy.spec.default.backends or ()):
+        tls = backend.prometheus.tls if backend.prometheus else None
+        if tls is not None and tls.mode == "ActiveMTLSBackend":
+            warning = (
+                f"spec.default.backends[{index}].prometheus.tls.mode: ActiveMTLSBackend has no effect in a mesh of "
+                'Kuma 2.14: metrics are served without TLS; use ProvidedTLS, or compatibility: "3.0" in the Mesh'
+            )
+            yield about(policy, "ignored-field", _IGNORED, warning)
+
+
+@analyzer(
+    "ignored-field", inputs=["Dataplane"], needs=Needs.DOCUMENT, category=Category.NOTICE, wording=verbatim
+)
+def check_inbound_states(dataplane: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report an inbound state that a service probe replaces, and a probe that never runs."""
+    sent = required(context.write).sent[dataplane.key].decoded
+    for warning in states_without_effect(sent, dataplane, are_probed=context.control_plane.probes_services):
+        yield about(dataplane, "ignored-field", _IGNORED, warning)
+
+
+@analyzer(
+    "selects-by-tag",
+    inputs=_KINDS_WITH_SELECTORS,
+    needs=Needs.RELATED,
+    category=Category.ADVICE,
+    wording=verbatim,
+)
+def check_label_selectors(resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report a label selector that names a tag, and therefore selects no Dataplane."""
+    for warning in selecting_by_tags(resource, context.view):
+        yield about(resource, "selects-by-tag", "uses a tag as a label", warning)
 
 
 def without_effect(resource: Resource) -> Iterator[str]:

@@ -1,13 +1,10 @@
-"""The diagnostics that follow from the state in the log: of proxies, services, policies and zones."""
+"""Diagnoses the recorded state of proxies, services and zones, for the analyzers in cp/diagnosis."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 
-from mesh.analysis.analyzers import protocols, service_modes
-from mesh.analysis.analyzers.permissions import mismatches
-from mesh.analysis.analyzers.service_ports import problems_of
 from mesh.analysis.diagnostic import Diagnostic, diagnostic
 from mesh.analysis.proxies import ProxySummary
 from mesh.analysis.services import ServiceSummary
@@ -19,7 +16,6 @@ from mesh.kinds.security.rollout import rollout_of
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.proxies.coverage import gap_of, has_issuing_identity
 from mesh.proxies.credential import Credential, credential_in
-from mesh.proxies.external_access import is_unreachable
 from mesh.proxies.unreachable import unreachable_proxies
 from mesh.quarantine.failures import failures
 from mesh.reader import Reader
@@ -60,15 +56,6 @@ def held_removals(reader: Reader, topology: Topology, zone: str) -> Iterator[Dia
                 )
 
 
-def unenforced_policies(reader: Reader) -> Iterator[Diagnostic]:
-    """The permissions and TLS modes that certificates cannot enforce as they are written, and the settings that do not
-    fit the traffic that they select."""
-    for mesh in reader.list("Mesh"):
-        others = (each for kind in sorted(protocols.KINDS) for each in reader.list(kind, mesh.name))
-        for policy, code, message in (*mismatches(reader, mesh.name), *protocols.misfits(reader, others)):
-            yield diagnostic(code, (*policy.key, policy.zone), message)
-
-
 def untrusted_zones(reader: Reader, zone: str) -> Iterator[Diagnostic]:
     """Yield the zones whose certificates other zones refuse. zone: the own one; "" on Global."""
     for mesh in reader.list("Mesh"):
@@ -100,36 +87,6 @@ def _of_credential(proxy: ProxySummary, credential: Credential) -> Iterator[Diag
     if credential.binding == "none":
         message = "has an unbound token, with which it can claim the identity and traffic of other services"
         yield diagnostic("unbound-token", subject, message, f"token id {credential.id}")
-
-
-def unreachable_external_services(reader: Reader) -> Iterator[Diagnostic]:
-    """Yield the MeshExternalServices that have no egress, and allow no direct connections."""
-    for mesh in reader.list("Mesh"):
-        for service in reader.list("MeshExternalService", mesh.name):
-            if is_unreachable(reader, service):
-                yield diagnostic(
-                    "no-egress", (*service.key, service.zone), "is unreachable: it has no egress"
-                )
-
-
-def mismatched_references(reader: Reader) -> Iterator[Diagnostic]:
-    """Yield the resources whose references to services do not fit `meshServices.mode` of their mesh."""
-    for kind in service_modes.KINDS:
-        for resource in reader.list(kind):
-            mesh = resource.mesh or resource.name
-            for code, message in service_modes.problems_of(reader, resource):
-                yield diagnostic(code, (kind, mesh, resource.name, resource.zone), message)
-
-
-def unserved_inbounds(reader: Reader) -> Iterator[Diagnostic]:
-    """Yield the services without a MeshService, each once, and the instances to which theirs does not lead."""
-    diagnostics: dict[Diagnostic, None] = {}
-    for dataplane in reader.list("Dataplane"):
-        for code, service, message in problems_of(reader, dataplane):
-            diagnostics[diagnostic(code, ("Service", dataplane.mesh, service, dataplane.zone), message)] = (
-                None
-            )
-    yield from diagnostics
 
 
 def _of_service(service: ServiceSummary) -> Iterator[Diagnostic]:

@@ -1,0 +1,26 @@
+"""Reads from a proxy's insight whether on-demand loading can apply to it."""
+
+from __future__ import annotations
+
+from mesh.kinds.base import required
+from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
+from mesh.kinds.proxies.dataplane import Dataplane
+from mesh.resource import Resource
+from mesh.view import View
+from xds.config_source import NodeInfo
+from xds.envoy.proxies.node_metadata import client_of
+from xds.model.inputs.client import Client
+from xds.model.inputs.dataplanes import is_redirected
+
+
+def reported_client(view: View, dataplane: Resource) -> Client | None:
+    """Return the node metadata that a proxy last reported, or None."""
+    insight = DATAPLANE_INSIGHT.get(view, dataplane.mesh, dataplane.name)
+    metadata = insight.spec.metadata if insight is not None else None
+    return client_of(NodeInfo("", metadata=metadata)) if metadata else None
+
+
+def redirects_outbounds(dataplane: Resource[Dataplane], client: Client | None) -> bool:
+    """Return whether the outbound traffic of an application is redirected to its proxy."""
+    client = client or Client()
+    return not client.binds_outbounds and is_redirected(required(dataplane.spec.networking), client.redirect)

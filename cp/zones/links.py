@@ -1,0 +1,36 @@
+"""The links between zones and Global, as the log records them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from cp.runtime.settings.federation import is_federated
+from cp.runtime.settings.schema import Config
+from cp.zones.claims import waiting_rival
+from kds.takeover import why_refused
+from mesh.kinds.zone import ZONE
+from mesh.reader import Reader
+from mesh.records import (
+    LINK_STATUS,
+)
+from mesh.records.links import LinkStatus
+from mesh.view import View
+
+
+def known_links(config: Config, reader: Reader) -> Iterator[LinkStatus]:
+    """On Global the link of every zone, in a zone its own, sorted by zone; also those that never were connected.
+
+    A zone that has left Global has none.
+    """
+    if config.mode == "global":
+        known = {zone.name: LinkStatus(zone.name) for zone in ZONE.list(reader)}
+        known |= {link.zone: link for link in LINK_STATUS.values(reader)}
+        yield from (known[zone] for zone in sorted(known))
+    elif is_federated(config, reader):
+        name = config.multizone.zone.name
+        yield LINK_STATUS.get(reader, name) or LinkStatus(name)
+
+
+def why_waiting(view: View, zone: str) -> str:
+    """Return why Global does not serve a zone until the operator confirms, with the remedy; "" if it does."""
+    return why_refused(view, zone) or waiting_rival(view, zone)

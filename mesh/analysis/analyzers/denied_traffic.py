@@ -1,0 +1,63 @@
+"""The analyzer of meshes that have mTLS, but no MeshTrafficPermission.
+
+Then the proxies deny all requests between them with status 403, as in Kuma. Whoever enables mTLS seldom expects that,
+so the response says it before the write (`plan`) and after it (`apply`), with a document that allows all traffic.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from mesh.analysis.context import AnalysisContext
+from mesh.analysis.diagnostic import Diagnostic, diagnostic
+from mesh.analysis.registry import Needs, analyzer, verbatim
+from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
+from mesh.reader import Reader
+from mesh.resource import Resource
+
+PERMISSION = "MeshTrafficPermission"
+_OWN_DOMAIN = "; if a MeshIdentity sets spiffeID.trustDomain, use that as the prefix"
+
+
+@analyzer(
+    "traffic-denied",
+    inputs=["Mesh"],
+    affected_by=["MeshIdentity", PERMISSION],
+    needs=Needs.VIEW,
+    wording=verbatim,
+)
+def check_denied_traffic(mesh: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report a mesh whose proxies deny all requests, because nothing allows any."""
+    view = context.view
+    if not denies_everything(mesh.name, view):
+        return
+    warning = ""
+    if context.write is not None:
+        # After a single PUT, the permission can only follow. Like Kuma, say nothing while there are no proxies.
+        if context.write.is_single and not view.list("Dataplane", mesh.name):
+            return
+        warning = format_warning(mesh.name) + (_OWN_DOMAIN if has_issuing_identity(view, mesh.name) else "")
+    message = "has mTLS and no MeshTrafficPermission: all requests are denied"
+    yield diagnostic("traffic-denied", ("Mesh", mesh.name, mesh.name, ""), message, warning)
+
+
+def format_warning(mesh: str) -> str:
+    """Return the consequence and the remedy, for the author of the write."""
+    return (
+        f"mTLS is enabled in mesh {mesh!r}, and it has no {PERMISSION}: its proxies deny all requests with status 403. "
+        f"To allow all traffic within the mesh, apply {allow_all(mesh)}"
+    )
+
+
+def allow_all(mesh: str) -> str:
+    """Return a document that allows all traffic within a mesh, as one line of YAML.
+
+    Without a slash after the name, which kumactl refuses.
+    """
+    rule = f'{{default: {{allow: [{{spiffeID: {{type: Prefix, value: "spiffe://{mesh}"}}}}]}}}}'
+    return f"{{type: {PERMISSION}, mesh: {mesh}, name: allow-all, spec: {{rules: [{rule}]}}}}"
+
+
+def denies_everything(mesh: str, view: Reader) -> bool:
+    """Return whether the mesh has mTLS, and nothing that allows traffic."""
+    return (has_mesh_ca(view, mesh) or has_issuing_identity(view, mesh)) and not view.list(PERMISSION, mesh)

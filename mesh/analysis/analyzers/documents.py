@@ -1,0 +1,106 @@
+"""Analyzers of a single document: deprecations, unknown fields, regular expressions and access roles."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from mesh.admission import kuma_versions, validation
+from mesh.admission.removed_forms import find_removed_forms
+from mesh.analysis.context import AnalysisContext
+from mesh.analysis.diagnostic import Diagnostic, about
+from mesh.analysis.registry import Category, Needs, analyzer, verbatim
+from mesh.documents.codec import unknown_fields
+from mesh.kinds.base import no_warnings, required
+from mesh.kinds.security.accessrole import AccessRole
+from mesh.kinds.traffic import meshglobalratelimit
+from mesh.registry import KINDS, policies_with
+from mesh.resource import Resource
+
+_KINDS_WITH_PATTERNS = policies_with(lambda kind: kind.pattern_warnings is not no_warnings)
+
+
+@analyzer("deprecated", inputs=KINDS, needs=Needs.DOCUMENT, category=Category.NOTICE, wording=verbatim)
+def check_deprecations(resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report deprecated forms in Kuma's words, and the other notices that a kind declares."""
+    for warning in validation.warnings(resource):
+        yield about(resource, "deprecated", "uses a discouraged form", warning)
+
+
+@analyzer("unknown-field", inputs=KINDS, needs=Needs.DOCUMENT, category=Category.NOTICE, wording=verbatim)
+def check_unknown_fields(resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report the fields that a kind does not have, and that are therefore not stored."""
+    for path in unknown_fields(required(context.write).sent[resource.key].document):
+        yield about(
+            resource, "unknown-field", "has an unknown field", f"{path}: {kuma_versions.WITHOUT_EFFECT}"
+        )
+
+
+@analyzer("deprecated", inputs=KINDS, needs=Needs.DOCUMENT, category=Category.NOTICE, wording=verbatim)
+def check_removed_forms(resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report the forms that Kuma 3.0 has removed, in a mesh that is compatible with that version."""
+    if kuma_versions.kuma_version_of(resource, context.view, context.control_plane.compatibility) != "3.0":
+        return
+    # The stored resource also has fields that the control plane has added.
+    for path, reason in find_removed_forms(required(context.write).sent[resource.key].decoded):
+        yield about(
+            resource, "deprecated", "uses a removed form", f"{path}: {reason}; it stays in effect here"
+        )
+
+
+@analyzer("invalid-regex", inputs=_KINDS_WITH_PATTERNS, needs=Needs.DOCUMENT, wording=verbatim)
+def check_patterns(policy: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report the regular expressions and rewrites that Envoy cannot compile."""
+    for warning in KINDS[policy.kind].pattern_warnings(policy):
+        yield about(policy, "invalid-regex", "has a pattern that Envoy cannot use", warning)
+
+
+@analyzer(
+    "rate-limits-outdated",
+    inputs=["MeshGlobalRateLimit"],
+    needs=Needs.VIEW,
+    category=Category.NOTICE,
+    wording=verbatim,
+)
+def check_rate_limit_service(policy: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Remind the author that the rate limit service has its own copy of the rates."""
+    for warning in meshglobalratelimit.service_advice(policy, context.view):
+        yield about(policy, "rate-limits-outdated", "may have new rates", warning)
+
+
+@analyzer(
+    "ineffective-role",
+    inputs=["AccessRole"],
+    needs=Needs.DOCUMENT,
+    category=Category.ADVICE,
+    wording=verbatim,
+)
+def check_role_rules(role: Resource[AccessRole], context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report the rules of an AccessRole that grant nothing."""
+    for warning in _role_warnings(role.spec):
+        yield about(role, "ineffective-role", "has a rule that grants nothing", warning)
+
+
+@analyzer(
+    "ineffective-role",
+    inputs=["AccessRole", "AccessRoleBinding"],
+    needs=Needs.DOCUMENT,
+    category=Category.NOTICE,
+    wording=verbatim,
+)
+def check_access_type(role: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report a role or binding that is written while access control is static."""
+    if not context.uses_roles:
+        warning = f"access.type is static: {role.kind} has no effect; set it to rbac"
+        yield about(role, "ineffective-role", "has no effect", warning)
+
+
+def _role_warnings(role: AccessRole) -> Iterator[str]:
+    """Rules that grant nothing. An unknown kind is not an error: the role may come from another version."""
+    for number, rule in enumerate(role.rules):
+        for at, name in enumerate(rule.types):
+            if name not in KINDS:
+                yield f"rules[{number}].types[{at}]: unknown kind {name[:60]!r}; the rule grants nothing for it"
+            elif rule.mesh and KINDS[name].scope == "global":
+                yield f"rules[{number}].mesh: {name} is not in a mesh; remove 'mesh', or the rule grants nothing for it"
+        if any(qualifier.sources or qualifier.destinations for qualifier in rule.when):
+            yield f"rules[{number}].when: no kind has 'sources' or 'destinations'; such a qualifier never matches"

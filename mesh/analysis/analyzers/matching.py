@@ -1,0 +1,364 @@
+"""The analyzers that match a policy, route or gateway against the proxies of its mesh (ADR 99).
+
+A diagnostic is a warning only if it is probably a mistake. It has the severity "info" if it is expected: for default
+policies, in a mesh without proxies, and in a zone for a policy from Global, which may be meant for other zones.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from itertools import islice
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from mesh.admission.defaults import is_default_policy, is_initial_timeout
+from mesh.analysis.analyzers import service_modes
+from mesh.analysis.analyzers.ignored_fields import selecting_by_tags
+from mesh.analysis.codes import CODES
+from mesh.analysis.context import AnalysisContext
+from mesh.analysis.diagnostic import Diagnostic, about
+from mesh.analysis.registry import Category, Needs, analyzer
+from mesh.analysis.status import hazards
+from mesh.analysis.status.binding import Encounter, compare
+from mesh.analysis.status.hazards import HAZARD_CODES, Hazards
+from mesh.analysis.status.overrides import Effect, Element, Rivalry
+from mesh.analysis.status.population import Group, Population
+from mesh.analysis.status.references import Missing, References
+from mesh.kinds.base import required
+from mesh.limits import STATUS_FINDINGS_MAX
+from mesh.policy.binding import BINDABLE_KINDS, PERMISSION, binding_policies, describe
+from mesh.policy.matching.proxy import has_tags, item_of, proxy_in
+from mesh.policy.precedence import policy_key, selection_rank
+from mesh.proxies.selection import builtin_gateways
+from mesh.reader import Reader
+from mesh.registry import POLICY_KINDS, ROUTE_KINDS
+from mesh.resource import POLICY_ROLE, Resource, ResourceKey
+
+KINDS = (*POLICY_KINDS, "MeshGateway")
+_OF_GLOBAL = "it was written on Global, and may be meant for other zones"
+_BY_NAME = (
+    "of policies that select proxies equally precisely, the one whose name sorts first takes precedence: select the "
+    "proxies with `targetRef: {kind: Dataplane}`, rename this policy, or change the other one"
+)
+
+
+@analyzer("weakens-binding", "limited-by-binding", inputs=BINDABLE_KINDS, needs=Needs.PROXIES)
+def check_binding_conflicts(policy: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report the settings that have no effect because they would weaken a binding policy."""
+    has_effect = bool(reach_of(policy, context).affected)
+    code = "limited-by-binding" if has_effect else "weakens-binding"
+    extent = " for some proxies or clients" if has_effect else ""
+    for field, meta in context.shared(_compare_with_binding, policy.key).conflicts[:STATUS_FINDINGS_MAX]:
+        message = f"has no effect{extent}: {field} would weaken {describe(meta)}"
+        name = meta.name if meta.kind == policy.kind else f"{meta.kind}/{meta.name}"
+        yield replace(about(policy, code, message), overridden_by=(name,))
+
+
+@analyzer("limited-by-binding", inputs=[PERMISSION], needs=Needs.PROXIES, category=Category.ADVICE)
+def check_binding_limits(policy: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Name the binding permissions that may deny some of the clients that a permission allows."""
+    conflicts, limits = context.shared(_compare_with_binding, policy.key)
+    if conflicts or _is_reapplied(policy, context):
+        return
+    for meta in limits[:STATUS_FINDINGS_MAX]:
+        advice = about(policy, "limited-by-binding", f"allows only the clients that {describe(meta)} admits")
+        yield replace(advice, severity="info", remedy="ask an administrator if you need others")
+
+
+@analyzer("policy-overridden", "setting-overridden", inputs=KINDS, needs=Needs.PROXIES)
+def check_overrides(resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report a policy, setting or gateway over which another one takes precedence at all its proxies."""
+    yield from reach_of(resource, context).overrides
+
+
+@analyzer(*HAZARD_CODES, inputs=hazards.KINDS, needs=Needs.PROXIES)
+def check_inherited_hazards(policy: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report Kuma's default retries and timeouts, which repeat executed requests or cut responses."""
+    for hazard in context.shared(_policy_hazards, policy.key):
+        if not hazard.is_chosen:
+            yield replace(about(policy, hazard.code, hazard.message), remedy=hazard.remedy)
+
+
+@analyzer(*HAZARD_CODES, inputs=hazards.KINDS, needs=Needs.PROXIES, category=Category.ADVICE)
+def check_chosen_hazards(policy: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Point out a user's own retries and timeouts that repeat executed requests or cut responses."""
+    for hazard in context.shared(_policy_hazards, policy.key):
+        if hazard.is_chosen and not _is_reapplied(policy, context):
+            yield replace(about(policy, hazard.code, hazard.message), severity="info", remedy=hazard.remedy)
+
+
+@analyzer("selects-no-proxy", inputs=KINDS, needs=Needs.PROXIES)
+def check_selection(resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report a policy or gateway that selects no proxy."""
+    if reach_of(resource, context).selected:
+        return
+    # The author already gets a more precise warning from `check_label_selectors`.
+    if context.write is not None and any(selecting_by_tags(resource, context.view)):
+        return
+    problem = about(resource, "selects-no-proxy", "selects no proxy")
+    if missing := context.shared(_references, resource.mesh).target(resource):
+        message = f"{problem.message}: {missing.path} names {missing.what}"
+        problem = replace(
+            problem, message=message, detail=missing.name, remedy=_hint(missing) or problem.remedy
+        )
+    target = getattr(resource.spec, "target_ref", None)
+    is_mesh_wide = resource.kind != "MeshGateway" and (target is None or target.kind == "Mesh")
+    if _is_from_global(resource, context):
+        yield replace(problem, severity="info", remedy=_OF_GLOBAL)
+    elif is_mesh_wide or not _has_proxies(context, resource.mesh):
+        yield replace(problem, severity="info")
+    else:
+        yield problem
+
+
+@analyzer("unresolved-reference", inputs=KINDS, needs=Needs.PROXIES)
+def check_references(resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report the references to services, ports, clients and Secrets that do not exist."""
+    references = context.shared(_references, resource.mesh)
+    for missing in islice(references.missing(resource), STATUS_FINDINGS_MAX):
+        # If the mesh's mode is the reason, that analyzer has the better remedy.
+        if "MeshService" in missing.what and any(service_modes.check_service_references(resource, context)):
+            continue
+        problem = about(
+            resource, "unresolved-reference", f"names {missing.what}, in {missing.path}", missing.name
+        )
+        breaks_calls = missing.role == "backend" and reach_of(resource, context).affected
+        if _is_from_global(resource, context) and not breaks_calls:
+            yield replace(problem, severity="info", remedy=_OF_GLOBAL)
+            continue
+        # A client may be denied before it exists, so that is only suspicious if it looks like a typo.
+        is_mistake = missing.similar or (missing.role != "denied" and _has_proxies(context, resource.mesh))
+        yield replace(
+            problem, severity="warning" if is_mistake else "info", remedy=_hint(missing) or problem.remedy
+        )
+
+
+def _is_reapplied(policy: Resource, context: AnalysisContext) -> bool:
+    """Return whether a write keeps a policy's spec, so that its author has seen the advice before."""
+    previous = context.write.before.get(*policy.key) if context.write else None
+    return previous is not None and previous.spec == policy.spec
+
+
+def _has_proxies(context: AnalysisContext, mesh: str) -> bool:
+    return bool(context.view.list("Dataplane", mesh))
+
+
+def _is_from_global(resource: Resource, context: AnalysisContext) -> bool:
+    return not context.is_global and resource.origin == "global"
+
+
+# --- results that analyzers share ----------------------------------------------------------------
+
+
+def population_of(context: AnalysisContext, mesh: str) -> Population:
+    """Return the grouped proxies of a mesh. Call it through `context.shared`."""
+    return Population(context.view, mesh)
+
+
+def hazards_of(context: AnalysisContext, mesh: str) -> Hazards:
+    """Return the finder of a mesh's harmful retries and timeouts."""
+    return Hazards(context.view, mesh, partial(context.shared, _rivalry, mesh))
+
+
+def _references(context: AnalysisContext, mesh: str) -> References:
+    return References(context.view, mesh, context.zone)
+
+
+def _rivalry(context: AnalysisContext, mesh: str, kind: str) -> Rivalry:
+    return Rivalry(context.shared(population_of, mesh), kind)
+
+
+def _compare_with_binding(context: AnalysisContext, key: ResourceKey) -> Encounter:
+    policy = required(context.view.get(*key))
+    return compare(context.shared(population_of, key.mesh), policy, binding_policies(context.view, key.mesh))
+
+
+def _policy_hazards(context: AnalysisContext, key: ResourceKey) -> list[hazards.Hazard]:
+    harmful = hazards_of(context, key.mesh).of_policy(required(context.view.get(*key)))
+    # Until a mesh has proxies, the response to a write is the same as Kuma's.
+    if harmful and context.write and not context.write.is_dry_run and not _has_proxies(context, key.mesh):
+        return []
+    return harmful
+
+
+# --- selection and precedence --------------------------------------------------------------------
+
+
+class Reach(NamedTuple):
+    """The result of matching a resource against proxies.
+
+    Attributes:
+        selected: The number of proxies that it selects.
+        affected: The number of those at which it has an effect.
+        overrides: The diagnostics about other resources that take precedence.
+    """
+
+    selected: int
+    affected: int
+    overrides: list[Diagnostic]
+
+
+def reach_of(resource: Resource, context: AnalysisContext) -> Reach:
+    """Match a stored resource against proxies, once for each context."""
+    return context.shared(_gateway_reach if resource.kind == "MeshGateway" else _policy_reach, resource.key)
+
+
+def _policy_reach(context: AnalysisContext, key: ResourceKey) -> Reach:
+    policy = required(context.view.get(*key))
+    item = item_of(policy)
+    effect = Effect()
+    selected: list[Group] = []
+    affected: list[Group] = []
+    contests = None
+    for group in context.shared(population_of, policy.mesh).candidates(policy):
+        if not group.selection(item).selected:
+            continue
+        # Competing policies are costly to find, so that waits until a proxy is selected.
+        if contests is None:
+            rivalry = context.shared(_rivalry, policy.mesh, policy.kind)
+            contests = rivalry.contests(policy)
+        selected.append(group)
+        if rivalry.add_effect(contests, group, effect):
+            affected.append(group)
+        if affected and not context.counts_proxies:
+            # Only the entries that may still turn out to be overridden everywhere are of interest.
+            contests = [
+                contest for contest in contests if contest.rivals and not effect.has_won(contest.element)
+            ]
+            if not contests:
+                break
+    if contests and not effect.won and not effect.lost:
+        # Nobody calls its destinations yet, so assume that the first selected proxy does.
+        rivalry.add_effect(contests, selected[0], effect, as_caller=True)
+    if effect.lost:
+        rivalry.add_egress_effect(policy, effect)
+    overrides = [] if item.meta.shadow else list(_overrides(policy, effect, context))
+    return Reach(sum(group.size for group in selected), sum(group.size for group in affected), overrides)
+
+
+def _overrides(policy: Resource, effect: Effect, context: AnalysisContext) -> Iterator[Diagnostic]:
+    lost = {place: loss for place, loss in effect.lost.items() if place not in effect.won}
+    is_default = is_default_policy(policy.kind, policy.mesh, policy.display_name)
+    mistakes = []
+    if not is_default and not _is_from_global(policy, context):
+        for (path, setting), (own, winners) in lost.items():
+            if any(_is_mistake(own, winner, setting) for winner in winners):
+                mistakes.append((path, setting))
+    if lost and not effect.won:
+        own, _ = next(iter(lost.values()))
+        all_winners = {winner for _, winners in lost.values() for winner in winners}
+        problem = _overridden(policy, "policy-overridden", "has no effect", own, all_winners)
+        yield problem if mistakes else replace(problem, severity="info")
+        return
+    for path, setting in mistakes[:STATUS_FINDINGS_MAX]:
+        own, winners = lost[path, setting]
+        # Overriding a part of a policy is usual, unless a default or a less specific entry does it.
+        if any(_is_default(winner) or (winner.is_broad and not own.is_broad) for winner in winners):
+            field = path if policy.kind in ROUTE_KINDS else f"{path}.default.{setting}"
+            yield _overridden(policy, "setting-overridden", f"has no effect in {field}", own, winners)
+
+
+def _overridden(policy: Resource, code: str, effect: str, own: Element, winners: set[Element]) -> Diagnostic:
+    names = _names(policy.kind, winners)
+    problem = about(policy, code, f"{effect}: it is overridden by {_listed(policy.kind, names)}")
+    return replace(problem, remedy=_remedy(own, winners), overridden_by=names)
+
+
+def _gateway_reach(context: AnalysisContext, key: ResourceKey) -> Reach:
+    gateway = required(context.view.get(*key))
+    served = list(_served_gateways(gateway, context.view))
+    if not served or gateway.name in served:
+        return Reach(len(served), served.count(gateway.name), [])
+    names = tuple(sorted(set(served)))
+    problem = replace(
+        about(
+            gateway, "policy-overridden", f"has no effect: its proxies serve {_listed(gateway.kind, names)}"
+        ),
+        severity="info" if _is_from_global(gateway, context) else "warning",
+        remedy="a proxy serves only one MeshGateway: move the listeners there, or select other proxies",
+        overridden_by=names,
+    )
+    return Reach(len(served), 0, [problem])
+
+
+def _served_gateways(gateway: Resource, view: Reader) -> Iterator[str]:
+    """For each proxy that a MeshGateway selects, yield the name of the MeshGateway that the proxy serves."""
+    is_zonal = gateway.origin == "zone" and gateway.zone
+    for dataplane in builtin_gateways(view, gateway.mesh):
+        proxy = proxy_in(view, dataplane)
+        if proxy.gateway_meta is None or (is_zonal and proxy.meta.zone not in ("", gateway.zone)):
+            continue
+        if any(has_tags(selector.match or {}, proxy.gateway_tags) for selector in gateway.spec.selectors):
+            yield proxy.gateway_meta.name
+
+
+def _is_mistake(own: Element, winner: Element, setting: str) -> bool:
+    """Whether it is unexpected that one element overrides a setting of another."""
+    is_fallback = own.term is None and own.is_broad and winner.term is not None
+    is_local = winner.policy.meta.origin > own.policy.meta.origin
+    return _differs(own, winner, setting) and not is_fallback and not is_local
+
+
+def _differs(own: Element, winner: Element, setting: str) -> bool:
+    """Return whether an overridden setting would have another effect than the one in force."""
+    value = winner.settings[setting]
+    if own.settings[setting] != value:
+        return True
+    # Unlike the default policy's 0s, a user's 0s also lifts the initial per-try timeout (ADR 145).
+    meta = winner.policy.meta
+    is_request_timeout = own.field == "to" and setting == "http.requestTimeout"
+    return is_request_timeout and is_initial_timeout(meta.kind, meta.mesh, meta.display_name, value)
+
+
+def _is_default(element: Element) -> bool:
+    meta = element.policy.meta
+    return is_default_policy(meta.kind, meta.mesh, meta.display_name)
+
+
+def _remedy(own: Element, winners: set[Element]) -> str:
+    if own.policy.meta.kind == "MeshTrafficPermission" and any(
+        element.field == "rules" for element in winners
+    ):
+        if own.field == "from":
+            return "`from` allows nobody where a permission has `rules`: use `rules` with the clients' SPIFFE IDs"
+        return "a denial takes precedence: narrow it, or delete this policy"
+    if any(element.policy.meta.kind != own.policy.meta.kind for element in winners):
+        return "a MeshHTTPRoute replaces the MeshTCPRoutes of its destination: move the backends there"
+    if any(element.policy.meta == own.policy.meta for element in winners):
+        return "a later element of a policy takes precedence: put the less specific one first"
+    return _precedence_remedy(own, max(winners, key=lambda winner: policy_key(winner.policy)))
+
+
+def _precedence_remedy(own: Element, winner: Element) -> str:
+    """Return the remedy for the first criterion of mesh/policy/precedence.py in which two policies differ."""
+    general = CODES["policy-overridden"].remedy
+    losing = own.policy.meta
+    winning = winner.policy.meta
+    if selection_rank(own.entry.top) != selection_rank(winner.entry.top):
+        return general
+    if winning.origin > losing.origin:
+        return f"a zone's policy takes precedence over Global's, whatever their names: {general}"
+    if winning.role > losing.role:
+        higher, lower = (meta.labels.get(POLICY_ROLE, "system") for meta in (winning, losing))
+        return f"the role {higher} takes precedence over the role {lower}, whatever the names: {general}"
+    is_by_name = own.term is None and winner.term is None and winning.display_name < losing.display_name
+    return _BY_NAME if is_by_name else general
+
+
+def _names(kind: str, elements: set[Element]) -> tuple[str, ...]:
+    metas = (element.policy.meta for element in elements)
+    names = {meta.name if meta.kind == kind else f"{meta.kind}/{meta.name}" for meta in metas}
+    return tuple(sorted(names))[:STATUS_FINDINGS_MAX]
+
+
+def _listed(kind: str, names: tuple[str, ...]) -> str:
+    by_kind: dict[str, list[str]] = {}
+    for other, _, name in (qualified.rpartition("/") for qualified in names):
+        by_kind.setdefault(other or kind, []).append(f'"{name}"')
+    return " and ".join(f"{other} {', '.join(listed)}" for other, listed in by_kind.items())
+
+
+def _hint(missing: Missing) -> str:
+    return f"did you mean {missing.similar}?" if missing.similar else missing.hint

@@ -1,0 +1,78 @@
+"""The data that an analyzer gets besides the resource that it analyzes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple, TypeVar
+
+from mesh.admission.admit import Sent
+from mesh.admission.labels import ControlPlane
+from mesh.proxies.coverage import Gap
+from mesh.reader import Reader
+from mesh.resource import Resource, ResourceKey
+
+T = TypeVar("T")
+
+
+class Write(NamedTuple):
+    """The transaction that is being analyzed.
+
+    Attributes:
+        before: The state before it.
+        sent: The documents as the client sent them.
+        unidentified: The proxies that it leaves without an identity, by the written resource that causes this.
+        is_single: Whether the client can write only one resource at a time, as with PUT and DELETE.
+        is_dry_run: Whether it is only planned.
+    """
+
+    before: Reader
+    sent: Mapping[ResourceKey, Sent]
+    unidentified: Mapping[ResourceKey, Sequence[tuple[Resource, Gap]]] = {}
+    is_single: bool = False
+    is_dry_run: bool = False
+
+    def leaves_unchanged(self, resource: Resource) -> bool:
+        """Return whether a written resource already had this spec and these labels."""
+        previous = self.before.get(*resource.key)
+        return previous is not None and (previous.spec, previous.labels) == (resource.spec, resource.labels)
+
+
+@dataclass
+class AnalysisContext:
+    """One state of the resources, with the intermediate results of its analysis. Not thread-safe.
+
+    Attributes:
+        view: The resources; during a write, the state after the whole transaction.
+        control_plane: The mode and zone of the control plane that analyzes them.
+        log_dirs: The setting `defaults.accessLogDirs`.
+        uses_roles: Whether the setting `access.type` gives AccessRoles an effect.
+        write: The transaction, or None if stored resources are analyzed.
+        counts_proxies: Whether to count the proxies that a policy affects. Otherwise, matching stops early.
+    """
+
+    view: Reader
+    control_plane: ControlPlane
+    log_dirs: Sequence[str] = ()
+    uses_roles: bool = True
+    write: Write | None = None
+    counts_proxies: bool = False
+    _results: dict[Hashable, Any] = field(default_factory=dict, init=False, repr=False)
+
+    @property
+    def is_global(self) -> bool:
+        """Whether the control plane is Global."""
+        return self.control_plane.mode == "global"
+
+    @property
+    def zone(self) -> str:
+        """The name of the local zone, or "" on Global."""
+        return "" if self.is_global else self.control_plane.zone
+
+    def shared(self, compute: Callable[..., T], *arguments: Hashable) -> T:
+        """Return `compute(self, *arguments)`, which is called only once for all analyzers and resources."""
+        key = (compute, arguments)
+        if key not in self._results:
+            self._results[key] = compute(self, *arguments)
+        result: T = self._results[key]
+        return result

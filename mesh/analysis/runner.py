@@ -1,0 +1,217 @@
+"""Runs the analyzers of resources: on a write, on one stored resource, or on all of them."""
+
+from __future__ import annotations
+
+import pkgutil
+from collections.abc import Callable, Iterator, Sequence
+from importlib import import_module
+from types import ModuleType
+from typing import Any, NamedTuple, TypeVar
+
+from mesh.analysis import analyzers
+from mesh.analysis.context import AnalysisContext
+from mesh.analysis.diagnostic import Diagnostic
+from mesh.analysis.registry import Analyzer, Category, Needs, select
+from mesh.analysis.status.population import shape_of
+from mesh.kinds.base import required
+from mesh.limits import STATUS_WORK_MAX, STATUSES_WORK_MAX
+from mesh.reader import Reader
+from mesh.resource import Resource, ResourceKey
+from mesh.work import Meter, Overrun, run_metered
+
+T = TypeVar("T")
+
+
+def load_analyzers(package: ModuleType) -> None:
+    """Import all modules of a package, so that they register their analyzers."""
+    for module in pkgutil.iter_modules(package.__path__, f"{package.__name__}."):
+        import_module(module.name)
+
+
+load_analyzers(analyzers)
+
+
+class Budget:
+    """The work that one request may spend on policy matching (see mesh/work)."""
+
+    def __init__(self, work_max: int = STATUSES_WORK_MAX) -> None:
+        self._work_left = work_max
+
+    def run(self, function: Callable[..., T], *arguments: Any) -> T | None:
+        """Call a function that analyzes one resource. Return None if it exceeds its share of the budget."""
+        meter = Meter("computing a status", min(STATUS_WORK_MAX, self._work_left))
+        try:
+            meter.spend(1)
+            return run_metered(meter, function, *arguments)
+        except Overrun:
+            return None
+        finally:
+            self._work_left -= meter.spent
+
+
+def _reported(analyzer: Analyzer, resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Yield an analyzer's diagnostics, except for the expected cases, which only statuses show."""
+    for diagnostic in analyzer.run(resource, context):
+        if not _is_expected(analyzer, diagnostic):
+            yield diagnostic
+
+
+def _is_expected(analyzer: Analyzer, diagnostic: Diagnostic) -> bool:
+    return analyzer.category is Category.PROBLEM and diagnostic.severity == "info"
+
+
+# --- writes --------------------------------------------------------------------------------------
+
+
+def resource_warnings(resource: Resource, context: AnalysisContext, *needs: Needs) -> list[str]:
+    """Return the warnings about one written resource, from the analyzers with these needs."""
+    warnings = []
+    for analyzer in select(*needs, kind=resource.kind):
+        if resource.kind in analyzer.inputs:
+            for diagnostic in analyzer.run(resource, context):
+                if not _is_expected(analyzer, diagnostic):
+                    warnings.append(analyzer.wording(resource, diagnostic))
+    return warnings
+
+
+def write_warnings(
+    keys: Sequence[ResourceKey], context: AnalysisContext, *needs: Needs
+) -> dict[ResourceKey, list[str]]:
+    """Return the warnings of a transaction, by the key of the written or deleted resource that causes them."""
+    write = required(context.write)
+    warnings: dict[ResourceKey, list[str]] = {key: [] for key in keys}
+    analyzed_meshes: set[tuple[Analyzer, str]] = set()
+    for key, texts in warnings.items():
+        mesh = key.mesh or key.name
+        # A deleted default policy can return with its Mesh, but the client has not written that one.
+        resource = context.view.get(*key) if key in write.sent else None
+        if resource is not None:
+            texts += resource_warnings(resource, context, *needs)
+        for analyzer in select(*needs, kind=key.kind):
+            if resource is None and analyzer.on_delete:
+                deleted = write.before.get(*key)
+                texts += _worded(analyzer, deleted, context) if deleted else ()
+            # Only the first cause in a transaction gets the warnings about resources that were not written.
+            if key.kind in analyzer.affected_by and (analyzer, mesh) not in analyzed_meshes:
+                analyzed_meshes.add((analyzer, mesh))
+                for other in _inputs_in_mesh(analyzer, context.view, mesh):
+                    if other.key not in warnings:
+                        texts += _worded(analyzer, other, context)
+    return {key: texts for key, texts in warnings.items() if texts}
+
+
+def _worded(analyzer: Analyzer, resource: Resource, context: AnalysisContext) -> list[str]:
+    return [analyzer.wording(resource, diagnostic) for diagnostic in _reported(analyzer, resource, context)]
+
+
+def _inputs_in_mesh(analyzer: Analyzer, view: Reader, mesh: str) -> Iterator[Resource]:
+    for kind in analyzer.inputs:
+        if kind != "Mesh":
+            yield from view.list(kind, mesh)
+        elif resource := view.get("Mesh", "", mesh):
+            yield resource
+
+
+# --- stored resources ----------------------------------------------------------------------------
+
+
+def analyze_resource(resource: Resource, context: AnalysisContext, *needs: Needs) -> list[Diagnostic]:
+    """Return all diagnostics of one stored resource, from the analyzers with these needs."""
+    diagnostics: list[Diagnostic] = []
+    for analyzer in select(*needs, kind=resource.kind):
+        if resource.kind in analyzer.inputs and analyzer.category is not Category.NOTICE:
+            diagnostics += analyzer.run(resource, context)
+    return diagnostics
+
+
+class _Cached(NamedTuple):
+    inputs: object
+    diagnostics: list[Diagnostic]
+
+
+class ViewAnalysis:
+    """Analyzes all stored resources, and reuses the costly results of its previous run.
+
+    Threads may share it: a run never changes a cache, but replaces it as a whole.
+    """
+
+    def __init__(self, category: Category = Category.PROBLEM) -> None:
+        self._category = category
+        self._by_document: dict[ResourceKey, _Cached] = {}
+        self._by_mesh: dict[str, _Cached] = {}
+
+    def run(self, context: AnalysisContext) -> list[Diagnostic]:
+        """Return the diagnostics of this category."""
+        diagnostics = [*self._analyze_documents(context), *self._match_policies(context)]
+        for analyzer in select(Needs.RELATED, Needs.VIEW, category=self._category):
+            for kind in analyzer.inputs:
+                for resource in context.view.list(kind):
+                    for diagnostic in analyzer.run(resource, context):
+                        if not _is_expected(analyzer, diagnostic):
+                            diagnostics.append(diagnostic)
+        # All instances of a service may lead to the same diagnostic.
+        return list(dict.fromkeys(diagnostics))
+
+    def _analyze_documents(self, context: AnalysisContext) -> Iterator[Diagnostic]:
+        """Analyze a document again only if it, or its Mesh, has changed."""
+        cache = {}
+        for kind in _input_kinds(Needs.DOCUMENT, self._category):
+            for resource in context.view.list(kind):
+                inputs = (resource, context.view.get("Mesh", "", resource.mesh))
+                cached = self._by_document.get(resource.key)
+                if cached is None or cached.inputs != inputs:
+                    cached = _Cached(inputs, self._analyze(resource, context, Needs.DOCUMENT))
+                cache[resource.key] = cached
+                yield from cached.diagnostics
+        self._by_document = cache
+
+    def _match_policies(self, context: AnalysisContext) -> Iterator[Diagnostic]:
+        """Match the policies of a mesh again only if the result can have changed."""
+        cache = {}
+        for mesh in context.view.list("Mesh"):
+            inputs = _matching_inputs(context.view, mesh)
+            cached = self._by_mesh.get(mesh.name)
+            if cached is None or cached.inputs != inputs:
+                cached = _Cached(inputs, list(self._match_mesh(context, mesh.name)))
+            cache[mesh.name] = cached
+            yield from cached.diagnostics
+        self._by_mesh = cache
+
+    def _match_mesh(self, context: AnalysisContext, mesh: str) -> Iterator[Diagnostic]:
+        # Each mesh has its own budget, so that a costly one cannot hide the problems of the others.
+        budget = Budget()
+        for kind in _input_kinds(Needs.PROXIES, self._category):
+            for resource in context.view.list(kind, mesh):
+                yield from budget.run(self._analyze, resource, context, Needs.PROXIES) or ()
+
+    def _analyze(self, resource: Resource, context: AnalysisContext, needs: Needs) -> list[Diagnostic]:
+        diagnostics: list[Diagnostic] = []
+        for analyzer in select(needs, kind=resource.kind, category=self._category):
+            if resource.kind in analyzer.inputs:
+                diagnostics += _reported(analyzer, resource, context)
+        return diagnostics
+
+
+def _input_kinds(needs: Needs, category: Category | None = None) -> list[str]:
+    return sorted({kind for analyzer in select(needs, category=category) for kind in analyzer.inputs})
+
+
+def _matching_inputs(view: Reader, mesh: Resource) -> tuple[Any, ...]:
+    """Return all data that policy matching reads. Instances that come and go, and their health, do not change it."""
+    referenced_kinds = ("MeshIdentity", "MeshTrust", "MeshExternalService", "MeshMultiZoneService")
+    documents = [
+        (kind, resource.name, resource.labels, resource.spec)
+        for kind in (*_input_kinds(Needs.PROXIES), *referenced_kinds)
+        for resource in view.list(kind, mesh.name)
+    ]
+    proxies = {shape_of(view, dataplane) for dataplane in view.list("Dataplane", mesh.name)}
+    services = [
+        (service.name, service.labels, service.spec.selector, service.spec.ports, service.spec.identities)
+        for service in view.list("MeshService", mesh.name)
+    ]
+    secrets = [secret.name for secret in view.list("Secret", mesh.name)]
+    gateways = [gateway.spec for gateway in view.list("MeshGateway")]
+    remote_services = [
+        [service.tags for service in ingress.spec.available_services] for ingress in view.list("ZoneIngress")
+    ]
+    return mesh, documents, proxies, services, secrets, gateways, remote_services
