@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from raftmesh.api.endpoint import Document
     from raftmesh.api.guards import Guard
     from raftmesh.api.history import Commit, Event, Snapshot
+    from raftmesh.api.rollouts import NewCA, RolloutStatus, StartRollout
     from raftmesh.api.traffic import Traffic
     from raftmesh.api.transactions import Delete, Plan, Put, Result, Written
     from raftmesh.client.client import Client, Stored, connect
@@ -35,6 +36,7 @@ else:
         "client.errors",
         "api.transactions",
         "api.history",
+        "api.rollouts",
         "api.traffic",
         "client.contexts",
         "client.client",
@@ -62,11 +64,14 @@ __all__ = [
     "Error",
     "Event",
     "Guard",
+    "NewCA",
     "NotFound",
     "Plan",
     "Put",
     "Result",
+    "RolloutStatus",
     "Snapshot",
+    "StartRollout",
     "Stored",
     "Traffic",
     "UnknownOutcome",

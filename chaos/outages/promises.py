@@ -24,7 +24,7 @@ class UpgradesFailNoRequest(Violation):
 
 
 class StepsAreAcknowledged(Violation):
-    """A step of a switch of mTLS was taken before every live proxy had applied the one before, or waited in silence."""
+    """A step of a rollout was taken before every live proxy had applied the one before, or waited in silence."""
 
 
 class ClocksDoNoHarm(Violation):

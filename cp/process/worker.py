@@ -95,6 +95,7 @@ CONTROLLER_PACKAGES: tuple[str, ...] = (
     "cp.proxies.loading",
     "cp.proxies.server",
     "cp.restore",
+    "cp.rollouts",
     "cp.services",
     "cp.write",
     "cp.zones",

@@ -11,7 +11,7 @@ accept encrypted and plain requests before the first client changes what it send
     STRICT        TLS              TLS
 
 A change of the mode moves the proxies one step at a time. While they are at one, a record says which: it is written
-in the transaction that changes the Mesh, and moved on by cp/pki/controllers/mtls_rollout.py.
+in the transaction that changes the Mesh, and moved on by cp/rollouts/mtls_rollout.py.
 Without proxies nothing has to be switched, and without a record the mode of the Mesh applies.
 """
 

@@ -18,6 +18,7 @@ from mesh.records.links import Allowed, GlobalLink, Holder, LinkStatus, Position
 from mesh.records.permissions import Permissions
 from mesh.records.record import Record
 from mesh.records.refusals import Refusal
+from mesh.records.rollouts import RolloutRuns
 from mesh.records.tokens import IssuedToken
 from mesh.records.values import (
     Called,
@@ -70,6 +71,8 @@ HOST_ADDRESS = Record("address-of.", str)
 MTLS_STEP = Record("mtls-rollout.", int, unreadable=0)
 # By mesh: the proxies that an operator has excluded from the present switch, one on each line.
 MTLS_SKIPPED = Record("mtls-skipped.", str)
+# By mesh: its last CA rotations and identity migrations (cp/rollouts/).
+ROLLOUT_RUNS = Record("rollouts.", RolloutRuns, unreadable=None, cached=32)
 # By mesh: its version changes with each proxy that newly needs an issuer (cp/write/lost_identities.py).
 IDENTITY_ARRIVALS = Record("identity-arrivals-", str)
 # By MESH.HASH, with a hash of the owner (cp/write/enforcement/budgets.py).

@@ -26,7 +26,12 @@ class Call(NamedTuple):
 
 
 class Author(_Value, frozen=True):
-    """The user in whose name a guard writes. token_id, issued_s: `jti` and `iat` of the token, if there was one."""
+    """The user with whose rights a guard or a rollout writes.
+
+    Attributes:
+        token_id: The claim `jti` of the user's token, if the request had one.
+        issued_s: Its claim `iat`.
+    """
 
     name: str
     groups: tuple[str, ...] = ()

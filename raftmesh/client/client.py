@@ -40,6 +40,7 @@ from raftmesh.api.transport.limits import REASON_BYTES_MAX
 from raftmesh.client.contexts import default_path, select_control_plane
 from raftmesh.client.errors import Error, decode_response
 from raftmesh.client.kinds import ResourceKind, ServedKinds
+from raftmesh.client.rollouts import RolloutMethods
 from raftmesh.client.session import Session
 from raftmesh.client.watch import follow
 
@@ -82,7 +83,7 @@ def connect(
     return Client(replace(selected, token=token or selected.token), timeout_s=timeout_s)
 
 
-class Client(Session):
+class Client(RolloutMethods):
     """A client of one control plane, for one thread. It fails over between replicas, and reads its own writes.
 
     A `kind` is any of its names on the command line: "MeshTimeout", "meshtimeouts" or "mt". `mesh` is ignored for kinds

@@ -74,10 +74,11 @@ async def test_a_gateway_instance_gets_a_deployment_and_a_service(scene: Scene, 
 
 
 async def rotate(scene: Scene, cp: Follower, cli: Cli, *flags: str) -> list[str]:
-    """Run the command until it is done, and do what it asks in between. Returns the objects that it named."""
+    """Start a rotation, and do what it asks for until it is done. Returns the objects that it named."""
     asked: list[str] = []
     while len(asked) < 6:
-        ran = await cli("mesh", "rotate-ca", "-m", scene.mesh, "--yes", "--timeout=1s", *flags, api=cp)
+        command = ("rollout", "follow") if asked else ("rotate-ca", "--yes", *flags)
+        ran = await cli("mesh", *command, "-m", scene.mesh, "--timeout=2s", api=cp)
         if ran.status == 0:
             return asked
         assert "has not arrived from Kubernetes" in ran.err, ran

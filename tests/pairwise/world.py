@@ -15,9 +15,7 @@ import asyncio
 import socket
 from collections.abc import Sequence
 
-from chaos.commands import CommandFailed
 from chaos.harness import proxies
-from chaos.harness.clusters import START_S
 from chaos.harness.mesh import STRICT_MTLS
 from chaos.harness.proxies import APPLICATION_PORT, BORDER_PORT, INBOUND_PORTS, REDIRECTION
 from chaos.trials import until
@@ -132,18 +130,8 @@ class World:
             await site.write("", self._permission())
 
     async def _command(self, *words: str) -> None:
-        """Run `raftmesh mesh WORDS`; again if it asks for that, as it does when an idle zone creates its CA late."""
-
-        async def succeeds() -> bool:
-            try:
-                await self.site.top.raftmesh("mesh", *words, f"--mesh={self.mesh}", "--yes")
-            except CommandFailed as error:
-                if "run the command again to repeat the step" not in str(error):
-                    raise
-                return False
-            return True
-
-        await until(f"{self.mesh}: {' '.join(words)}", succeeds, START_S)
+        """Run `raftmesh mesh WORDS`."""
+        await self.site.top.raftmesh("mesh", *words, f"--mesh={self.mesh}", "--yes")
 
     async def _until_zones_have_cas(self) -> None:
         async def all_have_a_ca() -> bool:

@@ -14,7 +14,7 @@ from chaos.trials import Patches, until
 STALL_S = 25.0
 DAY_S = 86_400.0
 WAITS_FOR_NOBODY: Patches = {
-    "cp.pki.controllers.mtls_rollout:awaited_proxies": lambda original: lambda view, mesh: {}
+    "cp.rollouts.mtls_rollout:awaited_proxies": lambda original: lambda view, mesh: {}
 }
 OWN_CLOCK = {"cp.runtime.view.clock:Clock.observe": lambda original: lambda self, others, asked_at: None}
 
@@ -42,6 +42,41 @@ async def mtls_switch_with_a_stalled_stream(rig: Rig) -> None:
 
         await until("the switch has ended", has_ended, 90.0, 0.5)
         await rig.watch(5)
+
+
+@scenario(StepsAreAcknowledged, quick=True)
+async def rotation_outlives_command_and_leader(rig: Rig) -> None:
+    """During the first step of `rotate-ca`, the command is killed, and then the leader."""
+    cluster = await rig.cluster()
+    await rig.mesh(cluster)
+    leader = await cluster.leader()
+    followers = await cluster.followers()
+    web, backend = await asyncio.gather(
+        rig.proxy(cluster, "web-1", calls=["backend"], via=[leader, *followers]),
+        rig.proxy(cluster, "backend-1", via=followers),
+    )
+    traffic = await rig.traffic(web, "backend", backend)
+    ca_path = f"/meshes/{MESH}/secrets/{MESH}.ca-builtin-cert-ca"
+    old_ca = (await cluster.call("GET", ca_path))["data"]
+
+    async def is_at(state: str, step: str) -> bool:
+        rollouts = (await cluster.call("GET", f"/meshes/{MESH}/rollouts"))["items"]
+        return [(rollout["state"], rollout["step"]) for rollout in rollouts] == [(state, step)]
+
+    # The server cannot acknowledge the first step, so both faults hit an unfinished rotation.
+    async with rig.cut([backend], cluster.replicas):
+        credentials = f"RAFTMESH_CP_ADDRESS={leader.url}", f"RAFTMESH_CP_TOKEN={cluster.token}"
+        command = await web.spawn(
+            "rotate-ca", "env", *credentials, *web.program, "mesh", "rotate-ca", "--yes"
+        )
+        await until("the rotation has started", lambda: is_at("Running", "trust"), 90.0, 0.1)
+        await command.kill()
+        await (await cluster.leader()).kill()
+        await cluster.leader()
+        rig.check(await is_at("Running", "trust"), "the rotation did not wait for the server")
+    await until("the rotation has completed", lambda: is_at("Completed", "drop"), 90.0, 0.2)
+    rig.check((await cluster.call("GET", ca_path))["data"] != old_ca, "the mesh still has the old CA")
+    await traffic.served_by(backend)
 
 
 @scenario(ClocksDoNoHarm, broken={"trusts-its-own-clock": OWN_CLOCK})

@@ -1,7 +1,5 @@
-"""Changes that the control plane holds back: after a restore (cp/restore/), when Kubernetes seems to have lost
-objects (ADR 107), and during a switch of mTLS.
-
-The first two wait for the operator's confirmation; the last waits for proxies, which the operator can skip.
+"""Changes that the control plane holds back: after a restore (cp/restore/), and when Kubernetes seems to have
+lost objects (ADR 107). Both wait for the operator's confirmation.
 """
 
 from __future__ import annotations
@@ -16,10 +14,9 @@ from cp.api.requests.consistency import view_for
 from cp.api.resources.crud import origin_of
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING
-from cp.auth.rights import Right, Scope
+from cp.auth.rights import Right
 from cp.http_errors import Problem, not_valid
 from cp.net.request_body import read_object
-from cp.pki.controllers.mtls_rollout import awaited_proxies, skip_document
 from cp.restore.epoch import CONFIRMED_MAX, epoch_number, epoch_of
 from cp.restore.reconnections import held_proxies
 from cp.write.operations import PutOp
@@ -64,24 +61,6 @@ async def confirm_held_changes(request: web.Request, context: Context) -> Json:
         confirmed = (*epoch.confirmed, *new)[-CONFIRMED_MAX:]
         await _write(request, context, RESTORE_EPOCH.document(Epoch(epoch.id, confirmed), epoch_number(view)))
     return {"confirmed": len(deletions) + len(known.intersection(tokens) - {""})}
-
-
-@route("GET /cluster/mtls-steps/{mesh}", right=Right.READ, scope=Scope.MESH, tag="cluster")
-async def get_mtls_step(request: web.Request, context: Context, mesh: str) -> Json:
-    """Show the proxies that a switch of mTLS waits for."""
-    view = await view_for(request, context)
-    return {"awaited": awaited_proxies(view, mesh)}
-
-
-@route("POST /cluster/mtls-steps/{mesh}/skip", right=Right.OPERATE, tag="cluster", body=ANYTHING)
-async def skip_proxies(request: web.Request, context: Context, mesh: str) -> Json:
-    """Switch mTLS without some proxies."""
-    names = await _read_strings(request, context, "proxies")
-    view = await view_for(request, context)
-    skipped = sorted(awaited_proxies(view, mesh).keys() & set(names))
-    if skipped:
-        await _write(request, context, skip_document(view, mesh, skipped))
-    return {"skipped": skipped}
 
 
 def _held_deletions(view: View) -> tuple[Held, ...]:

@@ -25,6 +25,7 @@ from cp.auth.tokens import USER as USER_KEYS
 from cp.auth.tokens import InvalidToken, time_for, unverified_claims
 from cp.auth.users import ADMIN, ANONYMOUS, AUTHENTICATED, User
 from cp.http_errors import Problem
+from mesh.records.guards import Author
 
 USER = web.RequestKey("user", User)
 _OPEN = (Right.NOTHING, Right.JOIN_TOKEN, Right.SIGN_IN_CODE, Right.LOGIN)
@@ -81,6 +82,22 @@ def token_id_of(request: web.Request) -> str:
     """Return the ID of an authenticated request's token: "local" for the local token and its sessions, "" for none."""
     token = token_of(request) or ""
     return "local" if is_local(token) else str(unverified_claims(token).get("jti", ""))
+
+
+def author_of(request: web.Request, context: Context) -> Author:
+    """Return the request's user and token, for a controller that will write with this user's rights."""
+    user = user_of(request, context)  # verifies the token
+    token = token_of(request)
+    if not token or is_local(token):
+        return Author(user.name, user.groups)
+    claims = unverified_claims(token)
+    issued_s = claims.get("iat")
+    return Author(
+        user.name,
+        user.groups,
+        str(claims.get("jti", "")),
+        issued_s if isinstance(issued_s, int | float) else 0.0,
+    )
 
 
 def verify_again(request: web.Request, context: Context) -> None:

@@ -8,13 +8,12 @@ from __future__ import annotations
 import asyncio
 from itertools import pairwise
 
-import jwt
 import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
 from cp.api.context import Context
-from cp.api.requests.auth import token_of, user_of
+from cp.api.requests.auth import author_of, user_of
 from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import allowed_for, may_see_proxies
 from cp.api.requests.parameters import flag, seconds
@@ -37,7 +36,6 @@ from cp.api.schemas import (
     query,
 )
 from cp.auth.access import require_mesh
-from cp.auth.login.local_admin import is_local
 from cp.auth.rights import Right, Scope
 from cp.auth.roles import Edit
 from cp.guards import limits
@@ -61,7 +59,7 @@ from mesh.documents.codec import rfc3339
 from mesh.errors import FieldError
 from mesh.formats.durations import format_s
 from mesh.records import GUARD_PLAN
-from mesh.records.guards import PREPARING, Author, Call, Guard, GuardPlan
+from mesh.records.guards import PREPARING, Call, Guard, GuardPlan
 from mesh.registry import KINDS
 from mesh.view import View
 from raftmesh.api.guards import (
@@ -205,7 +203,7 @@ async def abort_guard(request: web.Request, context: Context, id: str) -> Reply[
 
     It needs the rights to write the guard's resources.
     """
-    allowed, author = allowed_for(request, context), _author(request, context)
+    allowed, author = allowed_for(request, context), author_of(request, context)
 
     def amend(made: Plan) -> None:
         view = made.base
@@ -260,7 +258,7 @@ async def _new_guard(
         # Only after the drain does it show whether the callers can connect again.
         duration_s = min(max(duration_s, watched.drain_s + least_s), limits.DURATION_S_MAX)
     guard = Guard(
-        author=_author(request, context),
+        author=author_of(request, context),
         reason=origin.cause,
         message="no calls were counted yet",
         meshes=tuple(sorted({call.mesh for call in watched.scope})),
@@ -271,13 +269,6 @@ async def _new_guard(
     )
     guard_id, allowed = new_id(origin.actor, origin.request_id), allowed_for(request, context)
     return guard_id, lambda made: add_guard(made, guard_id, guard, watched, allowed)
-
-
-def _author(request: web.Request, context: Context) -> Author:
-    user, token = user_of(request, context), token_of(request)  # which has been verified
-    claims = jwt.decode(token, options={"verify_signature": False}) if token and not is_local(token) else {}
-    issued_s = claims.get("iat") if isinstance(claims.get("iat"), int | float) else 0.0 if claims else None
-    return Author(user.name, user.groups, str(claims.get("jti", "")), issued_s)
 
 
 def is_guard_in_scope(request: web.Request, guard: Guard) -> bool:

@@ -7,8 +7,8 @@ from itertools import islice
 
 from cp.auth.issued.renewals import copied_tokens
 from cp.diagnosis.inputs import Replica, replica_check
-from cp.pki.controllers.mtls_rollout import waiting_messages
 from cp.restore.reconnections import HoldReason, held_proxies
+from cp.rollouts.mtls_rollout import waiting_messages
 from cp.runtime.settings.security_profile import is_strict
 from cp.runtime.view.cluster_version import target_of, upgrade_blockers
 from cp.runtime.view.unreadable import REMEDY, describe_unreadable

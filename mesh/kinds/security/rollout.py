@@ -7,7 +7,7 @@
     drop       the new issuer            the new one; zones delete the MeshTrusts of the old one
     verify     the new issuer            the new one
 
-It is a Secret of the mesh, so it reaches all zones, and may hold keys. `raftmesh mesh` writes it in one transaction
+It is a Secret of the mesh, so it reaches all zones, and may hold keys. The leader writes it in one transaction
 with the resources of each step; workers report which proxies have applied that step.
 """
 

@@ -1,1 +1,1 @@
-"""`raftmesh mesh`: moves the proxies of a mesh from one issuer of certificates to another, step by step."""
+"""`raftmesh mesh`: shows the certificate issuers of a mesh, and starts and follows the rollouts that change them."""

@@ -100,6 +100,7 @@ encryption new-key --file /etc/raftmesh/keys  # a master key for encryption at r
 encryption rotate  # encrypt all secrets with a new key
 mesh status  # which identities the proxies of the mesh "default" have
 mesh rotate-ca --mesh shop  # replace its CA without a failed request
+mesh rollout follow --mesh shop  # watch a rotation after its terminal was closed
 mesh update-defaults --dry-run  # how the retries and timeouts of a migrated mesh would improve
 config control-planes add --name prod --address https://cp-1:5682 --ca-cert-file ca.pem  # one --address per replica
 config control-planes switch --name prod  # for all further commands

@@ -7,7 +7,6 @@ them fails: all proxies trust both CAs before the differences are released, and 
 from __future__ import annotations
 
 import sys
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -28,8 +27,6 @@ if TYPE_CHECKING:
     from raftmesh.cli.identity.returning import Return
 
 Document = Mapping[str, Any]
-
-POLL_S = 0.3
 
 
 def _not_empty(text: str) -> str:
@@ -194,7 +191,6 @@ def _confirm(
             body=body | ({"kinds": kinds} if kinds else {}),
         )
     for returning in returns:
-        _await_zones(client, returning, 0.0 if flags.force else flags.wait_s)
         returning.finish(flags.wait_s, force=flags.force)
     names = sorted({*zones, *(link["zone"] for link in holding)})
     print(f"confirmed: {', '.join(names)}" if names else "done")
@@ -261,23 +257,6 @@ def _print_plan(
             "`raftmesh zone allow ZONE --signing-keys`.",
             file=sys.stderr,
         )
-
-
-def _await_zones(client: Client, change: Return, timeout_s: float) -> None:
-    """Wait until the zones no longer hold the CA of a mesh. Raises CommandError, unless timeout_s is 0."""
-    deadline = time.monotonic() + timeout_s
-    while timeout_s:
-        links = client.items("/zone-links")
-        late = [
-            each["zone"] for each in links if each["zone"] in change.zones and change.mesh in each["roots"]
-        ]
-        if not late:
-            return
-        if time.monotonic() >= deadline:
-            raise CommandError(
-                f"{', '.join(late)}: still holding the CA after {timeout_s:g} s; run the command again"
-            )
-        time.sleep(POLL_S)
 
 
 def _path(zone: str, last: str) -> str:

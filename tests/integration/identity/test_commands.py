@@ -49,7 +49,7 @@ async def test_plans_write_nothing(world: World, capsys: Output) -> None:
 async def test_a_paused_rollout_is_shown_and_checked_again(world: World, capsys: Output) -> None:
     await carry_out(world.api, "migrate-identity", "--until=trust")
     assert await command(world.api, "status") == 0
-    assert "migrate-identity` is under way: step 2 of 5" in capsys.readouterr().out
+    assert "is under way: step 2 of 5" in capsys.readouterr().out
     assert await command(world.api, "rotate-ca", "--yes") == 1
     assert "finish it" in capsys.readouterr().err
     await apply(world, permission("spiffe://default/web"))

@@ -19,10 +19,12 @@ from cryptography import x509
 from cp.pki.certificates.issuer import Handle, signer_of
 from cp.pki.certificates.renewal_schedule import Entry
 from cp.pki.certificates.x509 import Ca, is_issued_by
-from mesh.kinds.security.rollout import rollout_of, rotating_roots
+from cp.rollouts import actions, controller
+from cp.rollouts.steps import MeshState
+from mesh.kinds.security.rollout import Rollout, rollout_of, rotating_roots
+from mesh.records.rollouts import RolloutRun
 from mesh.resource import MANAGED_BY
 from mesh.view import View
-from raftmesh.cli.identity.driver import Driver
 from tests.support.identity.documents import OUTBOUNDS, as_flags, root
 from tests.support.identity.harness import carry_out, command
 from tests.support.policies.harness import MESH, World
@@ -30,8 +32,6 @@ from tests.support.xds.envoy.worlds import node, rendered
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.model.identity.provider import Identity
 from xds.types import CLUSTER, LISTENER, SECRET
-
-INTERRUPTED = 130
 
 
 class AtOnce(NamedTuple):
@@ -136,24 +136,27 @@ async def test_every_prefix(
         "--timeout=60s",
         *(as_flags(root(), world.directory) * ("provided" in text)),
     )
-    views, write = [world.worker.live.view], Driver.write
+    views = [world.worker.live.view]
     world.worker.live.subscribe(lambda view, *_: views.append(view))
+    decide = controller.decide
+    prefix = 0
 
-    def write_and_end(*given: Any, dry_run: bool = False) -> Any:
-        if write(*given, dry_run=dry_run) and not dry_run:
-            raise KeyboardInterrupt
+    def pause_at_prefix(state: MeshState, rollout: Rollout, run: RolloutRun) -> controller.Decision | None:
+        """Pause as soon as that many steps are written, as a user could by chance."""
+        if not run.outline.aborted and rollout.steps.index(rollout.step) + 1 == prefix:
+            return controller.Decision(actions.pause(run, "test"))
+        return decide(state, rollout, run)
 
-    async def finish(*more: str) -> None:
-        while status := await command(world.api, *arguments, *more):
-            assert status == INTERRUPTED
-
-    monkeypatch.setattr(Driver, "write", write_and_end)
+    monkeypatch.setattr(controller, "decide", pause_at_prefix)
     for prefix in range(1, abortable + 1):
-        for _ in range(prefix):
-            assert await command(world.api, *arguments) == INTERRUPTED
-        await finish("--abort")
+        assert await command(world.api, *arguments) == 0
+        assert await command(world.api, *arguments, "--abort") == 0
         assert contents(views[-1]) == contents(views[0]), f"aborted after {prefix} steps"
-    await finish()
+    prefix = 1
+    assert await command(world.api, *arguments) == 0
+    while rollout_of(views[-1], MESH) is not None:
+        prefix += 1
+        await carry_out(world.api, "rollout", "resume")
 
     steps = [list(each) for _, each in groupby(views, lambda view: rollout_of(view, MESH))]
     for before, step in pairwise(steps):

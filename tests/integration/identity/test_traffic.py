@@ -88,6 +88,7 @@ async def test_rotations_of_the_mesh_s_authority(mesh: Migrating, capsys: pytest
             await command(mesh.api, "rotate-ca", "--yes", "--timeout=1s", *as_flags(provided, mesh.directory))
             == 1
         )
+        assert await command(mesh.api, "rollout", "pause") == 0
     output = capsys.readouterr()
     assert "backend-v2" in output.err and "step 2" not in output.out
     await mesh.run("rotate-ca", "--until=trust")

@@ -15,7 +15,7 @@ from tests.support.policies.harness import World
 
 @pytest.fixture
 async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
-    monkeypatch.setattr("raftmesh.cli.identity.driver.POLL_S", 0.02)
+    monkeypatch.setattr("cp.rollouts.controller.CHECK_INTERVAL_S_MIN", 0.02)
     found = World(tmp_path)
     found.generates = True
 

@@ -37,6 +37,7 @@ COVERED_BY: dict[str | Feature, str] = {
     Feature.FILTER_DISCOVERY: EVERY_CASE,
     Feature.NAMED_QUERIES: "rolling-upgrade-and-back",
     Feature.REVOKED_INSTANCES: REVOKED_INSTANCE,
+    Feature.ROLLOUTS: "rotation-outlives-command-and-leader",
 }
 REMEDY = "add a row to chaos/workloads/features.py or tests/fault_matrix/operations.py"
 

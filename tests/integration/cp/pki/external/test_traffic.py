@@ -129,7 +129,7 @@ async def test_a_command_and_aws(tmp_path: Path) -> None:
             assert await command(mesh.api, "rotate-ca", "--yes", "--timeout=2s") == 1
             assert await mesh.accepts(builtin, OLD_ID)
             script.broken.unlink()
-            await mesh.run("rotate-ca")
+            await mesh.run("rollout", "resume")
             assert await mesh.accepts(script.pair, OLD_ID) and not await mesh.accepts(builtin, OLD_ID)
 
 

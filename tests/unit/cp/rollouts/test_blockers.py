@@ -1,4 +1,4 @@
-"""Rollouts that would break something do not begin, and no step ends before every proxy has applied it."""
+"""Rollouts that would break something do not begin."""
 
 from __future__ import annotations
 
@@ -7,12 +7,11 @@ import time
 import pytest
 
 from chaos.stored_resources import view_of
-from mesh.kinds.security.rollout import Issuer, Rollout
-from raftmesh.cli.errors import CommandError
-from raftmesh.cli.identity.beginnings import Replacement, rotation, to_identity
-from raftmesh.cli.identity.blockers import find_blockers
-from raftmesh.cli.identity.steps import MeshState, shared_trusts
-from raftmesh.cli.identity.waiting import held_proxies, wait_reasons
+from cp.http_errors import Problem
+from cp.rollouts.blockers import find_blockers
+from cp.rollouts.initial_steps import rotation, to_identity
+from cp.rollouts.steps import MeshState, shared_trusts
+from raftmesh.api.rollouts import NewCA
 from tests.support.identity.documents import (
     DAY_S,
     MTLS,
@@ -95,28 +94,28 @@ def test_in_the_identity(to: Document, text: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("documents", "replacement", "text"),
+    ("documents", "ca", "text"),
     [
-        ([], Replacement(certificate=ROOT.certificate), "--key-file: required"),
-        ([], Replacement("builtin", ROOT.certificate), "--cert-file: has no effect"),
-        ([], Replacement("vault", ROOT.certificate), "--authority: required"),
-        ([], Replacement("", b"text", ROOT.key), "no PEM certificate"),
-        ([], Replacement("", ROOT.certificate, EXPIRED.key), "does not match"),
-        ([], Replacement("", EXPIRED.certificate, EXPIRED.key), "is only valid"),
-        ([IN_FILES], Replacement(), "is of type provided"),
-        ([IN_FILES], Replacement("builtin"), "--current-cert-file: required"),
-        ([mesh()], Replacement(), "has no CA"),
-        ([mesh(), identity("a"), identity("b")], Replacement(), "one of a, b"),
+        ([], NewCA(certificate=ROOT.certificate.decode()), "ca.key: required"),
+        ([], NewCA("builtin", ROOT.certificate.decode()), "ca.certificate: has no effect"),
+        ([], NewCA("vault", ROOT.certificate.decode()), "ca.authority: required"),
+        ([], NewCA("", "text", ROOT.key.decode()), "no PEM certificate"),
+        ([], NewCA("", ROOT.certificate.decode(), EXPIRED.key.decode()), "does not match"),
+        ([], NewCA("", EXPIRED.certificate.decode(), EXPIRED.key.decode()), "is only valid"),
+        ([IN_FILES], NewCA(), "is of type provided"),
+        ([IN_FILES], NewCA("builtin"), "ca.currentCertificate: required"),
+        ([mesh()], NewCA(), "has no CA"),
+        ([mesh(), identity("a"), identity("b")], NewCA(), "one of a, b"),
         (
             [secret(CERTIFICATE, intermediate().certificate)],
-            Replacement("", WITHOUT_KEY_ID.certificate, WITHOUT_KEY_ID.key),
+            NewCA("", WITHOUT_KEY_ID.certificate.decode(), WITHOUT_KEY_ID.key.decode()),
             "a different subject",
         ),
     ],
 )
-def test_in_the_new_authority(documents: list[Document], replacement: Replacement, text: str) -> None:
-    with pytest.raises(CommandError, match=text):
-        rotation(state_of(*documents), "", replacement, time.time())
+def test_in_the_new_authority(documents: list[Document], ca: NewCA, text: str) -> None:
+    with pytest.raises(Problem, match=text):
+        rotation(state_of(*documents), "", ca, time.time())
 
 
 def test_a_zone_is_not_trusted_for_the_domain_of_another() -> None:
@@ -126,33 +125,3 @@ def test_a_zone_is_not_trusted_for_the_domain_of_another() -> None:
 
     state = state_of(identity(), of_zone("east"), of_zone("west"), zone="")
     assert [key.name for key in shared_trusts(state, state.all("MeshIdentity")[0])] == ["main-of-east"]
-
-
-def insight(*steps: str, mesh: str = "default", **stream: str) -> Document:
-    subscription = {"id": "a/0/1", "status": {"appliedSteps": list(steps)}, **stream}
-    return {"type": "DataplaneInsight", "mesh": mesh, "name": "web", "subscriptions": [subscription]}
-
-
-def test_a_proxy_that_is_held_after_a_restore_is_named() -> None:
-    step, document = Rollout("rotate-ca", Issuer(), Issuer(), "trust", "now"), insight()
-    assert not held_proxies(state_of(document), step)
-    document["subscriptions"][0]["status"]["held"] = {"reason": "differs"}
-    assert held_proxies(state_of(document), step) == ["web"]
-    assert "held after a restore" in wait_reasons(state_of(document), step)[0]
-
-
-def test_who_is_waited_for() -> None:
-    step = Rollout("rotate-ca", Issuer(), Issuer(), "issue", "now")
-    assert not wait_reasons(state_of(insight("now")), step)
-    assert wait_reasons(state_of(insight("earlier")), step, "offline") == ["web: not applied yet"]
-    assert not wait_reasons(state_of(insight("earlier")), step, "all")
-    gone = state_of(insight(disconnectTime="2026-01-01T00:00:00Z"))
-    assert "not connected" in wait_reasons(gone, step)[0] and not wait_reasons(gone, step, "offline")
-    assert not wait_reasons(state_of(insight(state="goodbye", disconnectTime="2026-01-01T00:00:00Z")), step)
-    assert wait_reasons(state_of(insight(state="goodbye")), step) == [
-        "web: not applied yet"
-    ]  # it still serves
-    assert "no certificate of MeshIdentity" in wait_reasons(state_of(insight("now"), identity()), step)[0]
-    elsewhere = state_of(insight(mesh="other"))
-    assert not wait_reasons(elsewhere, step)
-    assert wait_reasons(elsewhere, Rollout("rotate-ca", Issuer(), Issuer(), "issue", "now", cross_mesh=True))

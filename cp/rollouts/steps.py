@@ -1,18 +1,22 @@
 """The transaction of each step of a rollout (mesh/kinds/security/rollout.py). Pure.
 
-A step is described by the resources that it needs, not by changes. So it can be written from any state, and to abort is
-to exchange the old side and the new one.
+A step is described by the resources that it needs, not by changes. So it can be written from any state, and aborting
+only swaps the old issuer and the new one.
 """
 
 from __future__ import annotations
 
 import base64
 from collections.abc import Iterator
+from secrets import token_hex
 from typing import Any, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
+from cp.runtime.settings.federation import is_federated
+from cp.runtime.settings.schema import Config
+from cp.write.operations import DeleteOp, Operation, PutOp
 from mesh.documents.codec import decode, to_document
 from mesh.documents.ownership import SOURCE_KIND
 from mesh.formats.go_templates import TemplateError
@@ -22,21 +26,33 @@ from mesh.naming import kri_of
 from mesh.proxies.identity import trust_domain
 from mesh.resource import MANAGED_BY, Resource, ResourceKey
 from mesh.view import View
-from raftmesh.cli.errors import CommandError
 
 Document = dict[str, Any]
 Wanted = dict[ResourceKey, Document | None]
-"""Resources in the order in which they are written; None: absent."""
+"""Resources in the order in which they are written. None means that the resource must not exist."""
 
 _COMPUTED = ("creationTime", "modificationTime", "kri", "status")
 
 
 class MeshState(NamedTuple):
-    """What was read of a mesh. zone: of the control plane, "" on Global."""
+    """One mesh, as a control plane sees it.
+
+    Attributes:
+        zone: The control plane's zone, or "" on Global.
+        is_federated: Whether the control plane is a zone of a Global.
+    """
 
     view: View
     mesh: str
     zone: str
+    is_federated: bool = False
+
+    @classmethod
+    def of(cls, view: View, mesh: str, config: Config) -> MeshState:
+        """Return a mesh as the control plane with these settings sees it."""
+        if config.mode == "global":
+            return cls(view, mesh, "")
+        return cls(view, mesh, config.multizone.zone.name, is_federated(config, view))
 
     @property
     def on_global(self) -> bool:
@@ -70,18 +86,23 @@ def next_step(rollout: Rollout) -> Rollout | None:
     return replace(rollout, step=later[0]) if later else None
 
 
-def abort_step(rollout: Rollout) -> Rollout:
-    """Return the step that leads back to the old issuer. Raises CommandError once that is gone."""
-    if rollout.has_dropped:
-        raise CommandError("--abort: the old issuer is already dropped; run the command without it to finish")
-    step: Step = "issue" if rollout.step == "issue" else "drop"
-    return replace(rollout, old=rollout.new, new=rollout.old, step=step, aborted=True)
+def reverse(rollout: Rollout) -> Rollout:
+    """Return the rollout that leads back to the old issuer."""
+    return replace(rollout, old=rollout.new, new=rollout.old, aborted=True)
 
 
-def wanted_resources(state: MeshState, rollout: Rollout | None) -> Wanted:
-    """Return the resources of a step, with its record; for None, the end of the rollout."""
-    if rollout is None:
-        return dict([_secret(state, RECORD, None)])
+def with_new_token(rollout: Rollout) -> Rollout:
+    """Return a step that no proxy has acknowledged yet."""
+    return replace(rollout, token=token_hex(8))
+
+
+def cause_of(rollout: Rollout) -> str:
+    """Return the reason that the history shows for a step."""
+    return f"raftmesh mesh {rollout.command}: {rollout.step}"
+
+
+def wanted_resources(state: MeshState, rollout: Rollout) -> Wanted:
+    """Return the resources of a step, including the rollout's own Secret."""
     old, new = rollout.old, rollout.new
     issuing, idle = (old, new) if rollout.step in ("prepare", "trust") else (new, old)
     kept = Issuer() if rollout.has_dropped else idle
@@ -89,36 +110,38 @@ def wanted_resources(state: MeshState, rollout: Rollout | None) -> Wanted:
     if old.backend != new.backend:
         wanted[state.resource.key] = _with_backend(state.resource, issuing.backend or kept.backend)
     for identity in issuing.identities:
-        wanted |= _of_identity(state, identity, identity, is_announced=not rollout.has_dropped)
+        wanted |= _identity_resources(state, identity, identity, is_announced=not rollout.has_dropped)
     for identity in idle.identities:
+        # Without a selector, an identity issues nothing, but its CA is still trusted.
         unselecting = None if rollout.has_dropped else _without(identity, "selector")
-        wanted |= _of_identity(state, identity, unselecting, is_announced=not rollout.has_dropped)
+        wanted |= _identity_resources(state, identity, unselecting, is_announced=not rollout.has_dropped)
     secrets = {**dict.fromkeys(idle.secrets), **kept.secrets, **issuing.secrets}
     secrets[RECORD] = base64.b64encode(msgspec.json.encode(rollout)).decode()
     return wanted | dict(_secret(state, name, data) for name, data in secrets.items())
 
 
-def operations(state: MeshState, resources: Wanted) -> list[Document]:
-    """The operations of `POST /transactions` for those that differ, on condition of the versions that were read."""
-    result: list[Document] = []
-    for key, document in resources.items():
+def differences(state: MeshState, wanted: Wanted) -> Wanted:
+    """Return the wanted resources that are not yet stored as they should be."""
+    differing: Wanted = {}
+    for key, document in wanted.items():
         stored = state.view.get(*key)
-        guard = (
-            {"ifVersion": 0} if stored is None else {"ifVersion": stored.version} if stored.version else {}
-        )
-        if document is None and stored is not None:
-            result.append({"op": "delete", "type": key.kind, "mesh": key.mesh, "name": key.name, **guard})
-        elif document is not None and (stored is None or stored.spec != decode(document).spec):
-            result.append({"op": "put", "resource": document, **guard})
-    return result
+        stored_spec = None if stored is None else stored.spec
+        wanted_spec = None if document is None else decode(document).spec
+        if stored_spec != wanted_spec:
+            differing[key] = document
+    return differing
 
 
-def undone(state: MeshState, rollout: Rollout) -> list[str]:
-    """The resources that are not as a written step needs them: somebody applied older ones, or a zone has joined."""
-    needed = wanted_resources(state, rollout).items()
-    checked = {key: each for key, each in needed if key.kind != "MeshTrust" or rollout.step != "prepare"}
-    documents = (each.get("resource", each) for each in operations(state, checked))
-    return [f'{each["type"]} "{each["name"]}"' for each in documents]
+def operations(changes: Wanted) -> list[Operation]:
+    """Return the operations that write these changes."""
+    return [DeleteOp(key) if document is None else PutOp(document) for key, document in changes.items()]
+
+
+def drifted(state: MeshState, rollout: Rollout) -> list[ResourceKey]:
+    """Return the resources that differ from a written step: somebody applied older ones, or a zone has joined."""
+    keys = differences(state, wanted_resources(state, rollout))
+    # Zones create their CAs during "prepare"; the next step shares them.
+    return [key for key in keys if key.kind != "MeshTrust" or rollout.step != "prepare"]
 
 
 def document_of(resource: Resource) -> Document:
@@ -144,7 +167,7 @@ def zone_trusts(state: MeshState, identity: Resource) -> Iterator[Resource]:
 
 
 def shared_trusts(state: MeshState, identity: Resource) -> Wanted:
-    """Global's copies of those, which all zones get."""
+    """Return Global's copies of the zones' MeshTrusts for an identity. All zones get these copies."""
     wanted: Wanted = {}
     for trust in zone_trusts(state, identity) if state.on_global else ():
         key = ResourceKey("MeshTrust", state.mesh, f"{identity.name}-of-{trust.zone}")
@@ -153,25 +176,32 @@ def shared_trusts(state: MeshState, identity: Resource) -> Wanted:
     return wanted
 
 
-def _of_identity(
+def missing_trusts(state: MeshState) -> Iterator[Document]:
+    """Yield the `shared_trusts` of Global's identities that are absent or outdated."""
+    for identity in state.all("MeshIdentity"):
+        if identity.origin != "zone":
+            yield from filter(None, differences(state, shared_trusts(state, identity)).values())
+
+
+def _identity_resources(
     state: MeshState, identity: Document, written: Document | None, *, is_announced: bool
 ) -> Wanted:
-    """An identity as it is written, its announcer, and Global's copies of its MeshTrusts."""
+    """Return an identity as it is written, its announcer, and Global's copies of its MeshTrusts."""
     key = ResourceKey("MeshIdentity", state.mesh, identity["name"])
-    stored, announcer = state.view.get(*key), key._replace(name=announcer_name(key.name))
+    stored = state.view.get(*key)
+    announcer = key._replace(name=announcer_name(key.name))
     wanted: Wanted = {key: written, announcer: None}
     if is_announced:
         wanted[announcer] = _without(identity, "provider") | _head(announcer)
-        if SOURCE_KIND in identity.get(
-            "labels", ()
-        ):  # the announcer of a copy from Kubernetes belongs to the log
+        if SOURCE_KIND in identity.get("labels", ()):
+            # The announcer belongs to the log, so it must not have the labels of a copy from Kubernetes.
             wanted[announcer] = {**_head(announcer), "spec": _without(identity, "provider")["spec"]}
     if written is not None:
         return wanted | (shared_trusts(state, stored) if stored is not None else {})
-    copies = (each for each in state.all("MeshTrust") if each.labels.get(MANAGED_BY) == MANAGER)
-    return wanted | {
-        each.key: None for each in copies if state.on_global and each.name.startswith(f"{key.name}-of-")
-    }
+    for trust in state.all("MeshTrust") if state.on_global else ():
+        if trust.labels.get(MANAGED_BY) == MANAGER and trust.name.startswith(f"{key.name}-of-"):
+            wanted[trust.key] = None
+    return wanted
 
 
 def _without(identity: Document, field: str) -> Document:
@@ -179,7 +209,7 @@ def _without(identity: Document, field: str) -> Document:
 
 
 def _with_backend(mesh: Resource, backend: Document | None) -> Document:
-    """The Mesh with this backend enabled. Without one, the former stays listed, for the way back."""
+    """Return the Mesh with this backend enabled. For None, the former one stays listed, for migrating back."""
     document = document_of(mesh)
     enabled = (
         {"enabledBackend": backend["name"], "backends": [backend]} if backend else {"enabledBackend": ""}

@@ -1,18 +1,21 @@
-"""What a rollout would break, each with its remedy. Pure.
+"""Finds the policies and settings under which a rollout would break requests. Pure.
 
-Looked for before the first step, and again before proxies change their certificates. Policies are never rewritten:
-their owner would apply the old ones again.
+They are checked before the first step, and again before proxies change their certificates. Policies are never
+rewritten: their owner would apply the old ones again.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
 from cp.pki.certificates.x509 import has_root
 from cp.pki.controllers.identity_status import unbridgeable
 from cp.proxies.lifecycle.presence import newest, slot_of
+from cp.rollouts.initial_steps import has_cross_mesh_gateway
+from cp.rollouts.steps import MeshState, document_of
+from kds.rules.held_changes import RETURN
 from mesh.admission.labels import ZONE_EGRESS_LISTENER
 from mesh.documents.codec import decode
 from mesh.formats.pem import certificates_in
@@ -24,59 +27,70 @@ from mesh.proxies.identity import services_of, valid_id
 from mesh.registry import policies_with
 from mesh.resource import Resource
 from mesh.wording import some_of
-from raftmesh.cli.identity.beginnings import has_cross_mesh_gateway
-from raftmesh.cli.identity.steps import MeshState, document_of
 from xds.model.inputs.cross_mesh_listeners import enabled_roots
 
 PERMISSION = "MeshTrafficPermission"
-KINDS_BY_CLIENT = (PERMISSION, *policies_with(lambda kind: kind.by_caller))
+_KINDS_BY_CLIENT = (PERMISSION, *policies_with(lambda kind: kind.by_caller))
 """Policies whose rules may name clients by their SPIFFE IDs."""
 
 
-class Renaming(NamedTuple):
-    """The IDs in the certificate of a proxy, before and after. of_mesh_ca: one of the two is of `Mesh.mtls`."""
+class IdChange(NamedTuple):
+    """The SPIFFE IDs in a proxy's certificate before and after a rollout.
+
+    Attributes:
+        involves_mesh_ca: Whether exactly one of the two certificates comes from `Mesh.mtls`.
+    """
 
     old: tuple[str, ...]
     new: tuple[str, ...]
-    of_mesh_ca: bool
+    involves_mesh_ca: bool
+
+
+def describe_blockers(blockers: Iterable[str]) -> str:
+    """Return the message that refuses a rollout."""
+    return "\n* ".join(["requests would fail or be authorized differently; fix this first:", *blockers])
 
 
 def find_blockers(state: MeshState, rollout: Rollout) -> Iterator[str]:
-    """Yield one sentence for each."""
+    """Yield each reason why the rollout would break requests, with its remedy."""
+    if rollout.command == RETURN:  # it changes no IDs, and the zones cannot follow Global without it
+        return
     before, after = state.at(rollout, "trust"), state.at(rollout, "drop")
-    renamed = renamings(state, rollout)
-    yield from _of_kuma(state)
+    changes = id_changes(state, rollout)
+    yield from _kuma_zones(state)
     yield from _gaps(before, after)
     yield from _unverifiable(rollout, before, after)
-    yield from _rules_by_client(state, renamed)
-    if renamed and state.on_global and state.resource.spec.mesh_services_mode == "Disabled":
+    yield from _rules_by_client(state, changes)
+    if changes and state.on_global and state.resource.spec.mesh_services_mode == "Disabled":
         yield "zones learn SPIFFE IDs from MeshServices; set meshServices.mode of the Mesh to Everywhere"
-    if any(each.of_mesh_ca for each in renamed):
+    if any(change.involves_mesh_ca for change in changes):
         yield from _tied_to_certificates(state)
     if has_mesh_ca(before.view, state.mesh) and not has_mesh_ca(after.view, state.mesh):
         yield from _tied_to_mesh_ca(state)
 
 
-def renamings(state: MeshState, rollout: Rollout) -> list[Renaming]:
+def id_changes(state: MeshState, rollout: Rollout) -> list[IdChange]:
     """Return how the IDs of proxies change; sorted, each once."""
     before, after = state.at(rollout, "trust"), state.at(rollout, "drop")
-    renamed = set()
+    changes = set()
     for proxy in filter(needs_identity, state.all("Dataplane")):
         (old, was_of_ca), (new, is_of_ca) = _ids(before, proxy), _ids(after, proxy)
         if old != new and all((*old, *new)):
-            renamed.add(Renaming(old, new, was_of_ca != is_of_ca))
-    return sorted(renamed)
+            changes.add(IdChange(old, new, was_of_ca != is_of_ca))
+    return sorted(changes)
 
 
 def _ids(state: MeshState, proxy: Resource) -> tuple[tuple[str, ...], bool]:
     identity = intended_identity(state.view, proxy, on_global=state.on_global)
     if identity is None:
-        return tuple(service_id(state.mesh, each) for each in services_of(proxy)), True
+        return tuple(service_id(state.mesh, service) for service in services_of(proxy)), True
     return (valid_id(identity, proxy, state.zone_of(proxy)),), False
 
 
-def _of_kuma(state: MeshState) -> Iterator[str]:
-    streams = ((each.zone, newest(each)) for each in state.all("DataplaneInsight") if state.on_global)
+def _kuma_zones(state: MeshState) -> Iterator[str]:
+    streams = (
+        (insight.zone, newest(insight)) for insight in state.all("DataplaneInsight") if state.on_global
+    )
     for zone in sorted({zone for zone, stream in streams if stream and slot_of(stream) == ("", 0)}):
         yield (
             f"zone {zone} runs Kuma, which does not report what its proxies applied; "
@@ -87,14 +101,14 @@ def _of_kuma(state: MeshState) -> Iterator[str]:
 def _gaps(before: MeshState, after: MeshState) -> Iterator[str]:
     gaps: dict[str, list[str]] = {}
     for proxy in before.all("Dataplane"):
-        old, new = (gap_of(each.view, proxy, on_global=each.on_global) for each in (before, after))
+        old, new = (gap_of(state.view, proxy, on_global=state.on_global) for state in (before, after))
         if new is not None and old is None:
             gaps.setdefault(new.reason, []).append(proxy.display_name)
     yield from (f"{some_of(names)} would have no identity: {reason}" for reason, names in gaps.items())
 
 
 def _unverifiable(rollout: Rollout, before: MeshState, after: MeshState) -> Iterator[str]:
-    """CAs that cannot be in the trust bundle."""
+    """Name the CAs that cannot be in the trust bundle."""
     for identity in map(decode, rollout.new.identities):
         if not creates_trust(identity):
             yield (
@@ -111,10 +125,10 @@ def _unverifiable(rollout: Rollout, before: MeshState, after: MeshState) -> Iter
         yield "the Mesh's CA certificate lacks its root, which a trust bundle needs; append it"
 
 
-def _rules_by_client(state: MeshState, renamed: list[Renaming]) -> Iterator[str]:
-    """Lists of clients that have only one of a proxy's two names. Policies for the same target count together."""
+def _rules_by_client(state: MeshState, changes: list[IdChange]) -> Iterator[str]:
+    """Name the rules that match only one of a proxy's two IDs. Policies for the same target count together."""
     lists: dict[tuple[str, str, str], dict[str, list[Any]]] = {}
-    for policy in (each for kind in KINDS_BY_CLIENT for each in state.all(kind)):
+    for policy in (stored for kind in _KINDS_BY_CLIENT for stored in state.all(kind)):
         spec = document_of(policy)["spec"]
         target = json.dumps(
             [policy.zone, policy.labels.get("kuma.io/effect"), spec.get("targetRef", {"kind": "Mesh"})]
@@ -124,31 +138,31 @@ def _rules_by_client(state: MeshState, renamed: list[Renaming]) -> Iterator[str]
                 rule.get("default", {}) if policy.kind == PERMISSION else {"matches": rule.get("matches")}
             )
             for field, matches in fields.items():
-                of_policies = lists.setdefault((policy.kind, target, field), {})
-                ids = [each["spiffeID"] for each in matches or () if "spiffeID" in each]
-                of_policies.setdefault(policy.display_name, []).extend(ids)
-    for (kind, _, field), of_policies in lists.items():
-        for renaming in renamed:
+                ids_by_policy = lists.setdefault((policy.kind, target, field), {})
+                ids = [match["spiffeID"] for match in matches or () if "spiffeID" in match]
+                ids_by_policy.setdefault(policy.display_name, []).extend(ids)
+    for (kind, _, field), ids_by_policy in lists.items():
+        for change in changes:
             old, new = (
-                [name for name, ids in of_policies.items() if _matches(ids, own)] for own in renaming[:2]
+                [name for name, ids in ids_by_policy.items() if _matches(ids, own)] for own in change[:2]
             )
             if bool(old) != bool(new):
-                has, lacks = (renaming.old, renaming.new) if old else (renaming.new, renaming.old)
+                has, lacks = (change.old, change.new) if old else (change.new, change.old)
                 yield f'{kind} "{(old or new)[0]}": {field} matches {" or ".join(has)}; add {" or ".join(lacks)}'
 
 
 def _matches(matchers: list[Any], ids: tuple[str, ...]) -> bool:
     return any(
-        own.startswith(each["value"]) if each["type"] == "Prefix" else own == each["value"]
-        for each in matchers
+        own.startswith(matcher["value"]) if matcher["type"] == "Prefix" else own == matcher["value"]
+        for matcher in matchers
         for own in ids
     )
 
 
 def _tied_to_certificates(state: MeshState) -> Iterator[str]:
-    """What works with only one of the two sorts of certificates."""
+    """Name the features that work only with `Mesh.mtls`, or only with a MeshIdentity."""
     for policy in state.all(PERMISSION):
-        if any(each.target_ref.kind != "Mesh" for each in policy.spec.from_ or ()):
+        if any(entry.target_ref.kind != "Mesh" for entry in policy.spec.from_ or ()):
             yield (
                 f'{PERMISSION} "{policy.display_name}": from selects clients by tags, which certificates of a '
                 "MeshIdentity do not have; use rules with the old and the new IDs"
@@ -160,7 +174,7 @@ def _tied_to_certificates(state: MeshState) -> Iterator[str]:
 
 
 def _tied_to_mesh_ca(state: MeshState) -> Iterator[str]:
-    """What needs `Mesh.mtls`, even if no sidecar has a certificate of it."""
+    """Name the features that need `Mesh.mtls` even if no sidecar has a certificate from it."""
     mesh = state.resource.spec
     if mesh.zone_egress:
         yield "routing.zoneEgress of the Mesh needs mtls; remove it, or use --keep-mtls"
@@ -178,4 +192,4 @@ def _tied_to_mesh_ca(state: MeshState) -> Iterator[str]:
 
 
 def _has_egress(state: MeshState) -> bool:
-    return any(ZONE_EGRESS_LISTENER in each.labels for each in state.all("Dataplane"))
+    return any(ZONE_EGRESS_LISTENER in proxy.labels for proxy in state.all("Dataplane"))

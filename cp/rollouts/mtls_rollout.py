@@ -13,14 +13,13 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from cp.proxies.lifecycle.presence import is_open, newest
+from cp.rollouts.acknowledgements import acknowledgement_of
 from cp.runtime.reconciliation.controller import Context, Controller
 from cp.runtime.reconciliation.reconciler import Result, Writes
 from mesh.kinds.mesh import MESH
 from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.proxies.mtls_rollout import next_step, recorded_step, token_of
-from mesh.proxies.serving import has_deregistered
 from mesh.records import MTLS_SKIPPED, MTLS_STEP
 from mesh.records.record import RECORD_KIND
 from mesh.resource import ResourceKey
@@ -64,20 +63,11 @@ def awaited_proxies(view: View, mesh: str) -> dict[str, str]:
     token, awaited = token_of(view, mesh), {}
     skipped = set(_skipped(view, mesh))
     for insight in DATAPLANE_INSIGHT.list(view, mesh) if token else ():
-        stream = newest(insight)
-        if stream is None or insight.name in skipped or DATAPLANE.get(view, mesh, insight.name) is None:
+        if insight.name in skipped or DATAPLANE.get(view, mesh, insight.name) is None:
             continue
-        status = stream.status
-        if not is_open(stream):
-            if not has_deregistered(insight):
-                awaited[insight.name] = "not connected, but perhaps still serving"
-        elif status is None or token not in status.applied_steps:
-            reason = "has not acknowledged the step, or has no certificate yet"
-            if status is not None and status.held is not None:
-                reason = "held after a restore; see `raftmesh cluster held`"
-            elif status is not None and status.rejections:
-                reason = "rejects its configuration; see `raftmesh inspect dataplane NAME --type status`"
-            awaited[insight.name] = reason
+        acknowledgement = acknowledgement_of(insight, token)
+        if acknowledgement.is_awaited:
+            awaited[insight.name] = acknowledgement.value
     return awaited
 
 

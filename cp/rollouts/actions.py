@@ -1,0 +1,171 @@
+"""The changes that users request: start, pause, resume and abort. Pure; refusals are raised as Problem."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from cp.auth.roles import Edit
+from cp.http_errors import Problem
+from cp.restore.epoch import epoch_number
+from cp.rollouts import kubernetes
+from cp.rollouts.initial_steps import zones_with_another_ca
+from cp.rollouts.runs import digest_of, outline_of, secret_key
+from cp.rollouts.steps import MeshState, differences, drifted, next_step, reverse, wanted_resources
+from cp.write.checks import Allowed
+from cp.write.plan import Plan
+from kds.rules.held_changes import RETURN
+from mesh.documents.codec import decode
+from mesh.errors import BadRequest, Invalid
+from mesh.kinds.security.meshidentity import MESH_IDENTITY
+from mesh.kinds.security.rollout import RECORD, Rollout, Step
+from mesh.records.guards import Author
+from mesh.records.rollouts import RolloutRun
+from mesh.registry import KINDS
+from mesh.resource import ResourceKey
+from raftmesh.api.rollouts import RolloutOptions
+
+TITLE = "Could not change a rollout"
+
+
+def authorize_secrets(state: MeshState, allowed: Allowed) -> None:
+    """Check that a user may read all Secrets of the mesh, and write that of the rollout, which has copies of keys."""
+    allowed(KINDS["Secret"], ResourceKey("Secret", state.mesh, ""))
+    if secret := state.view.get(*secret_key(state.mesh)):
+        allowed(KINDS["Secret"], secret.key, Edit(secret, secret))
+
+
+def authorize_steps(state: MeshState, rollout: Rollout, allowed: Allowed) -> None:
+    """Check that a user may write the remaining steps, so that a rollout does not get stuck halfway."""
+    step: Rollout | None = rollout
+    while step is not None:
+        for key, document in kubernetes.changes_in_log(state, step).items():
+            allowed(KINDS[key.kind], key, Edit(state.view.get(*key), decode(document) if document else None))
+        step = next_step(step)
+
+
+def check_control_plane(state: MeshState, rollout: Rollout) -> None:
+    """Check that this control plane sees all proxies that must acknowledge the steps.
+
+    A zone only sees its own proxies, so it may only replace an identity that no other zone knows.
+    """
+    if not state.is_federated:
+        return
+    names = [document["name"] for document in rollout.old.identities]
+    identities = [MESH_IDENTITY.get(state.view, state.mesh, name) for name in names]
+    domains = {identity.status.trust_domain for identity in identities if identity and identity.status}
+    trusts = [trust for trust in state.all("MeshTrust") if trust.spec.trust_domain in domains]
+    concerned = [state.view.get(*secret_key(state.mesh)), *identities, *trusts]
+    is_shared = any(resource is not None and resource.origin == "global" for resource in concerned)
+    if is_shared or rollout.old.backend or rollout.new.backend:
+        detail = "this is a zone, and proxies of other zones must follow each step; run the command on Global"
+        raise Problem(409, TITLE, detail)
+
+
+def check_well_formed(state: MeshState, rollout: Rollout) -> None:
+    """Check that the steps of a stored rollout can be computed. Its Secret may have been written by hand."""
+    try:
+        next_step(rollout)
+        for step in rollout.steps:
+            state.at(rollout, step)
+    except (LookupError, TypeError, ValueError, AttributeError, BadRequest, Invalid):
+        raise Problem(409, TITLE, f'the Secret "{RECORD}" holds no valid rollout; delete it') from None
+
+
+def check_inputs_unchanged(plan: Plan, state: MeshState, rollout: Rollout) -> None:
+    """Make a transaction fail unless the resources from which a new rollout was computed are still as in `state`.
+
+    The rollout has copies of the old issuer's documents and keys. Its Secret is checked too, so of two concurrent
+    starts only one succeeds.
+    """
+    for key in (state.resource.key, *wanted_resources(state, rollout)):
+        before = state.view.get(*key)
+        now = plan.base.get(*key)
+        if (before and before.spec) != (now and now.spec):
+            raise Problem(409, TITLE, f'{key.kind} "{key.name}" has just been changed; retry')
+        plan.depend_on(key)
+
+
+def start(
+    state: MeshState, rollout: Rollout, run_id: str, author: Author, options: RolloutOptions
+) -> RolloutRun:
+    """Return the run that is written together with the initial step."""
+    # The step is written again when its objects have arrived from Kubernetes.
+    due_step = rollout.step if kubernetes.changes_in_kubernetes(state, rollout) else None
+    run = RolloutRun(run_id, outline_of(state.mesh, rollout), due_step=due_step)
+    return _running(state, rollout, run, author, options)
+
+
+def pause(run: RolloutRun, user: str) -> RolloutRun:
+    """Return a run for which no further step is written."""
+    if run.state != "Running":
+        return run
+    # Clients tell by `pause_after` whether the rollout has paused at an applied step.
+    return replace(run, state="Paused", message=f"requested by {user}", pause_after=None)
+
+
+def resume(
+    state: MeshState, rollout: Rollout, run: RolloutRun, author: Author, options: RolloutOptions
+) -> RolloutRun:
+    """Return a run that continues with a new author. The current step is repeated if it no longer holds."""
+    due_step = run.due_step
+    if due_step is None:
+        due_step = _step_begun_in_kubernetes(state, rollout)
+    # After a restore, the proxies must acknowledge the step again.
+    if due_step is None and (drifted(state, rollout) or run.epoch != epoch_number(state.view)):
+        due_step = rollout.step
+    return _running(state, rollout, replace(run, due_step=due_step), author, options)
+
+
+def abort(
+    state: MeshState, rollout: Rollout, run: RolloutRun, author: Author, options: RolloutOptions
+) -> RolloutRun:
+    """Return a run that leads back to the old issuer. Aborting it again only resumes it."""
+    if run.outline.aborted:
+        return resume(state, rollout, run, author, options)
+    if rollout.command == RETURN:
+        raise Problem(
+            409, TITLE, "Global lacks the key of the zones' CA, so this cannot be aborted; resume it"
+        )
+    reached = replace(rollout, step=_step_begun_in_kubernetes(state, rollout) or rollout.step)
+    if reached.has_dropped:
+        raise Problem(409, TITLE, "the old issuer is already dropped, so this cannot be aborted; resume it")
+    # Proxies that have certificates from the new issuer must replace them before it is dropped.
+    due_step: Step = "issue" if reached.step == "issue" else "drop"
+    outline = outline_of(state.mesh, replace(reverse(rollout), step=due_step))
+    return _running(state, rollout, replace(run, outline=outline, due_step=due_step), author, options)
+
+
+def due_rollout(rollout: Rollout, run: RolloutRun) -> Rollout | None:
+    """Return the rollout at the step that is decided but not yet written, if there is one."""
+    if run.due_step is None:
+        return None
+    if run.outline.aborted and not rollout.aborted:
+        rollout = reverse(rollout)
+    return replace(rollout, step=run.due_step)
+
+
+def _step_begun_in_kubernetes(state: MeshState, rollout: Rollout) -> Step | None:
+    """Return the next step if the operator has already applied some of its objects."""
+    following = next_step(rollout)
+    differing = kubernetes.changes_in_kubernetes(state, rollout).keys()
+    if following is None or not differing:
+        return None
+    missing = differences(state, wanted_resources(state, following))
+    return following.step if differing.isdisjoint(missing) else None
+
+
+def _running(
+    state: MeshState, rollout: Rollout, run: RolloutRun, author: Author, options: RolloutOptions
+) -> RolloutRun:
+    if rollout.command == RETURN and not run.held_zones:
+        run = replace(run, held_zones=tuple(zones_with_another_ca(state)))
+    return replace(
+        run,
+        state="Running",
+        message="",
+        author=author,
+        digest=digest_of(rollout),
+        epoch=epoch_number(state.view),
+        pause_after=options.pause_after,
+        ignore_proxies=options.ignore_proxies,
+    )

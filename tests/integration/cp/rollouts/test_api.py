@@ -1,0 +1,160 @@
+"""Rollouts through the API and the Python client, with a real worker and the rights of real tokens."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import msgspec
+import pytest
+
+import raftmesh
+from chaos.stored_resources import transaction_of
+from cp.auth.ready_roles import PREFIX
+from cp.auth.users import ONLY_MESH
+from mesh.kinds.security.rollout import RECORD, Issuer, Rollout, rollout_of
+from mesh.records import ROLLOUT_RUNS
+from raftmesh.api.headers import REQUEST_ID_HEADER
+from tests.support.cp.auth.access import until_there, user
+from tests.support.cp.worker import Api, ApiFactory
+from tests.support.identity.documents import MTLS, identity, mesh, secret, sidecar
+from tests.support.waiting import eventually
+
+ROLLOUTS = "/meshes/default/rollouts"
+OWNER = f"{PREFIX}mesh-owner:default"
+ROTATE = {"type": "RotateCA"}
+
+
+def ca_key(api: Api) -> str:
+    stored = api.worker.live.view.get("Secret", "default", "default.ca-builtin-key-ca-1")
+    return stored.spec.data if stored else ""
+
+
+@pytest.fixture
+async def api(make_api: ApiFactory) -> Api:
+    """A mesh with an offline proxy, for which every step waits until it is skipped or deleted."""
+    api = await make_api(RAFTMESH_API_SERVER_AUTHN_TOKENS_ENABLE_ISSUER="true")
+    await until_there(api, "GlobalSecret", "user-token-signing-key-1")
+    await api.put("/meshes/default", mesh(**MTLS))
+    await api.put("/meshes/default/dataplanes/web", sidecar("web"))
+    stream = {"id": "1", "connectTime": "2026-01-01T00:00:00Z", "disconnectTime": "2026-01-01T00:00:01Z"}
+    insight = {"type": "DataplaneInsight", "mesh": "default", "name": "web", "subscriptions": [stream]}
+    await api.store.submit(transaction_of(insight))
+    await eventually(lambda: ca_key(api))
+    return api
+
+
+async def reaches(api: Api, state: str) -> Any:
+    async def newest() -> Any:
+        rollout = (await api.get(ROLLOUTS)).json["items"][0]
+        return rollout["state"] == state and rollout
+
+    return await eventually(newest, f"the rollout is {state}")
+
+
+async def write_secret(api: Api, rollout: Rollout) -> None:
+    response = await api.put(
+        f"/meshes/default/secrets/{RECORD}", secret(RECORD, msgspec.json.encode(rollout))
+    )
+    assert response.status in (200, 201), response.text
+
+
+async def test_a_rotation_completes_without_its_client_and_discloses_no_key(api: Api) -> None:
+    old_key = ca_key(api)
+    headers = await user(api, "jane", OWNER) | {REQUEST_ID_HEADER: "once"}
+    started = await api.call("POST", ROLLOUTS, ROTATE, headers=headers)
+    assert (await api.call("POST", ROLLOUTS, ROTATE)).status == 409
+    await api.delete("/meshes/default/dataplanes/web")
+    await reaches(api, "Completed")
+    assert ca_key(api) != old_key and rollout_of(api.worker.live.view, "default") is None
+
+    retried = await api.call("POST", ROLLOUTS, ROTATE, headers=headers)
+    assert (retried.json["id"], retried.json["state"]) == (started.json["id"], "Completed")
+    assert not any(text in started.text + retried.text for text in ("PRIVATE KEY", ca_key(api)))
+    events = (await api.get(f"/history?type=Secret&name={RECORD}")).json["items"]
+    assert [event["actor"] for event in events] == ["jane"] * 4
+
+    assert (await api.delete("/meshes/default")).status == 200
+    await eventually(lambda: not ROLLOUT_RUNS.all(api.worker.live.view))
+
+
+async def test_the_python_client_pauses_skips_resumes_and_aborts(api: Api) -> None:
+    def operate() -> None:
+        client = raftmesh.connect(api.base)
+        rollout = client.start_rollout(raftmesh.StartRollout("RotateCA"))
+        assert client.pause_rollout(rollout).state == "Paused"
+        assert client.skip_proxies(rollout, [rollout.awaited_proxies[0].id, "default/other"]) == (
+            "default/web",
+        )
+        *_, paused = client.follow_rollout(client.resume_rollout(rollout, pause_after="issue"))
+        assert (paused.state, paused.step) == ("Paused", "issue") and ca_key(api) != old_key
+        *_, ended = client.follow_rollout(client.abort_rollout(rollout))
+        assert ended.state == "Aborted" and ca_key(api) == old_key
+        with pytest.raises(raftmesh.Conflict, match="already ended"):
+            client.resume_rollout(rollout)
+
+    old_key = ca_key(api)
+    await asyncio.to_thread(operate)
+
+
+async def test_nothing_is_written_for_a_revoked_author_until_another_user_resumes(api: Api) -> None:
+    old_key = ca_key(api)
+    await api.call("POST", ROLLOUTS, ROTATE, headers=await user(api, "jane", OWNER))
+    assert (await api.call("POST", "/tokens/revocations", {"type": "user", "name": "jane"})).status == 200
+    await api.delete("/meshes/default/dataplanes/web")
+    blocked = await reaches(api, "Blocked")
+    assert "revoked" in blocked["message"] and ca_key(api) == old_key
+    await api.call("POST", f"{ROLLOUTS}/{blocked['id']}/resume", {})
+    assert (await reaches(api, "Completed"))["author"] == "mesh-system:admin"
+
+
+async def test_only_users_who_may_write_the_secrets_control_a_rollout(api: Api) -> None:
+    path = f"{ROLLOUTS}/{(await api.call('POST', ROLLOUTS, ROTATE)).json['id']}"
+    requests: dict[str, Any] = {
+        ROLLOUTS: ROTATE,
+        "/meshes/default/rollout-plan": ROTATE,
+        f"{path}/pause": None,
+        f"{path}/resume": {},
+        f"{path}/abort": {},
+        f"{path}/skip": {"proxies": ["default/web"]},
+    }
+    for role in ("read-only", "service-owner:default:web", "mesh-owner:other"):
+        headers = await user(api, "joe", PREFIX + role)
+        assert (await api.get(path, headers=headers)).status == 200
+        for target, body in requests.items():
+            assert (await api.call("POST", target, body, headers=headers)).status == 403, (role, target)
+    outsider = await user(api, "joe", f"{PREFIX}mesh-owner:other", f"{ONLY_MESH}other")
+    assert (await api.get(path, headers=outsider)).status == 403
+
+
+async def test_a_secret_from_another_writer_does_not_get_the_rights_of_the_author(api: Api) -> None:
+    await api.call("POST", ROLLOUTS, ROTATE)
+    await write_secret(api, Rollout("migrate-identity", Issuer(), Issuer(identities=(identity(),))))
+    assert "another writer" in (await reaches(api, "Blocked"))["message"]
+    await api.delete(f"/meshes/default/secrets/{RECORD}")
+    await reaches(api, "Superseded")
+    assert not api.worker.live.view.list("MeshIdentity")
+
+
+async def test_a_rollout_that_an_earlier_build_left_is_paused_and_can_be_resumed(api: Api) -> None:
+    await write_secret(api, Rollout("rotate-ca", Issuer(), Issuer(identities=({},))))
+    resume = f"{ROLLOUTS}/{(await reaches(api, 'Paused'))['id']}/resume"
+    assert "no valid rollout" in (await api.call("POST", resume, {})).text
+    await write_secret(api, Rollout("rotate-ca", Issuer(), Issuer(), "drop"))
+    await api.call("POST", resume, {"ignoreProxies": "offline"})
+    await reaches(api, "Completed")
+
+
+async def test_an_invalid_request_names_its_field(api: Api) -> None:
+    for field, body in {
+        "pauseAfter": ROTATE | {"pauseAfter": "drop"},
+        "until": ROTATE | {"until": "trust"},
+        "keepMtls": ROTATE | {"keepMtls": True},
+        "ca.type": ROTATE | {"ca": {"type": "other"}},
+        "toIdentity": {"type": "MigrateToIdentity", "toIdentity": {"type": "Other"}},
+    }.items():
+        response = await api.call("POST", ROLLOUTS, body)
+        assert response.status == 400 and field in response.text, response.text
+    for spec in ({}, {"provider": {"type": "Bundled"}}, identity(spiffeID={"path": "{{"})["spec"]):
+        invalid = {"type": "MigrateToIdentity", "toIdentity": identity() | {"spec": spec}}
+        assert (await api.call("POST", ROLLOUTS, invalid)).status in (400, 409)
