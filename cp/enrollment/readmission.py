@@ -12,9 +12,8 @@ from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.reader import Reader
 from mesh.records import READMITTED_TOKENS
 from mesh.resource import Resource
+from raftmesh.api.tokens import READMITTED_TOKENS_MAX
 
-# The record of a mesh must fit a value of the log.
-TOKENS_MAX = 5000
 WINDOW_S_MAX = 7 * 86_400
 
 
@@ -57,6 +56,6 @@ def readmission_record(reader: Reader, mesh: str, ids: Iterable[str], now_s: flo
     suffix = of_proxies(mesh).revocations
     readmitted = dict.fromkeys(ids, until_s)
     for token_id, end_s in (READMITTED_TOKENS.get(reader, suffix) or {}).items():
-        if end_s > now_s and len(readmitted) < TOKENS_MAX:
+        if end_s > now_s and len(readmitted) < READMITTED_TOKENS_MAX:
             readmitted.setdefault(token_id, end_s)
     return READMITTED_TOKENS.resource(readmitted, suffix)

@@ -10,8 +10,8 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.auth import token_of
 from cp.api.requests.local_requests import ends_on_this_machine
-from cp.api.routing import Json, gui_path, route
-from cp.api.schemas import FLAG, NUMBER, TEXT, obj, query
+from cp.api.routing import Json, Reply, gui_path, route
+from cp.api.schemas import FLAG, TEXT, obj, query
 from cp.auth.login.local_admin import SESSION_PREFIX, SESSION_S, InvalidLink, is_local
 from cp.auth.rights import Right, Scope
 from cp.auth.tokens import unverified_claims
@@ -20,6 +20,7 @@ from cp.http_errors import Problem, bad_request
 from cp.net.request_body import read_json
 from cp.net.responses import json_response
 from cp.runtime import audit
+from raftmesh.api.tokens import CREATE_SIGN_IN_LINK, SignInLink
 from raftmesh.api.transport.local_token import NONCE_BYTES, proof
 
 TITLE = "Could not sign in"
@@ -46,14 +47,13 @@ async def locate_local_token(request: web.Request, context: Context) -> Json:
 
 
 @route(
-    "POST /login/links",
+    CREATE_SIGN_IN_LINK,
     right=Right.READ,
     scope=Scope.SHARED,
     tag="tokens",
-    response=obj({"path": TEXT, "expiresInSeconds": NUMBER}),
     parameters=[query("reusable", FLAG, "reusable for 12 hours, instead of single-use within 2 minutes")],
 )
-async def create_sign_in_link(request: web.Request, context: Context) -> web.Response:
+async def create_sign_in_link(request: web.Request, context: Context) -> Reply[SignInLink]:
     """A link that signs a browser in as this request's user.
 
     The browser gets the request's own user token, or a session in place of the local token.
@@ -70,7 +70,7 @@ async def create_sign_in_link(request: web.Request, context: Context) -> web.Res
         "" if is_local(token) else token, int(time.time()) + valid_s, is_reusable=reusable == "true"
     )
     path = f"{gui_path(context)}#/?sign-in={code}"
-    return json_response({"path": path, "expiresInSeconds": valid_s}, with_keys=True)
+    return Reply(SignInLink(path, valid_s), with_keys=True)
 
 
 @route(

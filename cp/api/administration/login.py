@@ -18,8 +18,8 @@ from cp.api.administration.tokens import issued_token
 from cp.api.context import Context
 from cp.api.issued_tokens.recording import record_login
 from cp.api.requests.quota import Quota
-from cp.api.routing import Json, route
-from cp.api.schemas import FLAG, NUMBER, TEXT, array, describe_json, obj
+from cp.api.routing import Reply, route
+from cp.api.schemas import describe_json, schema_of
 from cp.auth.issued.records import record_of, with_signing_key
 from cp.auth.login.identity import LoginRefused
 from cp.auth.login.provider import Pending, Provider, ProviderFailed
@@ -27,10 +27,9 @@ from cp.auth.rights import Right
 from cp.auth.tokens import USER, unverified_claims, user_claims
 from cp.http_errors import Problem, bad_request
 from cp.net.request_body import read_documents
-from cp.net.responses import json_response
 from cp.runtime import audit
 from cp.runtime.settings.api_server import Oidc
-from raftmesh.api.tokens import LOGIN
+from raftmesh.api.tokens import BEGIN_LOGIN, FINISH_LOGIN, LOGIN, DeviceLogin, GrantedLogin, PendingLogin
 from raftstore.net.slots import network_of
 
 log = logging.getLogger(__name__)
@@ -77,56 +76,44 @@ class _Logins:
             raise Problem(429, "Too many requests", detail, headers={"Retry-After": "60"})
 
 
-@route(
-    "POST /login/device",
-    right=Right.LOGIN,
-    tag="tokens",
-    response=obj(
-        {"deviceCode": TEXT, "userCode": TEXT, "verificationUri": TEXT}
-        | {"expiresInSeconds": NUMBER, "intervalSeconds": NUMBER}
-    ),
-)
-async def begin_login(request: web.Request, context: Context) -> Json:
+@route(BEGIN_LOGIN, right=Right.LOGIN, tag="tokens")
+async def begin_login(request: web.Request, context: Context) -> DeviceLogin:
     """Begin a login at the OpenID Connect provider."""
     with context.state(_Logins, context.config.api_server.authn.oidc).admit(request) as provider:
         begun = await provider.begin()
-    return {
-        "deviceCode": begun.device_code,
-        "userCode": begun.user_code,
-        "verificationUri": begun.verification_uri_complete or begun.verification_uri,
-        "expiresInSeconds": begun.expires_in,
-        "intervalSeconds": begun.interval,
-    }
+    return DeviceLogin(
+        device_code=begun.device_code,
+        user_code=begun.user_code,
+        verification_uri=begun.verification_uri_complete or begun.verification_uri,
+        expires_in_seconds=begun.expires_in,
+        interval_seconds=begun.interval,
+    )
 
 
 @route(
-    "POST /login/token",
+    FINISH_LOGIN,
     right=Right.LOGIN,
     tag="tokens",
     responses={
-        "200": describe_json(
-            obj({"token": TEXT, "name": TEXT, "groups": array(TEXT), "expiresInSeconds": NUMBER})
-        ),
-        "202": describe_json(obj({"slowDown": FLAG}), "not confirmed yet; poll again after the interval"),
+        "202": describe_json(schema_of(PendingLogin), "not confirmed yet; poll again after the interval"),
     },
-    body=obj({"deviceCode": TEXT}),
 )
-async def finish_login(request: web.Request, context: Context) -> web.Response:
+async def finish_login(request: web.Request, context: Context) -> Reply[GrantedLogin | PendingLogin]:
     """A short-lived token for the person who has confirmed a login."""
     code = await _device_code(request)
     try:
         with context.state(_Logins, context.config.api_server.authn.oidc).admit(request) as provider:
             user = await provider.finish(code)
     except Pending as pending:
-        return json_response({"slowDown": pending.slow_down}, 202)
+        return Reply(PendingLogin(pending.slow_down), 202)
     claims = user_claims(user.name, user.groups) | {"iss": LOGIN}
     valid_s = context.config.api_server.authn.oidc.token_lifetime
     token = await issued_token(context, USER, claims, valid_s)
     record = with_signing_key(context.live.view, record_of(unverified_claims(token)), token)
     await record_login(request, context, record)
     audit.record("sign-in", user=user.name, credential=record.id, address=request.remote, method="oidc")
-    return json_response(
-        {"token": token, "name": user.name, "groups": user.groups, "expiresInSeconds": int(valid_s)},
+    return Reply(
+        GrantedLogin(token, user.name, list(user.groups), int(valid_s)),
         with_keys=True,
     )
 

@@ -5,9 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import Annotated
 
-import msgspec
 from aiohttp import web
 
 from cp.api.administration.revocations import TITLE, change_mesh_list
@@ -15,17 +13,16 @@ from cp.api.context import Context
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
 from cp.api.resources.crud import origin_of
-from cp.api.routing import Json, route
-from cp.api.schemas import DURATION, FLAG, READ, TEXT, TIME, array, obj
+from cp.api.routing import read_body, route
+from cp.api.schemas import READ
 from cp.auth.access import access_denied
 from cp.auth.revocations import ID, Revocations
 from cp.auth.rights import Right, Scope
 from cp.auth.tokens import of_proxies
 from cp.enrollment.join_tokens import join_tokens_for
-from cp.enrollment.readmission import TOKENS_MAX, WINDOW_S_MAX, expired_tokens, readmission_record
+from cp.enrollment.readmission import WINDOW_S_MAX, expired_tokens, readmission_record
 from cp.http_errors import Problem, bad_request
 from cp.limits import INDEX_WAIT_S
-from cp.net.request_body import read_object
 from cp.proxies.lifecycle.presence import insight_key
 from cp.restore.reconnections import HoldReason, held_proxies
 from cp.runtime.provenance import request_id
@@ -53,54 +50,35 @@ from mesh.registry import KINDS
 from mesh.resource import Resource, is_proxyless
 from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
+from raftmesh.api.endpoint import Empty
+from raftmesh.api.tokens import (
+    LIST_REVOKED_INSTANCES,
+    READMIT_INSTANCE,
+    READMIT_TOKENS,
+    REVOKE_INSTANCE,
+    ExpiredProxyToken,
+    InstanceEntry,
+    InstanceList,
+    InstanceRevocation,
+    InstanceRevoked,
+    Readmission,
+)
 from raftstore.types import Txn
 
 READMIT_TITLE = "Could not readmit"
-_Name = Annotated[str, msgspec.Meta(max_length=253)]
-_INSTANCE = obj({"id": TEXT, "zone": TEXT, "name": TEXT, "podUid": TEXT, "keepConnections": FLAG})
 
 
-class _Revocation(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="camel"):
-    name: Annotated[str, msgspec.Meta(min_length=1, max_length=253)]
-    zone: _Name = ""
-    pod_uid: _Name = ""
-    keep_connections: bool = False
-
-
-class _Readmission(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="camel"):
-    mesh: _Name = ""
-    ids: Annotated[frozenset[str], msgspec.Meta(max_length=TOKENS_MAX)] = frozenset()
-    valid_for: str = "1h"
-
-
-@route(
-    "GET /meshes/{mesh}/revoked-instances",
-    right=Right.READ,
-    scope=Scope.MESH,
-    tag="tokens",
-    response=obj({"items": array(_INSTANCE)}),
-    parameters=READ,
-)
-async def list_revoked_instances(request: web.Request, context: Context, mesh: str) -> Json:
+@route(LIST_REVOKED_INSTANCES, right=Right.READ, scope=Scope.MESH, tag="tokens", parameters=READ)
+async def list_revoked_instances(request: web.Request, context: Context, mesh: str) -> InstanceList:
     """The revoked instances of a mesh."""
     revoked = revoked_instances(await view_for(request, context), mesh)
-    return {"items": [_document(entry) for entry in revoked.values()]}
+    return InstanceList([_document(entry) for entry in revoked.values()])
 
 
-@route(
-    "POST /meshes/{mesh}/revoked-instances",
-    right=Right.WRITE,
-    scope=Scope.MESH,
-    tag="tokens",
-    response=obj({"instance": _INSTANCE, "warnings": array(TEXT)}),
-    body=obj({"name": TEXT}, {"zone": TEXT, "podUid": TEXT, "keepConnections": FLAG}),
-)
-async def revoke_instance(request: web.Request, context: Context, mesh: str) -> Json:
+@route(REVOKE_INSTANCE, right=Right.WRITE, scope=Scope.MESH, tag="tokens")
+async def revoke_instance(request: web.Request, context: Context, mesh: str) -> InstanceRevoked:
     """Revoke all certificates of a Dataplane, and its token unless others may share that."""
-    try:
-        asked = msgspec.convert(await read_object(request, TITLE), _Revocation)
-    except msgspec.ValidationError as error:
-        raise bad_request(str(error), TITLE) from None
+    asked = await read_body(request, REVOKE_INSTANCE, TITLE)
     _authorize_list(request, context, mesh, TITLE)
     view = await view_for(request, context)
     if refusal := Feature.REVOKED_INSTANCES.refusal(view):
@@ -131,17 +109,11 @@ async def revoke_instance(request: web.Request, context: Context, mesh: str) -> 
     ]
     if context.config.mode == "global":
         warnings.append("zones that run Kuma or an earlier release do not refuse revoked instances")
-    return {"instance": _document(entry), "warnings": warnings}
+    return InstanceRevoked(_document(entry), warnings)
 
 
-@route(
-    "DELETE /meshes/{mesh}/revoked-instances/{name}",
-    right=Right.WRITE,
-    scope=Scope.MESH,
-    tag="tokens",
-    response=obj({}),
-)
-async def readmit_instance(request: web.Request, context: Context, mesh: str, name: str) -> Json:
+@route(READMIT_INSTANCE, right=Right.WRITE, scope=Scope.MESH, tag="tokens")
+async def readmit_instance(request: web.Request, context: Context, mesh: str, name: str) -> Empty:
     """End the revocation of the instance with this ID. Its token stays revoked."""
     if not INSTANCE_ID.fullmatch(name):
         raise bad_request("name: must be the ID of an instance in the list", READMIT_TITLE)
@@ -155,23 +127,14 @@ async def readmit_instance(request: web.Request, context: Context, mesh: str, na
         return others
 
     await change_mesh_list(request, context, mesh, removed_from, f"readmit {name[:200]}")
-    return {}
+    return Empty()
 
 
-@route(
-    "POST /tokens/readmissions",
-    right=Right.WRITE,
-    scope=Scope.MESH,
-    tag="tokens",
-    response=obj({"expired": array(obj({"id": TEXT, "name": TEXT, "address": TEXT})), "until": TIME}),
-    body=obj({}, {"mesh": TEXT, "ids": array(TEXT), "validFor": DURATION}),
-)
-async def readmit_tokens(request: web.Request, context: Context) -> Json:
+@route(READMIT_TOKENS, right=Right.WRITE, scope=Scope.MESH, tag="tokens")
+async def readmit_tokens(request: web.Request, context: Context) -> Readmission:
     """List the expired tokens of a mesh's proxies, or of zone proxies, and accept those in `ids` for a while."""
-    try:
-        asked = msgspec.convert(await read_object(request, READMIT_TITLE), _Readmission)
-    except msgspec.ValidationError as error:
-        raise bad_request(str(error), READMIT_TITLE) from None
+    asked = await read_body(request, READMIT_TOKENS, READMIT_TITLE)
+    ids = frozenset(asked.ids)
     _authorize(request, context, asked.mesh, READMIT_TITLE)
     if context.config.mode == "global":
         raise Problem(405, READMIT_TITLE, "proxies connect to their zone; readmit them there")
@@ -179,12 +142,12 @@ async def readmit_tokens(request: web.Request, context: Context) -> Json:
     now_s = context.live.clock.now()
     until_s = int(now_s + _window_s(asked.valid_for))
     expired = list(expired_tokens(view, asked.mesh, now_s))
-    if unknown := asked.ids - {token.id for token in expired}:
+    if unknown := ids - {token.id for token in expired}:
         detail = f"ids: {min(unknown)[:64]!r} is not an expired, unrevoked token of a proxy; list them again"
         raise Problem(409, READMIT_TITLE, detail)
-    if asked.ids:
-        record = readmission_record(view, asked.mesh, asked.ids, now_s, until_s)
-        cause = f"readmit {len(asked.ids)} expired tokens"
+    if ids:
+        record = readmission_record(view, asked.mesh, ids, now_s, until_s)
+        cause = f"readmit {len(ids)} expired tokens"
         precondition = require_unchanged(view, record.key)
         actor = origin_of(request, context).actor
         outcome = await context.store.submit(
@@ -193,7 +156,8 @@ async def readmit_tokens(request: web.Request, context: Context) -> Json:
         if not outcome.applied:
             raise Problem(409, READMIT_TITLE, "write conflict: another user has readmitted tokens; retry")
         await context.live.wait_for(outcome.index, INDEX_WAIT_S)
-    return {"expired": [token._asdict() for token in expired], "until": rfc3339(until_s * 1000)}
+    listed = [ExpiredProxyToken(token.id, token.name, token.address) for token in expired]
+    return Readmission(listed, rfc3339(until_s * 1000))
 
 
 def _authorize(request: web.Request, context: Context, mesh: str, title: str) -> None:
@@ -227,7 +191,9 @@ def _window_s(text: str) -> float:
     raise bad_request(f"validFor: must be a duration of at most {WINDOW_S_MAX // 3600}h", READMIT_TITLE)
 
 
-def _resolve(context: Context, view: View, mesh: str, asked: _Revocation) -> tuple[Instance, Resource | None]:
+def _resolve(
+    context: Context, view: View, mesh: str, asked: InstanceRevocation
+) -> tuple[Instance, Resource | None]:
     """Return the requested instance, and its Dataplane if that still exists. Raises Problem."""
     is_global = context.config.mode == "global"
     own_zone = context.config.multizone.zone.name
@@ -318,12 +284,6 @@ def enforcement_warnings(view: View, mesh: str, dataplane: Resource | None) -> I
         yield "its certificates have no tags, so proxyless servers may still accept it; deny its SPIFFE ID there"
 
 
-def _document(entry: RevokedInstance) -> Json:
+def _document(entry: RevokedInstance) -> InstanceEntry:
     instance = entry.instance
-    return {
-        "id": instance.id,
-        "zone": instance.zone,
-        "name": instance.name,
-        "podUid": instance.pod_uid,
-        "keepConnections": entry.keeps_connections,
-    }
+    return InstanceEntry(instance.id, instance.zone, instance.name, instance.pod_uid, entry.keeps_connections)

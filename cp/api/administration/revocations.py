@@ -7,17 +7,14 @@ import base64
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from typing import Annotated, Literal
 
-import msgspec
 from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.auth import token_of, user_of
 from cp.api.requests.kinds import may_see
 from cp.api.resources.crud import origin_of
-from cp.api.routing import Json, route
-from cp.api.schemas import FLAG, TEXT, array, obj, one_of
+from cp.api.routing import read_body, route
 from cp.auth.issued.records import keys_of, usable_tokens_of
 from cp.auth.ready_roles import MESH_OWNER, PREFIX
 from cp.auth.revocations import ID, Revocations, qualified_issuer
@@ -35,8 +32,6 @@ from cp.auth.tokens import (
 from cp.auth.users import ADMIN, ADMIN_GROUP
 from cp.http_errors import Problem, bad_request
 from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX
-from cp.net.request_body import read_object
-from cp.net.responses import json_response
 from cp.runtime.settings.federation import is_federated
 from cp.write.operations import Expect, PutOp
 from mesh.kinds.mesh import MESH
@@ -45,7 +40,7 @@ from mesh.records import ISSUED_TOKEN
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from raftmesh.api.tokens import LOGIN
+from raftmesh.api.tokens import LOG_OUT, LOGIN, REVOKE_TOKENS, RevokedTokens, TokenRevocation
 
 TITLE = "Could not revoke"
 # Some 13,000 ids; in base64, this fits a value of the log.
@@ -56,72 +51,19 @@ LOGOUTS_MAX = 2_000
 _ALL_TYPES = replace(USER, revocations=LOCAL_REVOCATIONS.name)
 
 
-class _Request(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="camel"):
-    type: Literal["", "user", "dataplane", "zone"] = ""
-    mesh: Annotated[str, msgspec.Meta(max_length=253)] = ""
-    id: str = ""
-    name: Annotated[str, msgspec.Meta(max_length=512)] = ""
-    issued_by: Annotated[str, msgspec.Meta(max_length=512)] = ""
-    keep_issued: bool = False
-
-    def __post_init__(self) -> None:
-        if sum(map(bool, (self.id, self.name, self.issued_by))) != 1:
-            raise ValueError("exactly one of id, name and issuedBy must be set")
-        if self.id and not ID.fullmatch(self.id):
-            raise ValueError("id: must be the jti claim of a token")
-        if not self.id and bool(self.type) != bool(self.name):
-            raise ValueError("type: must be set with name, and cannot be combined with issuedBy")
-        if bool(self.mesh) != (self.type == "dataplane"):
-            raise ValueError("mesh: must be set for the type dataplane, and only for it")
-        if self.keep_issued and not self.user:
-            raise ValueError("keepIssued: requires the type user and a name")
-
-    @property
-    def user(self) -> str:
-        """The user who is to be revoked; "" for other requests."""
-        return self.name if self.type == "user" else ""
-
-    def keys(self, view: View) -> Keys:
-        """Return the keys whose list the requester must be allowed to write. Raises Problem."""
-        if self.type or self.issued_by:
-            return {"dataplane": of_dataplanes(self.mesh), "zone": ZONE}.get(self.type, USER)
-        token = ISSUED_TOKEN.get(view, self.id)
-        if token is None:
-            remedy = "name its type, as in `raftmesh revoke dataplane-token --id`"
-            raise Problem(404, TITLE, f"id: this cluster has no record of the token {self.id}; {remedy}")
-        return keys_of(token)
-
-    def added_to(self, known: Revocations, now_s: float) -> Revocations:
-        # The clock of the replica that issued a token may be ahead.
-        return known.with_id(self.id) if self.id else known.with_name(self.name, int(now_s) + SKEW_S)
-
-
 class _WriteLock(asyncio.Lock):
     """Keeps the requests to one worker from conflicting with each other."""
 
 
-@route(
-    "POST /tokens/revocations",
-    right=Right.WRITE,
-    scope=Scope.MESH,
-    tag="tokens",
-    response=obj({"warnings": array(TEXT)}, {"issued": array(TEXT)}),
-    body=obj(
-        {},
-        {"type": one_of("user", "dataplane", "zone"), "keepIssued": FLAG}
-        | dict.fromkeys(("mesh", "id", "name", "issuedBy"), TEXT),
-    ),
-)
-async def revoke_tokens(request: web.Request, context: Context) -> Json:
+@route(REVOKE_TOKENS, right=Right.WRITE, scope=Scope.MESH, tag="tokens")
+async def revoke_tokens(request: web.Request, context: Context) -> RevokedTokens:
     """Revoke the token with an id, or all that were issued for a name or by a user so far.
 
     Revoking a user also revokes the tokens that the user issued. The response has their IDs in `issued`.
     """
-    try:
-        asked = msgspec.convert(await read_object(request, TITLE), _Request)
-    except msgspec.ValidationError as error:
-        raise bad_request(str(error), TITLE) from None
-    keys = await context.resources.check_with_view(asked.keys)
+    asked = await read_body(request, REVOKE_TOKENS, TITLE)
+    _validate(asked)
+    keys = await context.resources.check_with_view(partial(_keys_to_revoke, asked))
     context.access.authorize_resource(user_of(request, context), KINDS[keys.kind], keys.revocation_lists[0])
     if context.config.api_server.read_only:
         raise Problem(405, TITLE, "apiServer.readOnly is true: this control plane accepts no writes")
@@ -140,14 +82,43 @@ async def revoke_tokens(request: web.Request, context: Context) -> Json:
         )
     if not asked.issued_by:
         # The user is revoked first, and so cannot issue further tokens meanwhile.
-        change = partial(asked.added_to, now_s=context.live.clock.latest())
+        change = partial(_with_revocation, asked, now_s=context.live.clock.latest())
         await _change(request, context, keys, change, f"revoke {(asked.id or asked.name)[:200]}")
     # The local token has the administrator's name, too. Retiring the shared token must not stop every proxy.
     keeps_issued = asked.keep_issued or asked.user == ADMIN.name
     issuer = asked.issued_by or ("" if keeps_issued else asked.user)
-    issued = await _revoke_issued(request, context, issuer) if issuer else []
-    response = {"warnings": _warnings(request, context, asked, keys)}
-    return response | {"issued": issued} if issuer else response
+    issued = await _revoke_issued(request, context, issuer) if issuer else None
+    return RevokedTokens(_warnings(request, context, asked, keys), issued)
+
+
+def _validate(asked: TokenRevocation) -> None:
+    """Check that the fields of a request fit together. Raises Problem."""
+    if sum(map(bool, (asked.id, asked.name, asked.issued_by))) != 1:
+        raise bad_request("exactly one of id, name and issuedBy must be set", TITLE)
+    if asked.id and not ID.fullmatch(asked.id):
+        raise bad_request("id: must be the jti claim of a token", TITLE)
+    if not asked.id and bool(asked.type) != bool(asked.name):
+        raise bad_request("type: must be set with name, and cannot be combined with issuedBy", TITLE)
+    if bool(asked.mesh) != (asked.type == "dataplane"):
+        raise bad_request("mesh: must be set for the type dataplane, and only for it", TITLE)
+    if asked.keep_issued and not asked.user:
+        raise bad_request("keepIssued: requires the type user and a name", TITLE)
+
+
+def _keys_to_revoke(asked: TokenRevocation, view: View) -> Keys:
+    """Return the keys whose list the requester must be allowed to write. Raises Problem."""
+    if asked.type or asked.issued_by:
+        return {"dataplane": of_dataplanes(asked.mesh), "zone": ZONE}.get(asked.type, USER)
+    token = ISSUED_TOKEN.get(view, asked.id)
+    if token is None:
+        remedy = "name its type, as in `raftmesh revoke dataplane-token --id`"
+        raise Problem(404, TITLE, f"id: this cluster has no record of the token {asked.id}; {remedy}")
+    return keys_of(token)
+
+
+def _with_revocation(asked: TokenRevocation, known: Revocations, now_s: float) -> Revocations:
+    # The clock of the replica that issued a token may be ahead.
+    return known.with_id(asked.id) if asked.id else known.with_name(asked.name, int(now_s) + SKEW_S)
 
 
 async def _revoke_issued(request: web.Request, context: Context, issuer: str) -> list[str]:
@@ -211,7 +182,7 @@ def _still_valid(issuer: str, failures: list[Problem]) -> Problem:
     return Problem(failures[0].status, TITLE, f'some tokens of "{issuer}" may still be valid: {reasons}')
 
 
-def _warnings(request: web.Request, context: Context, asked: _Request, keys: Keys) -> list[str]:
+def _warnings(request: web.Request, context: Context, asked: TokenRevocation, keys: Keys) -> list[str]:
     """Return the access that remains after a revocation."""
     view = context.live.view
     warnings = []
@@ -258,14 +229,8 @@ def _could_read_keys(view: View, user: str) -> bool:
     return any(group == ADMIN_GROUP or group.startswith(PREFIX + MESH_OWNER) for group in groups)
 
 
-@route(
-    "POST /logout",
-    right=Right.READ,
-    scope=Scope.SHARED,
-    tag="tokens",
-    response=obj({"warnings": array(TEXT)}),
-)
-async def log_out(request: web.Request, context: Context) -> web.Response:
+@route(LOG_OUT, right=Right.READ, scope=Scope.SHARED, tag="tokens")
+async def log_out(request: web.Request, context: Context) -> RevokedTokens:
     """Revoke this request's token of a login."""
     user_of(request, context)  # verifies the token
     claims = unverified_claims(token_of(request) or "")
@@ -281,7 +246,7 @@ async def log_out(request: web.Request, context: Context) -> web.Response:
         return known.with_id(str(claims["jti"]), int(claims["exp"]))
 
     await _change(request, context, USER, added_to, "logout")
-    return json_response({"warnings": []})
+    return RevokedTokens(warnings=[])
 
 
 async def _change(

@@ -10,8 +10,8 @@ from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import may_see
 from cp.api.requests.scope import mesh_in_scope
 from cp.api.resources.lists import next_page, page_of
-from cp.api.routing import Json, route
-from cp.api.schemas import ANYTHING, PAGES, READ, TEXT, array, obj, one_of, page, query
+from cp.api.routing import route
+from cp.api.schemas import PAGES, READ, TEXT, query
 from cp.auth.issued.records import is_key_removed, keys_of, unrevoked
 from cp.auth.rights import Right, Scope
 from mesh.documents.codec import rfc3339
@@ -19,24 +19,14 @@ from mesh.reader import Reader
 from mesh.records import ISSUED_TOKEN
 from mesh.records.tokens import IssuedToken
 from mesh.registry import KINDS
-
-_TOKEN = obj(
-    dict.fromkeys(("id", "type", "mesh", "name", "issuedWith", "renewedBy"), TEXT)
-    | {
-        "status": one_of("active", "expired", "revoked", "key-removed"),
-        "issuers": array(TEXT),
-        "claims": ANYTHING,
-    },
-    dict.fromkeys(("issueTime", "expiryTime", "renewalTime", "secondRenewalTime"), TEXT),
-)
+from raftmesh.api.tokens import LIST_TOKENS, TokenPage, TokenRecord
 
 
 @route(
-    "GET /tokens",
+    LIST_TOKENS,
     right=Right.READ,
     scope=Scope.MESH,
     tag="tokens",
-    response=page(_TOKEN),
     parameters=(
         query("name", TEXT, "only tokens for this user, Dataplane or zone, or the token with this ID"),
         query("mesh", TEXT, "only tokens of this mesh"),
@@ -45,7 +35,7 @@ _TOKEN = obj(
         *READ,
     ),
 )
-async def list_tokens(request: web.Request, context: Context) -> Json:
+async def list_tokens(request: web.Request, context: Context) -> TokenPage:
     """The issued tokens, oldest first: those that the user may revoke, has issued or holds."""
     view = await view_for(request, context)
     offset, size = page_of(request.query)
@@ -55,11 +45,11 @@ async def list_tokens(request: web.Request, context: Context) -> Json:
     shown = tokens[offset : offset + size]
     now_s = context.live.clock.now()
     statuses = {token.id: _unrevoked_status(view, token, now_s) for token in unrevoked(view, shown)}
-    return {
-        "total": len(tokens),
-        "items": [_document(token, statuses.get(token.id, "revoked")) for token in shown],
-        "next": next_page(request, context, offset + size, len(tokens)),
-    }
+    return TokenPage(
+        total=len(tokens),
+        items=[_document(token, statuses.get(token.id, "revoked")) for token in shown],
+        next=next_page(request, context, offset + size, len(tokens)),
+    )
 
 
 def _unrevoked_status(reader: Reader, token: IssuedToken, now_s: float) -> str:
@@ -84,22 +74,23 @@ def _is_visible(request: web.Request, context: Context, token: IssuedToken) -> b
     return may_see(request, context, KINDS[revocations.kind], revocations)
 
 
-def _document(token: IssuedToken, status: str) -> Json:
-    times = {
-        "issueTime": token.issued_s,
-        "expiryTime": token.expires_s,
-        "renewalTime": token.renewed_s,
-        "secondRenewalTime": token.renewed_twice_s,
-    }
-    return {
-        "id": token.id,
-        "type": token.type,
-        "mesh": token.mesh,
-        "name": token.name,
-        "status": status,
-        "claims": token.claims,
-        "issuers": token.issuers,
-        "issuedWith": token.issued_with,
-        "renewedBy": token.renewed_by,
-        **{name: rfc3339(time_s * 1000) for name, time_s in times.items() if time_s},
-    }
+def _document(token: IssuedToken, status: str) -> TokenRecord:
+    return TokenRecord(
+        id=token.id,
+        type=token.type,
+        mesh=token.mesh,
+        name=token.name,
+        status=status,
+        claims=token.claims,
+        issuers=token.issuers,
+        issued_with=token.issued_with,
+        renewed_by=token.renewed_by,
+        issue_time=_time(token.issued_s),
+        expiry_time=_time(token.expires_s),
+        renewal_time=_time(token.renewed_s),
+        second_renewal_time=_time(token.renewed_twice_s),
+    )
+
+
+def _time(unix_s: int) -> str | None:
+    return rfc3339(unix_s * 1000) if unix_s else None

@@ -11,6 +11,7 @@ import sys
 import click
 
 from mesh.formats.durations import format_s
+from raftmesh.api.tokens import CREATE_SIGN_IN_LINK
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -34,12 +35,11 @@ def gui(no_browser: bool, output: str, connection: Connection) -> None:
     if not client.has_token:  # the browser needs no token either, or has its own client certificate
         link = f"{client.last_url}/gui"
     else:
-        match client.call("POST", "/login/links").body:
-            case {"path": str(path), "expiresInSeconds": int(valid_s)} if _is_path(path):
-                link = client.last_url + path
-                print(f"This link signs you in once, within {format_s(valid_s)}:", file=sys.stderr)
-            case _:
-                raise CommandError("the response is not a sign-in link")
+        sign_in = client.request(CREATE_SIGN_IN_LINK)
+        if not _is_path(sign_in.path):
+            raise CommandError("the response is not a sign-in link")
+        link = client.last_url + sign_in.path
+        print(f"This link signs you in once, within {format_s(sign_in.expires_in_seconds)}:", file=sys.stderr)
     show(output, {"link": link}, link)
     sys.stdout.flush()
     if not no_browser:

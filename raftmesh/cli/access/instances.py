@@ -4,10 +4,18 @@ from __future__ import annotations
 
 import sys
 from dataclasses import dataclass
-from urllib.parse import quote
 
 import click
+import msgspec
 
+from raftmesh.api.tokens import (
+    LIST_REVOKED_INSTANCES,
+    READMIT_INSTANCE,
+    READMIT_TOKENS,
+    REVOKE_INSTANCE,
+    InstanceRevocation,
+    ReadmissionRequest,
+)
 from raftmesh.cli.command import command, group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -44,16 +52,11 @@ def revoke_dataplane(
 
     Envoy cannot close single connections, so all mTLS connections of the mesh are drained once.
     """
-    body = {
-        "name": name,
-        "zone": flags.zone,
-        "podUid": flags.pod_uid,
-        "keepConnections": flags.keep_connections,
-    }
-    result = connection.client().call("POST", _revoked_path(mesh), body=body).body
+    body = InstanceRevocation(name, flags.zone, flags.pod_uid, flags.keep_connections)
+    result = connection.client().request(REVOKE_INSTANCE, body, mesh=mesh)
     effect = "its open connections stay open" if flags.keep_connections else "servers drain all connections"
-    show(output, result, f'revoked "{name}" of zone {result["instance"]["zone"]}; {effect}')
-    for warning in result["warnings"]:
+    show(output, result, f'revoked "{name}" of zone {result.instance.zone}; {effect}')
+    for warning in result.warnings:
         print(f"Warning: {warning}", file=sys.stderr)
 
 
@@ -73,14 +76,14 @@ def readmit_dataplane(name: str, mesh: str, output: str, connection: Connection)
     Its certificates count again, unless they have expired. Its token stays revoked.
     """
     client = connection.client()
-    revoked = client.call("GET", _revoked_path(mesh)).body["items"]
-    matches = [item for item in revoked if name in (item["name"], item["id"])]
+    revoked = client.request(LIST_REVOKED_INSTANCES, mesh=mesh).items
+    matches = [item for item in revoked if name in (item.name, item.id)]
     if len(matches) != 1:
-        known = ", ".join(f"{item['name']} in {item['zone']} ({item['id']})" for item in matches or revoked)
+        known = ", ".join(f"{item.name} in {item.zone} ({item.id})" for item in matches or revoked)
         raise CommandError(
             f'"{name}": must be the name or ID of one revoked instance: {known or "there is none"}'
         )
-    client.call("DELETE", f"{_revoked_path(mesh)}/{matches[0]['id']}")
+    client.request(READMIT_INSTANCE, mesh=mesh, name=matches[0].id)
     show(output, matches[0], f'readmitted "{name}"; restart its proxy, with a new token if that was revoked')
 
 
@@ -113,23 +116,19 @@ def expired_tokens(flags: ReadmissionFlags, mesh: str, output: str, connection: 
 def _readmit_tokens(flags: ReadmissionFlags, mesh: str, connection: Connection) -> list[str]:
     """List the expired tokens, ask, and return the IDs of those that were readmitted."""
     client = connection.client()
-    body = {"mesh": "" if flags.zone_proxies else mesh, "validFor": flags.valid_for}
-    listed = client.call("POST", "/tokens/readmissions", body=body).body["expired"]
-    tokens = [token for token in listed if flags.name in ("", token["name"])]
+    body = ReadmissionRequest("" if flags.zone_proxies else mesh, valid_for=flags.valid_for)
+    listed = client.request(READMIT_TOKENS, body).expired
+    tokens = [token for token in listed if flags.name in ("", token.name)]
     if not tokens:
         print("no such proxy has an expired token that is not revoked")
         return []
     for token in tokens:
-        attempt = f", refused at {token['address']}" if token["address"] else ""
-        print(f"{token['name'] or '(any name)'}: token {token['id']}{attempt}")
+        attempt = f", refused at {token.address}" if token.address else ""
+        print(f"{token.name or '(any name)'}: token {token.id}{attempt}")
     if confirm_write(flags.yes):
         # Only the tokens that the operator has seen, not one that was presented meanwhile.
-        ids = sorted({token["id"] for token in tokens})
-        result = client.call("POST", "/tokens/readmissions", body={**body, "ids": ids}).body
-        print(f"these tokens are accepted until {result['until']}; replace those that no runner renews")
+        ids = sorted({token.id for token in tokens})
+        result = client.request(READMIT_TOKENS, msgspec.structs.replace(body, ids=tuple(ids)))
+        print(f"these tokens are accepted until {result.until}; replace those that no runner renews")
         return ids
     return []
-
-
-def _revoked_path(mesh: str) -> str:
-    return f"/meshes/{quote(mesh, safe='')}/revoked-instances"

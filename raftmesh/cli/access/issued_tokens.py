@@ -7,12 +7,14 @@ from collections.abc import Sequence
 import click
 
 from raftmesh.api.endpoint import Document
+from raftmesh.api.tokens import LIST_TOKENS, TokenRecord
 from raftmesh.cli.command import name_of
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import show
 from raftmesh.cli.parameters import TABLE
 from raftmesh.cli.tables import table
 from raftmesh.client.client import Client
+from raftmesh.client.errors import decode_response
 
 _COLUMNS = ("ID", "TYPE", "MESH", "NAME", "ISSUED BY", "EXPIRES", "STATUS")
 _RESOURCE_FLAGS = {"--namespace", "--selector", "--watch", "--if-none-match", "--size", "--offset"}
@@ -28,8 +30,9 @@ def show_tokens(client: Client, names: Sequence[str], mesh: str, issued_by: str,
     tokens: list[Document] = []
     for name in names or [""]:
         filters = {"name": name, "mesh": mesh if "--mesh" in flags else "", "issuedBy": issued_by}
-        tokens += client.items("/tokens", {key: value for key, value in filters.items() if value})
-    show(output, {"total": len(tokens), "items": tokens}, *table(_COLUMNS, map(_row, tokens)).splitlines())
+        tokens += client.items(LIST_TOKENS.path(), {key: value for key, value in filters.items() if value})
+    rows = map(_row, decode_response(tokens, list[TokenRecord]))
+    show(output, {"total": len(tokens), "items": tokens}, *table(_COLUMNS, rows).splitlines())
 
 
 def _given_flags() -> set[str]:
@@ -41,15 +44,15 @@ def _given_flags() -> set[str]:
     }
 
 
-def _row(token: Document) -> list[str]:
-    issuer = token["issuers"][0] if token["issuers"] else "(unknown)"
-    status = token["status"] + (", renewed twice" if "secondRenewalTime" in token else "")
+def _row(token: TokenRecord) -> list[str]:
+    issuer = token.issuers[0] if token.issuers else "(unknown)"
+    status = token.status + (", renewed twice" if token.second_renewal_time else "")
     return [
-        token["id"],
-        token["type"],
-        token["mesh"] or "-",
-        token["name"] or "(any)",
+        token.id,
+        token.type,
+        token.mesh or "-",
+        token.name or "(any)",
         issuer,
-        token["expiryTime"],
+        token.expiry_time or "-",
         status,
     ]

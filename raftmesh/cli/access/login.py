@@ -5,13 +5,20 @@ from __future__ import annotations
 import sys
 import time
 from dataclasses import replace
-from typing import Any, TypeVar
 
 import click
-import msgspec
 
 from mesh.formats.durations import format_s
-from raftmesh.api.tokens import LOGIN
+from raftmesh.api.tokens import (
+    BEGIN_LOGIN,
+    FINISH_LOGIN,
+    LOG_OUT,
+    LOGIN,
+    DeviceLogin,
+    GrantedLogin,
+    LoginPoll,
+    PendingLogin,
+)
 from raftmesh.api.transport.urls import is_confidential
 from raftmesh.cli.access.claims import unverified_claims
 from raftmesh.cli.command import command
@@ -21,27 +28,10 @@ from raftmesh.cli.output import render, show
 from raftmesh.cli.parameters import output_option
 from raftmesh.client.client import Client
 from raftmesh.client.contexts import ControlPlane
-from raftmesh.client.errors import Unreachable
-
-T = TypeVar("T")
+from raftmesh.client.errors import Unreachable, decode_response
 
 SLOW_DOWN_S = 5  # RFC 8628, 3.5
 FAILURES_MAX = 3  # in a row: a replica or the provider may restart while a person logs in
-
-
-class _Begun(msgspec.Struct, frozen=True, rename="camel"):
-    device_code: str
-    user_code: str
-    verification_uri: str
-    expires_in_seconds: int
-    interval_seconds: int
-
-
-class _Granted(msgspec.Struct, frozen=True, rename="camel"):
-    token: str
-    name: str
-    groups: list[str]
-    expires_in_seconds: int
 
 
 @command()
@@ -61,7 +51,7 @@ def login(print_token: bool, overwrite: bool, allow_http: bool, output: str, con
     if not print_token:
         _check_context(connection, control_plane, overwrite)
     client = connection.client(control_plane=replace(control_plane, token=""))
-    begun = _read(client.call("POST", "/login/device").body, _Begun)
+    begun = client.request(BEGIN_LOGIN)
     if not (begun.verification_uri + begun.user_code).isprintable():
         raise CommandError("the provider's address or code contains control characters")
     print(
@@ -94,7 +84,7 @@ def logout(output: str, connection: Connection) -> None:
             "not logged in: there is no token from `raftmesh login`; for other tokens see `raftmesh revoke`"
         )
     try:
-        connection.client().call("POST", "/logout")
+        connection.client().request(LOG_OUT)
     except CommandError as error:
         if error.status != 401:  # it has expired, or was revoked
             raise
@@ -116,13 +106,15 @@ def _check_context(connection: Connection, control_plane: ControlPlane, overwrit
         )
 
 
-def _wait_for_token(client: Client, begun: _Begun) -> _Granted:
+def _wait_for_token(client: Client, begun: DeviceLogin) -> GrantedLogin:
     deadline = time.monotonic() + begun.expires_in_seconds
     pause_s, failures = max(begun.interval_seconds, 1), 0
     while time.monotonic() + pause_s < deadline:
         time.sleep(pause_s)
         try:
-            response = client.call("POST", "/login/token", body={"deviceCode": begun.device_code})
+            response = client.call(
+                FINISH_LOGIN.method, FINISH_LOGIN.path(), body=LoginPoll(begun.device_code)
+            )
         except CommandError as error:
             failures += error.status != 429
             may_pass = isinstance(error, Unreachable) or error.status == 429 or error.status >= 500
@@ -131,17 +123,10 @@ def _wait_for_token(client: Client, begun: _Begun) -> _Granted:
             pause_s += SLOW_DOWN_S
             continue
         if response.status == 200:
-            return _read(response.body, _Granted)
+            return decode_response(response.body, GrantedLogin)
         failures = 0
-        pause_s += SLOW_DOWN_S if _read(response.body, dict[str, Any]).get("slowDown") else 0
+        pause_s += SLOW_DOWN_S if decode_response(response.body, PendingLogin).slow_down else 0
     raise CommandError("the code was not confirmed in time; run `raftmesh login` again")
-
-
-def _read(body: Any, form: type[T]) -> T:
-    try:
-        return msgspec.convert(body, form)
-    except msgspec.ValidationError as error:
-        raise CommandError(f"invalid login response: {error}") from None
 
 
 def _is_of_login(token: str) -> bool:

@@ -5,10 +5,11 @@ from __future__ import annotations
 import sys
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 import click
+import msgspec
 
+from raftmesh.api.tokens import REVOKE_TOKENS, TokenRevocation, TokenType
 from raftmesh.api.transport.limits import TOKEN_CHARS_MAX
 from raftmesh.cli.access.claims import unverified_claims
 from raftmesh.cli.access.instances import revoke_dataplane
@@ -19,7 +20,7 @@ from raftmesh.cli.names import mesh_option
 from raftmesh.cli.output import pluralize, show
 from raftmesh.cli.parameters import FILE, exclusive, flag, output_option, pass_flags
 
-_TYPE_BY_CLAIM = {"Groups": "user", "Mesh": "dataplane", "Zone": "zone"}
+_TYPE_BY_CLAIM: dict[str, TokenType] = {"Groups": "user", "Mesh": "dataplane", "Zone": "zone"}
 
 
 @group()
@@ -37,10 +38,10 @@ class TokenFlags:
     name: str = flag("--name", default="", help="all tokens that were issued for this name so far")
     token_id: str = flag("--id", default="", help="the token with this jti claim")
 
-    def request(self, token_type: str, mesh: str = "") -> dict[str, Any]:
+    def request(self, token_type: TokenType, mesh: str = "", *, keep_issued: bool = False) -> TokenRevocation:
         """Return the body of the request."""
         exclusive({"--name": self.name, "--id": self.token_id}, required=True)
-        return {"type": token_type, "mesh": mesh, "id": self.token_id, "name": self.name}
+        return TokenRevocation(token_type, mesh, self.token_id, self.name, keep_issued=keep_issued)
 
 
 @revoke.command()
@@ -52,7 +53,7 @@ class TokenFlags:
 @connection_options
 def user_token(flags: TokenFlags, keep_issued: bool, output: str, connection: Connection) -> None:
     """Revoke all tokens of a user and all that the user issued, or one by its id."""
-    _revoke(connection, flags.request("user") | ({"keepIssued": True} if keep_issued else {}), output)
+    _revoke(connection, flags.request("user", keep_issued=keep_issued), output)
 
 
 @revoke.command()
@@ -88,33 +89,35 @@ def zone_token(flags: TokenFlags, output: str, connection: Connection) -> None:
 def revoke_any(path: str | None, token_id: str, issued_by: str, output: str, connection: Connection) -> None:
     """Revoke tokens of any type: by file, ID or issuer."""
     exclusive({"--file": path, "--id": token_id, "--issued-by": issued_by}, required=True)
-    _revoke(connection, _request_for_file(path) if path else {"id": token_id, "issuedBy": issued_by}, output)
+    _revoke(
+        connection,
+        _request_for_file(path) if path else TokenRevocation(id=token_id, issued_by=issued_by),
+        output,
+    )
 
 
-def _request_for_file(path: str) -> dict[str, str]:
+def _request_for_file(path: str) -> TokenRevocation:
     try:
         with sys.stdin if path == "-" else Path(path).open(errors="replace") as file:
             claims = unverified_claims(file.read(TOKEN_CHARS_MAX + 1).strip())
     except OSError as error:
         raise CommandError(f"--file {path}: cannot read: {error.strerror}") from None
-    kind = next((kind for claim, kind in _TYPE_BY_CLAIM.items() if claim in claims), "")
+    kind = next((kind for claim, kind in _TYPE_BY_CLAIM.items() if claim in claims), None)
     if not kind or not claims.get("jti"):
         raise CommandError(f"--file {path}: must hold a user, dataplane or zone token with an id (jti)")
-    return {"type": kind, "mesh": str(claims.get("Mesh", "")), "id": str(claims["jti"])}
+    return TokenRevocation(kind, mesh=str(claims.get("Mesh", "")), id=str(claims["jti"]))
 
 
-def _revoke(connection: Connection, body: dict[str, Any], output: str) -> None:
-    response = connection.client().call("POST", "/tokens/revocations", body=body)
+def _revoke(connection: Connection, body: TokenRevocation, output: str) -> None:
+    response = connection.client().request(REVOKE_TOKENS, body)
     lines = []
-    if body["id"]:
-        lines.append(f"revoked the {body.get('type', 'recorded')} token {body['id']}")
-    elif body.get("name"):
-        lines.append(f'revoked all {body["type"]} tokens that were issued for "{body["name"]}" so far')
-    issued = response.body.get("issued", ())
-    if issued or body.get("issuedBy"):
-        lines.append(
-            f'revoked {pluralize(len(issued), "token")} that "{body.get("issuedBy") or body["name"]}" issued'
-        )
-    show(output, body | response.body, *lines)
-    for warning in response.body["warnings"]:
+    if body.id:
+        lines.append(f"revoked the {body.type or 'recorded'} token {body.id}")
+    elif body.name:
+        lines.append(f'revoked all {body.type} tokens that were issued for "{body.name}" so far')
+    issued = response.issued or ()
+    if issued or body.issued_by:
+        lines.append(f'revoked {pluralize(len(issued), "token")} that "{body.issued_by or body.name}" issued')
+    show(output, msgspec.to_builtins(body) | msgspec.to_builtins(response), *lines)
+    for warning in response.warnings:
         print(f"Warning: {warning}", file=sys.stderr)
