@@ -229,13 +229,6 @@ COMPONENTS: dict[str, Spec] = {
             "maxBytes": NUMBER,
         },
     ),
-    "GlobalLink": obj(
-        {"zone": TEXT, "by": one_of("", "settings", "join"), "addresses": array(TEXT), "cluster": TEXT}
-    ),
-    "GlobalLinkRequest": obj(
-        {"addresses": array(TEXT)},
-        {"ca": TEXT, "skipVerify": FLAG, "token": TEXT, "cluster": TEXT},
-    ),
 }
 NOT_MODIFIED: Spec = {"description": "not modified since the version in If-None-Match"}
 ERROR: Spec = {"$ref": "#/components/responses/Error"}

@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from cp.api.inspection.pods import Pods, PodSidecar, PodSource
+from cp.api.inspection.pods import Pods, PodSource
 from cp.http_errors import Problem
 from cp.process.worker import Worker
 from cp.runtime.reconciliation.controller import Context, Controller
@@ -21,6 +21,7 @@ from kube.injection.selection import Candidate, Skipped, why_skipped
 from kube.pods.annotations import mesh_of
 from kube.pods.objects import SIDECAR
 from mesh.view import View
+from raftmesh.api.inspection import PodSidecar
 
 LIST_TIMEOUT_S: Final = 8.0
 # How long a worker goes on watching after `doctor` has asked, which it may do repeatedly.

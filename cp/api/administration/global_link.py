@@ -11,13 +11,11 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.consistency import view_at, view_for
 from cp.api.resources.crud import origin_of
-from cp.api.routing import Json, route
-from cp.api.schemas import ref
+from cp.api.routing import Reply, route
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem, not_valid
 from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX
 from cp.net.request_body import read_object
-from cp.net.responses import json_response
 from cp.runtime.settings.federation import TOKEN, addresses_of
 from cp.write.checks import control_plane_of
 from cp.write.operations import DeleteOp, Operation, PutOp
@@ -34,38 +32,46 @@ from mesh.records.links import GlobalLink
 from mesh.resource import ResourceKey
 from mesh.transactions import require_unchanged, submit_and_wait
 from mesh.view import View
+from raftmesh.api.endpoint import Empty
 from raftmesh.api.headers import INDEX_HEADER
+from raftmesh.api.zones import (
+    CHECK_GLOBAL_LINK,
+    GET_GLOBAL_LINK,
+    JOIN_GLOBAL,
+    LEAVE_GLOBAL,
+    JoinedGlobal,
+    JoinRequest,
+)
 from raftstore.types import Absent, Key, Precondition
 
 TITLE = "Could not join Global"
 
 
-@route("GET /global-link", right=Right.READ, scope=Scope.SHARED, tag="zones", response=ref("GlobalLink"))
-async def get_global_link(request: web.Request, context: Context) -> Json:
+@route(GET_GLOBAL_LINK, right=Right.READ, scope=Scope.SHARED, tag="zones")
+async def get_global_link(request: web.Request, context: Context) -> JoinedGlobal:
     """The link of this zone to Global."""
     zone = context.config.multizone.zone
     link = GLOBAL_LINK.get(await view_for(request, context))
-    by = "" if link is None else "join"
     if context.config.mode == "zone" and zone.global_address:
-        link, by = GlobalLink(addresses_of(zone.global_address)), "settings"
-    link = link or GlobalLink(())
-    body = {"addresses": list(link.addresses), "cluster": link.cluster}
-    return {"zone": zone.name, "by": by, **body}
+        return JoinedGlobal(zone.name, "settings", addresses_of(zone.global_address), cluster="")
+    if link is None:
+        return JoinedGlobal(zone.name, "", addresses=(), cluster="")
+    return JoinedGlobal(zone.name, "join", link.addresses, link.cluster)
 
 
-@route("POST /global-link/check", right=Right.OPERATE, tag="zones", body=ref("GlobalLinkRequest"))
-async def check_global_link(request: web.Request, context: Context) -> Json:
+@route(CHECK_GLOBAL_LINK, right=Right.OPERATE, tag="zones")
+async def check_global_link(request: web.Request, context: Context) -> Empty:
     """Check whether this zone could join Global.
 
     This replica must reach Global at each address, and Global must admit the zone.
     """
     link, token = await _read_link(request, context)
     await _check(context, link, token)
-    return {}
+    return Empty()
 
 
-@route("PUT /global-link", right=Right.OPERATE, tag="zones", body=ref("GlobalLinkRequest"))
-async def join_global(request: web.Request, context: Context) -> web.Response:
+@route(JOIN_GLOBAL, right=Right.OPERATE, tag="zones")
+async def join_global(request: web.Request, context: Context) -> Reply[Empty]:
     """Join Global, without a restart.
 
     The same check comes first. `cluster` in the body is the id of Global.
@@ -83,8 +89,8 @@ async def join_global(request: web.Request, context: Context) -> web.Response:
     return await _write(request, context, [PutOp(secret), PutOp(record)])
 
 
-@route("DELETE /global-link", right=Right.OPERATE, tag="zones")
-async def leave_global(request: web.Request, context: Context) -> web.Response:
+@route(LEAVE_GLOBAL, right=Right.OPERATE, tag="zones")
+async def leave_global(request: web.Request, context: Context) -> Empty:
     """Leave Global, and keep all resources."""
     _require_no_setting(context)
     view = await _current_view(context)
@@ -99,7 +105,7 @@ async def leave_global(request: web.Request, context: Context) -> web.Response:
         return kept_on_leaving(view, control_plane_of(context.config, view))
 
     await _change(request, context, kept, LEAVING, Absent(Key(*GLOBAL_LINK.key())))
-    return json_response({})
+    return Empty()
 
 
 async def _current_view(context: Context) -> View:
@@ -137,9 +143,9 @@ async def _change(
     )
 
 
-async def _write(request: web.Request, context: Context, operations: Sequence[Operation]) -> web.Response:
+async def _write(request: web.Request, context: Context, operations: Sequence[Operation]) -> Reply[Empty]:
     written = await context.resources.write(operations, origin_of(request, context))
-    return json_response({}, 200, {INDEX_HEADER: str(written.index)})
+    return Reply(Empty(), 200, {INDEX_HEADER: str(written.index)})
 
 
 def _require_no_setting(context: Context) -> None:
@@ -155,11 +161,10 @@ async def _read_link(request: web.Request, context: Context) -> tuple[GlobalLink
     """The link in the body of a request, and the token. Raises Problem."""
     _require_no_setting(context)
     body = await read_object(request)
-    token = body.pop("token", "")
-    if not isinstance(token, str):
+    if not isinstance(body.get("token", ""), str):
         raise not_valid(TITLE, [FieldError("token", "must be a string")])
     try:
-        link = msgspec.convert(body, GlobalLink)
+        link = msgspec.convert(body, JoinRequest)
         if not link.addresses:
             raise not_valid(TITLE, [FieldError("addresses", "must have at least one address")])
         for url in link.addresses:
@@ -168,7 +173,7 @@ async def _read_link(request: web.Request, context: Context) -> tuple[GlobalLink
         raise not_valid(TITLE, [FieldError("body", str(error))]) from error
     except CannotConnect as error:
         raise not_valid(TITLE, [FieldError("addresses", str(error))]) from error
-    return link, token.strip()
+    return GlobalLink(link.addresses, link.ca, link.skip_verify, link.cluster), link.token.strip()
 
 
 async def _check(context: Context, link: GlobalLink, token: str) -> None:

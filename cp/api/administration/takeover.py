@@ -15,12 +15,10 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.consistency import synced_view
 from cp.api.resources.crud import origin_of
-from cp.api.routing import Json, route
-from cp.api.schemas import ANYTHING, NUMBER, TEXT, array, obj
+from cp.api.routing import Reply, route
 from cp.auth.rights import Right
 from cp.http_errors import Problem, not_valid
 from cp.net.request_body import read_documents, read_object
-from cp.net.responses import json_response
 from cp.write.operations import PutOp
 from kds.apply.lists import Message
 from kds.apply.writer import CopyWriter, Destination
@@ -35,16 +33,15 @@ from mesh.registry import KINDS, Kind
 from mesh.resource import Resource, ResourceKey
 from raftmesh.api.headers import INDEX_HEADER
 from raftmesh.api.transport.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
+from raftmesh.api.zones import SET_CLUSTER_ID, STORE_COPIES, ClusterId, RefusedCopy, StoredCopies
 
 TITLE = "Could not take over the resources of the zone"
 ID_CHARS_MAX = 100
 TIMEOUT_S = 30.0
 
 
-@route(
-    "PUT /cluster/id", right=Right.OPERATE, tag="zones", response=obj({"id": TEXT}), body=obj({"id": TEXT})
-)
-async def set_cluster_id(request: web.Request, context: Context) -> web.Response:
+@route(SET_CLUSTER_ID, right=Right.OPERATE, tag="zones")
+async def set_cluster_id(request: web.Request, context: Context) -> Reply[ClusterId]:
     """Set the id that Global shares with its zones, as `GET /` returns it."""
     _require_global(context)
     given = (await read_object(request)).get("id")
@@ -53,17 +50,11 @@ async def set_cluster_id(request: web.Request, context: Context) -> web.Response
         raise not_valid("Could not change the id", [error])
     document = CLUSTER_ID.document(given)
     written = await context.resources.write([PutOp(document)], origin_of(request, context))
-    return json_response({"id": given}, 200, {INDEX_HEADER: str(written.index)})
+    return Reply(ClusterId(given), 200, {INDEX_HEADER: str(written.index)})
 
 
-@route(
-    "PUT /zone-links/{zone}/copies",
-    right=Right.OPERATE,
-    tag="zones",
-    response=obj({"changed": NUMBER, "refused": array(ANYTHING)}),
-    body=obj({"kind": TEXT}, {"resources": array(ANYTHING), "removed": array(ANYTHING)}),
-)
-async def store_copies(request: web.Request, context: Context, zone: str) -> Json:
+@route(STORE_COPIES, right=Right.OPERATE, tag="zones")
+async def store_copies(request: web.Request, context: Context, zone: str) -> StoredCopies:
     """Store what a previous Global has of a zone that is not connected here yet.
 
     The response says how many resources changed, and which were refused and why.
@@ -88,10 +79,8 @@ async def store_copies(request: web.Request, context: Context, zone: str) -> Jso
         raise Problem(503, TITLE, f"the log did not accept the resources within {TIMEOUT_S:g} s") from None
     except CallRefused as error:
         raise Problem(413, TITLE, str(error)) from None
-    problems = [
-        {"mesh": each.mesh, "name": each.name, "reason": each.reason} for each in (*refused, *result.refused)
-    ]
-    return {"changed": len(result.changes), "refused": problems}
+    problems = [RefusedCopy(copy.mesh, copy.name, copy.reason) for copy in (*refused, *result.refused)]
+    return StoredCopies(len(result.changes), problems)
 
 
 def _require_global(context: Context) -> None:

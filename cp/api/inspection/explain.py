@@ -25,8 +25,8 @@ from cp.api.inspection.proxy_config import shadow_of
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
 from cp.api.requests.scope import in_scope
-from cp.api.routing import Json, route
-from cp.api.schemas import NUMBER, READ, SHADOW, TEXT, obj, one_of, query
+from cp.api.routing import Json, JsonReply, route
+from cp.api.schemas import READ, SHADOW, TEXT, one_of, query
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem, bad_parameter, not_found
 from cp.runtime.view.history import History
@@ -38,6 +38,7 @@ from mesh.policy.matching.proxy import item_of, proxy_of
 from mesh.quarantine.substitutes import effective
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
+from raftmesh.api.inspection import EXPLAIN_PROXY, Explanation
 from raftstore.types import Commit
 from xds.config_source import NodeInfo
 from xds.engine import DerivationFailed, Engine, Query
@@ -73,11 +74,10 @@ class _Question:
 
 
 @route(
-    "GET /meshes/{mesh}/dataplanes/{name}/_explain",
+    EXPLAIN_PROXY,
     right=Right.VIEW_CONFIG_DUMP,
     scope=Scope.MESH,
     tag="inspection",
-    response=obj({"mesh": TEXT, "name": TEXT, "index": NUMBER}),
     parameters=(
         *READ,
         SHADOW,
@@ -90,7 +90,9 @@ class _Question:
         query("path", TEXT, "a field of the resource, as a JSON pointer"),
     ),
 )
-async def explain_proxy(request: web.Request, context: Context, mesh: str, name: str) -> Json:
+async def explain_proxy(
+    request: web.Request, context: Context, mesh: str, name: str
+) -> JsonReply[Explanation]:
     """Which policies and resources determine a proxy's configuration."""
     proxy = ResourceKey("Dataplane", mesh, name)
     context.access.authorize_inspection(user_of(request, context), "VIEW_CONFIG_DUMP", proxy)
@@ -112,7 +114,7 @@ async def explain_proxy(request: web.Request, context: Context, mesh: str, name:
                 for item in parent[field]
                 if in_scope(request, (item["type"], item["mesh"], item["name"]))
             ]
-    return body
+    return JsonReply(body)
 
 
 class Queue:

@@ -6,9 +6,8 @@ Users see a pod only if they may read the Dataplanes of the mesh that it belongs
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Literal, Protocol
+from typing import Protocol
 
-import msgspec
 from aiohttp import web
 
 from cp.api.context import Context
@@ -16,26 +15,9 @@ from cp.api.requests.kinds import may_see_proxies
 from cp.api.routing import route
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem
+from raftmesh.api.inspection import GET_POD_SIDECAR, LIST_PODS_WITHOUT_SIDECAR, PodSidecar, PodSidecars
 
 LISTED_MAX = 1_000
-
-
-class PodSidecar(msgspec.Struct, frozen=True):
-    """state: `missing` if the pod or its namespace asks for a sidecar in vain. reason: that of the pod's Event."""
-
-    namespace: str
-    name: str
-    mesh: str
-    state: Literal["injected", "missing", "excluded"]
-    reason: str = ""
-    message: str = ""
-
-
-class PodSidecars(msgspec.Struct, frozen=True):
-    """items: the first of them, by namespace and name."""
-
-    total: int
-    items: list[PodSidecar]
 
 
 class Pods(Protocol):
@@ -55,7 +37,7 @@ class PodSource:
     pods: Pods | None = None
 
 
-@route("GET /pods-without-sidecar", right=Right.READ, scope=Scope.MESH, tag="summaries")
+@route(LIST_PODS_WITHOUT_SIDECAR, right=Right.READ, scope=Scope.MESH, tag="summaries")
 async def list_pods_without_sidecar(request: web.Request, context: Context) -> PodSidecars:
     """The pods that expect a sidecar and have none, with the reason; none outside Kubernetes."""
     pods = context.state(PodSource).pods
@@ -64,7 +46,7 @@ async def list_pods_without_sidecar(request: web.Request, context: Context) -> P
     return PodSidecars(len(visible), visible[:LISTED_MAX])
 
 
-@route("GET /pods/{namespace}/{name}/sidecar", right=Right.READ, scope=Scope.MESH, tag="summaries")
+@route(GET_POD_SIDECAR, right=Right.READ, scope=Scope.MESH, tag="summaries")
 async def get_pod_sidecar(request: web.Request, context: Context, namespace: str, name: str) -> PodSidecar:
     """Whether a pod has a sidecar, and if not, why."""
     pods = context.state(PodSource).pods

@@ -35,12 +35,13 @@ from cp.observability.tap.taps import TAP
 from mesh.formats.durations import format_s
 from mesh.kinds.proxies.pods import name_in_zone
 from mesh.resource import ResourceKey
+from raftmesh.api.inspection import STATUS_MAX, TEXT_CHARS_MAX
 from raftmesh.api.transport.limits import WATCH_BOOKMARK_S
 
 log = logging.getLogger(__name__)
 
 _STATUS = re.compile(r"([1-5])xx|(\d{1,3})(?:-(\d{1,3}))?", re.ASCII)
-_SERVICE_CHARS_MAX = 2 * messages.TEXT_CHARS_MAX
+_SERVICE_CHARS_MAX = 2 * TEXT_CHARS_MAX
 
 
 class _Readers(Quota):
@@ -209,12 +210,12 @@ def _filter(parameters: Mapping[str, str]) -> Filter:
     texts = {name: parameters.get(name, "") for name in ("from", "to", "method", "path")}
     for name, text in texts.items():
         if text != messages.printable(text):
-            raise bad_parameter(name, f"must be at most {messages.TEXT_CHARS_MAX} printable ASCII characters")
+            raise bad_parameter(name, f"must be at most {TEXT_CHARS_MAX} printable ASCII characters")
     if texts["from"] and texts["to"]:
         raise bad_parameter("to", "cannot be combined with from: a request is either inbound or outbound")
     if not re.fullmatch(r"(/[^?#;]*)?", texts["path"]):
         raise bad_parameter("path", "must begin with a slash, and cannot have a query or parameters")
-    lowest, highest = _statuses(parameters.get("status") or f"0-{messages.STATUS_MAX}")
+    lowest, highest = _statuses(parameters.get("status") or f"0-{STATUS_MAX}")
     return Filter(texts["from"], texts["to"], texts["method"].upper(), texts["path"], lowest, highest)
 
 
@@ -222,7 +223,7 @@ def _statuses(text: str) -> tuple[int, int]:
     if match := _STATUS.fullmatch(text.lower()):
         lowest = int(match[1]) * 100 if match[1] else int(match[2])
         highest = lowest + 99 if match[1] else int(match[3] or lowest)
-        if lowest <= highest <= messages.STATUS_MAX:
+        if lowest <= highest <= STATUS_MAX:
             return lowest, highest
     raise bad_parameter(
         "status", f"{text[:40]!r} must be a status, class or range, such as 503, 5xx or 400-599"

@@ -1,4 +1,4 @@
-"""From an entry of a proxy's logger to a Request. Pure.
+"""From an entry of a proxy's logger to a TappedRequest. Pure.
 
 The proxy may lie, and callers choose methods and paths. So the name of the proxy comes from its token and the names of
 services from the view; all other text is cut, and made printable.
@@ -9,11 +9,12 @@ from __future__ import annotations
 import re
 import time
 
-from cp.observability.tap.messages import STATUS_MAX, TEXT_CHARS_MAX, Request, printable
+from cp.observability.tap.messages import printable
 from cp.observability.traffic.names import NamesCache, inbound_at, source_of
 from mesh.documents.json_form import rfc3339
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.view import View
+from raftmesh.api.inspection import STATUS_MAX, TEXT_CHARS_MAX, TappedRequest
 from xds.envoy.messages.tap import FIELDS
 
 _NAMES = ("direction", *FIELDS)
@@ -51,7 +52,7 @@ class EntryReader:
         self._names = names
         self._service = service
 
-    def read(self, entry: bytes) -> Request | None:
+    def read(self, entry: bytes) -> TappedRequest | None:
         """Return None for an entry that is malformed, or of another service."""
         *lines, path = entry.split(b"\n", len(_NAMES) - 1)
         if self._proxy is None or len(lines) != len(_NAMES) - 1:
@@ -64,7 +65,7 @@ class EntryReader:
             return None
         now, began = time.time(), _number(fields["time"])
         status, grpc_status = int(_number(fields["status"])), int(_number(fields["grpc_status"]))
-        return Request(
+        return TappedRequest(
             time=rfc3339(int(1000 * (began if abs(now - began) < _AGE_MAX_S else now))),
             proxy=printable(self._proxy.name),
             direction="inbound" if is_inbound else "outbound",

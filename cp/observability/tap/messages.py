@@ -1,6 +1,6 @@
 """What a reader and the workers send each other, and the limits of a tap. Pure.
 
-Global sends the same to zones, so the types bound every field, and admit only printable ASCII in a Request.
+Global sends the same to zones, so the types bound every field, and admit only printable ASCII in a TappedRequest.
 """
 
 from __future__ import annotations
@@ -8,9 +8,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 from itertools import chain, zip_longest
-from typing import Annotated, Literal
+from typing import Annotated
 
 from msgspec import Meta, Struct
+
+from raftmesh.api.inspection import STATUS_MAX, TEXT_CHARS_MAX, HttpStatus, TappedRequest, Text
 
 # Of all replicas of a cluster together.
 TAPS_MAX = 8
@@ -26,38 +28,11 @@ BURST_S = 2
 POLL_S = 0.5
 # A worker forgets a tap that was not polled for so long. A poll waits up to 4 s for a replica, or 5 s for a zone.
 LEASE_S = 10.0
-TEXT_CHARS_MAX = 256
 WARNINGS_MAX = 10
-STATUS_MAX = 599
 
-Text = Annotated[str, Meta(max_length=TEXT_CHARS_MAX, pattern=r"\A[ -~]*\Z")]
 _Name = Annotated[str, Meta(max_length=2 * TEXT_CHARS_MAX)]
-_Status = Annotated[int, Meta(ge=0, le=STATUS_MAX)]
 _Count = Annotated[int, Meta(ge=0, le=1 << 40)]
 _Share = Annotated[float, Meta(gt=0, le=1)]
-
-
-class Request(Struct, frozen=True, rename="camel", kw_only=True):
-    """One request that has ended, as one proxy saw it.
-
-    time: when it began (RFC 3339). caller: a service, or an IP address without a certificate. destination: a service
-    and its port, or the address of passthrough traffic. address: of the other end. path: without its query.
-    status: 0 without a response. reason: why a proxy ended the request, if one did.
-    """
-
-    time: Text
-    proxy: Text
-    zone: Text = ""
-    direction: Literal["inbound", "outbound"]
-    caller: Text
-    destination: Text
-    address: Text
-    method: Text
-    path: Text
-    status: _Status
-    grpc_status: Annotated[int, Meta(ge=0, le=16)] | None = None
-    duration_ms: Annotated[float, Meta(ge=0, le=1e12)]
-    reason: Text = ""
 
 
 class Filter(Struct, frozen=True):
@@ -68,10 +43,10 @@ class Filter(Struct, frozen=True):
     destination: Text = ""
     method: Text = ""
     path: Text = ""
-    status_min: _Status = 0
-    status_max: _Status = STATUS_MAX
+    status_min: HttpStatus = 0
+    status_max: HttpStatus = STATUS_MAX
 
-    def matches(self, request: Request) -> bool:
+    def matches(self, request: TappedRequest) -> bool:
         """Return whether the reader wants a request."""
         if self.caller and (request.direction, request.caller) != ("inbound", self.caller):
             return False
@@ -109,7 +84,7 @@ class Batch(Struct):
     """
 
     workers: _Count = 1
-    requests: Annotated[list[Request], Meta(max_length=BURST_S * RATE_MAX)] = []
+    requests: Annotated[list[TappedRequest], Meta(max_length=BURST_S * RATE_MAX)] = []
     tapped: Annotated[set[_Name], Meta(max_length=PROXIES_MAX)] = set()
     received: Annotated[dict[_Name, _Count], Meta(max_length=PROXIES_MAX)] = {}
     dropped: _Count = 0
@@ -136,9 +111,9 @@ def merge(poll: Poll, batches: Iterable[Batch]) -> Batch:
     return merged
 
 
-def fair_share(requests: Iterable[Request], count: int) -> list[Request]:
+def fair_share(requests: Iterable[TappedRequest], count: int) -> list[TappedRequest]:
     """Return at most `count` requests in the order of time, taken from each proxy in turn: none displaces another."""
-    by_proxy: dict[tuple[str, str], list[Request]] = {}
+    by_proxy: dict[tuple[str, str], list[TappedRequest]] = {}
     for request in requests:
         by_proxy.setdefault((request.zone, request.proxy), []).append(request)
     in_turns = [each for each in chain(*zip_longest(*by_proxy.values())) if each is not None]

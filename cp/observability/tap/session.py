@@ -10,7 +10,6 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from cp.observability.tap.messages import (
@@ -21,9 +20,9 @@ from cp.observability.tap.messages import (
     TAPS_MAX,
     Batch,
     Poll,
-    Request,
     fair_share,
 )
+from raftmesh.api.inspection import TappedRequest, TapStatus
 
 _FIRST_SHARE, _SHARE_MIN, _GROWTH = 1 / 16, 2**-16, 4
 # Of an estimated rate, with each poll. Entries arrive in bursts, so most polls of a proxy have none.
@@ -32,17 +31,6 @@ _DECAY = 0.8
 _PATIENCE_S = 5.0
 _NAMED_MAX = 3
 TOO_MANY = f"{TAPS_MAX} taps are running, the maximum; retry when one has ended"
-
-
-class Status(Struct, frozen=True):
-    """proxies: of the service, that are connected. tapped: those that log. share: the smallest part of its requests
-    that one of them logs. dropped: requests that were left out to keep the rate, in total."""
-
-    proxies: int
-    tapped: int
-    share: float
-    dropped: int
-    warnings: list[str]
 
 
 @dataclass(slots=True)
@@ -87,7 +75,7 @@ class Session:
         """Return the polls that end the tap."""
         return {zone: self._template for zone, _ in self._proxies}
 
-    def received(self, batches: Mapping[str, Batch], now: float) -> tuple[list[Request], Status]:
+    def received(self, batches: Mapping[str, Batch], now: float) -> tuple[list[TappedRequest], TapStatus]:
         """Take the response of each polled zone. Returns the requests for the reader, and the state of the tap."""
         elapsed_s, self._polled, rate = max(now - self._polled, POLL_S), now, self._template.rate
         for (zone, name), proxy in self._proxies.items():
@@ -102,7 +90,9 @@ class Session:
         self._dropped += len(requests) - len(shown) + sum(each.dropped for each in batches.values())
         shares = [each.former for each in self._proxies.values() if each.is_tapped]
         warnings = self._warnings(batches, now)
-        return shown, Status(self._connected, len(shares), min(shares, default=1.0), self._dropped, warnings)
+        return shown, TapStatus(
+            self._connected, len(shares), min(shares, default=1.0), self._dropped, warnings
+        )
 
     def _warnings(self, batches: Mapping[str, Batch], now: float) -> list[str]:
         warnings = [each for batch in batches.values() for each in batch.warnings]

@@ -25,7 +25,6 @@ from cp.observability.tap.messages import (
     WARNINGS_MAX,
     Batch,
     Poll,
-    Request,
     fair_share,
     merge,
     printable,
@@ -34,6 +33,7 @@ from cp.observability.traffic.names import NamesCache
 from cp.runtime.queries import Query, ask_all
 from cp.runtime.settings.schema import Config
 from mesh.view import View
+from raftmesh.api.inspection import TappedRequest
 from raftstore.errors import StoreError
 from raftstore.port import Workers
 
@@ -71,7 +71,7 @@ class _Tap:
 
     poll: Poll
     expiry: asyncio.TimerHandle
-    requests: dict[str, list[Request]] = field(default_factory=dict)
+    requests: dict[str, list[TappedRequest]] = field(default_factory=dict)
     received: Counter[str] = field(default_factory=Counter)
     dropped: Counter[str] = field(default_factory=Counter)
 

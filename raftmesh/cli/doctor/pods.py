@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
-from urllib.parse import quote
-
+from raftmesh.api.inspection import GET_POD_SIDECAR, LIST_PODS_WITHOUT_SIDECAR, PodSidecar
 from raftmesh.cli.doctor import proxies
 from raftmesh.cli.doctor.results import CheckResult
 from raftmesh.cli.errors import CommandError
@@ -19,36 +16,34 @@ def of_pod(client: Client, text: str) -> list[CheckResult]:
     name, _, namespace = text.rpartition(".")
     if not name or not namespace:
         raise CommandError("NAME: must be POD.NAMESPACE, as in `raftmesh doctor pod web-0.shop`")
-    pod = client.call("GET", f"/pods/{quote(namespace, safe='')}/{quote(name, safe='')}/sidecar").body
-    if pod["state"] != "injected":
-        return [
-            CheckResult(text, "sidecar", "error" if pod["state"] == "missing" else "warning", pod["message"])
-        ]
+    pod = client.request(GET_POD_SIDECAR, namespace=namespace, name=name)
+    if pod.state != "injected":
+        return [CheckResult(text, "sidecar", "error" if pod.state == "missing" else "warning", pod.message)]
     has_one = CheckResult(text, "sidecar", "ok", "the pod has a sidecar")
-    return [has_one, *proxies.of_proxy(client, "Dataplane", pod["mesh"], text)]
+    return [has_one, *proxies.of_proxy(client, "Dataplane", pod.mesh, text)]
 
 
 def of_cluster(client: Client, mesh: str) -> list[CheckResult]:
     """Return a row for each namespace and reason. mesh: "" for all. Raises CommandError."""
     try:
-        response = client.call("GET", "/pods-without-sidecar")
+        response = client.request(LIST_PODS_WITHOUT_SIDECAR)
     except CommandError as error:
         return [CheckResult("pods", "sidecars", "unknown", str(error))]
-    groups: dict[tuple[str, str], list[Mapping[str, Any]]] = {}
-    for pod in response.body["items"]:
-        if mesh in ("", pod["mesh"]):
-            groups.setdefault((pod["namespace"], pod["message"]), []).append(pod)
+    groups: dict[tuple[str, str], list[PodSidecar]] = {}
+    for pod in response.items:
+        if mesh in ("", pod.mesh):
+            groups.setdefault((pod.namespace, pod.message), []).append(pod)
     rows = [
         CheckResult(f"namespace {namespace}", "sidecars", "warning", f"{_names(pods)}: {message}")
         for (namespace, message), pods in groups.items()
     ]
-    if more := response.body["total"] - len(response.body["items"]):
+    if more := response.total - len(response.items):
         rows.append(
             CheckResult("pods", "sidecars", "warning", f"{more} more are not shown; fix the others first")
         )
     return rows
 
 
-def _names(pods: list[Mapping[str, Any]]) -> str:
+def _names(pods: list[PodSidecar]) -> str:
     more = f" and {len(pods) - NAMES_SHOWN_MAX} more" if pods[NAMES_SHOWN_MAX:] else ""
-    return ", ".join(pod["name"] for pod in pods[:NAMES_SHOWN_MAX]) + more
+    return ", ".join(pod.name for pod in pods[:NAMES_SHOWN_MAX]) + more

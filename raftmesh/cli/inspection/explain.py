@@ -8,12 +8,15 @@ Without NAME, the command describes a kind (fields.py).
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping
+from collections.abc import Sequence
 from typing import Any
 
 import click
 import orjson
+from msgspec import UNSET
 
+from raftmesh.api.history import Event
+from raftmesh.api.inspection import EXPLAIN_PROXY, ConfigSource, Explanation, UnappliedPolicy, ValueOrigin
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -24,7 +27,6 @@ from raftmesh.cli.output import render, show
 from raftmesh.cli.parameters import TABLE, at_option, complete_kinds, exclusive, output_option
 from raftmesh.cli.tables import table
 
-Document = Mapping[str, Any]
 TYPES = ("cluster", "endpoint", "listener", "route", "secret")
 VALUE_CHARS_MAX = 120
 
@@ -76,10 +78,9 @@ def explain(
     params = {key: value for key, value in asked.items() if value}
     params |= {"shadow": "true"} if shadow else {}
     name = stored_name(connection.client(at=at), kind, mesh, name, suggest=True)
-    endpoint = f"/meshes/{mesh}/dataplanes/{name}/_explain"
-    response = connection.client().call("GET", endpoint, params=params).body
+    response, document = connection.client().read(EXPLAIN_PROXY, params=params, mesh=mesh, name=name)
     if output != "table":
-        sys.stdout.write(render(response, output))
+        sys.stdout.write(render(document, output))
     else:
         sys.stdout.write(value_text(response) if resource else proxy_text(response))
 
@@ -87,59 +88,60 @@ def explain(
 # --- one resource or value --------------------------------------------------------------------------------
 
 
-def value_text(answer: Document) -> str:
+def value_text(answer: Explanation) -> str:
     """Return the value, since when it is set, what determines it, and what does not apply."""
-    kind = answer["type"].rpartition(".")[2]
-    heading = f"{kind} {answer['resource']}" + (f" {answer['path']}" if answer["path"] else "")
+    kind = answer.type.rpartition(".")[2]
+    heading = f"{kind} {answer.resource}" + (f" {answer.path}" if answer.path else "")
     lines = [heading]
-    if answer["path"]:
-        lines.append(f"  value   {_shown(answer['value']) if answer['present'] else '(not set)'}")
-    lines.append(f"  since   {_since(answer['since'], answer['index'])}")
+    if answer.path:
+        lines.append(f"  value   {_shown(answer.value) if answer.present else '(not set)'}")
+    if answer.since:
+        lines.append(f"  since   {_since(answer.since, answer.index)}")
     text = "\n".join(lines) + "\n\n" + _causes(answer)
-    if not answer["complete"]:
+    if not answer.complete:
         text += "  and more\n"
-    return text + _not_applied(answer["passedOver"])
+    return text + _not_applied(answer.passed_over)
 
 
-def _since(since: Document, index: int) -> str:
-    if not since["exact"]:
-        return f"before index {since['index']}, the oldest in the log" if since["index"] < index else "?"
-    events = since["events"]
-    index_text = f"index {since['index']}"
+def _since(since: ValueOrigin, index: int) -> str:
+    if not since.exact:
+        return f"before index {since.index}, the oldest in the log" if since.index < index else "?"
+    events = since.events
+    index_text = f"index {since.index}"
     if not events:
         return index_text
-    changed = ", ".join(f"{each['op']} {each['type']} {each['name']}" for each in events[:3])
-    return f"{index_text}  {events[0]['time']}  {changed}{' …' if len(events) > 3 else ''}{_by(events[0])}"
+    changed = ", ".join(f"{each.op} {each.type} {each.name}" for each in events[:3])
+    return f"{index_text}  {events[0].time}  {changed}{' …' if len(events) > 3 else ''}{_by(events[0])}"
 
 
-def _by(event: Document) -> str:
-    reason = f": {event['reason']}" if event["reason"] else ""
-    return f" by {event['actor'] or 'the control plane'}{reason}"
+def _by(event: Event) -> str:
+    reason = f": {event.reason}" if event.reason else ""
+    return f" by {event.actor or 'the control plane'}{reason}"
 
 
-def _causes(answer: Document) -> str:
-    columns = ["FROM", "RULE", "INDEX", "TIME", "BY", "WITHOUT IT" if answer["path"] else "MAKES"]
+def _causes(answer: Explanation) -> str:
+    columns = ["FROM", "RULE", "INDEX", "TIME", "BY", "WITHOUT IT" if answer.path else "MAKES"]
     rows = []
-    for cause in answer["from"]:
+    for cause in answer.sources:
         rows.append(
             [
-                f"{cause['type']} {cause['name']}",
-                ", ".join(cause["rules"]) or "-",
-                str(cause["index"]),
-                cause["modificationTime"],
-                _by(cause["event"]).removeprefix(" by ") if cause["event"] else "-",
+                f"{cause.type} {cause.name}",
+                ", ".join(cause.rules) or "-",
+                str(cause.index),
+                cause.modification_time,
+                _by(cause.event).removeprefix(" by ") if cause.event else "-",
                 _effect(cause),
             ]
         )
     return table(columns, rows)
 
 
-def _effect(cause: Document) -> str:
-    if "without" in cause:
-        return "(not set)" if cause["without"] is None else _shown(cause["without"])
-    if cause["needed"]:
+def _effect(cause: ConfigSource) -> str:
+    if cause.without is not UNSET:
+        return "(not set)" if cause.without is None else _shown(cause.without)
+    if cause.needed:
         return "all of it"
-    return ", ".join(cause["changes"][:3]) + (" …" if len(cause["changes"]) > 3 else "")
+    return ", ".join(cause.changes[:3]) + (" …" if len(cause.changes) > 3 else "")
 
 
 def _shown(value: Any) -> str:
@@ -147,25 +149,25 @@ def _shown(value: Any) -> str:
     return text if len(text) <= VALUE_CHARS_MAX else text[: VALUE_CHARS_MAX - 1] + "…"
 
 
-def _not_applied(passed: list[Document]) -> str:
+def _not_applied(passed: Sequence[UnappliedPolicy]) -> str:
     if not passed:
         return ""
-    rows = [[f"{each['type']} {each['name']}", each.get("rule") or "-", each["reason"]] for each in passed]
+    rows = [[f"{each.type} {each.name}", each.rule or "-", each.reason] for each in passed]
     return "\n" + table(["NOT FROM", "RULE", "BECAUSE IT"], rows)
 
 
 # --- one proxy --------------------------------------------------------------------------------------------
 
 
-def proxy_text(answer: Document) -> str:
+def proxy_text(answer: Explanation) -> str:
     """Return a proxy's resources, the policies that select it, and those that do not."""
     text = ""
-    for type_url, names in answer["resources"].items():
+    for type_url, names in answer.resources.items():
         text += f"{type_url.rpartition('.')[2]}\n" + "".join(f"  {name}\n" for name in names)
     rows = [
-        [f"{each['type']} {each['name']}", ", ".join(each["inbounds"]) or "-", str(each["index"])]
-        for each in answer["from"]
+        [f"{each.type} {each.name}", ", ".join(each.inbounds) or "-", str(each.index)]
+        for each in answer.sources
     ]
     if rows:
         text += "\n" + table(["SELECTED BY", "INBOUNDS", "INDEX"], rows)
-    return text + _not_applied(answer["passedOver"])
+    return text + _not_applied(answer.passed_over)

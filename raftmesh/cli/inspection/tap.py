@@ -11,6 +11,7 @@ from typing import Any
 
 import click
 
+from raftmesh.api.inspection import TappedRequest, TapStatus
 from raftmesh.api.transport.responses import EventReader
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
@@ -18,7 +19,7 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names, mesh_option
 from raftmesh.cli.output import pluralize, printable, warn
 from raftmesh.cli.parameters import DURATION, output_option
-from raftmesh.client.errors import Unreachable
+from raftmesh.client.errors import Unreachable, decode_response
 from raftmesh.client.session import Session
 from raftmesh.client.watch import SILENCE_S
 
@@ -62,9 +63,12 @@ def tap(
     try:
         for name, body in _events(connection.client(), f"/meshes/{mesh}/tap", params, duration_s):
             if name == "status":
-                notices.update(body)
+                notices.update(decode_response(body, TapStatus))
             elif name == "request":
-                print(json.dumps(body) if output == "jsonl" else line_of(body), flush=True)
+                print(
+                    json.dumps(body) if output == "jsonl" else line_of(decode_response(body, TappedRequest)),
+                    flush=True,
+                )
                 if (shown := shown + 1) == count:
                     return
     except KeyboardInterrupt:
@@ -103,20 +107,20 @@ def _events(
         time.sleep(RETRY_S)
 
 
-def line_of(request: Json) -> str:
+def line_of(request: TappedRequest) -> str:
     """Return one request as a line."""
-    outcome = str(request["status"] or "-")
-    if request["grpcStatus"] is not None:
-        outcome += f" grpc={request['grpcStatus']}"
+    outcome = str(request.status or "-")
+    if request.grpc_status is not None:
+        outcome += f" grpc={request.grpc_status}"
     cells = (
-        request["time"][11:23],
-        request["proxy"],
-        "in " if request["direction"] == "inbound" else "out",
-        f"{request['caller'] or '?'} -> {request['destination'] or '?'}",
+        request.time[11:23],
+        request.proxy,
+        "in " if request.direction == "inbound" else "out",
+        f"{request.caller or '?'} -> {request.destination or '?'}",
         outcome,
-        f"{request['durationMs']:.1f}ms".rjust(8),
-        f"{request['method']} {request['path']}",
-        request["reason"] and f"({request['reason']})",
+        f"{request.duration_ms:.1f}ms".rjust(8),
+        f"{request.method} {request.path}",
+        request.reason and f"({request.reason})",
     )
     return printable("  ".join(filter(None, cells)))
 
@@ -131,24 +135,22 @@ class _Notices:
         self._dropped = self._dropped_shown = 0
         self._dropped_due = self._sampling_due = 0.0
 
-    def update(self, status: Json) -> None:
+    def update(self, status: TapStatus) -> None:
         now = time.monotonic()
-        for warning in status["warnings"]:
+        for warning in status.warnings:
             if warning not in self._warnings:
                 warn(warning)
-        if status["tapped"] > self._tapped:
-            proxies = pluralize(status["proxies"], "proxy", "proxies")
-            print(
-                f"Tapping {status['tapped']} of {proxies} of {self._service}; times are UTC.", file=sys.stderr
-            )
+        if status.tapped > self._tapped:
+            proxies = pluralize(status.proxies, "proxy", "proxies")
+            print(f"Tapping {status.tapped} of {proxies} of {self._service}; times are UTC.", file=sys.stderr)
             self._sampling_due = now + 2.0  # every tap begins with a sample
-        elif status["share"] < 1 and now >= self._sampling_due:
+        elif status.share < 1 and now >= self._sampling_due:
             self._sampling_due = now + DROPPED_S
-            warn(f"busy proxies show a sample of {status['share']:.2%}; --status is applied before sampling")
-        self._warnings, self._tapped = status["warnings"], status["tapped"]
-        if status["dropped"] < self._dropped:  # a new stream
+            warn(f"busy proxies show a sample of {status.share:.2%}; --status is applied before sampling")
+        self._warnings, self._tapped = status.warnings, status.tapped
+        if status.dropped < self._dropped:  # a new stream
             self._dropped_shown -= self._dropped
-        self._dropped = status["dropped"]
+        self._dropped = status.dropped
         if now >= self._dropped_due and self.print_dropped():
             self._dropped_due = now + DROPPED_S
 

@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import msgspec
+
 from mesh.analysis.analyzers.service_ports import is_about_service
 from mesh.documents.field_diff import of_document
 from mesh.kinds.removed import REMOVED
@@ -196,7 +198,7 @@ def plan_lines(inventory: Inventory, migration: Migration, *, verbose: bool) -> 
     yield from _counts(migration)
     for item in migration.of("update"):
         yield f"update {_name(item)}"
-        yield from (f"    {of_document(change)}" for change in item.changes)
+        yield from (f"    {of_document(msgspec.to_builtins(change))}" for change in item.changes)
     for item in migration.of("create", "keep") if verbose else ():
         yield f"{item.action} {_name(item)}"
     if inventory.mode == "global" and not inventory.is_taken_over:

@@ -16,11 +16,13 @@ from mesh.proxies.self_registration import FOR_PROXY
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS, POLICY_KINDS, Kind
 from mesh.resource import ENV, MESH, ORIGIN, POLICY_ROLE, ZONE, ResourceKey
+from raftmesh.api.transactions import PLAN_TRANSACTION, FieldChange, Plan
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kuma import Inventory
 from raftmesh.cli.resources.export import OWN_CAS, USER_KEYS, arrange_documents, in_order
 from raftmesh.cli.resources.writing.batches import batches
 from raftmesh.client.client import Client
+from raftmesh.client.errors import decode_response
 
 Document = dict[str, Any]
 Action = Literal["create", "update", "keep", "skip", "refuse"]
@@ -37,7 +39,7 @@ class Item(NamedTuple):
     key: ResourceKey
     action: Action
     reason: str = ""
-    changes: tuple[Mapping[str, Any], ...] = ()
+    changes: tuple[FieldChange, ...] = ()
     operation: Document | None = None
     warnings: tuple[str, ...] = ()
 
@@ -179,21 +181,19 @@ def _planned(target: Client, batch: list[Document], first: list[Document]) -> It
             reason = " ".join(str(error).split())
             yield Item(key_of(batch[0]["resource"]), "refuse", reason)
         return
-    results = response["results"][len(first) : len(first) + len(batch)]
+    results = response.results[len(first) : len(first) + len(batch)]
     for operation, result in zip(batch, results, strict=True):
-        changes = tuple(result["changes"]) if result["outcome"] == "updated" else ()
-        warnings = tuple(result.get("warnings") or ())
-        yield Item(
-            key_of(operation["resource"]), _OUTCOMES[result["outcome"]], "", changes, operation, warnings
-        )
+        changes = result.changes if result.outcome == "updated" else ()
+        warnings = result.warnings
+        yield Item(key_of(operation["resource"]), _OUTCOMES[result.outcome], "", changes, operation, warnings)
 
 
-def _dry_run(target: Client, operations: list[Document]) -> Mapping[str, Any]:
+def _dry_run(target: Client, operations: list[Document]) -> Plan:
     params = {"dryRun": "true", "proxies": "false"}
     body = target.call("POST", "/transactions", body={"operations": operations}, params=params).body
     if not isinstance(body, dict) or "results" not in body:
         raise CommandError("the target does not support dry runs; it must be a raftmesh control plane")
-    return body
+    return decode_response(body, PLAN_TRANSACTION.response)
 
 
 # --- writing ------------------------------------------------------------------------------
@@ -243,5 +243,5 @@ def is_user_key(operation: Document | None) -> bool:
 
 def _differing(target: Client, batch: Iterable[Document]) -> int:
     """How many resources differ from what was written."""
-    results = _dry_run(target, list(batch))["results"]
-    return sum(result["outcome"] != "unchanged" for result in results)
+    results = _dry_run(target, list(batch)).results
+    return sum(result.outcome != "unchanged" for result in results)

@@ -16,6 +16,7 @@ from itertools import chain
 from typing import Any, NamedTuple
 
 from mesh.resource import POLICY_ROLE, PRODUCER, ResourceKey
+from raftmesh.api.zones import SET_CLUSTER_ID, ClusterId
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.global_source import GlobalInventory, read_global
 from raftmesh.cli.migration.initial_resources import superfluous
@@ -233,7 +234,7 @@ def _write(
     if first.failed:
         return first, Copied(0, ())
     if takeover.cluster_id:
-        target.call("PUT", "/cluster/id", body={"id": takeover.cluster_id}, headers=headers)
+        target.request(SET_CLUSTER_ID, ClusterId(takeover.cluster_id), headers=headers)
     copied = copy_zones(target, takeover.copies, headers, progress.show)
     for move in takeover.moves:
         path = f"/zone-links/{move.zone}"

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 from mesh.registry import KINDS
 from mesh.resource import ORIGIN, ZONE
+from raftmesh.api.zones import STORE_COPIES, RefusedCopy, ZoneCopies
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kuma import Document
 from raftmesh.cli.resources.writing.batches import batches
@@ -40,14 +41,12 @@ def copy_zones(
             gone = [{"mesh": mesh, "name": name} for k, mesh, name in stored[zone] - wanted if k == kind]
             for body in _bodies(kind, [each for each in documents if each["type"] == kind], gone):
                 try:
-                    response = target.call(
-                        "PUT", f"/zone-links/{zone}/copies", body=body, headers=headers
-                    ).body
+                    response = target.request(STORE_COPIES, body, zone=zone, headers=headers)
                 except CommandError as error:
                     problems.append(f"{kind} of zone {zone}: {' '.join(str(error).split())}")
                     continue
-                changed += response["changed"]
-                problems += [_problem(kind, zone, each) for each in response["refused"]]
+                changed += response.changed
+                problems += [_problem(kind, zone, each) for each in response.refused]
     return Copied(changed, tuple(problems))
 
 
@@ -67,11 +66,11 @@ def _key(document: Mapping[str, Any]) -> tuple[str, str, str]:
     return document["type"], document.get("mesh", ""), document["name"]
 
 
-def _bodies(kind: str, documents: list[Document], gone: list[Document]) -> Iterator[Document]:
-    yield from ({"kind": kind, "resources": batch} for batch in batches(documents))
-    yield from ({"kind": kind, "removed": batch} for batch in batches(gone))
+def _bodies(kind: str, documents: list[Document], gone: list[Document]) -> Iterator[ZoneCopies]:
+    yield from (ZoneCopies(kind, resources=batch) for batch in batches(documents))
+    yield from (ZoneCopies(kind, removed=batch) for batch in batches(gone))
 
 
-def _problem(kind: str, zone: str, refused: Mapping[str, str]) -> str:
-    where = f"{refused['mesh']}/{refused['name']}" if refused["mesh"] else refused["name"]
-    return f"{kind} {where} of zone {zone}: {refused['reason']}"
+def _problem(kind: str, zone: str, refused: RefusedCopy) -> str:
+    where = f"{refused.mesh}/{refused.name}" if refused.mesh else refused.name
+    return f"{kind} {where} of zone {zone}: {refused.reason}"

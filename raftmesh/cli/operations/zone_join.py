@@ -20,10 +20,12 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import click
+import msgspec
 
 from mesh.documents.federation import KINDS_TO_COPY, KINDS_TO_RETURN, kept_from
 from mesh.registry import KINDS
 from mesh.signing_secrets import TOKEN_KEY
+from raftmesh.api.zones import CHECK_GLOBAL_LINK, GET_GLOBAL_LINK, JOIN_GLOBAL, LEAVE_GLOBAL, JoinRequest
 from raftmesh.cli.command import command
 from raftmesh.cli.common import (
     Connection,
@@ -97,7 +99,7 @@ class JoinFlags:
 @connection_options
 def leave(output: str, connection: Connection) -> None:
     """Disconnect this zone from Global; it keeps all its resources."""
-    connection.client().call("DELETE", "/global-link")
+    connection.client().request(LEAVE_GLOBAL)
     show(output, {"connected": False}, "the zone is on its own, and has kept its resources")
 
 
@@ -118,13 +120,13 @@ def join(global_api: str, flags: JoinFlags, yes: bool, output: str, connection: 
     The exit status is 1 if something must be decided first, or the zone does not connect in time.
     """
     sides = _sides(connection, global_api, flags)
-    link, copied = sides.zone.call("GET", "/global-link").body, 0
+    link, copied = sides.zone.request(GET_GLOBAL_LINK), 0
     with narration(output):
-        if link["by"] == "join" and link.get("cluster") == sides.cluster:
+        if link.by == "join" and link.cluster == sides.cluster:
             print(f"{sides.name} has already joined")
-        elif link["by"]:
-            remedy = "multizone.zone.globalAddress" if link["by"] == "settings" else "`raftmesh zone leave`"
-            raise CommandError(f"{sides.name} is a zone of {', '.join(link['addresses'])}; see {remedy}")
+        elif link.by:
+            remedy = "multizone.zone.globalAddress" if link.by == "settings" else "`raftmesh zone leave`"
+            raise CommandError(f"{sides.name} is a zone of {', '.join(link.addresses)}; see {remedy}")
         else:
             comparison = _compared(flags, sides)
             if not confirm_write(yes):
@@ -142,7 +144,7 @@ def _sides(connection: Connection, global_api: str, flags: JoinFlags) -> Sides:
     """Both control planes. Raises CommandError if the second one cannot be Global of the first."""
     of_global = _control_plane(global_api, flags, connection.config_file)
     zone, global_ = connection.client(), connection.client(control_plane=of_global)
-    name = str(zone.call("GET", "/global-link").body["zone"])
+    name = zone.request(GET_GLOBAL_LINK).zone
     try:
         index, config = global_.call("GET", "/").body, global_.call("GET", "/config").body
     except CommandError as error:
@@ -153,7 +155,7 @@ def _sides(connection: Connection, global_api: str, flags: JoinFlags) -> Sides:
     if not isinstance(index, dict) or not isinstance(config, dict):
         raise CommandError(f"{global_api}: not a control plane API")
     overview = global_.call("GET", f"/zones+insights/{name}", missing_ok=True)
-    joined = zone.call("GET", "/global-link").body.get("cluster") == index.get("clusterId")
+    joined = zone.request(GET_GLOBAL_LINK).cluster == index.get("clusterId")
     insight = None if overview.status == 404 or joined else overview.body
     if errors := join_errors(index, config, name, insight):
         raise CommandError("\n* ".join([f"{name} cannot join {global_api}:", *errors]))
@@ -233,38 +235,35 @@ def _named(kind: str, mesh: str, name: str) -> str:
 
 def _connect(flags: JoinFlags, sides: Sides, comparison: Comparison) -> int:
     """Returns the number of resources that were copied to Global."""
-    body: Document = {
-        "addresses": list(flags.addresses or _addresses(sides)),
-        "ca": _content(flags.ca_cert_file, "--ca-cert-file") if flags.ca_cert_file else "",
-        "skipVerify": flags.skip_verify,
-        "token": _token(flags, sides),
-        "cluster": sides.cluster,
-    }
+    body = JoinRequest(
+        addresses=tuple(flags.addresses or _addresses(sides)),
+        ca=_content(flags.ca_cert_file, "--ca-cert-file") if flags.ca_cert_file else "",
+        skip_verify=flags.skip_verify,
+        token=_token(flags, sides),
+        cluster=sides.cluster,
+    )
     body = _checked(sides, body)
-    print(f"{sides.name} reaches Global at {', '.join(body['addresses'])}, and is admitted")
+    print(f"{sides.name} reaches Global at {', '.join(body.addresses)}, and is admitted")
     documents = [*comparison.missing, *(comparison.replacing if flags.prefer == "zone" else ())]
     _copy(sides, documents)
     print(f"copied {pluralize(len(documents), 'resource')} to Global")
     if not sides.is_kuma:  # an earlier release has no such path, and needs no confirmation
         sides.global_.call("PUT", f"/zone-links/{sides.name}/takeover", body={}, missing_ok=True)
-    sides.zone.call("PUT", "/global-link", body=body)
+    sides.zone.request(JOIN_GLOBAL, body)
     return len(documents)
 
 
-def _checked(sides: Sides, body: Document) -> Document:
+def _checked(sides: Sides, body: JoinRequest) -> JoinRequest:
     """The link with which the zone reaches Global. Its port for zones may have another CA than its API."""
     links = [body]
-    if (
-        sides.ca_file
-        and not body["ca"]
-        and not body["skipVerify"]
-        and body["addresses"][0].startswith("grpcs")
-    ):
-        links.insert(0, body | {"ca": _content(Path(sides.ca_file), "the CA of the context,")})
+    if sides.ca_file and not body.ca and not body.skip_verify and body.addresses[0].startswith("grpcs"):
+        links.insert(
+            0, msgspec.structs.replace(body, ca=_content(Path(sides.ca_file), "the CA of the context,"))
+        )
     errors = []
     for link in links:
         try:
-            sides.zone.call("POST", "/global-link/check", body=link)
+            sides.zone.request(CHECK_GLOBAL_LINK, link)
         except CommandError as error:
             errors.append(error)
         else:

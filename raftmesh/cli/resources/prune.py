@@ -19,6 +19,7 @@ from mesh.registry import KINDS, Kind
 from mesh.resource import DISPLAY_NAME, ORIGIN, ZONE, Resource, ResourceKey
 from raftmesh.api.endpoint import Document
 from raftmesh.api.transactions import Delete
+from raftmesh.api.zones import GET_GLOBAL_LINK
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import label_of
 from raftmesh.client.client import Client
@@ -94,7 +95,7 @@ def list_labelled(client: Client, labels: Labels, index: int) -> dict[ResourceKe
     Copies from other clusters and from Kubernetes are omitted: they have the labels of their originals,
     but are not ours to delete.
     """
-    link = client.call("GET", "/global-link").body
+    link = client.request(GET_GLOBAL_LINK)
     kinds = sorted(
         (kind for kind in KINDS.values() if kind.path and not kind.read_only),
         key=lambda kind: kind.name == "Mesh",
@@ -103,7 +104,7 @@ def list_labelled(client: Client, labels: Labels, index: int) -> dict[ResourceKe
         key_of(document): document
         for kind in kinds
         for document in _readable(client, kind, None, labels, index)
-        if not _is_copy(document, link["zone"], is_federated=bool(link["by"]))
+        if not _is_copy(document, link.zone, is_federated=bool(link.by))
     }
 
 

@@ -14,6 +14,7 @@ from mesh.documents.codec import decode, to_document
 from mesh.documents.ownership import is_from_kubernetes, where_to_change
 from mesh.resource import Resource
 from raftmesh.api.transactions import Put
+from raftmesh.api.zones import GET_GLOBAL_LINK
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -43,7 +44,7 @@ def update_defaults(
     reason_headers(reason)
     client = connection.client()
     mode = client.call("GET", "/config").body["mode"]
-    if mode == "zone" and client.call("GET", "/global-link").body["by"]:
+    if mode == "zone" and client.request(GET_GLOBAL_LINK).by:
         raise CommandError("this zone gets its default policies from Global; run the command there")
     client.index()  # the replica must not be behind
     updates = updated_defaults(decode(client.get("Mesh", mesh).document), list(_policies(client, mesh, mode)))

@@ -5,27 +5,19 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 
-from cp.observability.tap.messages import (
-    ENTRIES_PER_S,
-    POLL_S,
-    PROXIES_MAX,
-    Batch,
-    Filter,
-    Poll,
-    Request,
-    merge,
-)
-from cp.observability.tap.session import Session, Status
+from cp.observability.tap.messages import ENTRIES_PER_S, POLL_S, PROXIES_MAX, Batch, Filter, Poll, merge
+from cp.observability.tap.session import Session
+from raftmesh.api.inspection import TappedRequest, TapStatus
 
 TEMPLATE = Poll("id", "default", "web", {})
 
 
-def request(proxy: str, status: int = 200) -> Request:
+def request(proxy: str, status: int = 200) -> TappedRequest:
     texts = dict.fromkeys(("time", "caller", "destination", "address", "method", "path"), "")
-    return Request(proxy=proxy, direction="inbound", status=status, duration_ms=1.0, **texts)
+    return TappedRequest(proxy=proxy, direction="inbound", status=status, duration_ms=1.0, **texts)
 
 
-def run(rates: Mapping[str, int], polls: int) -> tuple[Poll, Counter[str], Status]:
+def run(rates: Mapping[str, int], polls: int) -> tuple[Poll, Counter[str], TapStatus]:
     """Proxies with these requests per second. Returns the last poll, the requests shown, and the status."""
     session, shown = Session(TEMPLATE, 0.0), Counter[str]()
     for number in range(1, polls + 1):
